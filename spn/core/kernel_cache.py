@@ -37,7 +37,7 @@ def _is_cached(pattern: str) -> bool:
 
 def _digest() -> str:
     digest = hashlib.sha256(version("numba").encode())
-    for path in sorted(Path(__file__).parent.rglob("*.py")):
+    for path in sorted(Path(__file__).parents[1].rglob("*.py")):
         if path.name in KERNEL_FILES:
             digest.update(path.read_bytes())
     return digest.hexdigest()[:16]

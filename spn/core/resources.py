@@ -13,7 +13,7 @@ from pathlib import Path
 
 from spn.core.errors import DataError, make_error
 
-_PACKAGE = Path(__file__).resolve().parent
+_PACKAGE = Path(__file__).resolve().parents[1]
 
 
 def folder(name: str) -> Path:

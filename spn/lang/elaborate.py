@@ -57,7 +57,7 @@ from spn.lang.overrides import Setting, Settings, apply
 from spn.lang.parameters import Declared
 from spn.lang.scope import Home, Kind, Report, Scope, declare
 from spn.lang.studies import Study, check_question
-from spn.structural.lint import Said, lint_net
+from spn.structural.lint import SourceHints, lint_net
 
 MAX_TOKENS = 2**53
 MAX_NODES = 10_000  # of a measure, with the measures it uses written out
@@ -585,7 +585,7 @@ class _Elaboration:
             fits=tuple(dict.fromkeys(self.distributions.fits)),
             warnings=(
                 *once(warnings(self.file, self.scope, net)),
-                *once(lint_net(net, Said(servers=self.said, varying=self.varying))),
+                *once(lint_net(net, SourceHints(servers=self.said, varying=self.varying))),
                 *once(self.distributions.warnings),
             ),
             source=self.file.source,

@@ -48,7 +48,7 @@ from spn.structural.bounds import place_bounds
 from spn.structural.exclusion import always, no_dead_marking
 from spn.structural.incidence import incidence
 from spn.structural.liveness import commoner, inapplicable
-from spn.structural.proof import prove, unchanged
+from spn.structural.proof import is_conserved, prove
 from spn.structural.semiflows import Limits as SearchLimits
 from spn.structural.siphons import minimal_siphons
 
@@ -469,7 +469,7 @@ def _refute_invariant(net: Net, p: Property) -> Verdict | None:
     """Refute an invariant that is initially false and that no firing changes."""
     left, right = p.conditions
     gap = add_forms(linear_form(fold(left)), scale_form(linear_form(fold(right)), Fraction(-1)))
-    if gap is None or not unchanged(incidence(net), gap[0]):
+    if gap is None or not is_conserved(incidence(net), gap[0]):
         return None
     initial = {q.name: q.initial for q in net.places}
     if sum((w * initial[place] for place, w in gap[0].items()), gap[1]) == 0:

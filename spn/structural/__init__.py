@@ -1,3 +1,1 @@
-"""What a net's arcs alone say about it: flows, bounds, siphons and traps, conflicts, classes, and
-bounds on throughput.
-"""
+"""Structural analysis: invariants, bounds, siphons, traps, conflicts and net classes."""

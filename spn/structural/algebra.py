@@ -1,6 +1,7 @@
-"""Exact sparse linear algebra over the integers: rank and kernel by fraction-free elimination
-(Bareiss 1968, here with the common divisor of a row taken out instead of the previous pivot, which
-keeps sparse rows small).
+"""Exact sparse rank and null space computation over the integers.
+
+Elimination is fraction-free (Bareiss 1968). Rows are divided by their greatest common divisor
+instead of the previous pivot, which keeps the entries of sparse rows small.
 """
 
 from __future__ import annotations
@@ -11,107 +12,106 @@ from collections.abc import Iterable, Mapping
 from spn.structural.incidence import Vector
 
 Row = dict[int, int]
-SPEED = 5_000_000  # steps that count as a second
+STEPS_PER_SECOND = 5_000_000  # steps that count as a second
 ENTRY = 4  # steps for an entry of a vector; a place of a set takes one
 
 
-class TooLong(Exception):
-    """The time given is over; never seen by callers of the package."""
+class StepLimitError(Exception):
+    """The step budget is exhausted. Handled within this package."""
 
 
-class Clock:
-    """A limit on computing, in seconds of a processor that takes SPEED steps in each. Steps are
-    counted, not timed, so that what is found depends on the net alone, not on the machine nor on
-    what else it does.
+class StepBudget:
+    """A deterministic work budget, in nominal seconds of ``STEPS_PER_SECOND`` steps.
+
+    Counting steps makes results independent of the machine and its load.
     """
 
     def __init__(self, seconds: float) -> None:
-        self.left = seconds * SPEED
+        self.left = seconds * STEPS_PER_SECOND
 
     def spend(self, steps: int) -> None:
-        """Take so many steps; raises TooLong where no more are left."""
+        """Deduct steps; raise :class:`StepLimitError` if the budget is exhausted."""
         self.left -= steps
         if self.left < 0:
-            raise TooLong
+            raise StepLimitError
 
 
 def primitive(row: Mapping[int, int]) -> Row:
-    """The row without zeros, divided by the greatest common divisor of its entries."""
-    kept = {k: v for k, v in row.items() if v}
-    divisor = math.gcd(*kept.values())
-    return kept if divisor <= 1 else {k: v // divisor for k, v in kept.items()}
+    """Drop the zeros of a row and divide it by its greatest common divisor."""
+    nonzero = {k: v for k, v in row.items() if v}
+    divisor = math.gcd(*nonzero.values())
+    return nonzero if divisor <= 1 else {k: v // divisor for k, v in nonzero.items()}
 
 
-def combined(x: Vector, a: int, y: Vector, b: int) -> Row:
-    """a x + b y, primitive."""
+def linear_combination(x: Vector, a: int, y: Vector, b: int) -> Row:
+    """Return the primitive vector in the direction of a x + b y."""
     total = {k: a * v for k, v in x.items()} if a != 1 else dict(x)
     for k, v in y.items():
         total[k] = total.get(k, 0) + b * v
     return primitive(total)
 
 
-def reduced(rows: Iterable[Vector], clock: Clock) -> dict[int, Row]:
-    """Rows that span the same space, each by its pivot; no other row has an entry in a pivot's
-    column. Raises TooLong.
-    """
-    found: dict[int, Row] = {}
+def row_reduce(rows: Iterable[Vector], clock: StepBudget) -> dict[int, Row]:
+    """Compute the reduced row echelon form, keyed by pivot; may raise :class:`StepLimitError`."""
+    echelon: dict[int, Row] = {}
     users: dict[int, set[int]] = {}  # column -> pivots of the rows with an entry there
-    for given in sorted(rows, key=len):
-        clock.spend(ENTRY * len(given))
-        row = primitive(given)
-        for pivot in [k for k in row if k in found]:
-            row = _without(row, found[pivot], pivot, clock)
+    for original in sorted(rows, key=len):
+        clock.spend(ENTRY * len(original))
+        row = primitive(original)
+        for pivot in [k for k in row if k in echelon]:
+            row = _eliminate(row, echelon[pivot], pivot, clock)
         if not row:
             continue
         pivot = min(row, key=lambda k: (abs(row[k]), len(users.get(k, ())), k))
         for other in sorted(users.get(pivot, ())):
-            old = found[other]
-            found[other] = _without(old, row, pivot, clock)
-            _moved(users, other, old, found[other])
-        found[pivot] = row
-        _moved(users, pivot, {}, row)
-    return found
+            old = echelon[other]
+            echelon[other] = _eliminate(old, row, pivot, clock)
+            _update_column_index(users, other, old, echelon[other])
+        echelon[pivot] = row
+        _update_column_index(users, pivot, {}, row)
+    return echelon
 
 
-def _without(row: Row, by: Row, pivot: int, clock: Clock) -> Row:
-    """The row with its entry at a pivot removed by a multiple of another."""
+def _eliminate(row: Row, by: Row, pivot: int, clock: StepBudget) -> Row:
+    """Eliminate the pivot entry of ``row`` with a multiple of ``by``."""
     a, b = by[pivot], row[pivot]
     divisor = math.gcd(a, b)
     a, b = a // divisor, b // divisor
     clock.spend(ENTRY * (len(row) + len(by)) * _words(a * b))
-    return combined(row, abs(a), by, -b if a > 0 else b)
+    return linear_combination(row, abs(a), by, -b if a > 0 else b)
 
 
 def _words(number: int) -> int:
-    """How many words of a processor an integer takes."""
+    """Return the size of an integer in 64-bit words."""
     return 1 + number.bit_length() // 64
 
 
-def _moved(users: dict[int, set[int]], pivot: int, old: Row, new: Row) -> None:
+def _update_column_index(users: dict[int, set[int]], pivot: int, old: Row, new: Row) -> None:
     for k in old.keys() - new.keys():
         users[k].discard(pivot)
     for k in new.keys() - old.keys():
         users.setdefault(k, set()).add(pivot)
 
 
-def kernel(rows: Iterable[Vector], variables: Iterable[int], clock: Clock) -> list[Row]:
-    """A basis of the vectors orthogonal to all rows, primitive and whole, the first entry positive:
-    one a variable that is no pivot, so that it is a basis over the rationals. Raises TooLong.
+def kernel(rows: Iterable[Vector], variables: Iterable[int], clock: StepBudget) -> list[Row]:
+    """Return a basis of the rational null space; may raise :class:`StepLimitError`.
+
+    There is one primitive integer vector per free variable, with a positive first entry.
     """
-    found = reduced(rows, clock)
+    echelon = row_reduce(rows, clock)
     at: dict[int, list[int]] = {}
-    for pivot, row in found.items():
+    for pivot, row in echelon.items():
         for k in row:
             if k != pivot:
                 at.setdefault(k, []).append(pivot)
     basis = []
     for free in variables:
-        if free in found:
+        if free in echelon:
             continue
         pivots = at.get(free, ())
-        scale = math.lcm(*(abs(found[p][p]) for p in pivots))
+        scale = math.lcm(*(abs(echelon[p][p]) for p in pivots))
         clock.spend(ENTRY * (1 + len(pivots)) * _words(scale))
-        vector = {free: scale, **{p: -found[p][free] * (scale // found[p][p]) for p in pivots}}
+        vector = {free: scale, **{p: -echelon[p][free] * (scale // echelon[p][p]) for p in pivots}}
         basis.append(_positive_first(primitive(vector)))
     return basis
 

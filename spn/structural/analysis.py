@@ -1,4 +1,4 @@
-"""All that the structure of a net says, in one record."""
+"""Entry points of structural analysis."""
 
 from __future__ import annotations
 
@@ -10,20 +10,20 @@ from spn.core.errors import AnalysisError, make_error
 from spn.core.keywords import strict_keywords
 from spn.core.net.model import Net
 from spn.structural import semiflows as search
-from spn.structural.algebra import Clock, TooLong, kernel, reduced
+from spn.structural.algebra import StepBudget, StepLimitError, kernel, row_reduce
 from spn.structural.bounds import place_bounds
 from spn.structural.classes import classes, obstacles, restrictions
 from spn.structural.conflicts import ConflictSet, conflict_sets
 from spn.structural.incidence import Incidence, Vector, incidence
 from spn.structural.lint import confusions
 from spn.structural.liveness import Commoner, commoner, inapplicable
-from spn.structural.lp import moving_certificate, positive_certificate
+from spn.structural.lp import alternative_certificate, positive_certificate
 from spn.structural.product_form import ProductForm, product_form
 from spn.structural.proof import weighted_sum
 from spn.structural.siphons import Places, Sets, minimal_siphons, minimal_traps
 from spn.structural.throughput import ThroughputBound, throughput_bounds
 
-SHOWN = 12  # invariants, and terms of one, in the short form
+MAX_LISTED = 12  # invariants, and terms of one, in the short form
 
 
 class HasNet(Protocol):
@@ -33,9 +33,10 @@ class HasNet(Protocol):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Flows:
-    """Weightings by name. ``minimal``: the minimal semiflows, all of them where ``stopped`` is
-    empty, else none. ``basis``: of the vector space of all flows, with signs; empty where it was
-    too large. ``dimension`` None: not found in time.
+    """P-flows or T-flows, as weights by node name.
+
+    ``minimal`` holds all minimal semiflows, or none if ``stopped`` gives a reason. ``basis`` spans
+    the signed flows. If it is too costly to compute, it is empty and ``dimension`` is None.
     """
 
     minimal: tuple[Mapping[str, int], ...]
@@ -54,15 +55,39 @@ class Invariant:
 
 @dataclass(frozen=True, slots=True, kw_only=True, repr=False)
 class Structure:
-    """What the structure of a net says, whatever its rates. True and False are proved (with a
-    certificate that was verified in whole numbers), None is not known.
+    """Structural properties of a net, as returned by :func:`structure`.
 
-    ``invariants``: one for each minimal P-semiflow, or for each basis vector where those are too
-    many. ``bounds``: by place, None where the structure gives none. ``bounded``: every initial
-    marking leaves every place bounded. ``conservative``: some weighting of all places is constant.
-    ``consistent``, ``repetitive``: some firing count with every transition gives back the marking,
-    or at least as much; both are None where multiplicities vary. ``remarks``: what of this holds
-    with which features of the net.
+    True and False are backed by certificates verified in integer arithmetic. None means unknown.
+
+    Attributes
+    ----------
+    rank : int or None
+        Rank of the incidence matrix.
+    p_flows, t_flows : Flows
+        Place and transition flows.
+    invariants : tuple of Invariant
+        One per minimal P-semiflow, or per basis vector if there are too many semiflows.
+    bounds : mapping of str to int or None
+        Upper bound on the token count of each place.
+    bounded : bool or None
+        Whether the net is bounded for every initial marking.
+    conservative : bool or None
+        Whether a positive weighting of all places is invariant.
+    consistent, repetitive : bool or None
+        Whether a positive firing count vector reproduces (consistent) or covers (repetitive) the
+        marking. None if multiplicities depend on the marking.
+    classes : tuple of str
+        Net classes, such as "free choice".
+    siphons, traps : Sets
+        Minimal siphons and traps.
+    commoner : Commoner
+        The siphon-trap property and its consequences.
+    conflicts, confusions : tuple
+        Extended conflict sets, and triples of immediate transitions in confusion.
+    product_form : ProductForm
+        Whether a product-form stationary distribution was recognised.
+    remarks : tuple of str
+        Caveats for extensions such as inhibitor arcs.
     """
 
     net: Net
@@ -85,18 +110,20 @@ class Structure:
     remarks: tuple[str, ...]
 
     def __repr__(self) -> str:
-        """Classes, invariants and bounds in a few lines; `spn structure` prints all."""
+        """Summarise the classes, invariants and places without a bound."""
         lines = [f"structure of {self.net.name}: {', '.join(self.classes) or 'not ordinary'}"]
-        for i in self.invariants[:SHOWN]:
+        for i in self.invariants[:MAX_LISTED]:
             lines.append(
-                f"  {weighted_sum(list(i.weights), dict(enumerate(i.weights.values())), SHOWN)} "
+                "  "
+                f"{weighted_sum(list(i.weights), dict(enumerate(i.weights.values())), MAX_LISTED)} "
                 f"= {i.total}"
             )
-        left = len(self.invariants) - SHOWN
+        left = len(self.invariants) - MAX_LISTED
         unbounded = [p for p, b in self.bounds.items() if b is None]
         lines += [f"  … {left} more invariants"] * (left > 0)
         lines += [
-            f"no bound: {', '.join(unbounded[:SHOWN])}{', …' if len(unbounded) > SHOWN else ''}"
+            f"no bound: {', '.join(unbounded[:MAX_LISTED])}"
+            f"{', …' if len(unbounded) > MAX_LISTED else ''}"
         ] * bool(unbounded)
         return "\n".join(lines)
 
@@ -104,7 +131,7 @@ class Structure:
         return tuple(self.net.places[p].name for p in sorted(places))
 
     def to_dict(self) -> dict[str, Any]:
-        """Plain data for JSON."""
+        """Convert to JSON-compatible data."""
         return {
             "model": self.net.name,
             "places": len(self.net.places),
@@ -141,8 +168,8 @@ class Structure:
             "remarks": list(self.remarks),
         }
 
-    def _sets(self, found: Sets) -> dict[str, Any]:
-        return {"sets": [list(self.names(s)) for s in found.sets], "stopped": found.stopped}
+    def _sets(self, minimal: Sets) -> dict[str, Any]:
+        return {"sets": [list(self.names(s)) for s in minimal.sets], "stopped": minimal.stopped}
 
 
 def _flows_dict(flows: Flows) -> dict[str, Any]:
@@ -156,12 +183,36 @@ def _flows_dict(flows: Flows) -> dict[str, Any]:
 
 @strict_keywords
 def structure(model: Net | HasNet, *, most: int = 2_000, seconds: float = 5.0) -> Structure:
-    """What the structure of a model or net says: invariants, bounds, siphons and traps, conflicts,
-    classes.
+    """Analyse the structure of a net without building its state space.
 
-    ``most`` and ``seconds`` limit each search for minimal semiflows, siphons and traps, which can
-    be exponentially many: where one stops, the record says so, and a basis of the flows stands in
-    for the minimal ones. AnalysisError E0682 for limits that are not positive.
+    Parameters
+    ----------
+    model : Model or Net
+        The net to analyse.
+    most : int, default 2000
+        Maximum number of minimal semiflows, siphons or traps, which can be exponentially many.
+    seconds : float, default 5
+        Work limit of each search, in nominal seconds that do not depend on the machine.
+
+    Returns
+    -------
+    Structure
+        Searches that reach a limit are marked as stopped, and a basis replaces the semiflows.
+
+    Raises
+    ------
+    AnalysisError
+        If a limit is not positive (E0682).
+
+    Examples
+    --------
+    >>> builder = spn.NetBuilder()
+    >>> builder.place("up", 3)
+    >>> builder.place("down")
+    >>> builder.timed("fail", "up", "down", rate=1)
+    >>> builder.timed("repair", "down", "up", rate=2)
+    >>> spn.structure(builder.build()).invariants
+    (Invariant(weights={'up': 1, 'down': 1}, total=3),)
     """
     if isinstance(most, bool) or not isinstance(most, int) or most < 1 or not seconds > 0:
         raise make_error(
@@ -196,17 +247,42 @@ def structure(model: Net | HasNet, *, most: int = 2_000, seconds: float = 5.0) -
 
 @strict_keywords
 def bounds(model: Net | HasNet, *transitions: str) -> tuple[ThroughputBound, ...]:
-    """Lower and upper bounds on the throughput of transitions (all of them, or those named), in
-    firings per second, from mean times and the structure alone: no state space is built. See
-    :mod:`spn.structural.throughput`.
+    """Bound throughputs by linear programming, from the structure and mean firing times.
+
+    See :mod:`spn.structural.throughput` for the constraints and references.
+
+    Parameters
+    ----------
+    model : Model or Net
+        The net to analyse. No state space is built.
+    *transitions : str
+        Transitions to bound. Defaults to all.
+
+    Returns
+    -------
+    tuple of ThroughputBound
+        Lower and upper bounds in firings per second.
+
+    Raises
+    ------
+    AnalysisError
+        If a transition is unknown, the net is too large or the program cannot be solved (E0681).
+
+    Examples
+    --------
+    >>> builder = spn.NetBuilder()
+    >>> builder.place("idle", 3)
+    >>> builder.timed("work", "idle", "idle", 0.5, servers=2)
+    >>> round(spn.bounds(builder.build(), "work")[0].upper, 6)
+    4.0
     """
     net = net_of(model)
-    known = (
+    deadlock_free = (
         not inapplicable(net)
         and commoner(net, minimal_siphons(net, search.Limits(most=500, seconds=1.0))).deadlock_free
         is True
     )
-    return throughput_bounds(net, transitions or None, deadlock_free=known)
+    return throughput_bounds(net, transitions or None, deadlock_free=deadlock_free)
 
 
 def net_of(model: Net | HasNet) -> Net:
@@ -221,22 +297,22 @@ def net_of(model: Net | HasNet) -> Net:
 
 def _rank(matrix: Incidence, seconds: float) -> int | None:
     try:
-        return len(reduced([c.changes for c in matrix.columns], Clock(seconds)))
-    except TooLong:
+        return len(row_reduce([c.changes for c in matrix.columns], StepBudget(seconds)))
+    except StepLimitError:
         return None
 
 
 def _place_flows(matrix: Incidence, limits: search.Limits) -> Flows:
-    found = search.place_semiflows(matrix, limits)
+    rays = search.place_semiflows(matrix, limits)
     return _flows(
-        found, [c.changes for c in matrix.columns], range(len(matrix.places)), matrix.places, limits
+        rays, [c.changes for c in matrix.columns], range(len(matrix.places)), matrix.places, limits
     )
 
 
 def _transition_flows(matrix: Incidence, limits: search.Limits) -> Flows:
-    found = search.transition_semiflows(matrix, limits)
+    rays = search.transition_semiflows(matrix, limits)
     return _flows(
-        found,
+        rays,
         search.transition_rows(matrix),
         search.constant_transitions(matrix),
         matrix.transitions,
@@ -245,27 +321,27 @@ def _transition_flows(matrix: Incidence, limits: search.Limits) -> Flows:
 
 
 def _flows(
-    found: search.Rays,
+    rays: search.Rays,
     rows: Sequence[Vector],
     variables: Sequence[int],
     names: Sequence[str],
     limits: search.Limits,
 ) -> Flows:
     try:
-        basis = kernel(rows, variables, Clock(limits.seconds))
-    except TooLong:
+        basis = kernel(rows, variables, StepBudget(limits.seconds))
+    except StepLimitError:
         return Flows(
-            minimal=_named(found.vectors, names), stopped=found.stopped, basis=(), dimension=None
+            minimal=_by_name(rays.vectors, names), stopped=rays.stopped, basis=(), dimension=None
         )
     return Flows(
-        minimal=_named(found.vectors, names),
-        stopped=found.stopped,
-        basis=_named(basis, names),
+        minimal=_by_name(rays.vectors, names),
+        stopped=rays.stopped,
+        basis=_by_name(basis, names),
         dimension=len(basis),
     )
 
 
-def _named(vectors: Sequence[Vector], names: Sequence[str]) -> tuple[dict[str, int], ...]:
+def _by_name(vectors: Sequence[Vector], names: Sequence[str]) -> tuple[dict[str, int], ...]:
     return tuple({names[k]: v for k, v in sorted(y.items())} for y in vectors)
 
 
@@ -278,50 +354,52 @@ def _invariants(net: Net, flows: Flows) -> tuple[Invariant, ...]:
 
 
 def _behaviour(matrix: Incidence) -> dict[str, bool | None]:
-    """Boundedness and the like, each with a certificate for it or against it."""
+    """Decide boundedness, conservativeness, consistency and repetitiveness by certificates."""
     columns = [c.changes for c in matrix.columns]
     rows = matrix.by_place()
     n, m = len(matrix.places), len(columns)
     varies = bool(matrix.varying)
 
-    def decided(yes: object, no: object) -> bool | None:
+    def verdict(yes: object, no: object) -> bool | None:
         return True if yes is not None else False if no is not None and not varies else None
 
     return {
-        "bounded": decided(
+        "bounded": verdict(
             positive_certificate(columns, n, rising=-1),
-            moving_certificate(rows, m, rising=1, signed=False),
+            alternative_certificate(rows, m, rising=1, signed=False),
         ),
-        "conservative": decided(
-            positive_certificate(columns, n), moving_certificate(rows, m, rising=1, signed=True)
+        "conservative": verdict(
+            positive_certificate(columns, n),
+            alternative_certificate(rows, m, rising=1, signed=True),
         ),
         "consistent": None
         if varies
-        else decided(
-            positive_certificate(rows, m), moving_certificate(columns, n, rising=-1, signed=True)
+        else verdict(
+            positive_certificate(rows, m),
+            alternative_certificate(columns, n, rising=-1, signed=True),
         ),
         "repetitive": None
         if varies
-        else decided(
+        else verdict(
             positive_certificate(rows, m, rising=1),
-            moving_certificate(columns, n, rising=-1, signed=False),
+            alternative_certificate(columns, n, rising=-1, signed=False),
         ),
     }
 
 
 def _remarks(net: Net, matrix: Incidence) -> tuple[str, ...]:
-    """What holds with the features that plain nets do not have."""
-    found = []
+    """Explain how extensions of place/transition nets qualify the results."""
+    remarks = []
     special = obstacles(net)
     if special:
-        found.append(
+        remarks.append(
             f"with {', '.join(special)} the place invariants and bounds hold (such features "
             "disable firings, or are counted in), siphons "
             "stay empty and traps marked; the classes speak of input and output arcs alone, and "
             "theorems on liveness are not used"
         )
     if "inhibitor arcs" in special or "guards" in special or "capacities" in special:
-        found.append(
+        remarks.append(
             "transition invariants say what gives back a marking, not that it can fire; a place "
             "may be bounded in other ways"
         )
@@ -329,14 +407,14 @@ def _remarks(net: Net, matrix: Incidence) -> tuple[str, ...]:
         names = ", ".join(matrix.transitions[t] for t in sorted(matrix.varying)[:5]) + (
             ", …" if len(matrix.varying) > 5 else ""
         )
-        found.append(
+        remarks.append(
             f"{names}: no constant change (flush arcs or marking-dependent multiplicities); the "
             "place invariants listed hold whatever the "
             "amounts are, and the transition invariants are those without these transitions"
         )
     limits = restrictions(net)
     if limits:
-        found.append(
+        remarks.append(
             f"the net has {', '.join(limits)}: liveness is not concluded from siphons and traps"
         )
-    return tuple(found)
+    return tuple(remarks)

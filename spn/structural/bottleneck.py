@@ -1,19 +1,16 @@
-"""Asymptotic bounds: where the flows of a net have fixed ratios, who is busy longest, and what the
-tokens allow.
+"""Asymptotic (bottleneck) bounds for nets with fixed visit ratios.
 
-Flow balance and the weights of immediates (and the rates of clocks) in equal conflict may leave one
-solution v up to a factor: the *visits*, here relative to one transition. Then the *demand* of a
-timed transition is its visits times its mean time, and for the throughput X of the reference
-(Denning and Buzen 1978, ACM Comput. Surv. 10, 225; Campos and Silva 1992, IEEE Trans. Softw. Eng.
-18, 743)
+Flow balance and the routing within equal conflicts may determine the visit ratios relative to a
+reference transition. The *demand* of a timed transition is its visit ratio times its mean firing
+time. The throughput X of the reference then satisfies:
 
-- X <= servers / demand of every transition; the least of these is the *bottleneck*;
-- X <= y . m0 / sum over places of y_p * (the most that a transition taking from p holds there, a_p
-  * demand) for every place invariant y.
+- X <= servers / demand for every transition. The minimiser is the *bottleneck*.
+- X <= y . m0 / sum of y_p h_p for every P-semiflow y, where h_p is the largest product of arc
+  multiplicity and demand among the consumers of p.
 
-Both follow from the linear program of :mod:`spn.structural.throughput`, which is as sharp or
-sharper; these are the ones to read. Transitions whose running clocks have no fixed relation to
-their throughput (see there) have no demand.
+See Denning and Buzen 1978, ACM Comput. Surv. 10, 225, and Campos and Silva 1992, IEEE Trans. Softw.
+Eng. 18, 743. The linear program in :mod:`spn.structural.throughput` is at least as tight, but
+harder to interpret. Transitions that may lose work have no demand.
 """
 
 from __future__ import annotations
@@ -25,7 +22,7 @@ from fractions import Fraction
 
 from spn.core.expr.nodes import Number
 from spn.core.net.model import INFINITE, Immediate, Net, Timed, place_index, timed_transitions
-from spn.structural.algebra import Clock, TooLong, kernel
+from spn.structural.algebra import StepBudget, StepLimitError, kernel
 from spn.structural.bounds import place_bounds
 from spn.structural.conflicts import condition
 from spn.structural.incidence import incidence
@@ -37,9 +34,7 @@ LIMITS = Limits(most=500, seconds=1.0)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Population:
-    """A place invariant, by weights and total, and the throughput of the reference that its tokens
-    allow.
-    """
+    """A place invariant and the bound that it imposes on the reference throughput."""
 
     weights: Mapping[str, int]
     total: int
@@ -48,10 +43,11 @@ class Population:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Asymptotic:
-    """``visits`` of all transitions for one firing of ``reference``, ``demands`` in seconds of
-    those that have one, ``saturation`` the throughput of the reference at which ``bottleneck`` is
-    always busy (infinite and empty where none can be), ``populations`` sharpest first, ``upper``
-    the least of all.
+    """Asymptotic bounds on the throughput of ``reference``.
+
+    ``visits`` and ``demands`` (seconds) are per firing of the reference. ``saturation`` is the
+    throughput at which ``bottleneck`` is always busy, or infinite if there is no bottleneck.
+    ``populations`` is sorted tightest first, and ``upper`` is the minimum of all bounds.
     """
 
     reference: str
@@ -64,9 +60,10 @@ class Asymptotic:
 
 
 def asymptotic(net: Net, reference: str | None = None) -> Asymptotic | None:
-    """The asymptotic bounds relative to a transition (the first timed one that fires at all); None
-    where the ratios of flows are not fixed, multiplicities vary, or a place is not known to be
-    bounded.
+    """Compute asymptotic bounds, by default for the first visited timed transition.
+
+    Returns None unless visit ratios are unique, multiplicities are constant and all places have a
+    structural bound.
     """
     visits = _visits(net)
     chosen = reference or next(
@@ -79,7 +76,7 @@ def asymptotic(net: Net, reference: str | None = None) -> Asymptotic | None:
     demands = {
         t.name: relative[t.name] * s
         for t in net.transitions
-        if (s := _demanded(net, t)) is not None
+        if (s := _service_time(net, t)) is not None
     }
     busy = [
         (t.servers / d, t.name)
@@ -100,10 +97,8 @@ def asymptotic(net: Net, reference: str | None = None) -> Asymptotic | None:
     )
 
 
-def _demanded(net: Net, t: Timed | Immediate) -> float | None:
-    """The mean time of a transition whose running clocks number throughput times mean time; None
-    for any other.
-    """
+def _service_time(net: Net, t: Timed | Immediate) -> float | None:
+    """Return the mean firing time if busy servers = throughput * mean time, else None."""
     if isinstance(t, Immediate):
         return None
     mean = mean_time(t)
@@ -119,8 +114,10 @@ def _visits(net: Net) -> dict[str, Fraction] | None:
     ):
         return None
     try:
-        basis = kernel([*matrix.by_place(), *_ratios(net)], range(len(net.transitions)), Clock(1.0))
-    except TooLong:
+        basis = kernel(
+            [*matrix.by_place(), *_ratios(net)], range(len(net.transitions)), StepBudget(1.0)
+        )
+    except StepLimitError:
         return None
     if len(basis) != 1 or min(basis[0].values()) < 0:
         return None
@@ -128,7 +125,7 @@ def _visits(net: Net) -> dict[str, Fraction] | None:
 
 
 def _ratios(net: Net) -> list[dict[int, int]]:
-    """x_u / r_u = x_v / r_v for transitions in equal conflict, r their weights or rates."""
+    """Build the equations x_u / r_u = x_v / r_v for equal conflicts with weights or rates r."""
     first: dict[object, tuple[int, Fraction]] = {}
     rows = []
     for k, t in enumerate(net.transitions):
@@ -144,33 +141,31 @@ def _ratios(net: Net) -> list[dict[int, int]]:
 
 
 def _rate(net: Net, t: Timed | Immediate) -> Fraction | None:
-    """The weight of an immediate, the rate of a clock whose work is never lost; None where it is
-    not fixed.
-    """
+    """Return the constant weight or work-conserving rate of a transition, or None."""
     if isinstance(t, Immediate):
         return Fraction(t.weight.value) if isinstance(t.weight, Number) else None
-    mean = _demanded(net, t)
+    mean = _service_time(net, t)
     return 1 / Fraction(repr(mean)) if mean else None
 
 
 def _populations(net: Net, demands: Mapping[str, float]) -> tuple[Population, ...]:
     index = place_index(net)
-    # tokens of each place that are in service, for one firing of the reference a second
+    # Tokens in service in each place, per unit of reference throughput.
     held = [0.0] * len(net.places)
     for t in net.transitions:
         for p, a in inputs(t, index).items():
             if t.name in demands and a is not None:
                 held[p] = max(held[p], a * demands[t.name])
-    found = []
+    populations = []
     for y in place_semiflows(incidence(net), LIMITS).vectors:
         total = sum(w * net.places[p].initial for p, w in y.items())
         need = sum(w * held[p] for p, w in y.items())
         if need > 0:
-            found.append(
+            populations.append(
                 Population(
                     weights={net.places[p].name: w for p, w in y.items()},
                     total=total,
                     upper=total / need,
                 )
             )
-    return tuple(sorted(found, key=lambda q: q.upper))
+    return tuple(sorted(populations, key=lambda q: q.upper))

@@ -1,15 +1,14 @@
-"""Upper bounds on the tokens of places, from the structure alone: right whatever the rates.
+"""Structural upper bounds on token counts, valid for any timing.
 
-A weighting of places, none negative, whose weighted sum of tokens no firing raises bounds every
-place it weighs. The cheap ones are found as extreme rays (:mod:`spn.structural.semiflows`); the
-best one for a place is the dual of the linear program "most tokens in p among the solutions of the
-state equation" (Colom and Silva 1990, LNCS 483, 79; Silva, Teruel and Colom 1998, LNCS 1491, 309),
-accepted once it verifies in integers. Inhibitors, guards of the form ``#p < k`` and capacities
-bound a place too, and an immediate transition that goes first and needs nothing but k tokens of it.
+A non-negative place weighting whose sum never increases bounds every place in its support. Cheap
+weightings are extreme rays (:mod:`spn.structural.semiflows`). The best one for a place is the dual
+solution of maximising its marking subject to the state equation (Colom and Silva 1990, LNCS 483,
+79; Silva, Teruel and Colom 1998, LNCS 1491, 309), and is verified in integers. Further bounds come
+from inhibitors, guards such as ``#p < k``, capacities, and higher-priority immediates that depend
+on a single place.
 
-All of it holds with inhibitors, tests, guards, capacities, priorities, flush arcs and
-marking-dependent multiplicities: see :mod:`spn.structural.incidence`. That a place has no
-structural bound does not mean that it is unbounded from this initial marking.
+The bounds hold for all net extensions; see :mod:`spn.structural.incidence`. A place without a
+structural bound may still be bounded from the given initial marking.
 """
 
 from __future__ import annotations
@@ -23,7 +22,7 @@ from spn.core.expr.nodes import Binary, BinaryOp, Node, Number, Tokens
 from spn.core.net.model import ArcKind, Immediate, Net, Transition
 from spn.structural.algebra import product
 from spn.structural.incidence import Incidence, Vector, constant, incidence
-from spn.structural.lp import minimum, whole
+from spn.structural.lp import integer_candidates, minimum
 from spn.structural.semiflows import Limits, extreme_rays
 
 QUICK = Limits(most=1_000, seconds=0.5)
@@ -32,7 +31,7 @@ MAX_PROGRAMS = 400  # places for which a linear program is solved
 
 @dataclass(frozen=True, slots=True)
 class Flow:
-    """Weights of places, and the sum of weighted tokens that no firing raises."""
+    """A place weighting whose token sum never exceeds ``total``."""
 
     weights: Mapping[str, int]
     total: int
@@ -40,8 +39,9 @@ class Flow:
 
 @dataclass(frozen=True, slots=True)
 class Bounds:
-    """``most`` maps places to the most tokens they can hold; a place that is not in it has no known
-    bound. ``complete`` is False where the search for flows was given up.
+    """Upper bounds by place name; places without a bound are absent from ``most``.
+
+    ``complete`` is False if the search for flows was abandoned.
     """
 
     most: Mapping[str, int]
@@ -50,34 +50,30 @@ class Bounds:
 
 
 def bounds(net: Net) -> Bounds:
-    """Upper bounds from flows, inhibitors, guards and capacities, in a fraction of a second and
-    without a linear program.
-    """
-    found = flows(net)
+    """Compute quick bounds from flows, inhibitors, guards and capacities, without an LP."""
+    invariants = flows(net)
     most = {p.name: p.capacity for p in net.places if p.capacity is not None}
-    for flow in found or ():
+    for flow in invariants or ():
         for place, w in flow.weights.items():
             most[place] = min(most.get(place, flow.total // w), flow.total // w)
-    for place, limit in _self_limited(net):
+    for place, limit in _local_bounds(net):
         most[place] = min(most.get(place, limit), limit)
-    return Bounds(most, found or (), found is not None)
+    return Bounds(most, invariants or (), invariants is not None)
 
 
 def place_bounds(net: Net, *, best: bool = True) -> tuple[int | None, ...]:
-    """The most tokens that each place can hold, in the order of the net, None where the structure
-    gives no bound.
+    """Return an upper bound or None for each place, in net order.
 
-    The best of :func:`bounds` and of the state equation, or, with ``best`` False, that of the state
-    equation only where :func:`bounds` gives none (a linear program a place is saved). Reachable
-    markings never exceed it; not every bound is reached.
+    This combines :func:`bounds` with the state equation. If ``best`` is False, linear programs are
+    solved only for places without a quick bound. Bounds need not be attained.
     """
-    known = bounds(net).most
-    wanted = [i for i, p in enumerate(net.places) if best or p.name not in known]
-    found = {}
-    if wanted and len(wanted) <= MAX_PROGRAMS:
+    quick = bounds(net).most
+    targets = [i for i, p in enumerate(net.places) if best or p.name not in quick]
+    lp_bounds = {}
+    if targets and len(targets) <= MAX_PROGRAMS:
         matrix = incidence(net)
-        found = {i: best_bound(matrix, i) for i in wanted}
-    return tuple(_least(known.get(p.name), found.get(i)) for i, p in enumerate(net.places))
+        lp_bounds = {i: best_bound(matrix, i) for i in targets}
+    return tuple(_least(quick.get(p.name), lp_bounds.get(i)) for i, p in enumerate(net.places))
 
 
 def _least(*values: int | None) -> int | None:
@@ -85,10 +81,8 @@ def _least(*values: int | None) -> int | None:
 
 
 def best_bound(matrix: Incidence, place: int) -> int | None:
-    """The bound that the state equation gives for one place, with a verified weighting; None where
-    there is none.
-    """
-    weights = falling_weights(matrix, place)
+    """Return the verified state-equation bound of one place, or None."""
+    weights = nonincreasing_weights(matrix, place)
     return (
         None
         if weights is None
@@ -96,18 +90,16 @@ def best_bound(matrix: Incidence, place: int) -> int | None:
     )
 
 
-def falling_weights(matrix: Incidence, place: int) -> dict[int, int] | None:
-    """Weights y >= 0 with y(place) > 0 that no firing raises, with the least y . m0 / y(place);
-    verified, or None.
-    """
+def nonincreasing_weights(matrix: Incidence, place: int) -> dict[int, int] | None:
+    """Find verified non-increasing weights y >= 0 that minimise y . m0 / y[place], or None."""
     n = len(matrix.places)
     changes = _distinct(matrix)
     low, high = [0.0] * n, [math.inf] * n
     low[place] = high[place] = 1.0
     cost = {p: float(k) for p, k in enumerate(matrix.initial) if k}
     rows = [{p: float(v) for p, v in c.items()} for c in changes]
-    found = minimum(cost, n, at_most=rows, limits=[0.0] * len(rows), low=low, high=high)
-    for y in whole(found.x) if found.x is not None else ():
+    solution = minimum(cost, n, at_most=rows, limits=[0.0] * len(rows), low=low, high=high)
+    for y in integer_candidates(solution.x) if solution.x is not None else ():
         if y.get(place, 0) > 0 and min(y.values()) > 0 and all(product(y, c) <= 0 for c in changes):
             return y
     return None
@@ -126,19 +118,17 @@ def _distinct(matrix: Incidence) -> list[dict[int, int]]:
 
 
 def flows(net: Net) -> tuple[Flow, ...] | None:
-    """Minimal weightings of places whose sum no firing raises; None where they are too many to be
-    worth it.
+    """Return minimal non-increasing place weightings, or None if there are too many.
 
-    Columns that only take are left out, since a sum they lower is bounded as well; where an amount
-    that varies moves tokens from place to place, the sum may fall too.
+    Columns that only remove tokens are ignored. Marking-dependent columns may lower the sum.
     """
     matrix = incidence(net)
     n = len(matrix.places)
-    found = extreme_rays(_equations(matrix, n), range(n + len(matrix.columns)), QUICK)
-    if found.stopped:
+    rays = extreme_rays(_equations(matrix, n), range(n + len(matrix.columns)), QUICK)
+    if rays.stopped:
         return None
-    kept = [{p: w for p, w in y.items() if p < n} for y in found.vectors]
-    return tuple(_flow(matrix, y) for y in _minimal(kept))
+    weightings = [{p: w for p, w in y.items() if p < n} for y in rays.vectors]
+    return tuple(_flow(matrix, y) for y in _minimal(weightings))
 
 
 def _equations(matrix: Incidence, n: int) -> Iterator[Vector]:
@@ -149,11 +139,11 @@ def _equations(matrix: Incidence, n: int) -> Iterator[Vector]:
 
 
 def _minimal(vectors: Iterable[dict[int, int]]) -> list[dict[int, int]]:
-    kept: list[dict[int, int]] = []
+    weightings: list[dict[int, int]] = []
     for y in sorted(vectors, key=len):
-        if y and not any(other.keys() <= y.keys() for other in kept):
-            kept.append(y)
-    return kept
+        if y and not any(other.keys() <= y.keys() for other in weightings):
+            weightings.append(y)
+    return weightings
 
 
 def _flow(matrix: Incidence, y: Mapping[int, int]) -> Flow:
@@ -166,11 +156,9 @@ def _flow(matrix: Incidence, y: Mapping[int, int]) -> Flow:
 # --- places that limit themselves -----------------------------------------------------------------
 
 
-def _self_limited(net: Net) -> Iterator[tuple[str, int]]:
-    """Places that nothing fills beyond a limit: every transition that adds tokens is disabled from
-    some number on.
-    """
-    first = _going_first(net)
+def _local_bounds(net: Net) -> Iterator[tuple[str, int]]:
+    """Yield bounds for places whose producers are all disabled above some token count."""
+    first = _preempting_immediates(net)
     producers: dict[str, list[tuple[Transition, int | None]]] = {}
     for t in net.transitions:
         changes = _changes(t)
@@ -185,18 +173,17 @@ def _self_limited(net: Net) -> Iterator[tuple[str, int]]:
                 producers.setdefault(place, []).append((t, gain))
     for p in net.places:
         limits = [
-            _filled(t, p.name, gain, first.get(p.name, ())) for t, gain in producers.get(p.name, ())
+            _bound_after_firing(t, p.name, gain, first.get(p.name, ()))
+            for t, gain in producers.get(p.name, ())
         ]
         if all(limit is not None for limit in limits):
             yield p.name, max([p.initial, *(limit for limit in limits if limit is not None)])
 
 
-def _going_first(net: Net) -> dict[str, list[tuple[int, int]]]:
-    """For each place the tokens with which some immediate transition is enabled, whatever else
-    there is, and its priority.
-    """
+def _preempting_immediates(net: Net) -> dict[str, list[tuple[int, int]]]:
+    """Map each place to (threshold, priority) of the immediates that it alone enables."""
     full = {p.name for p in net.places if p.capacity is not None}
-    found: dict[str, list[tuple[int, int]]] = {}
+    thresholds: dict[str, list[tuple[int, int]]] = {}
     for t in net.transitions:
         needs = [a for a in t.arcs if a.kind not in (ArcKind.OUTPUT, ArcKind.FLUSH)]
         alone = len(needs) == 1 and needs[0].kind is not ArcKind.INHIBITOR
@@ -204,16 +191,14 @@ def _going_first(net: Net) -> dict[str, list[tuple[int, int]]]:
             a.kind is ArcKind.OUTPUT and a.place in full for a in t.arcs
         )
         if isinstance(t, Immediate) and alone and free and (k := constant(needs[0])):
-            found.setdefault(needs[0].place, []).append((k, t.priority))
-    return found
+            thresholds.setdefault(needs[0].place, []).append((k, t.priority))
+    return thresholds
 
 
-def _filled(
+def _bound_after_firing(
     t: Transition, place: str, gain: int | None, first: Iterable[tuple[int, int]]
 ) -> int | None:
-    """The most tokens that a place holds after a firing of a transition that adds ``gain``, where
-    those that go ``first`` have not fired before it.
-    """
+    """Bound a place after ``t`` adds ``gain``, given the immediates that may preempt ``t``."""
     if gain is None:
         return None
     if any(a.kind is ArcKind.FLUSH and a.place == place for a in t.arcs):
@@ -221,14 +206,12 @@ def _filled(
             constant(a) or 0 for a in t.arcs if a.place == place and a.kind is ArcKind.INPUT
         )
     rank = t.priority if isinstance(t, Immediate) else -math.inf
-    before = _least(allowed(t, place), *(k - 1 for k, priority in first if priority > rank))
+    before = _least(enabling_limit(t, place), *(k - 1 for k, priority in first if priority > rank))
     return None if before is None else before + gain
 
 
-def allowed(t: Transition, place: str) -> int | None:
-    """The most tokens of a place with which a transition is enabled, by its inhibitors and its
-    guard; None where there is no limit.
-    """
+def enabling_limit(t: Transition, place: str) -> int | None:
+    """Return the most tokens in a place that ``t``'s inhibitors and guard allow, or None."""
     limits = [
         k - 1
         for a in t.arcs
@@ -237,16 +220,16 @@ def allowed(t: Transition, place: str) -> int | None:
         and (k := constant(a)) is not None
         and k > 0
     ]
-    limits += [limit for name, limit in _guarded(t.guard) if name == place]
+    limits += [limit for name, limit in _guard_bounds(t.guard) if name == place]
     return min(limits, default=None)
 
 
-def _guarded(guard: Node | None) -> Iterator[tuple[str, int]]:
-    """Limits that a guard states: ``#p < 3 and #q == 0``."""
+def _guard_bounds(guard: Node | None) -> Iterator[tuple[str, int]]:
+    """Yield the upper bounds implied by a guard such as ``#p < 3 and #q == 0``."""
     match guard:
         case Binary(op=BinaryOp.AND, left=left, right=right):
-            yield from _guarded(left)
-            yield from _guarded(right)
+            yield from _guard_bounds(left)
+            yield from _guard_bounds(right)
         case Binary(op=op, left=Tokens(place=p), right=Number(value=v)) if op in (
             BinaryOp.LT,
             BinaryOp.LE,
@@ -266,7 +249,7 @@ def _below(v: Fraction | float, *, strict: bool) -> int:
 
 
 def _changes(t: Transition) -> dict[str, int]:
-    """What a firing changes by the arcs that are constant."""
+    """Return the token changes caused by a transition's constant arcs."""
     changes: dict[str, int] = {}
     for arc in t.arcs:
         k = constant(arc)

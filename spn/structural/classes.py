@@ -1,12 +1,9 @@
-"""Classes of nets, by input and output arcs alone, and what takes a net out of reach of their
-theorems.
+"""Structural net classes, and the extensions that invalidate their theorems.
 
-The definitions are those of Murata 1989 (Proc. IEEE 77, 541, section VII) and of Desel and Esparza
-1995 (Free Choice Petri Nets); a net with weights other than 1 is in none of them. Inhibitors, test
-arcs, flush arcs, guards, capacities, priorities, immediate transitions and marking-dependent
-multiplicities are no part of the definitions: :func:`obstacles` and :func:`restrictions` name those
-that a net has, and a theorem that is stated for plain nets is used only where there are none that
-matter to it.
+Definitions follow Murata 1989 (Proc. IEEE 77, 541, section VII) and Desel and Esparza 1995 (Free
+Choice Petri Nets). They consider only input and output arcs, all of weight 1. :func:`obstacles` and
+:func:`restrictions` list the other features of a net, so that callers can check a theorem's
+assumptions.
 """
 
 from __future__ import annotations
@@ -22,14 +19,12 @@ from spn.structural.incidence import constant
 
 @dataclass(frozen=True, slots=True)
 class Arcs:
-    """Inputs and outputs by index: of every transition its places, of every place the transitions
-    that take from it or put into it.
-    """
+    """Presets and postsets of all transitions and places, by index."""
 
     inputs: tuple[frozenset[int], ...]
     outputs: tuple[frozenset[int], ...]
-    takers: tuple[frozenset[int], ...]
-    givers: tuple[frozenset[int], ...]
+    consumers: tuple[frozenset[int], ...]
+    producers: tuple[frozenset[int], ...]
 
 
 def arcs(net: Net) -> Arcs:
@@ -42,40 +37,49 @@ def arcs(net: Net) -> Arcs:
         frozenset(index[a.place] for a in t.arcs if a.kind is ArcKind.OUTPUT)
         for t in net.transitions
     )
-    takers: list[set[int]] = [set() for _ in net.places]
-    givers: list[set[int]] = [set() for _ in net.places]
+    consumers: list[set[int]] = [set() for _ in net.places]
+    producers: list[set[int]] = [set() for _ in net.places]
     for k in range(len(net.transitions)):
         for p in inputs[k]:
-            takers[p].add(k)
+            consumers[p].add(k)
         for p in outputs[k]:
-            givers[p].add(k)
-    return Arcs(inputs, outputs, tuple(map(frozenset, takers)), tuple(map(frozenset, givers)))
+            producers[p].add(k)
+    return Arcs(inputs, outputs, tuple(map(frozenset, consumers)), tuple(map(frozenset, producers)))
 
 
 def classes(net: Net) -> tuple[str, ...]:
-    """The classes that a net belongs to, the narrowest last: ordinary, asymmetric choice, extended
-    free choice, free choice, marked graph, state machine. Empty for a net that is not ordinary or
-    has no transition.
+    """Return the classes of a net, from "ordinary" to the most specific.
+
+    The others are asymmetric choice, extended free choice, free choice, marked graph and state
+    machine. The result is empty if the net is not ordinary or has no transitions.
     """
     if not net.transitions or not is_ordinary(net):
         return ()
     a = arcs(net)
-    found = ["ordinary"]
+    names = ["ordinary"]
     if _asymmetric(a):
-        found.append("asymmetric choice")
-    if all(a.inputs[t] == a.inputs[u] for takers in a.takers for t in takers for u in takers):
-        found.append("extended free choice")
-    if all(len(takers) <= 1 or all(len(a.inputs[t]) == 1 for t in takers) for takers in a.takers):
-        found.append("free choice")
-    if all(len(x) == 1 for x in (*a.takers, *a.givers)):
-        found.append("marked graph")
+        names.append("asymmetric choice")
+    if all(
+        a.inputs[t] == a.inputs[u]
+        for consumers in a.consumers
+        for t in consumers
+        for u in consumers
+    ):
+        names.append("extended free choice")
+    if all(
+        len(consumers) <= 1 or all(len(a.inputs[t]) == 1 for t in consumers)
+        for consumers in a.consumers
+    ):
+        names.append("free choice")
+    if all(len(x) == 1 for x in (*a.consumers, *a.producers)):
+        names.append("marked graph")
     if all(len(x) == 1 for x in (*a.inputs, *a.outputs)):
-        found.append("state machine")
-    return tuple(found)
+        names.append("state machine")
+    return tuple(names)
 
 
 def is_ordinary(net: Net) -> bool:
-    """Every input and output arc has weight 1, and no two of one kind join the same nodes."""
+    """Return whether all input and output arcs have weight 1 and none are parallel."""
     for t in net.transitions:
         moved = [(a.kind, a.place) for a in t.arcs if a.kind in (ArcKind.INPUT, ArcKind.OUTPUT)]
         if len(set(moved)) < len(moved) or any(
@@ -86,36 +90,34 @@ def is_ordinary(net: Net) -> bool:
 
 
 def _asymmetric(a: Arcs) -> bool:
-    """Places that share a transition: the transitions of one include those of the other."""
+    """Return whether places with a common consumer always have nested postsets."""
     for inputs in a.inputs:
-        ordered = sorted(inputs, key=lambda p: len(a.takers[p]))
-        if any(not a.takers[p] <= a.takers[q] for p, q in pairwise(ordered)):
+        ordered = sorted(inputs, key=lambda p: len(a.consumers[p]))
+        if any(not a.consumers[p] <= a.consumers[q] for p, q in pairwise(ordered)):
             return False
     return True
 
 
 def obstacles(net: Net) -> tuple[str, ...]:
-    """What a net has that plain place/transition nets do not."""
+    """List the features of a net that place/transition nets lack."""
     kinds = {a.kind for t in net.transitions for a in t.arcs}
     words = (
         (ArcKind.INHIBITOR, "inhibitor arcs"),
         (ArcKind.TEST, "test arcs"),
         (ArcKind.FLUSH, "flush arcs"),
     )
-    found = [word for kind, word in words if kind in kinds]
+    names = [word for kind, word in words if kind in kinds]
     if any(constant(a) is None for t in net.transitions for a in t.arcs):
-        found.append("marking-dependent multiplicities")
+        names.append("marking-dependent multiplicities")
     if any(t.guard is not None for t in net.transitions):
-        found.append("guards")
+        names.append("guards")
     if any(p.capacity is not None for p in net.places):
-        found.append("capacities")
-    return tuple(found)
+        names.append("capacities")
+    return tuple(names)
 
 
 def restrictions(net: Net) -> tuple[str, ...]:
-    """What keeps a net, with its times and priorities, from firing every sequence that its arcs
-    allow.
-    """
+    """List the timing and priority features that may exclude firing sequences."""
     return tuple(_restrictions(net))
 
 

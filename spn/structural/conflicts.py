@@ -1,14 +1,13 @@
-"""Structural conflict: which transitions compete for tokens, and where an order of firing decides
-between immediates (confusion).
+"""Structural conflicts between transitions.
 
-Two transitions are in *structural conflict* where one takes (or flushes) what the other takes or
-tests. Its transitive closure has the *extended conflict sets* as classes (Ajmone Marsan et al.
-1995, Modelling with Generalized Stochastic Petri Nets, section 2.4). They are in *equal conflict*
-where the same markings enable them: equal inputs, tests, inhibitors, guard and priority, and no
-capacity that one of them alone could exceed (Teruel and Silva 1996, Theor. Comput. Sci. 153, 271).
-Immediates in equal conflict fire in the ratio of their weights, whatever else is enabled. Conflicts
-that come from inhibitors or guards alone (a firing that disables by adding tokens) are not among
-them.
+Two transitions are in *structural conflict* if one consumes or flushes tokens that the other
+consumes or tests. The classes of the transitive closure are the *extended conflict sets* (Ajmone
+Marsan et al. 1995, Modelling with Generalized Stochastic Petri Nets, section 2.4). Disabling
+through inhibitors or guards is not counted.
+
+Transitions are in *equal conflict* if they have the same inputs, tests, inhibitors, guard and
+priority, and no capacity distinguishes them (Teruel and Silva 1996, Theor. Comput. Sci. 153, 271).
+Immediates in equal conflict fire in proportion to their weights.
 """
 
 from __future__ import annotations
@@ -21,9 +20,7 @@ from spn.core.net.model import ArcKind, Immediate, Net, Transition
 
 @dataclass(frozen=True, slots=True)
 class ConflictSet:
-    """Transitions by name; ``equal`` where all of them are in equal conflict; ``immediate`` where
-    all are immediate.
-    """
+    """An extended conflict set, and whether all members are in equal conflict or immediate."""
 
     transitions: tuple[str, ...]
     equal: bool
@@ -31,7 +28,7 @@ class ConflictSet:
 
 
 def conflict_sets(net: Net) -> tuple[ConflictSet, ...]:
-    """The extended conflict sets of two and more transitions, in the order of the net."""
+    """Return the extended conflict sets with at least two members, in net order."""
     parent = list(range(len(net.transitions)))
 
     def root(k: int) -> int:
@@ -40,11 +37,11 @@ def conflict_sets(net: Net) -> tuple[ConflictSet, ...]:
             k = parent[k]
         return k
 
-    takers, readers = (
+    consumers, readers = (
         _users(net, (ArcKind.INPUT, ArcKind.FLUSH)),
         _users(net, (ArcKind.INPUT, ArcKind.TEST)),
     )
-    for place, taking in takers.items():
+    for place, taking in consumers.items():
         for other in readers.get(place, ()):
             for t in taking:
                 parent[root(other)] = root(t)
@@ -59,11 +56,11 @@ def conflict_sets(net: Net) -> tuple[ConflictSet, ...]:
 
 
 def _users(net: Net, kinds: tuple[ArcKind, ...]) -> dict[str, list[int]]:
-    found: dict[str, list[int]] = {}
+    by_place: dict[str, list[int]] = {}
     for k, t in enumerate(net.transitions):
         for place in dict.fromkeys(a.place for a in t.arcs if a.kind in kinds):
-            found.setdefault(place, []).append(k)
-    return found
+            by_place.setdefault(place, []).append(k)
+    return by_place
 
 
 def _conflict_set(net: Net, members: list[Transition]) -> ConflictSet:
@@ -75,9 +72,7 @@ def _conflict_set(net: Net, members: list[Transition]) -> ConflictSet:
 
 
 def condition(net: Net, t: Transition) -> Hashable:
-    """What enables a transition, as a key: transitions with equal keys are enabled in the same
-    markings, and to the same degree.
-    """
+    """Return a key such that equal keys imply equal enabling degrees in every marking."""
     needs: dict[tuple[ArcKind, str], list[object]] = {}
     for a in t.arcs:
         if a.kind in (ArcKind.INPUT, ArcKind.TEST, ArcKind.INHIBITOR):

@@ -1,14 +1,12 @@
-"""Markings that sums of tokens exclude: freedom from deadlock and other claims, proved without
-visiting a marking.
+"""Proofs of deadlock freedom and safety properties from token invariants.
 
-A dead marking disables every transition: one of its inputs lacks tokens, an inhibitor has enough,
-or the guard is false. Together with the sums of tokens that are known
-(:mod:`spn.structural.invariants`) these are linear inequalities, some of them alternatives. Where
-they leave no marking none is dead. They are solved by propagation of bounds, in integers, and by
-cases where several alternatives stay open (the search of Davis, Logemann and Loveland 1962, CACM 5,
-394, with linear inequalities in place of clauses). In most nets of machines, workers and barriers
-one alternative after the other falls by itself, so that the proof takes a time in proportion to the
-net, where markings are exponentially many. What is not proved may hold all the same.
+In a dead marking, every transition has an insufficient input, an active inhibitor or a false guard.
+With the invariants of :mod:`spn.structural.invariants`, this gives disjunctions of linear
+inequalities. If they are infeasible, no dead marking is reachable.
+
+The solver combines integer bound propagation with case splitting (Davis, Logemann and Loveland
+1962, CACM 5, 394). For typical nets of workers and barriers, propagation suffices and takes linear
+time. The method is sound but incomplete.
 """
 
 from __future__ import annotations
@@ -19,45 +17,47 @@ from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import Node, Tokens
 from spn.core.net.model import Net, place_index
 from spn.core.net.semantics import PlaceArcs, TransitionRules, rules
-from spn.structural.algebra import Clock, TooLong
-from spn.structural.inequalities import AtLeast, System, Ways, impossible
-from spn.structural.invariants import Known, known, more_known
-from spn.structural.proof import negated
+from spn.structural.algebra import StepBudget, StepLimitError
+from spn.structural.inequalities import AtLeast, Disjunction, System, prove_infeasible
+from spn.structural.invariants import Constraints, basic_constraints, extended_constraints
+from spn.structural.proof import negate
 
 SECONDS = 1.0
 
 
 def no_dead_marking(net: Net) -> bool:
-    """Whether it is proved that every reachable marking enables a transition."""
-    found = [_disabled(net, t) for t in rules(net).transitions]
-    return _excluded(net, [ways for ways in found if ways is not None])
+    """Try to prove that every reachable marking enables a transition."""
+    disabling = [_disabling_conditions(net, t) for t in rules(net).transitions]
+    return _prove_unreachable(
+        net, [alternatives for alternatives in disabling if alternatives is not None]
+    )
 
 
 def always(net: Net, condition: Node) -> bool:
-    """Whether it is proved that a condition holds in every reachable marking."""
-    systems = negated(fold(condition), place_index(net))
-    return systems is not None and _excluded(net, [tuple(systems)])
+    """Try to prove that a condition holds in every reachable marking."""
+    systems = negate(fold(condition), place_index(net))
+    return systems is not None and _prove_unreachable(net, [tuple(systems)])
 
 
-def _excluded(net: Net, choices: Sequence[Ways]) -> bool:
-    """Whether no marking that may be reached has a way of every choice; first by what is known at
-    once.
-    """
+def _prove_unreachable(net: Net, choices: Sequence[Disjunction]) -> bool:
+    """Try to prove the disjunctions jointly infeasible, using cheap invariants first."""
 
-    def tried(told: Known) -> bool:
+    def refute(constraints: Constraints) -> bool:
         try:
-            return impossible(told.sums, choices, told.most, Clock(SECONDS))
-        except TooLong:
+            return prove_infeasible(
+                constraints.sums, choices, constraints.most, StepBudget(SECONDS)
+            )
+        except StepLimitError:
             return False
 
-    first = known(net)
-    return tried(first) or ((more := more_known(net, first)) is not None and tried(more))
+    first = basic_constraints(net)
+    return refute(first) or (
+        (more := extended_constraints(net, first)) is not None and refute(more)
+    )
 
 
-def _disabled(net: Net, t: TransitionRules) -> Ways | None:
-    """The ways in which a marking disables a transition, of which one must hold; None where they
-    are not all linear, or a full place may disable it too.
-    """
+def _disabling_conditions(net: Net, t: TransitionRules) -> Disjunction | None:
+    """Express that ``t`` is disabled as a disjunction; None if nonlinear or capacity-limited."""
     if t.bounded or any(
         g.constant is None and not _takes_all(net, g) for g in (*t.inputs, *t.tests, *t.inhibitors)
     ):
@@ -65,7 +65,7 @@ def _disabled(net: Net, t: TransitionRules) -> Ways | None:
     needs = [(g.place, g.constant) for g in (*t.inputs, *t.tests) if g.constant]
     stops = [(g.place, g.constant) for g in t.inhibitors if g.constant]
     false: Sequence[System] | None = (
-        () if t.transition.guard is None else negated(fold(t.transition.guard), place_index(net))
+        () if t.transition.guard is None else negate(fold(t.transition.guard), place_index(net))
     )
     if false is None:
         return None
@@ -77,5 +77,5 @@ def _disabled(net: Net, t: TransitionRules) -> Ways | None:
 
 
 def _takes_all(net: Net, g: PlaceArcs) -> bool:
-    """An arc that asks for the tokens that are there."""
+    """Return whether an arc's multiplicity is the marking of its own place."""
     return len(g.arcs) == 1 and g.arcs[0].multiplicity == Tokens(net.places[g.place].name)

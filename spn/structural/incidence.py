@@ -1,18 +1,14 @@
-"""The incidence of a net, exact and sparse, with multiplicities that depend on the marking told
-apart.
+"""Exact sparse incidence matrix, extended to marking-dependent multiplicities.
 
-A transition whose multiplicities are constant has one column: what a firing adds to each place. One
-with marking-dependent multiplicities has no constant column. Its change is written as a sum over
-*amounts*: the constant 1, numbers of tokens and other expressions of the marking before the firing,
-each with a column of its own. A flush arc on p takes the amount #p (what input arcs take there is
-part of it). Every amount is an integer or the marking of a place, and never negative (a negative
-multiplicity is an error where it is met), so that
+A transition with constant multiplicities has one column. Otherwise its effect is decomposed into
+*amounts*, each with its own column: the constant 1, token counts, and other marking expressions. A
+flush arc on p removes the amount #p, which includes any input arcs from p. Amounts are
+non-negative, since a negative multiplicity is an error. Every reachable marking therefore satisfies
 
-    m = m0 + sum over columns c of z_c * c,  z_c >= 0
+    m = m0 + sum over columns c of z_c * c,  z_c >= 0,
 
-holds for every reachable marking, and a weighting of places that is orthogonal to all columns is
-constant, whatever the amounts are. Inhibitors, test arcs, guards, capacities and priorities disable
-firings and change none: all that follows from the columns holds with them.
+and a place weighting orthogonal to all columns is invariant. Inhibitors, tests, guards, capacities
+and priorities only disable firings, so these conclusions still hold with them.
 """
 
 from __future__ import annotations
@@ -32,8 +28,9 @@ Vector = Mapping[int, int]  # index to entry, no zeros
 
 @dataclass(frozen=True, slots=True)
 class Column:
-    """What one unit of an amount changes, times ``scale``, by index of place; ``amount`` is None
-    for the constant part of a transition's change. ``scale`` is 1 but where a multiplicity divides.
+    """Token changes per unit of ``amount``, multiplied by ``scale`` to make them integers.
+
+    ``amount`` is None for the constant part of a transition's effect.
     """
 
     transition: int
@@ -44,9 +41,7 @@ class Column:
 
 @dataclass(frozen=True, slots=True)
 class Incidence:
-    """All columns of a net: first the constant one of every transition, in their order (it may be
-    empty), then those of amounts.
-    """
+    """Incidence matrix: one constant column per transition, then the variable columns."""
 
     places: tuple[str, ...]
     transitions: tuple[str, ...]
@@ -55,11 +50,11 @@ class Incidence:
 
     @property
     def varying(self) -> frozenset[int]:
-        """The transitions without a constant column."""
+        """The transitions whose effect depends on the marking."""
         return frozenset(c.transition for c in self.columns if c.amount is not None)
 
     def by_place(self) -> list[dict[int, int]]:
-        """The rows: for each place its entry in each column."""
+        """Return the sparse rows of the matrix, one per place."""
         rows: list[dict[int, int]] = [{} for _ in self.places]
         for k, c in enumerate(self.columns):
             for p, v in c.changes.items():
@@ -68,7 +63,7 @@ class Incidence:
 
 
 def constant(arc: Arc) -> int | None:
-    """The multiplicity of an arc where it is an integer."""
+    """Return an arc's multiplicity if it is an integer constant, else None."""
     if not isinstance(arc.multiplicity, Number):
         return None
     v = arc.multiplicity.value
@@ -78,7 +73,7 @@ def constant(arc: Arc) -> int | None:
 
 
 def incidence(net: Net) -> Incidence:
-    """The incidence of a checked net."""
+    """Build the incidence matrix of a validated net."""
     index = place_index(net)
     parts = [_parts(t, index) for t in net.transitions]
     first = [_column(k, None, part.get(None, {})) for k, part in enumerate(parts)]
@@ -101,40 +96,40 @@ Parts = dict[Node | None, dict[int, Fraction | int]]
 
 
 def _parts(t: Transition, index: Mapping[str, int]) -> Parts:
-    """The change of a transition by amount and place."""
-    found: Parts = {None: {}}
+    """Decompose the effect of a transition by amount and place."""
+    parts: Parts = {None: {}}
     flushed = {a.place for a in t.arcs if a.kind is ArcKind.FLUSH}
     for place in flushed:
-        _add(found, Tokens(place), index[place], -1)
+        _add(parts, Tokens(place), index[place], -1)
     for a in t.arcs:
         if a.kind is ArcKind.OUTPUT:
-            _add_arc(found, a, index[a.place], 1)
+            _add_arc(parts, a, index[a.place], 1)
         elif a.kind is ArcKind.INPUT and a.place not in flushed:
-            _add_arc(found, a, index[a.place], -1)
-    return found
+            _add_arc(parts, a, index[a.place], -1)
+    return parts
 
 
-def _add_arc(found: Parts, a: Arc, place: int, sign: int) -> None:
-    whole = constant(a)
-    if whole is not None:
-        _add(found, None, place, sign * whole)
+def _add_arc(parts: Parts, a: Arc, place: int, sign: int) -> None:
+    multiplicity = constant(a)
+    if multiplicity is not None:
+        _add(parts, None, place, sign * multiplicity)
         return
     node = fold(a.multiplicity)
     as_sum = linear_form(node)
     if as_sum is None:
-        _add(found, node, place, sign)
+        _add(parts, node, place, sign)
         return
-    _add(found, None, place, sign * as_sum[1])
+    _add(parts, None, place, sign * as_sum[1])
     for name, factor in as_sum[0].items():
-        _add(found, Tokens(name), place, sign * factor)
+        _add(parts, Tokens(name), place, sign * factor)
 
 
-def _add(found: Parts, amount: Node | None, place: int, value: Fraction | int) -> None:
-    column = found.setdefault(amount, {})
+def _add(parts: Parts, amount: Node | None, place: int, value: Fraction | int) -> None:
+    column = parts.setdefault(amount, {})
     column[place] = column.get(place, 0) + value
 
 
 def _column(transition: int, amount: Node | None, column: Mapping[int, Fraction | int]) -> Column:
-    """A column times the least factor that makes it whole."""
+    """Scale a rational column by its least common denominator."""
     scale = math.lcm(*(v.denominator for v in column.values()))
     return Column(transition, amount, {p: int(v * scale) for p, v in column.items() if v}, scale)

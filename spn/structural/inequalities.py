@@ -1,6 +1,4 @@
-"""Linear inequalities over integers from 0, some of them alternatives: whether they exclude each
-other.
-"""
+"""Infeasibility proofs for disjunctive linear constraints over non-negative integers."""
 
 from __future__ import annotations
 
@@ -9,12 +7,11 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from spn.structural.algebra import ENTRY, Clock
+from spn.structural.algebra import ENTRY, StepBudget
 
-# times that what follows from one variable is followed at a time: two without limit may push each
-# other up for ever
-PATIENCE = 20
-STEP = 20  # what the clock counts for taking up an inequality or a choice, besides its entries
+# Updates per variable in one propagation. Unbounded variables could raise each other forever.
+MAX_UPDATES = 20
+STEP = 20  # fixed cost of processing an inequality or a disjunction
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,170 +22,171 @@ class AtLeast:
     total: int
 
 
-System = tuple[AtLeast, ...]  # all of them hold
-Ways = tuple[System, ...]  # a choice: one of them holds
-Way = tuple[int, ...]  # inequalities that hold together, by number
+System = tuple[AtLeast, ...]  # a conjunction
+Disjunction = tuple[System, ...]
+Branch = tuple[int, ...]  # a conjunction, as inequality indices
 
 
 def exactly(weights: Mapping[int, int], total: int) -> System:
-    """A sum from below and from above."""
+    """Express an equation as two inequalities."""
     return AtLeast(weights, total), AtLeast({p: -w for p, w in weights.items()}, -total)
 
 
-def impossible(
-    holding: System, choices: Sequence[Ways], most: Sequence[float], clock: Clock
+def prove_infeasible(
+    required: System, choices: Sequence[Disjunction], upper: Sequence[float], clock: StepBudget
 ) -> bool:
-    """Whether nothing fits, with at most so much of each variable; False where something may.
-    TooLong where the clock runs out.
+    """Try to prove the constraints infeasible within the variables' upper bounds.
+
+    False is inconclusive. Raises StepLimitError if the budget is exhausted.
     """
-    # the most of sums that are bounded as a whole
-    limits = {frozenset((p, -w) for p, w in a.weights.items()): -a.total for a in holding}
+    # Upper bounds on entire linear forms.
+    limits = {frozenset((p, -w) for p, w in a.weights.items()): -a.total for a in required}
     open_ = [
         tuple(
-            way
-            for way in ways
-            if all(a.total <= limits.get(frozenset(a.weights.items()), a.total) for a in way)
+            branch
+            for branch in branches
+            if all(a.total <= limits.get(frozenset(a.weights.items()), a.total) for a in branch)
         )
-        for ways in choices
+        for branches in choices
     ]
-    return _Search(holding, open_, clock).impossible(most)
+    return _Search(required, open_, clock).impossible(upper)
 
 
 @dataclass(slots=True)
 class _Case:
-    """What is known: the least and most of every variable, by number the inequalities that hold,
-    and the ways left of each choice that is open.
-    """
+    """A search node: variable bounds, asserted inequalities and open disjunctions."""
 
     low: list[int]
     high: list[float]
-    holding: set[int]
-    open: dict[int, tuple[Way, ...]]
+    asserted: set[int]
+    open: dict[int, tuple[Branch, ...]]
 
     def copy(self) -> _Case:
-        return _Case([*self.low], [*self.high], {*self.holding}, {**self.open})
+        return _Case([*self.low], [*self.high], {*self.asserted}, {**self.open})
 
 
 class _Search:
-    """Inequalities and choices, by the variables that they speak of."""
+    """DPLL search over constraints that are indexed by their variables."""
 
-    def __init__(self, holding: System, choices: Sequence[Ways], clock: Clock) -> None:
+    def __init__(self, required: System, choices: Sequence[Disjunction], clock: StepBudget) -> None:
         self.clock = clock
-        self.inequalities = [*holding]
-        self.first = range(len(holding))
-        self.choices = [tuple(self._numbered(way) for way in ways) for ways in choices]
+        self.inequalities = [*required]
+        self.first = range(len(required))
+        self.choices = [
+            tuple(self._register(branch) for branch in branches) for branches in choices
+        ]
         self.users: dict[int, list[int]] = {}
         self.choosers: dict[int, dict[int, None]] = {}
         for k, a in enumerate(self.inequalities):
             for p in a.weights:
                 self.users.setdefault(p, []).append(k)
-        for c, ways in enumerate(self.choices):
-            for p in (p for way in ways for k in way for p in self.inequalities[k].weights):
+        for c, branches in enumerate(self.choices):
+            for p in (
+                p for branch in branches for k in branch for p in self.inequalities[k].weights
+            ):
                 self.choosers.setdefault(p, {})[c] = None
 
-    def _numbered(self, way: System) -> Way:
+    def _register(self, branch: System) -> Branch:
         first = len(self.inequalities)
-        self.inequalities += way
+        self.inequalities += branch
         return tuple(range(first, len(self.inequalities)))
 
-    def impossible(self, most: Sequence[float]) -> bool:
-        start = _Case([0] * len(most), [*most], set(), dict(enumerate(self.choices)))
-        cases = [start] if self._settled(start, self.first, range(len(self.choices))) else []
+    def impossible(self, upper: Sequence[float]) -> bool:
+        start = _Case([0] * len(upper), [*upper], set(), dict(enumerate(self.choices)))
+        cases = [start] if self._propagate(start, self.first, range(len(self.choices))) else []
         while cases:
             case = cases.pop()
-            if not self._tried(case):
+            if not self._probe(case):
                 continue
             if not case.open:
                 return False
-            ways = min(case.open.values(), key=len)
-            cases += [after for way in ways if (after := self._with(case, way)) is not None]
+            branches = min(case.open.values(), key=len)
+            cases += [
+                after for branch in branches if (after := self._assume(case, branch)) is not None
+            ]
         return True
 
-    def _with(self, case: _Case, way: Way) -> _Case | None:
+    def _assume(self, case: _Case, branch: Branch) -> _Case | None:
         after = case.copy()
-        self.clock.spend(STEP + (len(case.low) + len(case.holding) + len(case.open)) // ENTRY)
-        return after if self._settled(after, way) else None
+        self.clock.spend(STEP + (len(case.low) + len(case.asserted) + len(case.open)) // ENTRY)
+        return after if self._propagate(after, branch) else None
 
-    def _tried(self, case: _Case) -> bool:
-        """Leave out every way that is impossible by itself; False where a choice has none left."""
+    def _probe(self, case: _Case) -> bool:
+        """Drop the branches that fail when assumed; return False on a contradiction."""
         for c in [*case.open]:
-            ways = case.open.get(c, ())
-            left = tuple(way for way in ways if self._with(case, way) is not None)
-            if len(left) < len(ways):
+            branches = case.open.get(c, ())
+            left = tuple(branch for branch in branches if self._assume(case, branch) is not None)
+            if len(left) < len(branches):
                 case.open[c] = left
-                if not self._settled(case, (), (c,)):
+                if not self._propagate(case, (), (c,)):
                     return False
         return True
 
-    def _settled(self, case: _Case, new: Iterable[int], choices: Iterable[int] = ()) -> bool:
-        """Take in new inequalities, and all that follows by bounds of single variables; False where
-        something cannot hold.
-        """
+    def _propagate(self, case: _Case, new: Iterable[int], choices: Iterable[int] = ()) -> bool:
+        """Assert inequalities and propagate bounds; return False on a contradiction."""
         waiting, chosen = dict.fromkeys(new), dict.fromkeys(choices)
         times: Counter[int] = Counter()
-        case.holding.update(waiting)
+        case.asserted.update(waiting)
         while waiting or chosen:
             if not waiting:
-                forced = self._chosen(case, chosen.popitem()[0])
+                forced = self._simplify(case, chosen.popitem()[0])
                 if forced is None:
                     return False
-                case.holding.update(forced)
+                case.asserted.update(forced)
                 waiting |= dict.fromkeys(forced)
                 continue
             a = self.inequalities[waiting.popitem()[0]]
             self.clock.spend(STEP + ENTRY * len(a.weights))
-            best = _best(a, case)
+            best = _max_value(a, case)
             if best < a.total:
                 return False
-            for p in _narrowed(a, best, case):
+            for p in _tighten(a, best, case):
                 times[p] += 1
-                if times[p] > PATIENCE:
+                if times[p] > MAX_UPDATES:
                     continue
-                waiting |= dict.fromkeys(k for k in self.users[p] if k in case.holding)
+                waiting |= dict.fromkeys(k for k in self.users[p] if k in case.asserted)
                 chosen |= self.choosers.get(p, {})
         return True
 
-    def _chosen(self, case: _Case, c: int) -> Way | None:
-        """What a choice says by now: None where no way is left, the inequalities of the only one,
-        else nothing.
-        """
+    def _simplify(self, case: _Case, c: int) -> Branch | None:
+        """Simplify a disjunction; return the forced inequalities, or None if it is false."""
         if c not in case.open:
             return ()
         self.clock.spend(STEP * (1 + len(case.open[c])))
         left = tuple(
-            way for way in case.open[c] if all(_best(a, case) >= a.total for a in self._of(way))
+            branch
+            for branch in case.open[c]
+            if all(_max_value(a, case) >= a.total for a in self._of(branch))
         )
         case.open[c] = left
         if len(left) == 1 or any(
-            all(_worst(a, case) >= a.total for a in self._of(way)) for way in left
+            all(_min_value(a, case) >= a.total for a in self._of(branch)) for branch in left
         ):
             del case.open[c]
         return None if not left else left[0] if len(left) == 1 else ()
 
-    def _of(self, way: Way) -> Iterator[AtLeast]:
-        return (self.inequalities[k] for k in way)
+    def _of(self, branch: Branch) -> Iterator[AtLeast]:
+        return (self.inequalities[k] for k in branch)
 
 
-def _narrowed(a: AtLeast, best: float, case: _Case) -> list[int]:
-    """The variables whose bounds an inequality narrows: each has to make up for what the others
-    lack at best.
-    """
+def _tighten(a: AtLeast, best: float, case: _Case) -> list[int]:
+    """Tighten variable bounds with one inequality and return the changed variables."""
     if best == math.inf:
         return []
-    spare, found = int(best) - a.total, []
+    slack, tightened = int(best) - a.total, []
     for p, w in a.weights.items():
-        if w > 0 and (least := int(case.high[p]) - spare // w) > case.low[p]:
+        if w > 0 and (least := int(case.high[p]) - slack // w) > case.low[p]:
             case.low[p] = least
-            found.append(p)
-        elif w < 0 and (limit := case.low[p] + spare // -w) < case.high[p]:
+            tightened.append(p)
+        elif w < 0 and (limit := case.low[p] + slack // -w) < case.high[p]:
             case.high[p] = limit
-            found.append(p)
-    return found
+            tightened.append(p)
+    return tightened
 
 
-def _best(a: AtLeast, case: _Case) -> float:
+def _max_value(a: AtLeast, case: _Case) -> float:
     return sum(w * (case.high[p] if w > 0 else case.low[p]) for p, w in a.weights.items())
 
 
-def _worst(a: AtLeast, case: _Case) -> float:
+def _min_value(a: AtLeast, case: _Case) -> float:
     return sum(w * (case.low[p] if w > 0 else case.high[p]) for p, w in a.weights.items())

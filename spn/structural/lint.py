@@ -1,6 +1,4 @@
-"""What is likely not meant: warnings about a net that is well formed. All of it is read from the
-structure, before any state space.
-"""
+"""Structural warnings about likely modelling errors in a valid net."""
 
 from __future__ import annotations
 
@@ -24,34 +22,35 @@ from spn.core.net.model import (
     timed_transitions,
 )
 from spn.core.source import Span
-from spn.structural.bounds import Bounds, allowed, bounds
+from spn.structural.bounds import Bounds, bounds, enabling_limit
 from spn.structural.incidence import constant
 
 NEEDS = (ArcKind.INPUT, ArcKind.TEST)
-LOOKS = 20_000  # of transitions, in the searches that could take long in a large net
+MAX_STEPS = 20_000  # transitions examined per search
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Said:
-    """What the net does not show of its text: the timed transitions that say how many ``servers``
-    they have, and the places whose initial tokens come from a parameter, so that they may be empty
-    for this value only.
+class SourceHints:
+    """Information from the source text that the net does not retain.
+
+    ``servers`` names the transitions with an explicit server count. ``varying`` names the places
+    whose initial marking depends on a parameter.
     """
 
     servers: Set[str] = frozenset()
     varying: Set[str] = frozenset()
 
 
-def lint_net(net: Net, said: Said) -> Iterator[Diagnostic]:
-    """Warnings W0301 to W0308, each with its place in the text."""
-    known = bounds(net)
-    yield from _never(net, said, known)
-    yield from _servers(net, said, known)
-    yield from _mixed_rows(net, known)
-    yield from _twins(net, said)
-    yield from _confusion(net, known)
-    yield from _ties(net)
-    yield from _sources(net, said)
+def lint_net(net: Net, hints: SourceHints) -> Iterator[Diagnostic]:
+    """Yield warnings W0301 to W0308, with source locations."""
+    token_bounds = bounds(net)
+    yield from _check_dead_nodes(net, hints, token_bounds)
+    yield from _check_servers(net, hints, token_bounds)
+    yield from _check_joint_rows(net, token_bounds)
+    yield from _check_duplicates(net, hints)
+    yield from _check_confusion(net, token_bounds)
+    yield from _check_ties(net)
+    yield from _check_sources(net, hints)
 
 
 def _warning(code: str, message: str, span: Span | None, help: str, *notes: str) -> Diagnostic:
@@ -63,10 +62,10 @@ def _warning(code: str, message: str, span: Span | None, help: str, *notes: str)
 # --- what never happens ---------------------------------------------------------------------------
 
 
-def _never(net: Net, said: Said, known: Bounds) -> Iterator[Diagnostic]:
-    """Places that no token ever reaches, and transitions that never fire."""
-    marked = {p.name for p in net.places if p.initial > 0 or p.name in said.varying}
-    alive = _alive(net, marked)
+def _check_dead_nodes(net: Net, hints: SourceHints, token_bounds: Bounds) -> Iterator[Diagnostic]:
+    """Warn about places that are never marked and transitions that never fire."""
+    marked = {p.name for p in net.places if p.initial > 0 or p.name in hints.varying}
+    fireable = _fireable(net, marked)
     touched = {a.place for t in net.transitions for a in t.arcs}
     filled = {a.place for t in net.transitions for a in t.arcs if a.kind is ArcKind.OUTPUT}
     for p in net.places:
@@ -80,7 +79,11 @@ def _never(net: Net, said: Said, known: Bounds) -> Iterator[Diagnostic]:
             )
     for t in net.transitions:
         why = (
-            _why_not(t, marked) if t.name not in alive else "" if said.varying else _short(t, known)
+            _why_not(t, marked)
+            if t.name not in fireable
+            else ""
+            if hints.varying
+            else _token_shortage(t, token_bounds)
         )
         if why:
             yield _warning(
@@ -91,8 +94,8 @@ def _never(net: Net, said: Said, known: Bounds) -> Iterator[Diagnostic]:
             )
 
 
-def _alive(net: Net, marked: set[str]) -> set[str]:
-    """The transitions that tokens can get to; adds to ``marked`` the places that they can."""
+def _fireable(net: Net, marked: set[str]) -> set[str]:
+    """Return the transitions that tokens can reach, adding reachable places to ``marked``."""
     waiting = {t.name: t for t in net.transitions if not _is_false(t)}
     lacks = {
         t.name: {a.place for a in t.arcs if a.kind in NEEDS and _positive(a.multiplicity)} - marked
@@ -103,10 +106,10 @@ def _alive(net: Net, marked: set[str]) -> set[str]:
         for place in places:
             users.setdefault(place, []).append(name)
     ready = [name for name, places in lacks.items() if not places]
-    alive: set[str] = set()
+    fireable: set[str] = set()
     while ready:
         name = ready.pop()
-        alive.add(name)
+        fireable.add(name)
         for arc in waiting[name].arcs:
             if arc.kind is ArcKind.OUTPUT and arc.place not in marked:
                 marked.add(arc.place)
@@ -114,7 +117,7 @@ def _alive(net: Net, marked: set[str]) -> set[str]:
                     lacks[user].discard(arc.place)
                     if not lacks[user]:
                         ready.append(user)
-    return alive
+    return fireable
 
 
 def _positive(multiplicity: object) -> bool:
@@ -139,17 +142,17 @@ def _why_not(t: Transition, marked: Set[str]) -> str:
     return f"no token ever gets to {empty}" if empty is not None else ""
 
 
-def _short(t: Transition, known: Bounds) -> str:
-    """Why an input has too few tokens for ever."""
+def _token_shortage(t: Transition, token_bounds: Bounds) -> str:
+    """Describe an input whose bound is below its multiplicity, or return ""."""
     for place, k in _inputs(t).items():
-        most = known.most.get(place)
+        most = token_bounds.most.get(place)
         if most is not None and most < k:
             return f"it needs {k} tokens in {place}, which never holds more than {most}"
     return ""
 
 
 def _inputs(t: Transition) -> dict[str, int]:
-    """The tokens that a transition takes, where that is constant."""
+    """Return the constant input multiplicities of a transition, by place."""
     taken: dict[str, int] = {}
     for a in t.arcs:
         k = constant(a)
@@ -161,23 +164,23 @@ def _inputs(t: Transition) -> dict[str, int]:
 # --- servers --------------------------------------------------------------------------------------
 
 
-def _servers(net: Net, said: Said, known: Bounds) -> Iterator[Diagnostic]:
-    """Transitions that are single-server without saying so, where more tokens can wait."""
-    silent = [
+def _check_servers(net: Net, hints: SourceHints, token_bounds: Bounds) -> Iterator[Diagnostic]:
+    """Warn about implicit single servers whose enabling degree can exceed 1."""
+    implicit = [
         t
         for t in timed_transitions(net)
-        if t.name not in said.servers and t.transfer is None and t.servers == 1
+        if t.name not in hints.servers and t.transfer is None and t.servers == 1
     ]
-    crowded = _crowded(net)
+    multi_token = _multi_token_places(net)
     degrees = {
-        t.name: _degree(t, crowded, known)
-        for t in silent
+        t.name: _degree(t, multi_token, token_bounds)
+        for t in implicit
         if not places_of(t.speed) & _inputs(t).keys()
     }
     doubtful = {name for name, degree in degrees.items() if degree != 1}
-    shown_once = once_at_most(net, doubtful) if doubtful else frozenset()
-    for t in silent:
-        if t.name in doubtful - shown_once:
+    single = once_at_most(net, doubtful) if doubtful else frozenset()
+    for t in implicit:
+        if t.name in doubtful - single:
             degree = degrees[t.name]
             most = "more than once" if degree is None else f"up to {degree} times"
             yield _warning(
@@ -189,18 +192,18 @@ def _servers(net: Net, said: Said, known: Bounds) -> Iterator[Diagnostic]:
             )
 
 
-def _mixed_rows(net: Net, known: Bounds) -> Iterator[Diagnostic]:
-    """Transitions of several clocks that draw from a row: parts of one recorded step go to
-    different tokens.
-    """
+def _check_joint_rows(net: Net, token_bounds: Bounds) -> Iterator[Diagnostic]:
+    """Warn about concurrent clocks that sample from the same joint row."""
     drawing = {
         t.name: (t, row.name)
         for row in correlated_rows(net)
         for t in row.transitions
         if t.servers != 1
     }
-    crowded = _crowded(net) if drawing else frozenset()
-    doubtful = {name for name, (t, _) in drawing.items() if _degree(t, crowded, known) != 1}
+    multi_token = _multi_token_places(net) if drawing else frozenset()
+    doubtful = {
+        name for name, (t, _) in drawing.items() if _degree(t, multi_token, token_bounds) != 1
+    }
     for name in sorted(
         doubtful - (once_at_most(net, doubtful) if doubtful else frozenset()),
         key=list(drawing).index,
@@ -217,64 +220,66 @@ def _mixed_rows(net: Net, known: Bounds) -> Iterator[Diagnostic]:
 
 
 def once_at_most(net: Net, names: Set[str]) -> frozenset[str]:
-    """Those of some timed transitions that are never enabled more than once, where so few markings
-    can be reached that all are seen.
+    """Return the named transitions whose enabling degree never exceeds 1.
 
-    Times are left out of account, so that no marking is missed.
+    This explores the untimed net, and returns the empty set if that is too large.
     """
     r = semantics.rules(net)
     open_ = {t for t in r.timed if net.transitions[t].name in names}
     waiting = deque([initial_marking(net)])
-    seen, looks = set(waiting), 0
+    seen, steps = set(waiting), 0
     try:
         while waiting and open_:
             m = waiting.popleft()
-            looks += len(r.transitions)
-            if looks > LOOKS:
+            steps += len(r.transitions)
+            if steps > MAX_STEPS:
                 return frozenset()
-            able = [t for t, _ in semantics.enabled_immediates(r, m)]
-            if not able:
+            enabled = [t for t, _ in semantics.enabled_immediates(r, m)]
+            if not enabled:
                 degrees = {t: semantics.enabling_degree(r, t, m) for t in r.timed}
-                able = [t for t, k in degrees.items() if k > 0]
+                enabled = [t for t, k in degrees.items() if k > 0]
                 open_ -= {t for t, k in degrees.items() if k > 1}
-            for after in (semantics.fire(r, t, m) for t in able):
+            for after in (semantics.fire(r, t, m) for t in enabled):
                 if after not in seen:
                     seen.add(after)
                     waiting.append(after)
-    except SpnError:  # told where a run gets there
+    except SpnError:  # reported by the analysis that reaches the marking
         return frozenset()
     return frozenset(net.transitions[t].name for t in open_)
 
 
-def _degree(t: Timed, crowded: Set[str], known: Bounds) -> int | None:
-    """The most that a transition can be enabled at once; None where no bound is known and several
-    tokens may be there.
-    """
+def _degree(t: Timed, multi_token: Set[str], token_bounds: Bounds) -> int | None:
+    """Bound the enabling degree, or return None if it has no bound and may exceed 1."""
     limits = []
     for place, k in _inputs(t).items():
         most = min(
-            (b for b in (known.most.get(place), allowed(t, place)) if b is not None), default=None
+            (b for b in (token_bounds.most.get(place), enabling_limit(t, place)) if b is not None),
+            default=None,
         )
         if most is not None and k > 0:
             limits.append(most // k)
     if limits:
         return max(1, min(limits))
-    return 1 if not _inputs(t) or not (known.complete or _inputs(t).keys() <= crowded) else None
+    return (
+        1
+        if not _inputs(t) or not (token_bounds.complete or _inputs(t).keys() <= multi_token)
+        else None
+    )
 
 
-def _crowded(net: Net) -> Set[str]:
-    """The places with several tokens in plain sight."""
+def _multi_token_places(net: Net) -> Set[str]:
+    """Return the places that start with, or receive, several tokens at once."""
     outputs = (a for t in net.transitions for a in t.arcs if a.kind is ArcKind.OUTPUT)
     return {p.name for p in net.places if p.initial > 1} | {
         a.place for a in outputs if constant(a) != 1
     }
 
 
-def _sources(net: Net, said: Said) -> Iterator[Diagnostic]:
-    """A transition without inputs has one clock, whatever its servers."""
+def _check_sources(net: Net, hints: SourceHints) -> Iterator[Diagnostic]:
+    """Warn about server counts on source transitions, which always have one clock."""
     for t in timed_transitions(net):
         if (
-            t.name in said.servers
+            t.name in hints.servers
             and t.servers != 1
             and not any(a.kind is ArcKind.INPUT for a in t.arcs)
         ):
@@ -288,16 +293,16 @@ def _sources(net: Net, said: Said) -> Iterator[Diagnostic]:
 
 
 def _returns(t: Transition, place: str) -> bool:
-    """Whether a firing puts back what it takes from a place, which then stops no other clock."""
+    """Return whether a firing restores the tokens that it consumes from a place."""
     output = sum(constant(a) or 0 for a in t.arcs if a.kind is ArcKind.OUTPUT and a.place == place)
     return place in _inputs(t) and output >= _inputs(t)[place]
 
 
-def _twins(net: Net, said: Said) -> Iterator[Diagnostic]:
-    """Two transitions that are alike in all, as if there were one for every server."""
+def _check_duplicates(net: Net, hints: SourceHints) -> Iterator[Diagnostic]:
+    """Warn about identical transitions, which may be meant as multiple servers."""
     seen: dict[object, Timed] = {}
     for t in timed_transitions(net):
-        if t.name in said.servers or t.transfer is not None or not _inputs(t):
+        if t.name in hints.servers or t.transfer is not None or not _inputs(t):
             continue
         arcs = frozenset((a.kind, a.place, a.multiplicity) for a in t.arcs)
         first = seen.setdefault(
@@ -322,12 +327,10 @@ def _twins(net: Net, said: Said) -> Iterator[Diagnostic]:
 # --- choices that depend on the order -------------------------------------------------------------
 
 
-def _confusion(net: Net, known: Bounds) -> Iterator[Diagnostic]:
-    """Immediates that are in no conflict, and yet the order of their firing decides between
-    what.
-    """
+def _check_confusion(net: Net, token_bounds: Bounds) -> Iterator[Diagnostic]:
+    """Warn about concurrent immediates whose firing order affects a conflict."""
     spans = {t.name: t.span for t in immediate_transitions(net)}
-    for u, v, w in _confused(net, known):
+    for u, v, w in _find_confusions(net, token_bounds):
         yield _warning(
             "W0305",
             f"{u} and {v} are in no conflict, but if {u} fires first, {w} competes with {v}: "
@@ -338,74 +341,72 @@ def _confusion(net: Net, known: Bounds) -> Iterator[Diagnostic]:
 
 
 def confusions(net: Net) -> Iterator[tuple[str, str, str]]:
-    """Immediates u, v, w by name: u and v are in no conflict and may be enabled at once, but if u
-    fires first, w competes with v.
-    """
-    return _confused(net, bounds(net)) if len(immediate_transitions(net)) > 2 else iter(())
+    """Yield immediates (u, v, w) where u and v are concurrent and u lets w compete with v."""
+    return _find_confusions(net, bounds(net)) if len(immediate_transitions(net)) > 2 else iter(())
 
 
-def _confused(net: Net, known: Bounds) -> Iterator[tuple[str, str, str]]:
-    all_ = {t.name: t for t in immediate_transitions(net)}
-    takes = _by_place(all_, (ArcKind.INPUT,))
-    reads = _by_place(all_, NEEDS)
-    gives = _by_place(all_, (ArcKind.OUTPUT,))
-    told: set[frozenset[str]] = set()
-    looks = 0
-    for v in all_.values():
-        for w in _rivals(v, all_, takes, reads):
-            for u in _feeders(w, all_, gives):
-                looks += 1
-                if looks > LOOKS:
+def _find_confusions(net: Net, token_bounds: Bounds) -> Iterator[tuple[str, str, str]]:
+    immediates = {t.name: t for t in immediate_transitions(net)}
+    takes = _by_place(immediates, (ArcKind.INPUT,))
+    reads = _by_place(immediates, NEEDS)
+    gives = _by_place(immediates, (ArcKind.OUTPUT,))
+    reported: set[frozenset[str]] = set()
+    steps = 0
+    for v in immediates.values():
+        for w in _rivals(v, immediates, takes, reads):
+            for u in _feeders(w, immediates, gives):
+                steps += 1
+                if steps > MAX_STEPS:
                     return
                 pair = frozenset((u.name, v.name))
                 if (
                     u.name in (v.name, w.name)
                     or u.priority != v.priority
                     or w.priority < v.priority
-                    or pair in told
+                    or pair in reported
                 ):
                     continue
-                if _in_conflict(u, v) or _in_conflict(u, w) or _exclusive(u, v, known):
+                if _in_conflict(u, v) or _in_conflict(u, w) or _exclusive(u, v, token_bounds):
                     continue
-                told.add(pair)
+                reported.add(pair)
                 yield u.name, v.name, w.name
 
 
 def _by_place(
-    all_: Mapping[str, Immediate], kinds: tuple[ArcKind, ...]
+    immediates: Mapping[str, Immediate], kinds: tuple[ArcKind, ...]
 ) -> dict[str, list[Immediate]]:
-    found: dict[str, list[Immediate]] = {}
-    for t in all_.values():
+    by_place: dict[str, list[Immediate]] = {}
+    for t in immediates.values():
         for place in dict.fromkeys(a.place for a in t.arcs if a.kind in kinds):
-            found.setdefault(place, []).append(t)
-    return found
+            by_place.setdefault(place, []).append(t)
+    return by_place
 
 
 def _rivals(
     v: Immediate,
-    all_: Mapping[str, Immediate],
+    immediates: Mapping[str, Immediate],
     takes: Mapping[str, list[Immediate]],
     reads: Mapping[str, list[Immediate]],
 ) -> list[Immediate]:
-    """The immediates that can take from v what it needs, or lose to it what they need."""
+    """Return the immediates in structural conflict with ``v``."""
     needed = [a.place for a in v.arcs if a.kind in NEEDS]
     taken = [a.place for a in v.arcs if a.kind is ArcKind.INPUT]
     names = [w.name for p in needed for w in takes.get(p, ())] + [
         w.name for p in taken for w in reads.get(p, ())
     ]
-    return [all_[name] for name in dict.fromkeys(names) if name != v.name]
+    return [immediates[name] for name in dict.fromkeys(names) if name != v.name]
 
 
 def _feeders(
-    w: Immediate, all_: Mapping[str, Immediate], gives: Mapping[str, list[Immediate]]
+    w: Immediate, immediates: Mapping[str, Immediate], gives: Mapping[str, list[Immediate]]
 ) -> list[Immediate]:
-    """The immediates that put tokens where w needs them."""
+    """Return the immediates that produce tokens required by ``w``."""
     names = dict.fromkeys(u.name for a in w.arcs if a.kind in NEEDS for u in gives.get(a.place, ()))
-    return [all_[name] for name in names]
+    return [immediates[name] for name in names]
 
 
 def _in_conflict(u: Transition, v: Transition) -> bool:
-    """Whether one takes what the other needs."""
+    """Return whether either transition consumes tokens that the other requires."""
     return bool(
         _places(u, (ArcKind.INPUT,)) & _places(v, NEEDS)
         or _places(v, (ArcKind.INPUT,)) & _places(u, NEEDS)
@@ -416,24 +417,23 @@ def _places(t: Transition, kinds: tuple[ArcKind, ...]) -> set[str]:
     return {a.place for a in t.arcs if a.kind in kinds}
 
 
-def _exclusive(u: Transition, v: Transition, known: Bounds) -> bool:
-    """Whether both can be shown not to be enabled at once: an inhibitor, or a flow with too few
-    tokens for both.
-    """
-    needs = [_needed(u), _needed(v)]
+def _exclusive(u: Transition, v: Transition, token_bounds: Bounds) -> bool:
+    """Try to prove two transitions mutually exclusive by an inhibitor or invariant."""
+    needs = [_required_tokens(u), _required_tokens(v)]
     for t, other in ((u, needs[1]), (v, needs[0])):
         if any(
-            (limit := allowed(t, place)) is not None and k > limit for place, k in other.items()
+            (limit := enabling_limit(t, place)) is not None and k > limit
+            for place, k in other.items()
         ):
             return True
     both = {p: max(needs[0].get(p, 0), needs[1].get(p, 0)) for p in {*needs[0], *needs[1]}}
     return any(
         sum(flow.weights.get(p, 0) * k for p, k in both.items()) > flow.total
-        for flow in known.flows
+        for flow in token_bounds.flows
     )
 
 
-def _needed(t: Transition) -> dict[str, int]:
+def _required_tokens(t: Transition) -> dict[str, int]:
     need = _inputs(t)
     for a in t.arcs:
         k = constant(a)
@@ -442,10 +442,8 @@ def _needed(t: Transition) -> dict[str, int]:
     return need
 
 
-def _ties(net: Net) -> Iterator[Diagnostic]:
-    """Constants of equal length that race for one token: every time a tie, settled by weights that
-    nobody gave.
-    """
+def _check_ties(net: Net) -> Iterator[Diagnostic]:
+    """Warn about competing equal constant delays with no explicit tie-breaking rule."""
     racing: dict[str, list[Timed]] = {}
     for t in timed_transitions(net):
         if (
@@ -456,7 +454,7 @@ def _ties(net: Net) -> Iterator[Diagnostic]:
         ):
             for place in sorted(_places(t, (ArcKind.INPUT,))):
                 racing.setdefault(place, []).append(t)
-    told: set[frozenset[str]] = set()
+    reported: set[frozenset[str]] = set()
     for place, rivals in racing.items():
         first: dict[object, Timed] = {}
         for t in rivals:
@@ -465,10 +463,10 @@ def _ties(net: Net) -> Iterator[Diagnostic]:
             if (
                 other is not t
                 and t.weight == ONE
-                and pair not in told
+                and pair not in reported
                 and not (_returns(t, place) and _returns(other, place))
             ):
-                told.add(pair)
+                reported.add(pair)
                 yield _warning(
                     "W0306",
                     f"{other.name} and {t.name} race for {place} and end at the same instant: "

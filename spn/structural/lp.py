@@ -1,8 +1,7 @@
-"""Linear programs (scipy's HiGHS) whose answers are made exact: a floating-point solution is turned
-into fractions and then verified.
+"""Linear programs solved by HiGHS, with exactly verified certificates.
 
-What a program finds is only a proposal; a certificate that verifies in integers is a proof, and
-where none does, nothing is claimed.
+A floating-point solution is only a candidate. It is rounded to fractions and counts as a proof only
+if it can be verified in integer arithmetic.
 """
 
 from __future__ import annotations
@@ -23,8 +22,9 @@ SECONDS = 10.0
 
 @dataclass(frozen=True, slots=True)
 class Solution:
-    """``x`` is None where there is none; ``status`` is optimal, infeasible, unbounded or failed;
-    ``duals`` of the rows of ``at_most``, ``prices`` of those of ``equal``.
+    """Result of a linear program, with status optimal, infeasible, unbounded or failed.
+
+    ``duals`` and ``prices`` are the multipliers of the inequalities and equations, respectively.
     """
 
     status: str
@@ -48,8 +48,9 @@ def minimum(
     low: float | Sequence[float] = 0.0,
     high: float | Sequence[float] = math.inf,
 ) -> Solution:
-    """Minimise cost . x over ``at_most`` x <= limits, ``equal`` x = values, low <= x <= high; rows
-    map variables to coefficients.
+    """Minimise ``cost . x`` subject to sparse linear constraints.
+
+    The constraints are ``at_most x <= limits``, ``equal x = values`` and ``low <= x <= high``.
     """
     import numpy as np
     from scipy.optimize import linprog
@@ -65,8 +66,8 @@ def minimum(
     bounds = list(
         zip(np.broadcast_to(low, n).tolist(), np.broadcast_to(high, n).tolist(), strict=True)
     )
-    for presolve in (True, False):  # which calls some unbounded programs infeasible
-        found: Any = linprog(
+    for presolve in (True, False):  # presolve reports some unbounded programs as infeasible
+        solution: Any = linprog(
             objective,
             A_ub=_sparse(at_most, n),
             b_ub=np.asarray(limits, dtype=float) if at_most else None,
@@ -76,13 +77,13 @@ def minimum(
             method="highs",
             options={"time_limit": SECONDS, "presolve": presolve},
         )
-        status = {0: "optimal", 2: "infeasible", 3: "unbounded"}.get(found.status, "failed")
+        status = {0: "optimal", 2: "infeasible", 3: "unbounded"}.get(solution.status, "failed")
         if status != "infeasible":
             break
     if status != "optimal":
         return Solution(status)
-    duals, prices = (tuple(part.marginals.tolist()) for part in (found.ineqlin, found.eqlin))
-    return Solution(status, tuple(found.x.tolist()), float(found.fun), duals, prices)
+    duals, prices = (tuple(part.marginals.tolist()) for part in (solution.ineqlin, solution.eqlin))
+    return Solution(status, tuple(solution.x.tolist()), float(solution.fun), duals, prices)
 
 
 def _sparse(rows: Rows, n: int) -> Any:
@@ -98,14 +99,12 @@ def _sparse(rows: Rows, n: int) -> Any:
     return csr_array((data, columns, starts), shape=(len(rows), n))
 
 
-def whole(x: Iterable[float]) -> Iterable[dict[int, int]]:
-    """Whole vectors in the direction of a floating-point one, simplest first; which is right is for
-    the caller to verify.
-    """
-    given = list(x)
+def integer_candidates(x: Iterable[float]) -> Iterable[dict[int, int]]:
+    """Yield integer vectors nearly parallel to ``x``, simplest first, for verification."""
+    entries = list(x)
     for denominator in DENOMINATORS:
         fractions = {
-            k: f for k, v in enumerate(given) if (f := Fraction(v).limit_denominator(denominator))
+            k: f for k, v in enumerate(entries) if (f := Fraction(v).limit_denominator(denominator))
         }
         scale = math.lcm(*(f.denominator for f in fractions.values()))
         divisor = math.gcd(*(int(f * scale) for f in fractions.values())) or 1
@@ -115,13 +114,14 @@ def whole(x: Iterable[float]) -> Iterable[dict[int, int]]:
 def positive_certificate(
     equations: Sequence[Vector], n: int, *, rising: int = 0
 ) -> dict[int, int] | None:
-    """A whole vector v >= 1 with every equation . v = 0 (``rising`` 0), >= 0 (1) or <= 0 (-1),
-    verified; None where none was found.
+    """Find a verified integer vector v >= 1 that satisfies the rows, or return None.
+
+    Each product with v must be = 0, >= 0 or <= 0 for ``rising`` = 0, 1 or -1, respectively.
     """
     if n == 0:
         return {}
     if rising:
-        found = minimum(
+        solution = minimum(
             dict.fromkeys(range(n), 1.0),
             n,
             at_most=[_times(e, -rising) for e in equations],
@@ -129,33 +129,34 @@ def positive_certificate(
             low=1.0,
         )
     else:
-        found = minimum(
+        solution = minimum(
             dict.fromkeys(range(n), 1.0),
             n,
             equal=[dict(e) for e in equations],
             values=[0.0] * len(equations),
             low=1.0,
         )
-    for v in whole(found.x) if found.x is not None else ():
+    for v in integer_candidates(solution.x) if solution.x is not None else ():
         values = [product(e, v) for e in equations]
-        right = all(x == 0 for x in values) if rising == 0 else all(rising * x >= 0 for x in values)
-        if right and len(v) == n and min(v.values()) > 0:
+        valid = all(x == 0 for x in values) if rising == 0 else all(rising * x >= 0 for x in values)
+        if valid and len(v) == n and min(v.values()) > 0:
             return v
     return None
 
 
-def moving_certificate(
+def alternative_certificate(
     equations: Sequence[Vector], n: int, *, rising: int, signed: bool
 ) -> dict[int, int] | None:
-    """A whole vector v (``signed``, or >= 0) with ``rising`` * equation . v >= 0 for all and not 0
-    for all, verified; None where none was found. It is what excludes a :func:`positive_certificate`
-    of the transposed system (theorems of the alternative of Stiemke and Gale).
+    """Find a verified integer v with ``rising * A v >= 0`` and ``A v != 0``, or None.
+
+    v is non-negative unless ``signed``. By the theorems of Stiemke and Gale, it rules out a
+    :func:`positive_certificate` of the transposed system.
     """
     total: dict[int, float] = {}
     for e in equations:
         for k, x in e.items():
             total[k] = total.get(k, 0.0) - rising * x
-    found = minimum(
+    solution = minimum(
         total,
         n,
         at_most=[_times(e, -rising) for e in equations],
@@ -163,7 +164,9 @@ def moving_certificate(
         low=-1.0 if signed else 0.0,
         high=1.0,
     )
-    for v in whole(found.x) if found.x is not None and found.value < -1e-9 else ():
+    for v in (
+        integer_candidates(solution.x) if solution.x is not None and solution.value < -1e-9 else ()
+    ):
         values = [rising * product(e, v) for e in equations]
         if (
             all(x >= 0 for x in values)

@@ -1,24 +1,22 @@
-"""Nets whose steady state is a product over places, recognised where it can be proved from the arcs
-and the rates.
+"""Recognition of product-form stochastic Petri nets.
 
-A *bag* is what a transition takes, or puts. Where every bag that is put is also taken, and each
-connected part of the graph "transition: bag taken -> bag put" is strongly connected, the routing of
-bags has a solution v > 0. The steady state is
+A *bag* is the input or output multiset of a transition. Transitions define a routing graph on bags.
+If each of its components is strongly connected, the traffic equations have a solution v > 0, and
+the stationary distribution is
 
-    pi(m) = 1/G * product over places of y_p^m_p / (theta_p(1) ... theta_p(m_p))
+    pi(m) = 1/G * product over places of y_p^m_p / (theta_p(1) ... theta_p(m_p)),
 
-where y solves  product of y_p^(O_p(t) - I_p(t)) = v(O(t)) / v(I(t))  for every transition
+provided that y solves product of y_p^(O_p(t) - I_p(t)) = v(O(t)) / v(I(t)) for every transition
 (Henderson, Lucic and Taylor 1989, J. Austral. Math. Soc. B 31, 180; Coleman, Henderson and Taylor
-1996, Perform. Eval. 26, 159). The logarithms are linear equations: they always have a solution
-where the rank of the incidence equals bags less parts (whatever the rates: Haddad, Moreaux, Sereno
-and Silva 2005, Perform. Eval. 59, 313), else exactly where for every flow x of transitions the
-product of (v(O)/v(I))^x is 1, which is checked in exact fractions.
+1996, Perform. Eval. 26, 159). These equations are linear in log y. They are solvable for all rates
+if the incidence rank equals bags minus components (Haddad, Moreaux, Sereno and Silva 2005, Perform.
+Eval. 59, 313). Otherwise the product of (v(O)/v(I))^x must be 1 for every T-flow x, which is
+checked in rational arithmetic.
 
-Asked for are exponential times at constant speed, no immediates, plain arcs, and a rate that is a
-product over places: single servers, or on transitions with one input of weight 1 also k or infinite
-servers, the same for all that take from the place (theta_p(n) = min(k, n)). State machines of this
-kind are the closed networks of Gordon and Newell 1967 (Oper. Res. 15, 254). Networks that have a
-product form for other reasons (BCMP with general service times, say) are not recognised.
+All transitions must be exponential, with constant speed and plain arcs. A transition with a single
+unit input may have k or infinitely many servers if all consumers of that place do, giving
+theta_p(n) = min(k, n). Such state machines are the networks of Gordon and Newell 1967 (Oper. Res.
+15, 254). For BCMP networks, see :mod:`spn.structural.stations`.
 """
 
 from __future__ import annotations
@@ -31,7 +29,7 @@ from fractions import Fraction
 from spn.core.distributions.exponential import Exponential
 from spn.core.expr.nodes import Number
 from spn.core.net.model import INFINITE, ArcKind, Memory, Net, Timed, Transition, place_index
-from spn.structural.algebra import Clock, TooLong, kernel, reduced
+from spn.structural.algebra import StepBudget, StepLimitError, kernel, row_reduce
 from spn.structural.classes import classes, obstacles
 from spn.structural.incidence import constant
 
@@ -43,9 +41,7 @@ Bag = frozenset[tuple[int, int]]  # place and number of tokens
 
 @dataclass(frozen=True, slots=True)
 class ProductForm:
-    """``found`` is None where it could not be decided; ``reason`` says why. ``any_rates``: it holds
-    whatever the rates are.
-    """
+    """Whether a product form was found (None if undecided), and if it holds for any rates."""
 
     found: bool | None
     reason: str
@@ -53,22 +49,21 @@ class ProductForm:
 
 
 def product_form(net: Net, bounds: Sequence[int | None]) -> ProductForm:
-    """Whether the steady state of a net is of this product form; ``bounds`` are upper bounds on the
-    tokens of its places, where known.
-    """
-    why = _refusal(net, bounds)
+    """Test a net for product form, given upper bounds on its places."""
+    why = _unsupported_reason(net, bounds)
     if why:
         return ProductForm(False, why)
-    found = _recognised(net)
-    if found.found and any(b is None for b in bounds):
+    verdict = _check_routing(net)
+    if verdict.found and any(b is None for b in bounds):
         return replace(
-            found,
-            reason=f"{found.reason}; if there is a steady state, since not every place has a bound",
+            verdict,
+            reason=f"{verdict.reason}; if there is a steady state, since not every place has a "
+            "bound",
         )
-    return found
+    return verdict
 
 
-def _recognised(net: Net) -> ProductForm:
+def _check_routing(net: Net) -> ProductForm:
     index = place_index(net)
     moves = [
         (i, o, _rate(t))
@@ -78,22 +73,24 @@ def _recognised(net: Net) -> ProductForm:
     bags = list(dict.fromkeys(b for i, o, _ in moves for b in (i, o)))
     if len(bags) > MAX_BAGS:
         return ProductForm(None, f"more than {MAX_BAGS} bags: not looked at")
-    parts = _parts(bags, moves)
+    parts = _linkage_classes(bags, moves)
     if parts is None:
         return ProductForm(
             False,
             "some tokens put together are not taken together, so that their routing does not close",
         )
-    return _solved(net, moves, bags, parts)
+    return _check_deficiency(net, moves, bags, parts)
 
 
 Move = tuple[Bag, Bag, Fraction]
 
 
-def _solved(net: Net, moves: list[Move], bags: list[Bag], parts: list[list[Bag]]) -> ProductForm:
-    clock = Clock(2.0)
+def _check_deficiency(
+    net: Net, moves: list[Move], bags: list[Bag], parts: list[list[Bag]]
+) -> ProductForm:
+    clock = StepBudget(2.0)
     try:
-        rank = len(reduced([_change(i, o) for i, o, _ in moves], clock))
+        rank = len(row_reduce([_change(i, o) for i, o, _ in moves], clock))
         if len(bags) - len(parts) == rank:
             kind = (
                 "a closed queueing network (Gordon and Newell)"
@@ -107,17 +104,15 @@ def _solved(net: Net, moves: list[Move], bags: list[Bag], parts: list[list[Bag]]
             for p, v in _change(i, o).items():
                 rows[p][k] = v
         flows = kernel(rows, range(len(moves)), clock)
-    except TooLong:
+    except StepLimitError:
         return ProductForm(None, "too large to be checked exactly in 2 s")
-    return _balanced(moves, visits, flows)
+    return _check_rates(moves, visits, flows)
 
 
-def _balanced(
+def _check_rates(
     moves: list[Move], visits: Mapping[Bag, Fraction], flows: list[dict[int, int]]
 ) -> ProductForm:
-    """Whether the logarithms have a solution: every flow gives the product 1 (to the rounding of
-    rates that are no decimals).
-    """
+    """Check that the product over every T-flow is 1, up to rounding of the rates."""
     exact = True
     for x in flows:
         ratios = {k: visits[moves[k][1]] / visits[moves[k][0]] for k in x}
@@ -142,13 +137,13 @@ def _balanced(
     )
 
 
-# --- what is asked for ----------------------------------------------------------------------------
+# --- assumptions ----------------------------------------------------------------------------------
 
 
-def _refusal(net: Net, bounds: Sequence[int | None]) -> str:
-    found = obstacles(net)
-    if found:
-        return f"not looked for with {', '.join(found)}"
+def _unsupported_reason(net: Net, bounds: Sequence[int | None]) -> str:
+    features = obstacles(net)
+    if features:
+        return f"not looked for with {', '.join(features)}"
     if not net.transitions:
         return "no transition"
     for t in net.transitions:
@@ -167,11 +162,11 @@ def _refusal(net: Net, bounds: Sequence[int | None]) -> str:
             or not steady
         ):
             return f"{t.name} is not exponential at a constant rate"
-    return _servers_refusal(net, bounds)
+    return _check_servers(net, bounds)
 
 
-def _servers_refusal(net: Net, bounds: Sequence[int | None]) -> str:
-    """Why the rates are no product over places."""
+def _check_servers(net: Net, bounds: Sequence[int | None]) -> str:
+    """Return why the server counts do not factorise over places, or ""."""
     index = place_index(net)
     servers: dict[int, object] = {}
     for t in net.transitions:
@@ -196,11 +191,11 @@ def _most_running(t: Timed, bag: Bag, bounds: Sequence[int | None]) -> float:
 
 
 def _bag(t: Transition, kind: ArcKind, index: Mapping[str, int]) -> Bag:
-    found: dict[int, int] = {}
+    counts: dict[int, int] = {}
     for a in t.arcs:
         if a.kind is kind:
-            found[index[a.place]] = found.get(index[a.place], 0) + (constant(a) or 0)
-    return frozenset(found.items())
+            counts[index[a.place]] = counts.get(index[a.place], 0) + (constant(a) or 0)
+    return frozenset(counts.items())
 
 
 def _rate(t: Transition) -> Fraction:
@@ -219,36 +214,36 @@ def _change(i: Bag, o: Bag) -> dict[int, int]:
 # --- bags -----------------------------------------------------------------------------------------
 
 
-def _parts(bags: list[Bag], moves: list[Move]) -> list[list[Bag]] | None:
-    """The connected parts of the graph of bags, None where one is not strongly connected."""
-    ahead: dict[Bag, set[Bag]] = {b: set() for b in bags}
-    back: dict[Bag, set[Bag]] = {b: set() for b in bags}
+def _linkage_classes(bags: list[Bag], moves: list[Move]) -> list[list[Bag]] | None:
+    """Return the components of the bag graph, or None unless all are strongly connected."""
+    successors: dict[Bag, set[Bag]] = {b: set() for b in bags}
+    predecessors: dict[Bag, set[Bag]] = {b: set() for b in bags}
     for i, o, _ in moves:
-        ahead[i].add(o)
-        back[o].add(i)
+        successors[i].add(o)
+        predecessors[o].add(i)
     parts, seen = [], set[Bag]()
     for b in bags:
         if b in seen:
             continue
-        reached = _reached(b, ahead)
-        if reached != _reached(b, back):
+        reached = _reachable(b, successors)
+        if reached != _reachable(b, predecessors):
             return None
         seen |= reached
         parts.append([c for c in bags if c in reached])
     return parts
 
 
-def _reached(start: Bag, ahead: Mapping[Bag, set[Bag]]) -> set[Bag]:
-    found, waiting = {start}, [start]
+def _reachable(start: Bag, successors: Mapping[Bag, set[Bag]]) -> set[Bag]:
+    seen, waiting = {start}, [start]
     while waiting:
-        new = ahead[waiting.pop()] - found
-        found |= new
+        new = successors[waiting.pop()] - seen
+        seen |= new
         waiting += new
-    return found
+    return seen
 
 
-def _visits(moves: list[Move], parts: list[list[Bag]], clock: Clock) -> dict[Bag, Fraction]:
-    """A positive solution of the routing of bags: what leaves each at its rate comes into it."""
+def _visits(moves: list[Move], parts: list[list[Bag]], clock: StepBudget) -> dict[Bag, Fraction]:
+    """Return a positive solution of the traffic equations on bags."""
     visits: dict[Bag, Fraction] = {}
     for part in parts:
         number = {b: k for k, b in enumerate(part)}

@@ -1,14 +1,13 @@
-"""Semiflows: non-negative whole weightings that no firing changes (of places), or that change no
-place (of transitions).
+"""Minimal P-semiflows and T-semiflows.
 
-The minimal ones have a support that holds no other's, and entries without a common divisor; every
-semiflow is a non-negative rational combination of them. They are the extreme rays of the cone {y >=
-0, A y = 0}, found by the method of Farkas (Martinez and Silva 1982, in Application and Theory of
-Petri Nets, IFB 52, 301; Colom and Silva 1990, LNCS 483, 79) as the double description method has it
-(Fukuda and Prodon 1996, LNCS 1120, 91): one equation after the other, each ray on its one side
-combined with the adjacent ones on the other. Two rays are adjacent where the union of their
-supports holds the support of no third, so that what is made is minimal at once. There may be
-exponentially many: beyond a limit on number or time the search stops, and says so.
+A semiflow is a non-negative integer solution of A y = 0. The minimal ones have minimal support and
+coprime entries. They are the extreme rays of the solution cone and generate all others.
+
+The Farkas algorithm (Martinez and Silva 1982, in Application and Theory of Petri Nets, IFB 52, 301;
+Colom and Silva 1990, LNCS 483, 79) is implemented as a double description method (Fukuda and Prodon
+1996, LNCS 1120, 91). For each equation, it combines adjacent rays from opposite sides. Rays are
+adjacent if the union of their supports contains no third support, so every combination is minimal.
+There can be exponentially many rays, and the search reports when it stops at a limit.
 """
 
 from __future__ import annotations
@@ -17,15 +16,13 @@ import math
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-from spn.structural.algebra import ENTRY, Clock, Row, TooLong, primitive, product
+from spn.structural.algebra import ENTRY, Row, StepBudget, StepLimitError, primitive, product
 from spn.structural.incidence import Incidence, Vector
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Limits:
-    """When a search gives up: more than ``most`` rays at one time, or ``seconds`` gone, as
-    :class:`spn.structural.algebra.Clock` counts them: alike on every machine.
-    """
+    """Search limits: the number of rays or sets, and the work in nominal seconds."""
 
     most: int = 2_000
     seconds: float = 5.0
@@ -33,7 +30,7 @@ class Limits:
 
 @dataclass(frozen=True, slots=True)
 class Rays:
-    """The minimal vectors, or none where the search stopped; ``stopped`` then says why."""
+    """The minimal vectors, or none together with the reason why the search ``stopped``."""
 
     vectors: tuple[Vector, ...]
     stopped: str = ""
@@ -43,32 +40,31 @@ class Rays:
 class _Ray:
     mask: int
     vector: Row
-    values: Row  # by equation not yet met
+    values: Row  # products with the unprocessed equations
 
 
 def extreme_rays(equations: Iterable[Vector], variables: Sequence[int], limits: Limits) -> Rays:
-    """The minimal-support vectors y >= 0 with every equation . y = 0, in integers, sorted by
-    support.
+    """Compute the minimal-support integer solutions y >= 0 of homogeneous equations.
 
-    ``equations`` map variables to coefficients. Exact for any size of number. Empty with
-    ``stopped`` where a limit is reached.
+    Each equation maps variables to coefficients. Arithmetic is exact, and the result is sorted by
+    support. If a limit is reached, the result is empty and ``stopped`` is set.
     """
-    distinct = list({_signed(e): None for e in map(primitive, equations) if e})
-    rays = _start(distinct, variables)
+    distinct = list({_equation_key(e): None for e in map(primitive, equations) if e})
+    rays = _unit_rays(distinct, variables)
     open_ = set(range(len(distinct)))
-    clock, met = Clock(limits.seconds), 0
+    clock, processed = StepBudget(limits.seconds), 0
     try:
         while open_:
             clock.spend(ENTRY * sum(len(r.values) for r in rays))
-            e = _next(rays, open_)
+            e = _select_equation(rays, open_)
             if e is None:
                 break
-            met += 1
-            rays = _met(rays, e, met, clock)
+            processed += 1
+            rays = _intersect(rays, e, processed, clock)
             open_.discard(e)
             if len(rays) > limits.most and open_:
                 return Rays((), f"more than {limits.most:,} of them on the way")
-    except TooLong:
+    except StepLimitError:
         return Rays((), f"not found in {limits.seconds:g} s")
     if len(rays) > limits.most:
         return Rays((), f"more than {limits.most:,} of them")
@@ -79,13 +75,15 @@ def extreme_rays(equations: Iterable[Vector], variables: Sequence[int], limits: 
     )
 
 
-def _signed(equation: Row) -> tuple[tuple[int, int], ...]:
-    """The equation as a key: the same for its negative."""
+def _equation_key(equation: Row) -> tuple[tuple[int, int], ...]:
+    """Return a key that is the same for an equation and its negation."""
     items = sorted(equation.items())
     return tuple(items) if items[0][1] > 0 else tuple((k, -v) for k, v in items)
 
 
-def _start(equations: list[tuple[tuple[int, int], ...]], variables: Sequence[int]) -> list[_Ray]:
+def _unit_rays(
+    equations: list[tuple[tuple[int, int], ...]], variables: Sequence[int]
+) -> list[_Ray]:
     values: dict[int, Row] = {v: {} for v in variables}
     for e, items in enumerate(equations):
         for variable, coefficient in items:
@@ -94,54 +92,54 @@ def _start(equations: list[tuple[tuple[int, int], ...]], variables: Sequence[int
     return [_Ray(1 << i, {v: 1}, values[v]) for i, v in enumerate(variables)]
 
 
-def _next(rays: list[_Ray], open_: set[int]) -> int | None:
-    """The equation with the fewest pairs to combine; None where all hold."""
-    ups: dict[int, int] = {}
-    downs: dict[int, int] = {}
+def _select_equation(rays: list[_Ray], open_: set[int]) -> int | None:
+    """Select the equation that adds the fewest rays, or None if all are satisfied."""
+    positive: dict[int, int] = {}
+    negative: dict[int, int] = {}
     for r in rays:
         for e, v in r.values.items():
-            side = ups if v > 0 else downs
+            side = positive if v > 0 else negative
             side[e] = side.get(e, 0) + 1
-    left = [e for e in open_ if e in ups or e in downs]
+    left = [e for e in open_ if e in positive or e in negative]
 
     def cost(e: int) -> tuple[int, int]:
-        u, d = ups.get(e, 0), downs.get(e, 0)
+        u, d = positive.get(e, 0), negative.get(e, 0)
         return u * d - u - d, e
 
     return min(left, key=cost, default=None)
 
 
-def _met(rays: list[_Ray], e: int, met: int, clock: Clock) -> list[_Ray]:
-    """The rays of the cone cut by one more equation, the ``met``-th."""
-    kept = [r for r in rays if e not in r.values]
-    ups = [r for r in rays if r.values.get(e, 0) > 0]
-    downs = [r for r in rays if r.values.get(e, 0) < 0]
-    if not ups or not downs:
-        return kept
+def _intersect(rays: list[_Ray], e: int, processed: int, clock: StepBudget) -> list[_Ray]:
+    """Intersect the cone with equation ``e``; ``processed`` counts equations including it."""
+    on_plane = [r for r in rays if e not in r.values]
+    positive = [r for r in rays if r.values.get(e, 0) > 0]
+    negative = [r for r in rays if r.values.get(e, 0) < 0]
+    if not positive or not negative:
+        return on_plane
     masks = sorted((r.mask for r in rays), key=int.bit_count)
-    made = []
-    for u in ups:
-        clock.spend(len(downs))
-        for d in downs:
+    combinations = []
+    for u in positive:
+        clock.spend(len(negative))
+        for d in negative:
             union = u.mask | d.mask
-            if union.bit_count() <= met + 1 and _adjacent(masks, union, u.mask, d.mask, clock):
+            if union.bit_count() <= processed + 1 and _adjacent(
+                masks, union, u.mask, d.mask, clock
+            ):
                 clock.spend(ENTRY * sum(len(x) for r in (u, d) for x in (r.vector, r.values)))
-                made.append(_joined(u, d, e))
-    return kept + made
+                combinations.append(_combine(u, d, e))
+    return on_plane + combinations
 
 
-def _adjacent(masks: list[int], union: int, u: int, d: int, clock: Clock) -> bool:
-    """Whether the union of two supports holds no third one."""
+def _adjacent(masks: list[int], union: int, u: int, d: int, clock: StepBudget) -> bool:
+    """Return whether the union of two supports contains no third support."""
     outside = ~union
     third = next((k for k, m in enumerate(masks, 1) if not m & outside and m not in (u, d)), 0)
     clock.spend(third or len(masks))
     return not third
 
 
-def _joined(u: _Ray, d: _Ray, e: int) -> _Ray:
-    """Both rays so that the equation holds. The values are products of the vector with the
-    equations, so its divisor divides them.
-    """
+def _combine(u: _Ray, d: _Ray, e: int) -> _Ray:
+    """Combine two rays to satisfy equation ``e``, and divide by the common divisor."""
     a, b = -d.values[e], u.values[e]
     vector, values = _sum(u.vector, a, d.vector, b), _sum(u.values, a, d.values, b)
     divisor = math.gcd(*vector.values())
@@ -164,21 +162,19 @@ def _sum(x: Row, a: int, y: Row, b: int) -> Row:
 
 
 def place_semiflows(matrix: Incidence, limits: Limits) -> Rays:
-    """The minimal P-semiflows: weightings of places, by index, whose sum no firing changes."""
-    return _checked(
+    """Return the minimal P-semiflows, by place index."""
+    return _verify(
         extreme_rays((c.changes for c in matrix.columns), range(len(matrix.places)), limits), matrix
     )
 
 
 def transition_semiflows(matrix: Incidence, limits: Limits) -> Rays:
-    """The minimal T-semiflows: numbers of firings, by index of transition, that give back the
-    marking they started from. Transitions without a constant column take no part.
-    """
+    """Return the minimal T-semiflows over the transitions with constant effect."""
     rows = transition_rows(matrix)
-    found = extreme_rays(rows, constant_transitions(matrix), limits)
-    for x in found.vectors:
+    rays = extreme_rays(rows, constant_transitions(matrix), limits)
+    for x in rays.vectors:
         assert all(product(x, row) == 0 for row in rows), "a T-semiflow that changes a place"
-    return found
+    return rays
 
 
 def constant_transitions(matrix: Incidence) -> list[int]:
@@ -187,7 +183,7 @@ def constant_transitions(matrix: Incidence) -> list[int]:
 
 
 def transition_rows(matrix: Incidence) -> list[dict[int, int]]:
-    """For each place its change by each transition with a constant column."""
+    """Return the incidence rows restricted to transitions with constant effect."""
     rows: list[dict[int, int]] = [{} for _ in matrix.places]
     for t in constant_transitions(matrix):
         for p, v in matrix.columns[t].changes.items():
@@ -195,9 +191,9 @@ def transition_rows(matrix: Incidence) -> list[dict[int, int]]:
     return rows
 
 
-def _checked(found: Rays, matrix: Incidence) -> Rays:
-    for y in found.vectors:
+def _verify(rays: Rays, matrix: Incidence) -> Rays:
+    for y in rays.vectors:
         assert all(product(y, c.changes) == 0 for c in matrix.columns), (
             "a P-semiflow that a firing changes"
         )
-    return found
+    return rays

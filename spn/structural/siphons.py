@@ -1,15 +1,13 @@
 """Siphons and traps.
 
-A *siphon* is a set of places that no firing puts tokens into without needing a token in it: once
-empty it stays empty, and every transition that needs a token in it is dead from then on. A *trap*
-is a set of places that no firing takes tokens from without putting some into it: once marked it
-stays marked. Both hold with weights, inhibitors, test arcs (a test needs a token), guards,
-capacities and priorities, which only disable firings. A multiplicity that depends on the marking
-may be 0, so it is never relied upon as a need or as a gain, and always counted as an effect. A
-flush arc takes.
+A *siphon* is a set of places whose producers all require a token from the set, so it stays empty
+once empty. A *trap* is a set whose consumers all produce a token in it, so it stays marked once
+marked. Both properties survive weights and any feature that only disables firings. A test arc
+requires a token, and a flush arc consumes. A marking-dependent multiplicity may be 0, so it counts
+as a possible effect but never as a guaranteed one.
 
-Minimal siphons are enumerated by partition of the problem (Cordone, Ferrarini and Piroddi 2005,
-IEEE Trans. SMC-A 35, 785).
+Minimal siphons are enumerated by problem partitioning (Cordone, Ferrarini and Piroddi 2005, IEEE
+Trans. SMC-A 35, 785).
 """
 
 from __future__ import annotations
@@ -18,7 +16,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
 from spn.core.net.model import ArcKind, Net, Transition, place_index
-from spn.structural.algebra import Clock, TooLong
+from spn.structural.algebra import StepBudget, StepLimitError
 from spn.structural.incidence import constant
 from spn.structural.semiflows import Limits
 
@@ -27,9 +25,7 @@ Places = frozenset[int]
 
 @dataclass(frozen=True, slots=True)
 class Sets:
-    """Minimal sets found; ``stopped`` says why the search ended before all were found, empty where
-    all are.
-    """
+    """Minimal place sets; ``stopped`` gives the reason if the enumeration is incomplete."""
 
     sets: tuple[Places, ...]
     stopped: str = ""
@@ -37,9 +33,9 @@ class Sets:
 
 @dataclass(frozen=True, slots=True)
 class _Effect:
-    """What a transition does to siphons: the places it surely needs a token of, and those it may
-    put tokens into; of traps: the places it surely puts tokens into, and those it may take from. So
-    a trap is a siphon of the reversed net.
+    """The places that a transition certainly requires and those that it may mark.
+
+    Traps are computed as siphons of the reversed net.
     """
 
     needs: Places
@@ -47,16 +43,17 @@ class _Effect:
 
 
 def minimal_siphons(net: Net, limits: Limits) -> Sets:
-    """The minimal siphons that are not empty, as sets of indices of places."""
+    """Return the minimal non-empty siphons, as sets of place indices."""
     return _minimal(_siphon_effects(net), len(net.places), limits)
 
 
 def minimal_traps(net: Net, limits: Limits) -> Sets:
+    """Return the minimal non-empty traps, as sets of place indices."""
     return _minimal(_trap_effects(net), len(net.places), limits)
 
 
 def maximal_trap(net: Net, within: Places) -> Places:
-    """The union of all traps among some places."""
+    """Return the largest trap contained in a set of places."""
     return _maximal(_trap_effects(net), within)
 
 
@@ -64,8 +61,8 @@ def _siphon_effects(net: Net) -> list[_Effect]:
     index = place_index(net)
     return [
         _Effect(
-            _of(t, index, (ArcKind.INPUT, ArcKind.TEST), sure=True),
-            _of(t, index, (ArcKind.OUTPUT,)),
+            _arc_places(t, index, (ArcKind.INPUT, ArcKind.TEST), sure=True),
+            _arc_places(t, index, (ArcKind.OUTPUT,)),
         )
         for t in net.transitions
     ]
@@ -75,12 +72,12 @@ def _trap_effects(net: Net) -> list[_Effect]:
     index = place_index(net)
     takes = (ArcKind.INPUT, ArcKind.FLUSH)
     return [
-        _Effect(_of(t, index, (ArcKind.OUTPUT,), sure=True), _of(t, index, takes))
+        _Effect(_arc_places(t, index, (ArcKind.OUTPUT,), sure=True), _arc_places(t, index, takes))
         for t in net.transitions
     ]
 
 
-def _of(
+def _arc_places(
     t: Transition, index: Mapping[str, int], kinds: tuple[ArcKind, ...], *, sure: bool = False
 ) -> Places:
     return frozenset(
@@ -92,9 +89,7 @@ def _of(
 
 
 def _maximal(effects: list[_Effect], within: Places) -> Places:
-    """The largest siphon among some places: whatever a firing can fill without need of another of
-    them goes, until nothing does.
-    """
+    """Return the largest siphon in a set, by repeatedly removing violating places."""
     left = set(within)
     needed_by: dict[int, list[int]] = {}
     counts = []
@@ -114,55 +109,59 @@ def _maximal(effects: list[_Effect], within: Places) -> Places:
 
 
 def _minimal(effects: list[_Effect], n: int, limits: Limits) -> Sets:
-    clock = Clock(limits.seconds)
-    found: list[Places] = []
+    clock = StepBudget(limits.seconds)
+    siphons: list[Places] = []
     try:
-        for siphon in _enumerated(effects, frozenset(range(n)), clock):
-            found = [s for s in found if not siphon < s]
-            found.append(siphon)
-            if len(found) > limits.most:
-                return Sets(_ordered(found[: limits.most]), f"more than {limits.most:,} of them")
-    except TooLong:
-        return Sets(_ordered(found), f"not all found in {limits.seconds:g} s")
-    return Sets(_ordered(found))
+        for siphon in _enumerate_siphons(effects, frozenset(range(n)), clock):
+            siphons = [s for s in siphons if not siphon < s]
+            siphons.append(siphon)
+            if len(siphons) > limits.most:
+                return Sets(
+                    _sort_sets(siphons[: limits.most]), f"more than {limits.most:,} of them"
+                )
+    except StepLimitError:
+        return Sets(_sort_sets(siphons), f"not all found in {limits.seconds:g} s")
+    return Sets(_sort_sets(siphons))
 
 
-def _enumerated(effects: list[_Effect], places: Places, clock: Clock) -> Iterator[Places]:
-    """All minimal siphons, and some that hold one given later."""
-    known: list[Places] = []
+def _enumerate_siphons(
+    effects: list[_Effect], places: Places, clock: StepBudget
+) -> Iterator[Places]:
+    """Yield all minimal siphons, possibly preceded by some of their supersets."""
+    seen: list[Places] = []
     stack: list[tuple[Places, Places]] = [(places, frozenset())]
     size = _size(effects)
     while stack:
-        clock.spend(size + len(known))
-        allowed, wanted = stack.pop()
+        clock.spend(size + len(seen))
+        allowed, required = stack.pop()
         largest = _maximal(effects, allowed)
-        if not largest or not wanted <= largest or any(s <= wanted for s in known):
+        if not largest or not required <= largest or any(s <= required for s in seen):
             continue
-        siphon = _shrunk(effects, largest, wanted, clock)
-        if not any(s <= siphon for s in known):
-            known.append(siphon)
+        siphon = _shrink(effects, largest, required, clock)
+        if not any(s <= siphon for s in seen):
+            seen.append(siphon)
             yield siphon
-        choices = sorted(siphon - wanted)
+        choices = sorted(siphon - required)
         for k, p in enumerate(choices):
-            stack.append((largest - {p}, wanted | frozenset(choices[:k])))
+            stack.append((largest - {p}, required | frozenset(choices[:k])))
 
 
 def _size(effects: list[_Effect]) -> int:
-    """The steps of one search for a largest siphon."""
+    """Return the cost in steps of one call to :func:`_maximal`."""
     return sum(1 + len(e.needs) + len(e.gives) for e in effects)
 
 
-def _shrunk(effects: list[_Effect], siphon: Places, wanted: Places, clock: Clock) -> Places:
-    """A siphon within another that holds the places wanted, and no smaller one that does."""
+def _shrink(effects: list[_Effect], siphon: Places, required: Places, clock: StepBudget) -> Places:
+    """Shrink a siphon to a minimal one among those that contain ``required``."""
     size = _size(effects)
-    for p in sorted(siphon - wanted):
+    for p in sorted(siphon - required):
         if p in siphon:
             clock.spend(size)
             smaller = _maximal(effects, siphon - {p})
-            if smaller and wanted <= smaller:
+            if smaller and required <= smaller:
                 siphon = smaller
     return siphon
 
 
-def _ordered(sets: list[Places]) -> tuple[Places, ...]:
+def _sort_sets(sets: list[Places]) -> tuple[Places, ...]:
     return tuple(sorted(sets, key=lambda s: (len(s), sorted(s))))

@@ -1,22 +1,20 @@
-"""Closed queueing networks in a net: tokens that go round one at a time through stations whose
-steady state is a product.
+"""Recognition of closed product-form (BCMP) queueing networks.
 
-Each timed transition takes one token from one place and puts one into another; immediates with
-constant weights route it. The places that tokens may reach from one another for ever are a *chain*,
-with a constant number of tokens. What a place's clocks do makes it a *station*:
+Each timed transition must move one token between places, and immediates with constant weights route
+the tokens. A recurrent set of places is a *chain* with a fixed population. Each timed place is one
+of these stations:
 
-- a *delay*: infinite servers at constant speed, any distribution;
-- *processor sharing*: infinite servers at a speed that depends on the tokens of the place, or
-  transfers over one link with equal shares and caps, any distribution;
-- *first come, first served* and the like: k servers, exponential, at a speed that may depend on the
-  tokens of the place; transitions that race for the tokens of one place are one such station.
+- Delay: infinite servers, constant speed and any distribution.
+- Processor sharing: any distribution, with infinite servers at a load-dependent speed, or with
+  transfers over one link that have equal shares and caps.
+- FCFS: k exponential servers, possibly load-dependent. Transitions that compete for one place
+  form a single station.
 
-The steady state of such a network is a product over stations and depends on the distributions
-through their means alone (Baskett, Chandy, Muntz and Palacios 1975, J. ACM 22, 248,
-doi:10.1145/321879.321887; Kelly 1979, Reversibility and Stochastic Networks, chapter 3). With
-clocks that are all bounded or discrete a network may repeat itself for ever and keep a memory of
-how it began, so every chain must pass at least one distribution that has a density and no upper
-bound (a condition for regeneration in Kaspi and Mandelbaum 1992, Ann. Appl. Probab. 2, 356).
+The stationary distribution is then a product over stations and depends only on mean service times
+(Baskett, Chandy, Muntz and Palacios 1975, J. ACM 22, 248, doi:10.1145/321879.321887; Kelly 1979,
+Reversibility and Stochastic Networks, chapter 3). To rule out dependence on the initial state, each
+chain must include a distribution with a density and unbounded support (Kaspi and Mandelbaum 1992,
+Ann. Appl. Probab. 2, 356).
 """
 
 from __future__ import annotations
@@ -51,9 +49,7 @@ MAX_TOKENS = 100_000
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Hop:
-    """A way of a token from ``source`` to ``target`` by ``transition``; out of one place with
-    probabilities that sum to 1.
-    """
+    """A routing step; the probabilities of the hops from one place sum to 1."""
 
     transition: str
     source: str
@@ -63,7 +59,7 @@ class Hop:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Chain:
-    """Places among which ``tokens`` tokens go round for ever, and all hops between them."""
+    """A closed routing chain with a population of ``tokens``."""
 
     tokens: int
     places: tuple[str, ...]
@@ -72,9 +68,7 @@ class Chain:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Station:
-    """A station that is no delay: ``pace[n - 1]`` is the work done per second with n tokens there;
-    ``link`` where it is a link.
-    """
+    """A queueing station or link; ``pace[n - 1]`` is its service rate with n tokens."""
 
     name: str
     pace: tuple[float, ...]
@@ -83,9 +77,7 @@ class Station:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Stage:
-    """What a token of ``place`` waits for: ``work`` at ``station`` (an index), or that many seconds
-    where that is None.
-    """
+    """The mean ``work`` of a visit to a station, or a delay in seconds if it is None."""
 
     place: str
     chain: int
@@ -95,7 +87,7 @@ class Stage:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Network:
-    """The network that a net is. A place has one stage, or two where a transfer has a latency."""
+    """A closed queueing network, with one stage per timed place and one per latency."""
 
     chains: tuple[Chain, ...]
     stations: tuple[Station, ...]
@@ -103,19 +95,19 @@ class Network:
 
 
 def stations(net: Net) -> Network | tuple[Diagnostic, ...]:
-    """The closed network that a net is, or all reasons why it is none, each with its place in the
-    text.
-    """
-    found = tuple(d for t in net.transitions for d in _refusals(t)) or tuple(_mixed(net))
-    if found:
-        return found
+    """Convert a net to a closed queueing network, or return the diagnostics against it."""
+    problems = tuple(d for t in net.transitions for d in _check_transition(t)) or tuple(
+        _check_places_and_links(net)
+    )
+    if problems:
+        return problems
     chains = _chains(net)
     if not isinstance(chains, tuple):
         return (chains,)
-    return _Build(net, chains).network()
+    return _NetworkBuilder(net, chains).network()
 
 
-def _no(message: str, span: Span | None) -> Diagnostic:
+def _diagnostic(message: str, span: Span | None) -> Diagnostic:
     return Diagnostic(
         code=CODE,
         message=f"no product form: {message}",
@@ -127,36 +119,36 @@ def _no(message: str, span: Span | None) -> Diagnostic:
 # --- one transition
 
 
-def _refusals(t: Transition) -> Iterator[Diagnostic]:
+def _check_transition(t: Transition) -> Iterator[Diagnostic]:
     kinds = [a.kind for a in t.arcs]
     if sorted(kinds) != [ArcKind.INPUT, ArcKind.OUTPUT] or any(
         multiplicity(a) != 1 for a in t.arcs
     ):
-        yield _no(f"{t.name} does not move one token from one place to another", t.span)
+        yield _diagnostic(f"{t.name} does not move one token from one place to another", t.span)
     if t.guard is not None:
-        yield _no(f"{t.name} has a condition", t.span)
+        yield _diagnostic(f"{t.name} has a condition", t.span)
     if t.resets:
-        yield _no(f"{t.name} resets clocks", t.span)
+        yield _diagnostic(f"{t.name} resets clocks", t.span)
     if isinstance(t, Immediate):
         if not constant(t.weight):
-            yield _no(f"the weight of {t.name} depends on the marking or is 0", t.span)
+            yield _diagnostic(f"the weight of {t.name} depends on the marking or is 0", t.span)
     else:
-        yield from _clock_refusals(t)
+        yield from _check_timing(t)
 
 
-def _clock_refusals(t: Timed) -> Iterator[Diagnostic]:
+def _check_timing(t: Timed) -> Iterator[Diagnostic]:
     mean = t.distribution.mean()
     if not 0 < mean < math.inf:
-        yield _no(f"the mean of {t.name} is {mean:g}", t.distribution_span or t.span)
+        yield _diagnostic(f"the mean of {t.name} is {mean:g}", t.distribution_span or t.span)
     if constant(t.scale) is None:
-        yield _no(f"the scale of {t.name} depends on the marking", t.span)
+        yield _diagnostic(f"the scale of {t.name} depends on the marking", t.span)
     if t.transfer is not None:
         if len(t.transfer.links) != 1:
-            yield _no(f"{t.name} uses {len(t.transfer.links)} links at a time", t.span)
+            yield _diagnostic(f"{t.name} uses {len(t.transfer.links)} links at a time", t.span)
         if constant(t.transfer.share) is None or constant(t.speed) is None:
-            yield _no(f"the share or the speed of {t.name} depends on the marking", t.span)
+            yield _diagnostic(f"the share or the speed of {t.name} depends on the marking", t.span)
     elif not places_of(t.speed) <= {_source(t)}:
-        yield _no(
+        yield _diagnostic(
             f"the speed of {t.name} depends on other places than the one it takes from", t.span
         )
 
@@ -181,25 +173,25 @@ def _enough(servers: Servers, tokens: int) -> bool:
 
 
 def takers(net: Net) -> dict[str, list[Transition]]:
-    """The transitions that take from each place."""
-    found: dict[str, list[Transition]] = {p.name: [] for p in net.places}
+    """Return the consumers of each place."""
+    consumers: dict[str, list[Transition]] = {p.name: [] for p in net.places}
     for t in net.transitions:
-        found[_source(t)].append(t)
-    return found
+        consumers[_source(t)].append(t)
+    return consumers
 
 
-def _mixed(net: Net) -> Iterator[Diagnostic]:
+def _check_places_and_links(net: Net) -> Iterator[Diagnostic]:
     for p in net.places:
         if p.capacity is not None and p.capacity < sum(q.initial for q in net.places):
-            yield _no(f"place {p.name} may fill up", p.span)
-    for place, found in takers(net).items():
-        timed = [t for t in found if isinstance(t, Timed)]
-        if timed and len(timed) < len(found):
-            yield _no(f"timed and immediate transitions take from {place}", timed[0].span)
+            yield _diagnostic(f"place {p.name} may fill up", p.span)
+    for place, consumers in takers(net).items():
+        timed = [t for t in consumers if isinstance(t, Timed)]
+        if timed and len(timed) < len(consumers):
+            yield _diagnostic(f"timed and immediate transitions take from {place}", timed[0].span)
         elif len(timed) > 1:
-            yield from _race(place, timed)
+            yield from _check_race(place, timed)
     for link in net.links:
-        yield from _sharing(
+        yield from _check_sharing(
             link.name,
             [
                 t
@@ -209,8 +201,8 @@ def _mixed(net: Net) -> Iterator[Diagnostic]:
         )
 
 
-def _race(place: str, timed: Sequence[Timed]) -> Iterator[Diagnostic]:
-    """Transitions that race for the tokens of one place are one exponential station."""
+def _check_race(place: str, timed: Sequence[Timed]) -> Iterator[Diagnostic]:
+    """Check that competing transitions form a single exponential station."""
     if len({t.servers for t in timed}) > 1 or not all(
         _memoryless(t)
         and t.memory is not Memory.REPEAT
@@ -219,100 +211,96 @@ def _race(place: str, timed: Sequence[Timed]) -> Iterator[Diagnostic]:
         for t in timed
     ):
         names = ", ".join(t.name for t in timed)
-        yield _no(
+        yield _diagnostic(
             f"{names} race for the tokens of {place} and are not all exponential at constant "
             "speed, with equal servers",
             timed[1].span,
         )
 
 
-def _sharing(link: str, users: Sequence[Timed]) -> Iterator[Diagnostic]:
+def _check_sharing(link: str, users: Sequence[Timed]) -> Iterator[Diagnostic]:
     transfers = [t.transfer for t in users if t.transfer is not None]
     if len({constant(x.share) for x in transfers}) > 1 or len({x.cap for x in transfers}) > 1:
-        yield _no(f"transfers over {link} have different shares or caps", users[1].span)
+        yield _diagnostic(f"transfers over {link} have different shares or caps", users[1].span)
 
 
 # --- chains
 
 
 def _chains(net: Net) -> tuple[Chain, ...] | Diagnostic:
-    """The sets of places that tokens never leave, with the tokens that end there."""
+    """Find the recurrent sets of places and the number of tokens that each absorbs."""
     out = takers(net)
-    ways = {p: tuple(_hops(p, found)) for p, found in out.items()}
-    ends = _Ends(ways)
+    routes = {p: tuple(_hops(p, consumers)) for p, consumers in out.items()}
+    ends = _RoutingGraph(routes)
     tokens: dict[tuple[str, ...], int] = {}
     for p, k in zip(net.places, initial_marking(net), strict=True):
         if not k:
             continue
         end = ends.of(p.name)
         if end is None:
-            return _no(
+            return _diagnostic(
                 f"tokens of {p.name} may stay in different parts of the net for ever", p.span
             )
-        if not ways[end[0]]:
-            return _no(f"tokens come to rest in {end[0]}", p.span)
+        if not routes[end[0]]:
+            return _diagnostic(f"tokens come to rest in {end[0]}", p.span)
         tokens[end] = tokens.get(end, 0) + k
         if tokens[end] > MAX_TOKENS:
-            return _no(
+            return _diagnostic(
                 f"there are {tokens[end]:,} tokens round {end[0]}, more than {MAX_TOKENS:,}", p.span
             )
     if not tokens:
-        return _no("there are no tokens that go round", net.span)
+        return _diagnostic("there are no tokens that go round", net.span)
     return tuple(
-        Chain(tokens=k, places=end, hops=tuple(h for p in end for h in ways[p]))
+        Chain(tokens=k, places=end, hops=tuple(h for p in end for h in routes[p]))
         for end, k in tokens.items()
     )
 
 
-class _Ends:
-    """Where tokens stay in the long run: sets of places that can be reached from one another and
-    are never left.
-    """
+class _RoutingGraph:
+    """Finder of the terminal components of the routing graph."""
 
-    def __init__(self, ways: Mapping[str, Sequence[Hop]]) -> None:
-        self.order = {p: k for k, p in enumerate(ways)}
-        self.onto = {p: [h.target for h in hops] for p, hops in ways.items()}
-        self.back: dict[str, list[str]] = {p: [] for p in ways}
-        for hops in ways.values():
+    def __init__(self, routes: Mapping[str, Sequence[Hop]]) -> None:
+        self.order = {p: k for k, p in enumerate(routes)}
+        self.successors = {p: [h.target for h in hops] for p, hops in routes.items()}
+        self.predecessors: dict[str, list[str]] = {p: [] for p in routes}
+        for hops in routes.values():
             for h in hops:
-                self.back[h.target].append(h.source)
+                self.predecessors[h.target].append(h.source)
 
     def of(self, place: str) -> tuple[str, ...] | None:
-        """The set in which every token of a place ends, in the order of the net; None where there
-        are several.
-        """
-        inside, at = reached(place, self.onto), place
-        found = inside
-        while left := found - reached(at, self.back):
+        """Return the terminal component reachable from a place, or None if there are several."""
+        inside, at = reachable(place, self.successors), place
+        component = inside
+        while left := component - reachable(at, self.predecessors):
             at = min(left, key=self.order.__getitem__)
-            found = reached(at, self.onto)
+            component = reachable(at, self.successors)
         return (
-            tuple(sorted(found, key=self.order.__getitem__))
-            if inside <= reached(at, self.back)
+            tuple(sorted(component, key=self.order.__getitem__))
+            if inside <= reachable(at, self.predecessors)
             else None
         )
 
 
-def reached(start: str, ways: Mapping[str, Sequence[str]]) -> set[str]:
-    """What can be reached from ``start``, itself included."""
+def reachable(start: str, routes: Mapping[str, Sequence[str]]) -> set[str]:
+    """Return the nodes reachable from ``start``, including itself."""
     seen, waiting = {start}, [start]
     while waiting:
-        new = set(ways[waiting.pop()]) - seen
+        new = set(routes[waiting.pop()]) - seen
         seen |= new
         waiting += new
     return seen
 
 
-def _hops(place: str, found: Sequence[Transition]) -> Iterator[Hop]:
-    first = max((t.priority for t in found if isinstance(t, Immediate)), default=0)
+def _hops(place: str, consumers: Sequence[Transition]) -> Iterator[Hop]:
+    first = max((t.priority for t in consumers if isinstance(t, Immediate)), default=0)
     rates: dict[str, float] = {}
-    for t in found:
+    for t in consumers:
         if isinstance(t, Timed):
-            rates[t.name] = 1.0 / _work(t) if len(found) > 1 else 1.0
+            rates[t.name] = 1.0 / _work(t) if len(consumers) > 1 else 1.0
         elif t.priority == first:
             rates[t.name] = float(constant(t.weight) or 0)
     total = math.fsum(rates.values())
-    for t in found:
+    for t in consumers:
         if rates.get(t.name):
             yield Hop(
                 transition=t.name,
@@ -326,47 +314,49 @@ def _hops(place: str, found: Sequence[Transition]) -> Iterator[Hop]:
 
 
 def _work(t: Timed) -> float:
-    """Mean work at speed 1, or at the speed that is constant."""
+    """Return the mean work, divided by the speed if that is constant."""
     return t.distribution.mean() * float(constant(t.scale) or 0) / float(constant(t.speed) or 1)
 
 
 @dataclass(slots=True)
-class _Build:
+class _NetworkBuilder:
     net: Net
     chains: tuple[Chain, ...]
     found: list[Station] = field(default_factory=list)
     stages: list[Stage] = field(default_factory=list)
     links: dict[str, int] = field(default_factory=dict)
-    wrong: list[Diagnostic] = field(default_factory=list)
+    problems: list[Diagnostic] = field(default_factory=list)
 
     def network(self) -> Network | tuple[Diagnostic, ...]:
         out = takers(self.net)
         for c, chain in enumerate(self.chains):
             timed = {p: [t for t in out[p] if isinstance(t, Timed)] for p in chain.places}
-            for place, found in timed.items():
-                if found:
-                    self._place(c, place, found)
-            distributions = [t.distribution for found in timed.values() for t in found]
-            if not any(_mixes(distribution) for distribution in distributions):
-                clocks = [t for found in timed.values() for t in found]
+            for place, consumers in timed.items():
+                if consumers:
+                    self._place(c, place, consumers)
+            distributions = [t.distribution for consumers in timed.values() for t in consumers]
+            if not any(_is_mixing(distribution) for distribution in distributions):
+                clocks = [t for consumers in timed.values() for t in consumers]
                 names = ", ".join(t.name for t in clocks)
                 message = (
                     f"every distribution of {names} is bounded or discrete, so that the net may "
                     "repeat itself for ever"
                 )
-                self.wrong.append(_no(message, clocks[0].span if clocks else self.net.span))
-        if self.wrong:
-            return tuple(self.wrong)
+                self.problems.append(
+                    _diagnostic(message, clocks[0].span if clocks else self.net.span)
+                )
+        if self.problems:
+            return tuple(self.problems)
         return Network(chains=self.chains, stations=tuple(self.found), stages=tuple(self.stages))
 
-    def _place(self, c: int, place: str, found: Sequence[Timed]) -> None:
-        """The stages of a place."""
-        first = found[0]
+    def _place(self, c: int, place: str, consumers: Sequence[Timed]) -> None:
+        """Add the stages of a place."""
+        first = consumers[0]
         tokens = self.chains[c].tokens
         if first.transfer is not None:
             self._transfer(c, place, first)
             return
-        work = 1.0 / math.fsum(1.0 / _work(t) for t in found)
+        work = 1.0 / math.fsum(1.0 / _work(t) for t in consumers)
         if constant(first.speed) is not None and _enough(first.servers, tokens):
             self.stages.append(Stage(place=place, chain=c, station=None, work=work))
             return
@@ -375,22 +365,22 @@ class _Build:
                 f"{first.name} has {first.servers} servers for {tokens} tokens, and is not "
                 "exponential"
             )
-            self.wrong.append(_no(message, first.distribution_span or first.span))
+            self.problems.append(_diagnostic(message, first.distribution_span or first.span))
             return
-        pace = self._pace(first, place, tokens)
-        if pace is not None:
+        service_rates = self._service_rates(first, place, tokens)
+        if service_rates is not None:
             self.stages.append(Stage(place=place, chain=c, station=len(self.found), work=work))
-            self.found.append(Station(name=first.name, pace=pace, link=False))
+            self.found.append(Station(name=first.name, pace=service_rates, link=False))
 
-    def _pace(self, t: Timed, place: str, tokens: int) -> tuple[float, ...] | None:
+    def _service_rates(self, t: Timed, place: str, tokens: int) -> tuple[float, ...] | None:
         fixed = constant(t.speed)
         speeds = [
-            1.0 if fixed is not None else _at(t.speed, place, n) for n in range(1, tokens + 1)
+            1.0 if fixed is not None else _speed_at(t.speed, place, n) for n in range(1, tokens + 1)
         ]
         bad = next((n for n, v in enumerate(speeds, 1) if not 0 < v < math.inf), None)
         if bad is not None:
-            self.wrong.append(
-                _no(
+            self.problems.append(
+                _diagnostic(
                     f"the speed of {t.name} is {speeds[bad - 1]:g} with {bad} tokens in {place}",
                     t.span,
                 )
@@ -404,8 +394,8 @@ class _Build:
         assert t.transfer is not None
         tokens = self.chains[c].tokens
         if not _enough(t.servers, tokens):
-            self.wrong.append(
-                _no(
+            self.problems.append(
+                _diagnostic(
                     f"{t.name} has {t.servers} servers for {tokens} tokens: transfers wait "
                     "before their link",
                     t.span,
@@ -420,11 +410,11 @@ class _Build:
         if name not in self.links:
             self.links[name] = len(self.found)
             self.found.append(
-                Station(name=name, pace=self._link_pace(name, t.transfer.cap), link=True)
+                Station(name=name, pace=self._link_rates(name, t.transfer.cap), link=True)
             )
         self.stages.append(Stage(place=place, chain=c, station=self.links[name], work=_work(t)))
 
-    def _link_pace(self, name: str, cap: Fraction | float | None) -> tuple[float, ...]:
+    def _link_rates(self, name: str, cap: Fraction | float | None) -> tuple[float, ...]:
         capacity = next(float(link.capacity) for link in self.net.links if link.name == name)
         most = sum(chain.tokens for chain in self.chains)
         return tuple(
@@ -432,12 +422,12 @@ class _Build:
         )
 
 
-def _mixes(distribution: Distribution) -> bool:
-    """Whether a distribution has a density on an unbounded range."""
+def _is_mixing(distribution: Distribution) -> bool:
+    """Return whether a distribution is non-discrete with unbounded support."""
     return distribution.atoms() is None and float(distribution.quantile(1.0)) == math.inf
 
 
-def _at(speed: Node, place: str, n: int) -> float:
+def _speed_at(speed: Node, place: str, n: int) -> float:
     if isinstance(speed, Number):
         return float(speed.value)
     try:

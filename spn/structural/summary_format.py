@@ -1,4 +1,4 @@
-"""The printing form of what the structure of a net says."""
+"""Text and tables for the results of structural analysis."""
 
 from __future__ import annotations
 
@@ -17,32 +17,36 @@ if TYPE_CHECKING:
     from spn.structural.siphons import Places, Sets
     from spn.structural.throughput import ThroughputBound
 
-SHOWN = 12  # lines of a list, and terms of a sum
+MAX_LISTED = 12  # lines of a list, and terms of a sum
 Section = tuple[str, list[str]]
 
 
-def heading(found: Structure) -> str:
-    """Size, classes and what is proved of boundedness and repetition."""
-    net = found.net
+def heading(structure: Structure) -> str:
+    """Format the size, rank and classes of a net."""
+    net = structure.net
     size = (
         f"{net.name}: {count(len(net.places), 'place')}, "
         f"{count(len(net.transitions), 'transition')}"
     )
-    rank = "" if found.rank is None else f", incidence of rank {found.rank}"
-    kind = ", ".join(found.classes) or (
+    rank = "" if structure.rank is None else f", incidence of rank {structure.rank}"
+    kind = ", ".join(structure.classes) or (
         "no transitions" if not net.transitions else "not ordinary (weights other than 1)"
     )
     return f"{size}{rank}; {kind}"
 
 
-def bounds_grid(found: Structure, everything: bool) -> Table:
-    """The places with their initial tokens and bounds."""
-    places = found.net.places if everything else found.net.places[: 4 * SHOWN]
+def bounds_grid(structure: Structure, everything: bool) -> Table:
+    """Tabulate the initial marking and bound of each place."""
+    places = structure.net.places if everything else structure.net.places[: 4 * MAX_LISTED]
     rows = [
-        (name(p.name), str(p.initial), "none" if (b := found.bounds[p.name]) is None else str(b))
+        (
+            name(p.name),
+            str(p.initial),
+            "none" if (b := structure.bounds[p.name]) is None else str(b),
+        )
         for p in places
     ]
-    left = len(found.net.places) - len(places)
+    left = len(structure.net.places) - len(places)
     if left:
         rows.append((f"… {left} more", "", ""))
     return Table(
@@ -51,74 +55,78 @@ def bounds_grid(found: Structure, everything: bool) -> Table:
     )
 
 
-def sections(found: Structure, everything: bool) -> Iterator[Section]:
-    """The lists, each with its title; ``everything``: without cutting them."""
-    most = 0 if everything else SHOWN
-    yield "proved of the structure", _proved(found)
+def sections(structure: Structure, everything: bool) -> Iterator[Section]:
+    """Yield (title, lines) per section; long lists are cut unless ``everything`` is set."""
+    limit = 0 if everything else MAX_LISTED
+    yield "proved of the structure", _property_lines(structure)
     yield (
-        _invariant_title(found),
-        _cut([_equation(i.weights, i.total, most) for i in found.invariants], most),
+        _invariant_title(structure),
+        _truncate([_equation(i.weights, i.total, limit) for i in structure.invariants], limit),
     )
     yield (
-        _transition_title(found.t_flows),
-        _cut([_sum(x, most) for x in _chosen(found.t_flows)], most),
+        _transition_title(structure.t_flows),
+        _truncate([_sum(x, limit) for x in _generators(structure.t_flows)], limit),
     )
     yield (
-        _sets_title("minimal siphons", found.siphons),
-        _cut([_set(found, s, most) for s in found.siphons.sets], most),
+        _sets_title("minimal siphons", structure.siphons),
+        _truncate([_set(structure, s, limit) for s in structure.siphons.sets], limit),
     )
     yield (
-        _sets_title("minimal traps", found.traps),
-        _cut([_set(found, s, most) for s in found.traps.sets], most),
+        _sets_title("minimal traps", structure.traps),
+        _truncate([_set(structure, s, limit) for s in structure.traps.sets], limit),
     )
-    yield "conflict sets", _cut(list(_conflicts(found)), most) or ["none"]
-    if found.confusions:
+    yield "conflict sets", _truncate(list(_conflicts(structure)), limit) or ["none"]
+    if structure.confusions:
         yield (
             "confusion",
-            _cut(
-                [f"if {u} fires before {v}, {w} competes with {v}" for u, v, w in found.confusions],
-                most,
+            _truncate(
+                [
+                    f"if {u} fires before {v}, {w} competes with {v}"
+                    for u, v, w in structure.confusions
+                ],
+                limit,
             ),
         )
-    if found.remarks:
-        yield "what this holds for", list(found.remarks)
+    if structure.remarks:
+        yield "what this holds for", list(structure.remarks)
 
 
-def _proved(found: Structure) -> list[str]:
+def _property_lines(structure: Structure) -> list[str]:
     lines = []
     words: Sequence[tuple[bool | None, str, str]] = (
         (
-            found.bounded,
+            structure.bounded,
             "bounded for every initial marking",
             "some initial marking leaves some place unbounded in the untimed net",
         ),
         (
-            found.conservative,
+            structure.conservative,
             "conservative: a weighted sum of all places is constant",
             "not conservative",
         ),
         (
-            found.consistent,
+            structure.consistent,
             "consistent: some firing of all transitions gives back the marking",
             "not consistent",
         ),
         (
-            found.repetitive,
+            structure.repetitive,
             "repetitive: some firing of all transitions can be repeated without loss of tokens",
             "not repetitive",
         ),
     )
     lines += [yes if value else no for value, yes, no in words if value is not None]
-    if not found.bounded and None not in found.bounds.values():
+    if not structure.bounded and None not in structure.bounds.values():
         lines.append("bounded from this initial marking: every place has a bound")
-    c = found.commoner
+    c = structure.commoner
     if c.holds is not None:
         lines.append(
             "Commoner's condition "
             f"{'holds: every siphon holds a marked trap' if c.holds else 'fails'}"
         )
     lines += [
-        f"the siphon {_set(found, s, SHOWN)} holds no marked trap" for s in c.uncontrolled[:3]
+        f"the siphon {_set(structure, s, MAX_LISTED)} holds no marked trap"
+        for s in c.uncontrolled[:3]
     ]
     if c.deadlock_free:
         lines.append("deadlock-free: no reachable marking is dead")
@@ -126,7 +134,7 @@ def _proved(found: Structure) -> list[str]:
         lines.append(f"{'live' if c.live else 'not live'} ({c.why})")
     else:
         lines.append(c.why)
-    p = found.product_form
+    p = structure.product_form
     lines.append(
         f"product form: {'yes' if p.found else 'no' if p.found is False else 'not known'} "
         f"({p.reason})"
@@ -134,8 +142,8 @@ def _proved(found: Structure) -> list[str]:
     return lines
 
 
-def _invariant_title(found: Structure) -> str:
-    flows = found.p_flows
+def _invariant_title(structure: Structure) -> str:
+    flows = structure.p_flows
     if flows.stopped:
         return f"place invariants: a basis, since the minimal ones are too many ({flows.stopped})"
     space = "" if flows.dimension is None else f"; all flows have dimension {flows.dimension}"
@@ -151,56 +159,58 @@ def _transition_title(flows: Flows) -> str:
     return f"transition invariants: {len(flows.minimal) or 'no'} minimal{space}"
 
 
-def _chosen(flows: Flows) -> Sequence[Mapping[str, int]]:
+def _generators(flows: Flows) -> Sequence[Mapping[str, int]]:
     return flows.basis if flows.stopped else flows.minimal
 
 
-def _sets_title(what: str, found: Sets) -> str:
-    return f"{what}: {len(found.sets) or 'none'}{f' ({found.stopped})' if found.stopped else ''}"
+def _sets_title(what: str, minimal: Sets) -> str:
+    return (
+        f"{what}: {len(minimal.sets) or 'none'}{f' ({minimal.stopped})' if minimal.stopped else ''}"
+    )
 
 
-def _equation(weights: Mapping[str, int], total: int, most: int) -> str:
-    return f"{_sum(weights, most)} = {total}"
+def _equation(weights: Mapping[str, int], total: int, limit: int) -> str:
+    return f"{_sum(weights, limit)} = {total}"
 
 
-def _sum(weights: Mapping[str, int], most: int) -> str:
-    return weighted_sum(list(weights), dict(enumerate(weights.values())), most)
+def _sum(weights: Mapping[str, int], limit: int) -> str:
+    return weighted_sum(list(weights), dict(enumerate(weights.values())), limit)
 
 
-def _set(found: Structure, places: Places, most: int) -> str:
-    names = [name(n) for n in found.names(places)]
-    shown = names[:most] if 0 < most < len(names) else names
+def _set(structure: Structure, places: Places, limit: int) -> str:
+    names = [name(n) for n in structure.names(places)]
+    listed = names[:limit] if 0 < limit < len(names) else names
     return (
         "{"
-        + ", ".join(shown)
-        + (f", … ({len(names)} places)" if len(shown) < len(names) else "")
+        + ", ".join(listed)
+        + (f", … ({len(names)} places)" if len(listed) < len(names) else "")
         + "}"
     )
 
 
-def _conflicts(found: Structure) -> Iterator[str]:
-    for c in found.conflicts:
+def _conflicts(structure: Structure) -> Iterator[str]:
+    for c in structure.conflicts:
         kind = ("equal conflict" if c.equal else "not all equal") + (
             ", immediate" if c.immediate else ""
         )
-        shown = [name(t) for t in c.transitions[:SHOWN]]
-        more = f", … ({len(c.transitions)} transitions)" if len(c.transitions) > SHOWN else ""
-        yield f"{', '.join(shown)}{more} ({kind})"
+        listed = [name(t) for t in c.transitions[:MAX_LISTED]]
+        more = f", … ({len(c.transitions)} transitions)" if len(c.transitions) > MAX_LISTED else ""
+        yield f"{', '.join(listed)}{more} ({kind})"
 
 
-def _cut(lines: list[str], most: int) -> list[str]:
+def _truncate(lines: list[str], limit: int) -> list[str]:
     return (
-        [*lines[:most], f"… {len(lines) - most} more (--all shows them)"]
-        if 0 < most < len(lines)
+        [*lines[:limit], f"… {len(lines) - limit} more (--all shows them)"]
+        if 0 < limit < len(lines)
         else lines
     )
 
 
-def throughput_grid(found: Sequence[ThroughputBound], unit: str) -> Table:
-    """The bounds as a table."""
+def throughput_grid(bounds: Sequence[ThroughputBound], unit: str) -> Table:
+    """Tabulate throughput bounds."""
     rows = tuple(
         (name(b.transition), number(b.lower), _upper(b.upper), unit, ", ".join(b.limits))
-        for b in found
+        for b in bounds
     )
     columns = (
         Column("transition"),
@@ -216,20 +226,21 @@ def _upper(value: float) -> str:
     return "no bound" if math.isinf(value) else number(value)
 
 
-def asymptotic_lines(found: Asymptotic, unitless: bool) -> Iterator[str]:
-    """Who is busiest, and what the tokens allow."""
+def asymptotic_lines(bounds: Asymptotic, unitless: bool) -> Iterator[str]:
+    """Describe the bottleneck and the tightest population bounds."""
     second, rate = ("", "") if unitless else (" s", "/s")
-    if found.bottleneck:
+    if bounds.bottleneck:
         demand = (
-            f"{number(found.demands[found.bottleneck])}{second} of service for each firing of "
-            f"{name(found.reference)}"
+            f"{number(bounds.demands[bounds.bottleneck])}{second} of service for each firing of "
+            f"{name(bounds.reference)}"
         )
         yield (
-            f"bottleneck: {name(found.bottleneck)}, {demand}: at most {number(found.saturation)}"
+            f"bottleneck: {name(bounds.bottleneck)}, {demand}: at most {number(bounds.saturation)}"
             f"{rate}"
         )
-    for p in found.populations[:3]:
+    for p in bounds.populations[:3]:
         yield (
-            f"tokens: {_equation(p.weights, p.total, SHOWN)} allows {name(found.reference)} at "
+            f"tokens: {_equation(p.weights, p.total, MAX_LISTED)} allows "
+            f"{name(bounds.reference)} at "
             f"most {number(p.upper)}{rate}"
         )

@@ -1,27 +1,24 @@
-"""Bounds on throughput from the incidence, the initial marking and mean times alone, by linear
-programming.
+"""Linear programming bounds on throughput from structure and mean firing times.
 
-Unknowns are long-run means: tokens M of places, firings x per unit time of transitions, running
-clocks u of timed ones. Every constraint is an equation or an inequality that the true means satisfy
-(Chiola, Anglano, Campos, Colom and Silva 1993, PNPM, 212; Campos and Silva 1992, IEEE Trans. Softw.
-Eng. 18, 743), so that the least and the largest x over all solutions bound the true one:
+The variables are long-run means: markings M, throughputs x and running clocks u. The true means
+satisfy all constraints below, so minimising and maximising x bounds the throughput (Chiola,
+Anglano, Campos, Colom and Silva 1993, PNPM, 212; Campos and Silva 1992, IEEE Trans. Softw. Eng. 18,
+743).
 
-- M = m0 + C z with z >= 0: a mean of reachable markings;
-- what flows into a place flows out of it, where it is bounded; else at least as much flows in;
-- immediates in equal conflict with constant weights fire in their ratio; timed ones in equal
-  conflict have equal u;
-- u = x s (Little) for a clock of mean s whose work is never lost: an exponential one, one that
-  nothing interrupts, one that resumes; u >= x s for a constant delay that starts anew; no relation
-  where lost work may have been drawn longer or shorter than the mean;
-- u <= servers, u <= M_p / a_p for inputs; and where nothing but the inputs disables the transition,
-  at least what bounded places force;
-- in markings where time passes no immediate is enabled: its input place holds less than it needs;
-- transfers use no more of a link than its capacity;
-- where no marking is dead and every clock is as above, at least one clock runs.
+- State equation: M = m0 + C z with z >= 0.
+- Flow balance: inflow equals outflow for a bounded place, and is at least outflow otherwise.
+- Equal conflicts: immediates fire in the ratio of their constant weights, and timed transitions
+  have equal u.
+- Little's law: u = x s for mean time s if the clock is exponential, never preempted or resumed.
+  A restarted constant delay gives u >= x s. Other preempted clocks, and marking-dependent speeds
+  or scales, give no relation.
+- Enabling: u <= servers and u <= M_p / a_p for each input. If only inputs can disable the
+  transition, place bounds also give a lower bound on u.
+- No immediate transition is enabled in a tangible marking.
+- Transfers do not exceed link capacities.
+- In a deadlock-free net with constant positive speeds, at least one clock runs.
 
-The long run is that from the initial marking: with several recurrent classes the means are mixed,
-and the constraints hold for the mixture. A speed or scale that depends on the marking gives no
-relation between u and x for that transition; all others stay.
+With several recurrent classes, the constraints hold for their mixture from the initial marking.
 """
 
 from __future__ import annotations
@@ -51,14 +48,14 @@ from spn.structural.lp import Solution, minimum
 
 STIFF = 1e6  # ratio of mean times beyond which a program in floating point is not relied upon
 MAX_SIZE = 2_000  # places and transitions together
-MAX_CHECKED = 300  # of a net whose results are checked
+MAX_CHECKED = 300  # largest net for which solver results are checked
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ThroughputBound:
-    """``lower`` <= mean firings per second <= ``upper`` (infinite where nothing limits it);
-    ``limits`` names what the upper bound rests on: servers that are always busy, links that are
-    full, tokens that are all in use.
+    """Bounds on a throughput in firings per second; ``upper`` may be infinite.
+
+    ``limits`` names the servers, links and token populations that bind the upper bound.
     """
 
     transition: str
@@ -69,8 +66,9 @@ class ThroughputBound:
 
 @dataclass(slots=True)
 class _Program:
-    """The constraints, by name of variable: ("M", p), ("z", c), ("x", t), ("a", c), ("u", t). Times
-    are in units of ``unit``.
+    """Linear constraints, with times measured in multiples of ``unit``.
+
+    Variables are keyed ("M", place), ("z" or "a", column) and ("x" or "u", transition).
     """
 
     unit: float
@@ -97,11 +95,10 @@ class _Program:
 def throughput_bounds(
     net: Net, transitions: tuple[str, ...] | None = None, *, deadlock_free: bool = False
 ) -> tuple[ThroughputBound, ...]:
-    """Bounds on the throughput of transitions (all, or those named), in firings per second.
+    """Bound the throughput of the named transitions (default all), in firings per second.
 
-    ``deadlock_free``: that no reachable marking is dead is known from elsewhere, and may be used.
-    AnalysisError E0681 for an unknown transition, a net too large, or a program that the solver
-    does not solve.
+    Set ``deadlock_free`` if that has been proved, to tighten the bounds. Raises AnalysisError E0681
+    for an unknown transition, an oversized net or an unsolved program.
     """
     index = {t.name: k for k, t in enumerate(net.transitions)}
     chosen = tuple(index) if transitions is None else transitions
@@ -120,8 +117,8 @@ def throughput_bounds(
 
 def _bound(program: _Program, net: Net, name: str, t: int) -> ThroughputBound:
     x = program.variable("x", t)
-    low = _solved(program, {x: 1.0}, name)
-    high = _solved(program, {x: -1.0}, name)
+    low = _solve(program, {x: 1.0}, name)
+    high = _solve(program, {x: -1.0}, name)
     upper = math.inf if high.status == "unbounded" else max(0.0, -high.value) / program.unit
     binding = [n for n, d in zip(program.names, high.duals, strict=False) if n and d < -1e-9]
     binding += [
@@ -135,9 +132,9 @@ def _bound(program: _Program, net: Net, name: str, t: int) -> ThroughputBound:
     )
 
 
-def _solved(program: _Program, cost: Mapping[int, float], name: str) -> Solution:
+def _solve(program: _Program, cost: Mapping[int, float], name: str) -> Solution:
     n = len(program.number)
-    found = minimum(
+    solution = minimum(
         cost,
         n,
         at_most=program.at_most,
@@ -145,9 +142,9 @@ def _solved(program: _Program, cost: Mapping[int, float], name: str) -> Solution
         equal=program.equal,
         values=program.values,
     )
-    if found.status in ("optimal", "unbounded"):
-        return found
-    if found.status == "infeasible":
+    if solution.status in ("optimal", "unbounded"):
+        return solution
+    if solution.status == "infeasible":
         help = "`spn solve` names the loop; let time pass in it, or give it a way out"
         message = (
             "there is no steady state to bound: in none can time pass, as where immediate "
@@ -157,20 +154,21 @@ def _solved(program: _Program, cost: Mapping[int, float], name: str) -> Solution
     raise make_error(
         AnalysisError,
         "E0681",
-        f"the linear program that bounds the throughput of {name} was not solved: {found.status}",
+        f"the linear program that bounds the throughput of {name} was not solved: "
+        f"{solution.status}",
     )
 
 
 def violation(net: Net, means: Mapping[str, float], tokens: Mapping[str, float]) -> float | None:
-    """How far throughputs (by transition) and mean tokens (by place) are from satisfying the
-    constraints: the least relative change of them that makes a solution, 0 for the true means up to
-    rounding. None where the check does not apply: no relation to time, means too far apart for
-    floating point, a net too large, or a program that was not solved.
+    """Return the smallest relative change that makes throughputs and mean markings feasible.
+
+    This is 0, up to rounding, for correct values. Returns None if the net is too large or too
+    stiff, or if the program cannot be solved.
     """
     if len(net.places) + len(net.transitions) > MAX_CHECKED or _spread(net) > STIFF:
         return None
-    known = quick_bounds(net).most
-    program = constraints(net, bounds=tuple(known.get(p.name) for p in net.places))
+    token_bounds = quick_bounds(net).most
+    program = constraints(net, bounds=tuple(token_bounds.get(p.name) for p in net.places))
     slack = program.variable("slack", 0)
     places = place_index(net)
     for k, t in enumerate(net.transitions):
@@ -179,7 +177,7 @@ def violation(net: Net, means: Mapping[str, float], tokens: Mapping[str, float])
     for name, value in tokens.items():
         _near(program, ("M", places[name]), value, slack)
     n = len(program.number)
-    found = minimum(
+    solution = minimum(
         {slack: 1.0},
         n,
         at_most=program.at_most,
@@ -187,7 +185,7 @@ def violation(net: Net, means: Mapping[str, float], tokens: Mapping[str, float])
         equal=program.equal,
         values=program.values,
     )
-    return found.value if found.status == "optimal" else None
+    return solution.value if solution.status == "optimal" else None
 
 
 def _near(program: _Program, variable: tuple[str, int], value: float, slack: int) -> None:
@@ -208,9 +206,7 @@ def _near(program: _Program, variable: tuple[str, int], value: float, slack: int
 def constraints(
     net: Net, *, deadlock_free: bool = False, bounds: tuple[int | None, ...] | None = None
 ) -> _Program:
-    """The linear program of a net, without an objective; ``bounds`` on places default to the best
-    that the structure gives.
-    """
+    """Build the constraints of a net; ``bounds`` defaults to the best structural bounds."""
     if len(net.places) + len(net.transitions) > MAX_SIZE:
         raise make_error(
             AnalysisError,
@@ -258,7 +254,7 @@ def _state_equation(program: _Program, matrix: Incidence, bounds: tuple[int | No
 
 
 def _balance(program: _Program, matrix: Incidence, bounds: tuple[int | None, ...]) -> None:
-    """Into each place flows what flows out; of an unbounded one no more flows out."""
+    """Add flow balance, as an inequality for places without a bound."""
     for p, row in enumerate(matrix.by_place()):
         flow = {_flow(matrix, c): v / matrix.columns[c].scale for c, v in row.items()}
         if bounds[p] is not None:
@@ -291,44 +287,45 @@ def _conflicts(program: _Program, net: Net) -> None:
 
 
 def _clocks(program: _Program, net: Net, k: int, t: Timed, bounds: tuple[int | None, ...]) -> None:
-    """What holds of the running clocks of one timed transition."""
+    """Add the constraints on the running clocks of one timed transition."""
     u = ("u", k)
     needs = inputs(t, place_index(net))
-    known = {p: (a, bounds[p]) for p, a in needs.items() if a is not None}
-    most = min(
+    constant_inputs = {p: (a, bounds[p]) for p, a in needs.items() if a is not None}
+    max_clocks = min(
         [
             math.inf if t.servers == INFINITE else t.servers,
-            *(b // a for a, b in known.values() if b is not None),
+            *(b // a for a, b in constant_inputs.values() if b is not None),
         ]
     )
     if not needs:
-        most = min(most, 1)
-    if most < math.inf:
+        max_clocks = min(max_clocks, 1)
+    if max_clocks < math.inf:
         program.below(
             {u: 1.0},
-            float(most),
-            f"the servers of {t.name}" if most == t.servers else f"the clocks of {t.name}",
+            float(max_clocks),
+            f"the servers of {t.name}" if max_clocks == t.servers else f"the clocks of {t.name}",
         )
-    for p, (a, _) in known.items():
+    for p, (a, _) in constant_inputs.items():
         program.below({u: float(a), ("M", p): -1.0}, 0.0)
-    if _onlyinputs(net, t):
-        _forced(program, u, known, most)
+    if _only_inputs(net, t):
+        _add_clock_lower_bound(program, u, constant_inputs, max_clocks)
     _little(program, net, k, t)
 
 
-def _forced(
-    program: _Program, u: tuple[str, int], known: Mapping[int, tuple[int, int | None]], most: float
+def _add_clock_lower_bound(
+    program: _Program,
+    u: tuple[str, int],
+    constant_inputs: Mapping[int, tuple[int, int | None]],
+    max_clocks: float,
 ) -> None:
-    """The clocks that tokens force to run: min over inputs of min(most, floor(m / a)), bounded
-    below by lines.
-    """
+    """Add a linear lower bound on min(max_clocks, floor(m / a) over the inputs)."""
     row: dict[tuple[str, int], float] = {u: -1.0}
-    total = (len(known) - 1) * most if len(known) > 1 else 0.0
-    if not known:
+    total = (len(constant_inputs) - 1) * max_clocks if len(constant_inputs) > 1 else 0.0
+    if not constant_inputs:
         program.below(row, -1.0)
         return
-    for p, (a, b) in known.items():
-        slope = _slope(a, b, most)
+    for p, (a, b) in constant_inputs.items():
+        slope = _slope(a, b, max_clocks)
         if slope is None:
             return
         row[("M", p)] = row.get(("M", p), 0.0) + slope
@@ -337,19 +334,20 @@ def _forced(
         program.below(row, total)
 
 
-def _slope(a: int, b: int | None, most: float) -> float | None:
-    """The slope of a line through (a - 1, 0) below min(most, floor(m / a)) for m from 0 to b; None
-    where there is none but 0.
+def _slope(a: int, b: int | None, max_clocks: float) -> float | None:
+    """Return the slope of a line through (a - 1, 0) below min(max_clocks, floor(m / a)).
+
+    The line is valid for 0 <= m <= b. Returns None if no positive slope exists.
     """
     if b is None:
-        return 1 / a if most == math.inf else None
+        return 1 / a if max_clocks == math.inf else None
     if b < a:
         return None
-    return min(1 / a, min(most, b // a) / (b - a + 1))
+    return min(1 / a, min(max_clocks, b // a) / (b - a + 1))
 
 
 def _little(program: _Program, net: Net, k: int, t: Timed) -> None:
-    mean = mean_time(t) if t.transfer is None else _fastest(net, t)
+    mean = mean_time(t) if t.transfer is None else _uncontended_time(net, t)
     if mean is None or not 0 < mean < math.inf:
         return
     s = mean / program.unit
@@ -360,29 +358,30 @@ def _little(program: _Program, net: Net, k: int, t: Timed) -> None:
 
 
 def keeps_work(net: Net, t: Timed) -> bool:
-    """Whether the mean number of running clocks is throughput times mean time (Little): no work
-    that was drawn is lost, or it is exponential. Never said of a transfer, whose speed the link
-    decides.
+    """Return whether mean running clocks equal throughput times mean firing time.
+
+    This holds if the work is exponential or never discarded. Transfers are excluded because their
+    speed varies.
     """
     memoryless = t.distribution.family == "exp" and t.memory is not Memory.REPEAT
     resumes = t.memory is Memory.RESUME and t.servers != INFINITE and not _is_reset(net, t)
-    return t.transfer is None and (memoryless or resumes or not _interrupted(net, t))
+    return t.transfer is None and (memoryless or resumes or not _is_preemptible(net, t))
 
 
 def _never_short(net: Net, t: Timed) -> bool:
-    """Whether every completed firing takes its mean time at least, on average."""
+    """Return whether the average service per completed firing is at least the mean time."""
     exponential = (
         t.distribution.family == "exp"
         and t.memory is not Memory.REPEAT
         and (t.transfer is None or t.transfer.latency == 0)
     )
-    return t.distribution.family == "det" or exponential or not _interrupted(net, t)
+    return t.distribution.family == "det" or exponential or not _is_preemptible(net, t)
 
 
 def _vanishing(program: _Program, net: Net, t: Immediate, bounds: tuple[int | None, ...]) -> None:
-    """Where time passes, an immediate lacks tokens in one of its inputs."""
+    """Add the constraint that an immediate is disabled in every tangible marking."""
     needs = inputs(t, place_index(net))
-    if not needs or not _onlyinputs(net, t):
+    if not needs or not _only_inputs(net, t):
         return
     row: dict[tuple[str, int], float] = {}
     total = float(len(needs) - 1)
@@ -400,9 +399,7 @@ def _vanishing(program: _Program, net: Net, t: Immediate, bounds: tuple[int | No
 
 
 def _links(program: _Program, net: Net) -> None:
-    """Bytes sent per second, over links by transfers whose completed ones have on average the mean
-    size or more.
-    """
+    """Add link capacity constraints over transfers that send at least their mean size."""
     for link in net.links:
         row: dict[tuple[str, int], float] = {}
         for k, t in enumerate(net.transitions):
@@ -413,7 +410,7 @@ def _links(program: _Program, net: Net) -> None:
                 and _is_one(t.speed)
                 and _never_short(net, t)
             ):
-                size = _size(t)
+                size = _mean_work(t)
                 if size is not None and math.isfinite(size):
                     row[("x", k)] = size / float(link.capacity) / program.unit
         if row:
@@ -424,18 +421,18 @@ def _links(program: _Program, net: Net) -> None:
 
 
 def inputs(t: Transition, index: Mapping[str, int]) -> dict[int, int | None]:
-    """What a transition takes from each input place, None where that varies."""
-    found: dict[int, int | None] = {}
+    """Return the input multiplicity per place, or None where it depends on the marking."""
+    totals: dict[int, int | None] = {}
     for a in t.arcs:
         if a.kind is ArcKind.INPUT:
             p, k = index[a.place], constant(a)
-            before = found.get(p, 0)
-            found[p] = None if k is None or before is None else before + k
-    return found
+            before = totals.get(p, 0)
+            totals[p] = None if k is None or before is None else before + k
+    return totals
 
 
-def _onlyinputs(net: Net, t: Transition) -> bool:
-    """Whether constant inputs alone decide if a transition is enabled."""
+def _only_inputs(net: Net, t: Transition) -> bool:
+    """Return whether enabling depends only on constant input arcs."""
     limited = {p.name for p in net.places if p.capacity is not None}
     return t.guard is None and not any(
         _disables(a.kind, constant(a), a.place in limited) for a in t.arcs
@@ -448,11 +445,8 @@ def _disables(kind: ArcKind, multiplicity: int | None, limited: bool) -> bool:
     return kind in (ArcKind.TEST, ArcKind.INHIBITOR) or (kind is ArcKind.OUTPUT and limited)
 
 
-def _interrupted(net: Net, t: Timed) -> bool:
-    """Whether a running clock may be stopped before it expires: by another transition that takes or
-    flushes what it needs, or resets it, or because something beside its inputs disables it.
-    Cautious: it may say yes where it never happens.
-    """
+def _is_preemptible(net: Net, t: Timed) -> bool:
+    """Return whether a clock might be disabled or reset before expiry (conservatively)."""
     needs = {a.place for a in t.arcs if a.kind is ArcKind.INPUT}
     rivals = (u for u in net.transitions if u is not t)
     taken = any(
@@ -461,16 +455,17 @@ def _interrupted(net: Net, t: Timed) -> bool:
         for a in u.arcs
     )
     own = any(a.kind is ArcKind.FLUSH and a.place in needs for a in t.arcs)
-    return taken or own or _is_reset(net, t) or not _onlyinputs(net, t)
+    return taken or own or _is_reset(net, t) or not _only_inputs(net, t)
 
 
 def _is_reset(net: Net, t: Timed) -> bool:
     return any(t.name in u.resets for u in net.transitions)
 
 
-def _size(t: Timed) -> float | None:
-    """The mean work of a clock; None where its scale varies, and where which clocks start may
-    depend on the works of others drawn with it (:mod:`spn.core.distributions.joint`).
+def _mean_work(t: Timed) -> float | None:
+    """Return the mean work, or None for a variable scale or a joint distribution.
+
+    With joint sampling, whether a clock starts may be correlated with its work.
     """
     return (
         t.distribution.mean() * float(t.scale.value)
@@ -480,10 +475,8 @@ def _size(t: Timed) -> float | None:
 
 
 def mean_time(t: Timed) -> float | None:
-    """The mean time of an uninterrupted clock; None for a transfer, and where it depends on the
-    marking.
-    """
-    size = _size(t)
+    """Return the mean uninterrupted firing time; None for transfers or variable timing."""
+    size = _mean_work(t)
     if size is None or not _is_positive(t.speed):
         return None
     assert isinstance(t.speed, Number)
@@ -491,10 +484,10 @@ def mean_time(t: Timed) -> float | None:
     return time if t.transfer is None else None
 
 
-def _fastest(net: Net, t: Timed) -> float | None:
-    """The mean time of a transfer that has its links to itself."""
+def _uncontended_time(net: Net, t: Timed) -> float | None:
+    """Return the mean duration of a transfer without contention."""
     assert t.transfer is not None
-    size = _size(t)
+    size = _mean_work(t)
     if size is None or not _is_one(t.speed):
         return None
     rates = [float(link.capacity) for link in net.links if link.name in t.transfer.links]

@@ -1,6 +1,4 @@
-"""Times of tokens from one transition to another: which are told, and means as ordinary long-run
-averages.
-"""
+"""Validation of token delay measures, and their means by Little's law."""
 
 from __future__ import annotations
 
@@ -21,12 +19,12 @@ LITTLE = (
 
 
 def check_token_delays(model: Model) -> Iterator[Diagnostic]:
-    """The times of tokens that no method tells, each with its line and the reason."""
+    """Yield a diagnostic for each token delay that no method can compute."""
     for delay in dict.fromkeys(
         a for m in model.measures for a in atoms(m.body) if isinstance(a, Delay)
     ):
         try:
-            found = find_token_path(model.net, delay.first, delay.second)
+            path = find_token_path(model.net, delay.first, delay.second)
         except NoTokenPathError as why:
             yield Diagnostic(
                 code="E0621",
@@ -35,11 +33,11 @@ def check_token_delays(model: Model) -> Iterator[Diagnostic]:
                 help=LITTLE,
             )
             continue
-        if found.overtaking and not is_mean(delay):
+        if path.overtaking and not is_mean(delay):
             yield Diagnostic(
                 code="E0626",
                 message=f"how the time from {delay.first} to {delay.second} is distributed is "
-                f"not told: {found.overtaking}",
+                f"not told: {path.overtaking}",
                 span=delay.span,
                 help=f"its mean is known whatever the order: E(time from {delay.first} to "
                 f"{delay.second})",
@@ -47,39 +45,44 @@ def check_token_delays(model: Model) -> Iterator[Diagnostic]:
 
 
 def is_mean(delay: Delay) -> bool:
-    """Whether it asks for the mean, not for a share or a quantile."""
+    """Return whether a delay measure is a mean, not a probability or quantile."""
     return delay.quantile is None and delay.within is None
 
 
 def expand_mean_delays(model: Model) -> Model:
-    """The model with every mean time of tokens whose way is told written as the mean number on the
-    way over the throughput of its beginning (Little's law, which holds whatever the order of the
-    tokens).
+    """Rewrite mean token delays as the mean population in transit over the arrival rate.
+
+    Little's law holds in any service order. Delays without a token path are left unchanged.
     """
     if not any(isinstance(a, Delay) and is_mean(a) for m in model.measures for a in atoms(m.body)):
         return model
     return replace(
         model,
-        measures=tuple(replace(m, body=_rewritten(m.body, model.net)) for m in model.measures),
+        measures=tuple(
+            replace(m, body=_apply_littles_law(m.body, model.net)) for m in model.measures
+        ),
     )
 
 
-def _rewritten(node: Node, net: Net) -> Node:
+def _apply_littles_law(node: Node, net: Net) -> Node:
     match node:
         case Delay(first=first, second=second) if is_mean(node):
             try:
-                found = find_token_path(net, first, second)
+                path = find_token_path(net, first, second)
             except NoTokenPathError:
                 return node
-            return Average(found.held, span=node.span) / Throughput(first, span=node.span)
+            return Average(path.held, span=node.span) / Throughput(first, span=node.span)
         case Unary(operand=x):
-            return replace(node, operand=_rewritten(x, net))
+            return replace(node, operand=_apply_littles_law(x, net))
         case Binary(left=a, right=b):
-            return replace(node, left=_rewritten(a, net), right=_rewritten(b, net))
+            return replace(node, left=_apply_littles_law(a, net), right=_apply_littles_law(b, net))
         case Conditional(test=c, then=a, otherwise=b):
             return replace(
-                node, test=_rewritten(c, net), then=_rewritten(a, net), otherwise=_rewritten(b, net)
+                node,
+                test=_apply_littles_law(c, net),
+                then=_apply_littles_law(a, net),
+                otherwise=_apply_littles_law(b, net),
             )
         case Call(arguments=arguments):
-            return replace(node, arguments=tuple(_rewritten(x, net) for x in arguments))
+            return replace(node, arguments=tuple(_apply_littles_law(x, net) for x in arguments))
     return node

@@ -1,19 +1,14 @@
-"""The way of tokens from one transition to another: the places between, and whether tokens keep
-their order on it.
+"""The places that tokens traverse between two transitions, and their ordering.
 
-A set S of places is *the way* from t1 to t2 if each firing of t1 puts one token more into S, each
-of t2 takes one away, and no other transition changes their number: then each token that t1 brings
-leaves by t2. Candidates are the places on directed paths from the one to the other; of the sets
-found only those count that hold no smaller one (a resource that is taken and given back on the way
-is no part of it). Where several remain they differ at most in tokens that were there from the
-beginning; unless even these agree, the way is not told.
+A set S of places is a *token path* from t1 to t2 if t1 adds one token to S, t2 removes one, and no
+other transition changes the total. Candidates lie on directed paths from t1 to t2. Only minimal
+sets count, which excludes resources that are acquired and released in between. If several remain,
+their initial token counts must agree, or the path is ambiguous.
 
-Tokens *keep their order* if there is never more than one on the way, or if the way is a chain:
-every place of S is filled by one transition and emptied by one, a token at a time, and each of
-these transitions, t2 too, is immediate or has a single server. Then the token that the k-th firing
-of t1 brings is the one that the (k + n)-th firing of t2 takes, if n were there before. Where tokens
-overtake one another their mean time is still the mean number in S over the throughput of t1
-(Little, Operations Research 9, 1961); its distribution is not known from firings.
+The path is FIFO if it never holds more than one token, or if it is a chain: each place has one
+producer and one consumer, which moves single tokens and is immediate or single-server. With n
+initial tokens, firing k of t1 then matches firing k + n of t2. With overtaking, only the mean delay
+is determined (Little, Operations Research 9, 1961).
 """
 
 from __future__ import annotations
@@ -43,41 +38,39 @@ Places = frozenset[str]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TokenPath:
-    """The places between two transitions, in the order of the net; ``overtaking`` says why tokens
-    may not keep their order, "" where they do.
-    """
+    """The places of a path in net order; ``overtaking`` is why it may not be FIFO, or ""."""
 
     places: tuple[str, ...]
     overtaking: str = ""
 
     @property
     def held(self) -> Node:
-        """The number of tokens on the way, as an expression."""
+        """The number of tokens on the path, as an expression."""
         nodes: list[Node] = [tokens(p) for p in self.places]
         return reduce(lambda a, b: a + b, nodes)
 
 
 class NoTokenPathError(Exception):
-    """Why no way is told, in words. Internal."""
+    """There is no unambiguous token path; the message gives the reason."""
 
 
 def find_token_path(net: Net, first: str, second: str) -> TokenPath:
-    """The way from the transition ``first`` to ``second``. Raises :class:`NoTokenPathError`."""
+    """Find the path from ``first`` to ``second``, or raise :class:`NoTokenPathError`."""
     if first == second:
         raise NoTokenPathError(f"{first} is at both ends")
     finder = _Finder(net, first, second)
-    found = _least(finder.sets())
-    if not found:
+    candidates = _minimal_sets(finder.sets())
+    if not candidates:
         raise NoTokenPathError(finder.why())
-    held = {sum(finder.initial[p] for p in s) for s in found}
+    held = {sum(finder.initial[p] for p in s) for s in candidates}
     if len(held) > 1:
         raise NoTokenPathError(
             f"it is not told which of the tokens on the way from {first} to {second} go on and "
             "which stay"
         )
-    chosen = min(found, key=lambda s: (len(s), sorted(s)))
-    found_way = TokenPath(places=tuple(p.name for p in net.places if p.name in chosen))
-    return TokenPath(places=found_way.places, overtaking=_overtaking(net, found_way, second))
+    chosen = min(candidates, key=lambda s: (len(s), sorted(s)))
+    path = TokenPath(places=tuple(p.name for p in net.places if p.name in chosen))
+    return TokenPath(places=path.places, overtaking=_overtaking(net, path, second))
 
 
 class _Finder:
@@ -97,50 +90,48 @@ class _Finder:
         self.between = self._between() - self.varying
 
     def _between(self) -> Places:
-        """The places on paths from the first transition to the second that pass neither on the
-        way.
-        """
+        """Return the places on paths between the two transitions that revisit neither."""
         inner = [t for t in self.transitions if t not in (self.first, self.second)]
-        onward = _reached(
+        onward = _reachable(
             self.gives[self.first],
             lambda p: (q for t in inner if p in self.takes[t] for q in self.gives[t]),
         )
-        back = _reached(
+        back = _reachable(
             self.takes[self.second],
             lambda p: (q for t in inner if p in self.gives[t] for q in self.takes[t]),
         )
         return onward & back
 
     def gain(self, t: str, places: Places) -> int:
-        """What a firing adds to the tokens in a set of places."""
+        """Return the net change that a firing makes to the tokens in a set of places."""
         return sum(v for p, v in self.changes[t].items() if p in places)
 
     def sets(self) -> list[Places]:
-        """The sets of places that keep every token from the first transition to the second."""
+        """Return the place sets that conserve tokens between the two transitions."""
         waiting = deque(frozenset({p}) for p in sorted(self.gives[self.first] & self.between))
-        seen, found = set(waiting), []
+        seen, candidates = set(waiting), []
         while waiting and len(seen) < MAX_SETS:
             places = waiting.popleft()
-            wanting = next(
+            leaking = next(
                 (t for t in self.transitions if t != self.second and self.gain(t, places) < 0), None
             )
-            if wanting is None:
-                if self._kept(places):
-                    found.append(places)
+            if leaking is None:
+                if self._is_path(places):
+                    candidates.append(places)
                 continue
-            for p in sorted((self.gives[wanting] & self.between) - places):
+            for p in sorted((self.gives[leaking] & self.between) - places):
                 more = places | {p}
                 if more not in seen:
                     seen.add(more)
                     waiting.append(more)
-        return found
+        return candidates
 
-    def _kept(self, places: Places) -> bool:
-        due = {self.first: 1, self.second: -1}
-        return all(self.gain(t, places) == due.get(t, 0) for t in self.transitions)
+    def _is_path(self, places: Places) -> bool:
+        expected = {self.first: 1, self.second: -1}
+        return all(self.gain(t, places) == expected.get(t, 0) for t in self.transitions)
 
     def why(self) -> str:
-        """Why no set was found."""
+        """Explain why no path was found."""
         if not self._between():
             return f"no token goes from {self.first} to {self.second}"
         if self._between() & self.varying:
@@ -157,13 +148,13 @@ def _places(t: Transition, kind: ArcKind) -> Places:
 
 
 def _varying(matrix: Incidence) -> Places:
-    """The places that a firing changes by a number that is not constant."""
+    """Return the places that some firing changes by a marking-dependent amount."""
     return frozenset(
         matrix.places[p] for c in matrix.columns if c.amount is not None for p in c.changes
     )
 
 
-def _reached(start: Iterable[str], after: Callable[[str], Iterable[str]]) -> Places:
+def _reachable(start: Iterable[str], after: Callable[[str], Iterable[str]]) -> Places:
     seen, waiting = set(start), list(start)
     while waiting:
         new = set(after(waiting.pop())) - seen
@@ -172,16 +163,16 @@ def _reached(start: Iterable[str], after: Callable[[str], Iterable[str]]) -> Pla
     return frozenset(seen)
 
 
-def _least(sets: list[Places]) -> list[Places]:
-    """Those that hold no other one."""
+def _minimal_sets(sets: list[Places]) -> list[Places]:
+    """Return the inclusion-minimal sets."""
     return [s for s in sets if not any(other < s for other in sets)]
 
 
 # --- order ----------------------------------------------------------------------------------------
 
 
-def _overtaking(net: Net, found: TokenPath, second: str) -> str:
-    places = frozenset(found.places)
+def _overtaking(net: Net, path: TokenPath, second: str) -> str:
+    places = frozenset(path.places)
     servers = [
         t
         for t in net.transitions
@@ -190,7 +181,7 @@ def _overtaking(net: Net, found: TokenPath, second: str) -> str:
     why = next((w for t in servers if (w := _several_at_once(t, places))), "") or _branching(
         net, places
     )
-    return "" if not why or prove(net, found.held <= 1) is not None else why
+    return "" if not why or prove(net, path.held <= 1) is not None else why
 
 
 def _several_at_once(t: Transition, places: Places) -> str:

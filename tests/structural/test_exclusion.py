@@ -17,7 +17,7 @@ from spn.core.net.model import Net, place_index
 from spn.io.loading import load, parse
 from spn.structural.bounds import bounds
 from spn.structural.exclusion import always, no_dead_marking
-from spn.structural.invariants import known, more_known
+from spn.structural.invariants import basic_constraints, extended_constraints
 from tests.structural.nets import reachable, wild
 
 SGD = Path(__file__).resolve().parents[2] / "models" / "sgd"
@@ -30,8 +30,8 @@ def test_what_is_known_holds_in_every_marking(net: Net) -> None:
     markings = reachable(net, 300)
     if markings is None:
         return
-    first = known(net)
-    everything = more_known(net, first) or first
+    first = basic_constraints(net)
+    everything = extended_constraints(net, first) or first
     places = len(net.places)
     plain = [a for a in everything.sums if all(p < places for p in a.weights)]
     further = [a for a in everything.sums if max(a.weights) >= places]

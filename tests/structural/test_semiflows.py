@@ -15,7 +15,7 @@ from spn.core.net import semantics
 from spn.core.net.builder import NetBuilder
 from spn.core.net.model import Net
 from spn.io.loading import load, parse
-from spn.structural.algebra import Clock, kernel, product, reduced
+from spn.structural.algebra import StepBudget, kernel, product, row_reduce
 from spn.structural.incidence import incidence
 from spn.structural.semiflows import (
     Limits,
@@ -96,9 +96,9 @@ def test_rank_and_kernel(matrix: tuple[int, Matrix]) -> None:
     n, rows = matrix
     sparse = [{c: v for c, v in enumerate(row) if v} for row in rows]
     dimension = len(null_space(rows, n))
-    assert len(reduced(sparse, Clock(5))) == n - dimension
-    basis = kernel(sparse, range(n), Clock(5))
-    assert len(basis) == dimension == len(reduced(basis, Clock(5)))
+    assert len(row_reduce(sparse, StepBudget(5))) == n - dimension
+    basis = kernel(sparse, range(n), StepBudget(5))
+    assert len(basis) == dimension == len(row_reduce(basis, StepBudget(5)))
     assert all(product(row, y) == 0 and math.gcd(*y.values()) == 1 for row in sparse for y in basis)
 
 

@@ -1,3 +1,1 @@
-"""Symmetry of replicated nets: which replicas are interchangeable, and smaller nets or markings
-that stand for all their permutations.
-"""
+"""Detection of interchangeable replicas, and state-space reduction by symmetry."""

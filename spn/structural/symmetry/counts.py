@@ -1,15 +1,14 @@
-"""Folding replicas to counts: a net in which a place says how many of n identical replicas are in
-one local state.
+"""Counter abstraction: folding identical replicas into one counter per local state.
 
-A replica's local state is the marking of its own places. A transition of a replica becomes one
-transition for each local state that enables it, whose rate (or weight) is multiplied by the number
-of replicas in that state; sums, conjunctions, minima … over all replicas become expressions over
-the counts. What replicas share stays as it is. The chain of the folded net is the lumped chain of
-the symmetric net (P. Buchholz, J. Appl. Prob. 31 (1994) 59; W. H. Sanders and J. F. Meyer, IEEE
-JSAC 9 (1991) 25), with C(n + k - 1, k - 1) markings for k local states instead of k^n.
+A replica's local state is the marking of its own places. Each of its transitions is copied for
+every local state that enables it, with the rate or weight multiplied by that state's counter.
+Aggregates over all replicas become expressions over counters, and shared nodes are unchanged. The
+folded net generates the lumped chain (P. Buchholz, J. Appl. Prob. 31 (1994) 59; W. H. Sanders and
+J. F. Meyer, IEEE JSAC 9 (1991) 25). For n replicas with k local states, it has C(n + k - 1, k - 1)
+markings instead of k^n.
 
-All distributions must be exponential (:mod:`spn.core.net.phase_expansion` comes first). The
-symmetry must have been checked (:mod:`spn.structural.symmetry.groups`).
+The net must be exponential (:mod:`spn.core.net.phase_expansion`) and its symmetry verified
+(:mod:`spn.structural.symmetry.groups`).
 """
 
 from __future__ import annotations
@@ -45,7 +44,7 @@ from spn.core.net.model import (
     Timed,
     Transition,
 )
-from spn.structural.symmetry.facts import Keys, expression, operands, total
+from spn.structural.symmetry.facts import Keys, expression, is_total, operands
 from spn.structural.symmetry.groups import Group, Part
 from spn.structural.symmetry.trees import map_expression, rebuild_expression
 
@@ -61,17 +60,16 @@ _CHAINS: dict[BinaryOp | Function, str] = {
 }
 
 
-class NotFoldable(Exception):
-    """The replicas act on one another in a way that counts do not express; the message says
-    which.
-    """
+class NotFoldableError(Exception):
+    """The replicas interact in a way that counters cannot express."""
 
 
 @dataclass(frozen=True, slots=True)
 class Folded:
-    """``net`` with counts in place of the replicas of one group. ``terms`` gives each primitive of
-    the net before as a weighted sum of primitives of this one. ``states`` are the local states,
-    ``places`` their counts' names, in the same order.
+    """A net in which counters replace one group of replicas.
+
+    ``terms`` expresses each original reward as a weighted sum of folded rewards. ``places[i]``
+    counts the replicas in local state ``states[i]``.
     """
 
     net: Net
@@ -81,23 +79,20 @@ class Folded:
     transitions: tuple[str, ...]
 
 
-def folded(
-    net: Net, group: Group, wanted: Iterable[Primitive], late: frozenset[str] = frozenset()
+def fold_replicas(
+    net: Net, group: Group, rewards: Iterable[Primitive], late: frozenset[str] = frozenset()
 ) -> Folded:
-    """The net with one group of replicas folded to counts; NotFoldable where that cannot be.
+    """Fold a group of replicas into counters, or raise :class:`NotFoldableError`.
 
-    ``late`` names the immediates that an expansion into phases added: they come after all others
-    and touch only what is their own, so that a local state in which they alone can fire need not be
-    kept.
+    ``late`` names the immediates added by phase expansion. They are local and have the lowest
+    priorities, so states in which only they can fire are eliminated.
     """
-    return _Folder(net, group, late).result(wanted)
+    return _Folder(net, group, late).result(rewards)
 
 
 @dataclass(frozen=True, slots=True)
 class _Move:
-    """What a firing does to a replica in some local state: ``after`` is the state it goes to,
-    ``degree`` how often it is enabled.
-    """
+    """The enabling degree of a transition in a local state, and the successor state."""
 
     degree: int
     after: int
@@ -116,7 +111,7 @@ class _Folder:
         self.by_name = {t.name: t for t in net.transitions}
         self.keys = Keys()
         self._members: dict[int, tuple[Node, frozenset[int]]] = {}
-        self._refuse_links()
+        self._check_isolation()
         self.own = [self.by_name[t] for t in self.part.transitions]
         self.outside = [t for t in net.transitions if t.name not in self.transition]
         self.touching = [t for t in self.outside if any(a.place in self.place for a in t.arcs)]
@@ -124,36 +119,36 @@ class _Folder:
         self.moves: dict[str, dict[int, _Move]] = {}
         try:
             self._search()
-        except SpnError as error:  # perhaps in a state that no replica is ever in
-            raise NotFoldable(
+        except SpnError as error:  # the offending local state may be unreachable
+            raise NotFoldableError(
                 f"not every local state of {group.family} has a meaning: "
                 f"{error.diagnostics[0].message}"
             ) from None
         self.first = 0
         self.next: dict[int, list[tuple[Fraction | float, int]]] = {}
-        self._pass_by()
+        self._eliminate_vanishing()
         if len(self.states) > max(16, 2 * self.n * max(1, len(self.part.places))):
-            raise NotFoldable(
+            raise NotFoldableError(
                 f"a replica of {group.family} has {len(self.states)} local states, too many to "
                 "be counted"
             )
         self.names = self._count_names()
-        # of an own transition: the folded ones and their local states
-        self.made: dict[str, tuple[tuple[str, int], ...]] = {}
+        # Replica transition -> its folded copies and their local states.
+        self.copies: dict[str, tuple[tuple[str, int], ...]] = {}
 
-    def _refuse_links(self) -> None:
+    def _check_isolation(self) -> None:
         own = {name for part in self.group.parts for name in part.links}
         for t in self.net.transitions:
             for name in t.transfer.links if isinstance(t, Timed) and t.transfer is not None else ():
                 if name in own:
-                    raise NotFoldable(f"{t.name} goes over {name}, a link of one replica")
+                    raise NotFoldableError(f"{t.name} goes over {name}, a link of one replica")
         for t in self.net.transitions:
             if t.name in self.transition and any(
                 self.place.get(a.place, (self.transition[t.name][0],))[0]
                 != self.transition[t.name][0]
                 for a in t.arcs
             ):
-                raise NotFoldable(f"{t.name} has an arc to a place of another replica")
+                raise NotFoldableError(f"{t.name} has an arc to a place of another replica")
 
     # --- local states
 
@@ -170,7 +165,7 @@ class _Folder:
             m = self.states[at]
             passing = any(
                 isinstance(t, Immediate)
-                and self._alone(t, at)
+                and self._is_local(t, at)
                 and semantics.enabling_degree(rules, i, m)
                 for i, t in enumerate(self.own)
             )
@@ -178,7 +173,7 @@ class _Folder:
                 if passing and isinstance(t, Timed):
                     continue
                 degree = semantics.enabling_degree(rules, i, m)
-                if degree == 0 or (i < len(self.own) and self._never(t, at)):
+                if degree == 0 or (i < len(self.own) and self._guard_is_false(t, at)):
                     continue
                 after = semantics.fire(rules, i, m)
                 if after not in number:
@@ -187,41 +182,38 @@ class _Folder:
                 self.moves[t.name][at] = _Move(degree, number[after])
             at += 1
             if len(self.states) > MAX_LOCAL:
-                raise NotFoldable(
+                raise NotFoldableError(
                     f"a replica of {self.group.family} has more than {MAX_LOCAL:,} local states"
                 )
 
     # --- local states that take no time
 
-    def _pass_by(self) -> None:
-        """Leave out local states in which nothing but late immediates happens: ``next`` says where
-        they lead to, with what probabilities.
+    def _eliminate_vanishing(self) -> None:
+        """Eliminate local states that enable only late immediates, storing exits in ``next``.
 
-        One that is reached by all replicas at once, or at first, is left out only where it leads to
-        one state for certain.
+        The initial state, and any state entered by all replicas at once, is eliminated only if it
+        has a single exit.
         """
         for s in range(len(self.states)):
-            found = self._leads(s, 0)
-            if found is not None:
-                self.next[s] = found
+            exits = self._exit_distribution(s, 0)
+            if exits is not None:
+                self.next[s] = exits
         together = {0} | {m.after for t in self.touching for m in self.moves[t.name].values()}
         for s in [s for s in self.next if s in together and len(self.next[s]) > 1]:
             del self.next[s]
-        kept = [s for s in range(len(self.states)) if s not in self.next]
-        number = {s: k for k, s in enumerate(kept)}
+        retained = [s for s in range(len(self.states)) if s not in self.next]
+        number = {s: k for k, s in enumerate(retained)}
         self.next = {s: [(p, number[r]) for p, r in ends] for s, ends in self.next.items()}
-        self.next |= {s: [(Fraction(1), number[s])] for s in kept}
+        self.next |= {s: [(Fraction(1), number[s])] for s in retained}
         self.first = self.next[0][0][1]
-        self.states = [self.states[s] for s in kept]
+        self.states = [self.states[s] for s in retained]
         self.moves = {
             t: {number[s]: m for s, m in moves.items() if s in number}
             for t, moves in self.moves.items()
         }
 
-    def _leads(self, s: int, depth: int) -> list[tuple[Fraction | float, int]] | None:
-        """The states in which a replica in state s ends at once, by late immediates alone; None
-        where it stays or something else may happen.
-        """
+    def _exit_distribution(self, s: int, depth: int) -> list[tuple[Fraction | float, int]] | None:
+        """Return the exit distribution of state ``s``, or None if it cannot be eliminated."""
         enabled = [
             t
             for t in (*self.own, *self.touching)
@@ -230,7 +222,7 @@ class _Folder:
         if (
             not enabled
             or depth > len(self.own)
-            or not all(t.name in self.late and self._alone(t, s) for t in enabled)
+            or not all(t.name in self.late and self._is_local(t, s) for t in enabled)
         ):
             return None
         first = [t for t in enabled if t.priority == max(u.priority for u in enabled)]
@@ -241,21 +233,19 @@ class _Folder:
         ends: dict[int, Fraction | float] = {}
         for t, w in zip(first, values, strict=True):
             after = self.moves[t.name][s].after
-            for p, r in self._leads(after, depth + 1) or [(Fraction(1), after)]:
+            for p, r in self._exit_distribution(after, depth + 1) or [(Fraction(1), after)]:
                 ends[r] = ends.get(r, Fraction(0)) + p * w / sum(values)
         return [(p, r) for r, p in ends.items()]
 
     def _local_net(self) -> Net:
-        """The places of one replica with what its own and outside transitions do there; guards are
-        looked at elsewhere.
-        """
+        """Project the net onto the places of one replica, dropping guards."""
         own = set(self.part.places)
 
-        def restricted(t: Transition) -> Transition:
+        def restrict(t: Transition) -> Transition:
             arcs = tuple(a for a in t.arcs if a.place in own)
             for a in arcs:
                 if any(self.place.get(p, (-1,))[0] != 0 for p in _places(a.multiplicity)):
-                    raise NotFoldable(
+                    raise NotFoldableError(
                         f"the multiplicity of an arc between {a.place} and {t.name} depends on "
                         "more than the replica"
                     )
@@ -264,13 +254,11 @@ class _Folder:
         places = {p.name: p for p in self.net.places}
         return Net(
             places=tuple(places[p] for p in self.part.places),
-            transitions=tuple(restricted(t) for t in (*self.own, *self.touching)),
+            transitions=tuple(restrict(t) for t in (*self.own, *self.touching)),
         )
 
-    def _alone(self, t: Transition, s: int) -> bool:
-        """An immediate that is enabled whenever its replica is in state s, whatever the rest of the
-        net does.
-        """
+    def _is_local(self, t: Transition, s: int) -> bool:
+        """Return whether the enabling of ``t`` in state ``s`` depends only on local arcs."""
         if any(a.place not in self.place for a in t.arcs if a.kind is not ArcKind.OUTPUT):
             return False
         bounded = {p.name for p in self.net.places if p.capacity is not None}
@@ -283,19 +271,17 @@ class _Folder:
         guard = t.guard if t.guard is None else self.at(t.guard, s)
         return guard is None or (isinstance(guard, Number) and guard.value != 0)
 
-    def _never(self, t: Transition, s: int) -> bool:
+    def _guard_is_false(self, t: Transition, s: int) -> bool:
         if t.guard is None or self.mentions(t.guard) - {0}:
             return False
         guard = self.at(t.guard, s)
         return isinstance(guard, Number) and guard.value == 0
 
     def at(self, node: Node, s: int) -> Node:
-        """An expression that reads one replica's own places and shared ones, where that replica is
-        in state s.
-        """
-        return fold(self._put(node, 0, s))
+        """Substitute local state ``s`` for the first replica's places in an expression."""
+        return fold(self._substitute(node, 0, s))
 
-    def _put(self, node: Node, member: int, s: int) -> Node:
+    def _substitute(self, node: Node, member: int, s: int) -> Node:
         def leaf(n: Tokens) -> Node:
             i, k = self.place.get(n.place, (-1, 0))
             return Number(Fraction(self.states[s][k])) if i == member else n
@@ -307,11 +293,12 @@ class _Folder:
     def _count_names(self) -> list[str]:
         taken = {p.name for p in self.net.places}
         return [
-            _free(f"{self._all(self.part.label)}{self._local_text(s)}", taken) for s in self.states
+            _unique_name(f"{self._wildcard(self.part.label)}{self._local_text(s)}", taken)
+            for s in self.states
         ]
 
-    def _all(self, name: str) -> str:
-        """The name of something of the first replica, for all: ``w[1].idle`` is ``w[*].idle``."""
+    def _wildcard(self, name: str) -> str:
+        """Replace the first replica's index with a wildcard, as in ``w[*].idle``."""
         index = self.part.label[len(self.group.family) :]
         return name.replace(index, "[*]", 1) if index else name
 
@@ -323,22 +310,20 @@ class _Folder:
     # --- expressions over counts
 
     def mentions(self, node: Node) -> frozenset[int]:
-        """The replicas whose places an expression reads."""
-        known = self._members.get(id(node))
-        if known is None:
+        """Return the replicas whose places an expression reads."""
+        cached = self._members.get(id(node))
+        if cached is None:
             if isinstance(node, Tokens):
-                found = self.place.get(node.place)
-                members = frozenset() if found is None else frozenset([found[0]])
+                slot = self.place.get(node.place)
+                members = frozenset() if slot is None else frozenset([slot[0]])
             else:
                 members = frozenset().union(*(self.mentions(c) for c in children(node)))
             # the node is kept, so that no other gets its id
-            known = self._members[id(node)] = (node, members)
-        return known[1]
+            cached = self._members[id(node)] = (node, members)
+        return cached[1]
 
     def counts(self, node: Node, own: int | None = None) -> Node:
-        """An expression over replicas as one over counts; ``own`` is the local state of the first
-        replica, if the expression speaks of it alone as well.
-        """
+        """Rewrite an expression over counters; ``own`` fixes the first replica's local state."""
         return fold(self._counts(node, own))
 
     def _counts(self, node: Node, own: int | None) -> Node:
@@ -348,7 +333,7 @@ class _Folder:
             case Tokens(place=p):
                 i, k = self.place[p]
                 if i != 0 or own is None:
-                    raise NotFoldable(f"an expression reads {p}, a place of one replica")
+                    raise NotFoldableError(f"an expression reads {p}, a place of one replica")
                 return Number(Fraction(self.states[own][k]))
             case Binary(op=op) if op in _CHAINS:
                 return self._chain(node, op, own)
@@ -357,10 +342,8 @@ class _Folder:
         return rebuild_expression(node, lambda c: self._counts(c, own))
 
     def _chain(self, node: Node, op: BinaryOp | Function, own: int | None) -> Node:
-        """A sum (or all, any, min, max) whose operands come once for each replica, or for each but
-        the first.
-        """
-        found: list[Node] = []
+        """Rewrite a sum, all, any, min or max over all replicas, or all but the first."""
+        terms: list[Node] = []
         patterns: dict[int, dict[int, list[Node]]] = {}
         for x in operands(node, op):
             members = self.mentions(x)
@@ -368,10 +351,10 @@ class _Folder:
                 (i,) = members
                 patterns.setdefault(self._pattern(x, i), {}).setdefault(i, []).append(x)
             else:
-                found.append(self._counts(x, own))
+                terms.append(self._counts(x, own))
         for group in patterns.values():
-            found += self._operands(op, group, own)
-        return _joined(op, found)
+            terms += self._operands(op, group, own)
+        return _combine(op, terms)
 
     def _pattern(self, node: Node, member: int) -> int:
         def naming(name: tuple[str, str]) -> object:
@@ -392,7 +375,7 @@ class _Folder:
             or set(group) not in (everyone, others)
             or (set(group) == others and own is None)
         ):
-            raise NotFoldable(
+            raise NotFoldableError(
                 f"an expression reads places of some replicas of {self.group.family} only"
             )
         without = own if set(group) == others else None
@@ -402,54 +385,52 @@ class _Folder:
     def _over_all(
         self, op: BinaryOp | Function, node: Node, member: int, without: int | None
     ) -> list[Node]:
-        """The operands that stand for ``node`` taken over all replicas, or all but one in state
-        ``without``.
-        """
-        bodies = [fold(self._put(node, member, s)) for s in range(len(self.states))]
-        many = [self._many(s, without) for s in range(len(self.states))]
+        """Aggregate ``node`` over all replicas, except one in state ``without`` if given."""
+        bodies = [fold(self._substitute(node, member, s)) for s in range(len(self.states))]
+        population = [self._population(s, without) for s in range(len(self.states))]
         match op:
             case BinaryOp.ADD:
                 return [
-                    _times(k, body) for k, body in zip(many, bodies, strict=True) if body != _ZERO
+                    _times(k, body)
+                    for k, body in zip(population, bodies, strict=True)
+                    if body != _ZERO
                 ]
             case BinaryOp.AND:
                 return [
                     _or(_is_zero(k), body)
-                    for k, body in zip(many, bodies, strict=True)
+                    for k, body in zip(population, bodies, strict=True)
                     if not _is_true(body)
                 ]
             case BinaryOp.OR:
                 return [
                     _and(_is_positive(k), body)
-                    for k, body in zip(many, bodies, strict=True)
+                    for k, body in zip(population, bodies, strict=True)
                     if body != _ZERO
                 ]
-        return [self._extreme(op, many, bodies)]
+        return [self._extreme(op, population, bodies)]
 
-    def _many(self, s: int, without: int | None) -> Node:
+    def _population(self, s: int, without: int | None) -> Node:
         k = Tokens(self.names[s])
         return Binary(BinaryOp.SUB, k, Number(Fraction(1))) if s == without else k
 
-    def _extreme(self, op: BinaryOp | Function, many: list[Node], bodies: list[Node]) -> Node:
-        """The least or greatest value that a replica has: the first one, in order of value, that
-        some replica has.
-        """
+    def _extreme(self, op: BinaryOp | Function, population: list[Node], bodies: list[Node]) -> Node:
+        """Express a minimum or maximum as nested tests for occupied local states."""
         if not all(isinstance(b, Number) for b in bodies):
-            raise NotFoldable("a minimum or maximum over replicas reads shared places as well")
+            raise NotFoldableError("a minimum or maximum over replicas reads shared places as well")
         values: dict[Fraction | float, list[Node]] = {}
-        for k, body in zip(many, bodies, strict=True):
+        for k, body in zip(population, bodies, strict=True):
             assert isinstance(body, Number)
             values.setdefault(body.value, []).append(k)
         # the one that wins comes last, outermost
         ordered = sorted(values, reverse=op is Function.MIN)
         node: Node = Number(ordered[0])
         for v in ordered[1:]:
-            node = Conditional(_is_positive(_joined(BinaryOp.ADD, values[v])), Number(v), node)
+            node = Conditional(_is_positive(_combine(BinaryOp.ADD, values[v])), Number(v), node)
         return node
 
     # --- the net
 
-    def result(self, wanted: Iterable[Primitive]) -> Folded:
+    def result(self, rewards: Iterable[Primitive]) -> Folded:
         taken = {t.name for t in self.net.transitions}
         own = set(self.place)
         transitions: list[Transition] = []
@@ -457,9 +438,9 @@ class _Folder:
         for t in self.net.transitions:
             i, _ = self.transition.get(t.name, (-1, 0))
             if i == 0:
-                made = list(self._replica(t, taken))
-                transitions += made
-                added += [u.name for u in made]
+                copies = list(self._replica(t, taken))
+                transitions += copies
+                added += [u.name for u in copies]
             elif i < 0:
                 transitions.append(self._outside(t))
         counted = [
@@ -468,12 +449,12 @@ class _Folder:
         ]
         places = tuple(p for p in self.net.places if p.name not in own) + tuple(counted)
         net = replace(self.net, places=places, transitions=tuple(transitions), replicas=())
-        terms = {p: self._terms(p) for p in wanted}
+        terms = {p: self._terms(p) for p in rewards}
         return Folded(net, terms, tuple(self.states), tuple(self.names), tuple(added))
 
     def _replica(self, t: Transition, taken: set[str]) -> Iterator[Transition]:
-        made: list[tuple[str, int]] = []
-        base = self._all(t.name)
+        copies: list[tuple[str, int]] = []
+        base = self._wildcard(t.name)
         for s, move in self.moves[t.name].items():
             guard = None if t.guard is None else self.counts(t.guard, s)
             if isinstance(guard, Number):
@@ -486,32 +467,32 @@ class _Folder:
                 if a.place not in self.place
             )
             for p, after in self.next[move.after]:
-                name = _free(f"{base}{self._local_text(self.states[s])}", taken)
-                made.append((name, s))
+                name = _unique_name(f"{base}{self._local_text(self.states[s])}", taken)
+                copies.append((name, s))
                 arcs = (
                     Arc(kind=ArcKind.INPUT, place=self.names[s], span=t.span),
                     *shared,
                     Arc(kind=ArcKind.OUTPUT, place=self.names[after], span=t.span),
                 )
-                many = self._many_times(
+                scaled = self._scale_by_population(
                     replace(t, name=name, arcs=arcs, guard=guard, resets=()), s, move, shared
                 )
-                yield many if p == 1 else _sometimes(many, p)
-        self.made[t.name] = tuple(made)
+                yield scaled if p == 1 else _thin(scaled, p)
+        self.copies[t.name] = tuple(copies)
 
-    def _many_times(
+    def _scale_by_population(
         self, t: Transition, s: int, move: _Move, shared: tuple[Arc, ...]
     ) -> Transition:
-        """The transition of as many replicas as are in state s."""
-        many = Tokens(self.names[s])
+        """Scale a transition by the number of replicas in state ``s``."""
+        population = Tokens(self.names[s])
         weight = self.counts(t.weight, s)
         if isinstance(t, Immediate):
-            return replace(t, weight=_times(many, weight))
+            return replace(t, weight=_times(population, weight))
         clocks = move.degree if t.servers == INFINITE else min(t.servers, move.degree)
         speed = self.counts(t.speed, s)
         if not any(a.kind is ArcKind.INPUT for a in shared):
             if clocks > 1 and t.transfer is not None:
-                raise NotFoldable(f"{t.name}: a replica has several transfers at once")
+                raise NotFoldableError(f"{t.name}: a replica has several transfers at once")
             transfer = (
                 None
                 if t.transfer is None
@@ -524,13 +505,13 @@ class _Folder:
             )
             return replace(t, speed=speed, weight=weight, servers=INFINITE, transfer=transfer)
         if clocks > 1 or t.transfer is not None:
-            raise NotFoldable(
+            raise NotFoldableError(
                 f"{t.name} has an input that all replicas share, and several clocks or a transfer"
             )
-        return replace(t, speed=_times(many, speed), weight=weight, servers=1)
+        return replace(t, speed=_times(population, speed), weight=weight, servers=1)
 
     def _outside(self, t: Transition) -> Transition:
-        """A transition of the rest of the net: what it does to one replica it does to all."""
+        """Rewrite a shared transition, which acts on all replicas alike."""
         guard = None if t.guard is None else self.counts(t.guard)
         changed = replace(t, guard=guard, weight=self.counts(t.weight))
         if isinstance(changed, Timed):
@@ -548,7 +529,7 @@ class _Folder:
         moves = self.moves[t.name]
         if isinstance(changed, Timed) and changed.servers != 1:
             if any(m.degree > 1 for m in moves.values()):
-                raise NotFoldable(f"{t.name} has several clocks that take from all replicas")
+                raise NotFoldableError(f"{t.name} has several clocks that take from all replicas")
             changed = replace(changed, servers=1)  # every replica limits it to one clock
         if len(moves) == 1:
             ((s, move),) = moves.items()
@@ -556,14 +537,14 @@ class _Folder:
                 changed, arcs=(*self._arcs(s, self._then(move), Number(Fraction(self.n))), *shared)
             )
         blocked = [Tokens(self.names[s]) for s in range(len(self.states)) if s not in moves]
-        free = _is_zero(_joined(BinaryOp.ADD, blocked)) if blocked else None
+        free = _is_zero(_combine(BinaryOp.ADD, blocked)) if blocked else None
         guard = (
             free if guard is None else guard if free is None else Binary(BinaryOp.AND, free, guard)
         )
-        ways = [(s, self._then(move)) for s, move in moves.items()]
+        steps = [(s, self._then(move)) for s, move in moves.items()]
         arcs = [
             a
-            for s, after in ways
+            for s, after in steps
             if after != s
             for a in self._arcs(s, after, Tokens(self.names[s]), flush=True)
         ]
@@ -573,18 +554,18 @@ class _Folder:
         ((_, after),) = self.next[move.after]
         return after
 
-    def _arcs(self, s: int, after: int, many: Node, flush: bool = False) -> tuple[Arc, ...]:
+    def _arcs(self, s: int, after: int, population: Node, flush: bool = False) -> tuple[Arc, ...]:
         take = (
             Arc(kind=ArcKind.FLUSH, place=self.names[s])
             if flush
-            else Arc(kind=ArcKind.INPUT, place=self.names[s], multiplicity=many)
+            else Arc(kind=ArcKind.INPUT, place=self.names[s], multiplicity=population)
         )
-        return take, Arc(kind=ArcKind.OUTPUT, place=self.names[after], multiplicity=many)
+        return take, Arc(kind=ArcKind.OUTPUT, place=self.names[after], multiplicity=population)
 
     # --- primitives
 
     def _terms(self, p: Primitive) -> Terms:
-        """A primitive as a weighted sum; of one replica's, the mean over all of them."""
+        """Express a reward in the folded net, averaging per-replica rewards over replicas."""
         match p:
             case TimeAverage(value=v):
                 return self._averages(v, TimeAverage)
@@ -599,31 +580,31 @@ class _Folder:
             return ((1.0, make(v)),)
         try:
             return ((1.0, make(self.counts(v))),)
-        except NotFoldable:
-            return ((1.0 / self.n, make(self._summed(v))),)
+        except NotFoldableError:
+            return ((1.0 / self.n, make(self._sum_over_replicas(v))),)
 
-    def _summed(self, v: Node) -> Node:
-        """The sum over all replicas of an expression that singles one of them out."""
+    def _sum_over_replicas(self, v: Node) -> Node:
+        """Sum an expression about one replica over all replicas."""
         v = self._of_first(v)
         parts = []
         for s, name in enumerate(self.names):
             body = self.counts(v, s)
             if body != _ZERO:
                 parts.append(_times(Tokens(name), body))
-        return _joined(BinaryOp.ADD, parts) if parts else _ZERO
+        return _combine(BinaryOp.ADD, parts) if parts else _ZERO
 
     def _of_first(self, v: Node) -> Node:
-        """The same said of the first replica instead of the one singled out."""
+        """Rewrite an expression about one replica to refer to the first."""
         for i in sorted(self.mentions(v)):
-            exchanged = self._exchanged(v, i)
+            exchanged = self._swap_with_first(v, i)
             try:
                 self.counts(exchanged, 0)
-            except NotFoldable:
+            except NotFoldableError:
                 continue
             return exchanged
-        raise NotFoldable("a measure reads places of several replicas at once")
+        raise NotFoldableError("a measure reads places of several replicas at once")
 
-    def _exchanged(self, v: Node, i: int) -> Node:
+    def _swap_with_first(self, v: Node, i: int) -> Node:
         if i == 0:
             return v
 
@@ -637,10 +618,10 @@ class _Folder:
         if t not in self.transition:
             return self._averages(v, lambda x: FiringRate(t, x))
         i, k = self.transition[t]
-        v = self._exchanged(v, i) if self.mentions(v) else v
+        v = self._swap_with_first(v, i) if self.mentions(v) else v
         return tuple(
             (1.0 / self.n, FiringRate(name, self.counts(v, s)))
-            for name, s in self.made[self.part.transitions[k]]
+            for name, s in self.copies[self.part.transitions[k]]
         )
 
 
@@ -659,10 +640,8 @@ def _places(node: Node) -> Iterator[str]:
         stack.extend(children(top))
 
 
-def _joined(op: BinaryOp | Function, nodes: Sequence[Node]) -> Node:
-    """One operation over several operands; sums and the like balanced, so that they are not
-    deep.
-    """
+def _combine(op: BinaryOp | Function, nodes: Sequence[Node]) -> Node:
+    """Combine operands with an associative operator, as a balanced tree."""
     if isinstance(op, Function):
         return nodes[0] if len(nodes) == 1 else Call(op, tuple(nodes))
     if not nodes:
@@ -670,30 +649,30 @@ def _joined(op: BinaryOp | Function, nodes: Sequence[Node]) -> Node:
     if len(nodes) == 1:
         return nodes[0]
     half = (len(nodes) + 1) // 2
-    return Binary(op, _joined(op, nodes[:half]), _joined(op, nodes[half:]))
+    return Binary(op, _combine(op, nodes[:half]), _combine(op, nodes[half:]))
 
 
-def _times(many: Node, body: Node) -> Node:
-    """many * body, and 0 where many is 0 even if body has no value there."""
+def _times(population: Node, body: Node) -> Node:
+    """Return ``population * body``, defined as 0 for an empty population."""
     if body == _ONE:
-        return many
-    product = Binary(BinaryOp.MUL, many, body)
-    return product if total(body) else Conditional(_is_positive(many), product, _ZERO)
+        return population
+    product = Binary(BinaryOp.MUL, population, body)
+    return product if is_total(body) else Conditional(_is_positive(population), product, _ZERO)
 
 
-def _sometimes(t: Transition, p: Fraction | float) -> Transition:
-    """The transition with the part p of its rate or weight."""
+def _thin(t: Transition, p: Fraction | float) -> Transition:
+    """Multiply the rate or weight of a transition by the probability ``p``."""
     if isinstance(t, Immediate):
         return replace(t, weight=fold(Binary(BinaryOp.MUL, Number(p), t.weight)))
     return replace(t, speed=fold(Binary(BinaryOp.MUL, Number(p), t.speed)))
 
 
-def _is_zero(many: Node) -> Node:
-    return Binary(BinaryOp.EQ, many, _ZERO)
+def _is_zero(population: Node) -> Node:
+    return Binary(BinaryOp.EQ, population, _ZERO)
 
 
-def _is_positive(many: Node) -> Node:
-    return Binary(BinaryOp.GT, many, _ZERO)
+def _is_positive(population: Node) -> Node:
+    return Binary(BinaryOp.GT, population, _ZERO)
 
 
 def _is_true(node: Node) -> bool:
@@ -708,7 +687,7 @@ def _and(left: Node, right: Node) -> Node:
     return left if _is_true(right) else Binary(BinaryOp.AND, left, right)
 
 
-def _free(name: str, taken: set[str]) -> str:
+def _unique_name(name: str, taken: set[str]) -> str:
     while name in taken:
         name += "'"
     taken.add(name)

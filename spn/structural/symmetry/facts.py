@@ -1,8 +1,7 @@
-"""A net and the questions asked of it as a collection of *facts*: labelled trees whose leaves name
-places, links and transitions.
+"""Encoding of a net and its measures as *facts*: trees whose leaves name nodes.
 
-A permutation of names is a symmetry where it maps the collection of facts to itself. Trees are
-compared by interned keys in which the operands of commutative operations have no order.
+A permutation of names is a symmetry if it preserves the multiset of facts. Trees are compared by
+interned keys that ignore the order of commutative operands.
 """
 
 from __future__ import annotations
@@ -41,16 +40,14 @@ from spn.core.source import Span
 Name = tuple[str, str]  # kind (place, link, transition) and name
 Naming = Callable[[Name], Hashable]
 
-_TURNED = {BinaryOp.GT: BinaryOp.LT, BinaryOp.GE: BinaryOp.LE}
+_MIRRORED = {BinaryOp.GT: BinaryOp.LT, BinaryOp.GE: BinaryOp.LE}
 _PARTIAL = {BinaryOp.DIV, BinaryOp.IDIV, BinaryOp.MOD, BinaryOp.POW}
 _PARTIAL_FUNCTIONS = {Function.SQRT, Function.LN}
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Tree:
-    """``head`` says what it is, ``name`` what a leaf names; ``ordered`` False where the order of
-    the parts means nothing.
-    """
+    """A tree labelled ``head``, or a leaf with a ``name``; children may be unordered."""
 
     head: Hashable
     parts: tuple[Tree, ...] = ()
@@ -60,9 +57,7 @@ class Tree:
 
 @dataclass(frozen=True, slots=True)
 class Fact:
-    """One thing that is true of ``subject`` (None: of the model), said of it in ``what``; ``tree``
-    begins with the subject.
-    """
+    """One attribute of the node ``subject`` (None for a measure), described by ``what``."""
 
     tree: Tree
     what: str
@@ -71,15 +66,13 @@ class Fact:
 
 
 class Keys:
-    """Numbers for trees: equal numbers for trees that are equal up to the order of commutative
-    operands, under a naming of the leaves.
-    """
+    """Interner that gives equal integers to equivalent trees under a naming of the leaves."""
 
     def __init__(self) -> None:
-        self._known: dict[Hashable, int] = {}
+        self._numbers: dict[Hashable, int] = {}
 
     def number(self, *parts: Hashable) -> int:
-        return self._known.setdefault(parts, len(self._known))
+        return self._numbers.setdefault(parts, len(self._numbers))
 
     def key(self, tree: Tree, naming: Naming) -> int:
         if tree.name is not None:
@@ -88,26 +81,24 @@ class Keys:
         return self.number(tree.head, *(below if tree.ordered else sorted(below)))
 
     def contexts(self, tree: Tree, naming: Naming) -> tuple[int, list[tuple[Name, int]]]:
-        """The key of a tree and, for every leaf, a number for where it stands: the way down to it
-        with the keys of what it stands in.
-        """
+        """Return the key of a tree and, for each leaf, a key of its path and enclosing trees."""
         if tree.name is not None:
             own = self.number("name", naming(tree.name))
             return own, [(tree.name, own)]
-        found: list[tuple[Name, int]] = []
+        occurrences: list[tuple[Name, int]] = []
         keys = []
         for place, part in enumerate(tree.parts):
             k, leaves = self.contexts(part, naming)
             keys.append(k)
-            found += [
+            occurrences += [
                 (name, self.number("in", tree.head, place if tree.ordered else -1, k, context))
                 for name, context in leaves
             ]
-        return self.number(tree.head, *(keys if tree.ordered else sorted(keys))), found
+        return self.number(tree.head, *(keys if tree.ordered else sorted(keys))), occurrences
 
 
 def leaves(tree: Tree) -> Iterator[Name]:
-    """The names in a tree."""
+    """Yield the names in a tree."""
     stack = [tree]
     while stack:
         top = stack.pop()
@@ -127,8 +118,8 @@ def _transition(name: str) -> Tree:
     return Tree("", name=("transition", name))
 
 
-def total(node: Node) -> bool:
-    """Whether an expression has a value in every marking, as far as its operations show."""
+def is_total(node: Node) -> bool:
+    """Return whether an expression uses only operations that are always defined."""
     return not any(
         (isinstance(n, Binary) and n.op in _PARTIAL)
         or (isinstance(n, Call) and n.function in _PARTIAL_FUNCTIONS)
@@ -137,8 +128,8 @@ def total(node: Node) -> bool:
 
 
 def operands(node: Node, op: BinaryOp | Function) -> list[Node]:
-    """The operands of a chain of one operation, from left to right."""
-    found: list[Node] = []
+    """Flatten nested applications of one operator, from left to right."""
+    flattened: list[Node] = []
     stack = [node]
     while stack:
         top = stack.pop()
@@ -147,13 +138,14 @@ def operands(node: Node, op: BinaryOp | Function) -> list[Node]:
         elif isinstance(top, Call) and top.function is op:
             stack += reversed(top.arguments)
         else:
-            found.append(top)
-    return found
+            flattened.append(top)
+    return flattened
 
 
 def expression(node: Node) -> Tree:
-    """The tree of an expression or a measure. Conjunctions whose operands may be undefined keep
-    their order, for it protects them.
+    """Convert an expression or measure to a tree.
+
+    Logical operands stay ordered if any may be undefined, since short-circuiting then matters.
     """
     match node:
         case Number(value=v):
@@ -167,11 +159,11 @@ def expression(node: Node) -> Tree:
         case Binary(op=BinaryOp.AND | BinaryOp.OR as op):
             parts = operands(node, op)
             return Tree(
-                op, tuple(expression(x) for x in parts), ordered=not all(total(x) for x in parts)
+                op, tuple(expression(x) for x in parts), ordered=not all(is_total(x) for x in parts)
             )
         case Binary(op=op, left=a, right=b):
-            if op in _TURNED:
-                op, a, b = _TURNED[op], b, a
+            if op in _MIRRORED:
+                op, a, b = _MIRRORED[op], b, a
             return Tree(
                 op, (expression(a), expression(b)), ordered=op not in (BinaryOp.EQ, BinaryOp.NE)
             )
@@ -194,8 +186,8 @@ def _atom(node: Node) -> Tree:
             return Tree("utilisation", (Tree("", name=("target", t)),))
         case Sojourn(place=p):
             return Tree("sojourn", (_place(p),))
-        case Horizon(measure=m, start=a, end=b, total=whole):
-            return Tree(("horizon", a, b, whole), (expression(m),))
+        case Horizon(measure=m, start=a, end=b, total=cumulative):
+            return Tree(("horizon", a, b, cumulative), (expression(m),))
         case Passage(condition=c, within=w, quantile=q):
             return Tree(("passage", w, q), (expression(c),))
         case Delay(first=a, second=b, quantile=q, within=w):
@@ -211,21 +203,22 @@ def _atom(node: Node) -> Tree:
 
 
 def facts(net: Net, measures: Sequence[Measure] = ()) -> list[Fact]:
-    """All that matters of a net and its measures. Passages and quantiles are facts of their own,
-    since each must be invariant by itself.
+    """Encode a net and its measures.
+
+    Passages, delays and quantiles get separate facts, since each must be invariant on its own.
     """
-    found: list[Fact] = []
+    encoding: list[Fact] = []
     for p in net.places:
-        found.append(_fact("initial tokens", ("place", p.name), p.span, p.initial))
-        found.append(_fact("capacity", ("place", p.name), p.span, p.capacity))
-    found += [
+        encoding.append(_fact("initial tokens", ("place", p.name), p.span, p.initial))
+        encoding.append(_fact("capacity", ("place", p.name), p.span, p.capacity))
+    encoding += [
         _fact("capacity", ("link", link.name), link.span, link.capacity) for link in net.links
     ]
     for t in net.transitions:
-        found += _of_transition(t)
+        encoding += _of_transition(t)
     timed = {t.name for t in net.transitions}
-    found += _of_measures(measures, timed)
-    return found
+    encoding += _of_measures(measures, timed)
+    return encoding
 
 
 def _fact(
@@ -251,8 +244,8 @@ def _of_transition(t: Transition) -> Iterator[Fact]:
         yield _quantity("guard", name, t.guard, t.span)
     for a in t.arcs:
         parts = (_place(a.place), expression(a.multiplicity))
-        made = _fact(f"{a.kind} arc", name, a.span or t.span, parts=parts)
-        yield Fact(made.tree, f"the {a.kind} arc between {a.place} and {t.name}", name, made.span)
+        fact = _fact(f"{a.kind} arc", name, a.span or t.span, parts=parts)
+        yield Fact(fact.tree, f"the {a.kind} arc between {a.place} and {t.name}", name, fact.span)
     for u in t.resets:
         yield _fact("resets", name, t.span, parts=(_transition(u),))
     if not isinstance(t, Timed):
@@ -282,25 +275,28 @@ def _quantity(what: str, name: Name, node: Node, span: Span | None) -> Fact:
 
 def _of_measures(measures: Sequence[Measure], transitions: set[str]) -> Iterator[Fact]:
     for k, m in enumerate(measures):
-        yield _asked(("measure", k), m.body, f"measure {m.name}", m.span, transitions)
+        yield _measure_fact(("measure", k), m.body, f"measure {m.name}", m.span, transitions)
         for j, atom in enumerate(atoms(m.body)):
             if isinstance(atom, Passage | Quantile | Delay):
-                yield _asked(
+                yield _measure_fact(
                     ("question", k, j), atom, f"measure {m.name}", atom.span or m.span, transitions
                 )
 
 
-def _asked(
+def _measure_fact(
     head: Hashable, body: Node | Atom, what: str, span: Span | None, transitions: set[str]
 ) -> Fact:
-    return Fact(_resolved(Tree(head, (expression(body),)), transitions), what, None, span)
+    return Fact(_resolve_targets(Tree(head, (expression(body),)), transitions), what, None, span)
 
 
-def _resolved(tree: Tree, transitions: set[str]) -> Tree:
-    """The same tree with the targets of utilisations told apart: a transition, or else a link."""
+def _resolve_targets(tree: Tree, transitions: set[str]) -> Tree:
+    """Resolve each utilisation target to a transition, or else to a link."""
     if tree.name is not None and tree.name[0] == "target":
         name = tree.name[1]
         return Tree("", name=("transition" if name in transitions else "link", name))
     return Tree(
-        tree.head, tuple(_resolved(p, transitions) for p in tree.parts), tree.ordered, tree.name
+        tree.head,
+        tuple(_resolve_targets(p, transitions) for p in tree.parts),
+        tree.ordered,
+        tree.name,
     )

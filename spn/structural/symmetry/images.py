@@ -1,4 +1,4 @@
-"""Images of primitives under the permutations of replicas."""
+"""Orbits of rewards under permutations of replicas."""
 
 from __future__ import annotations
 
@@ -11,32 +11,30 @@ from spn.structural.symmetry.facts import Keys, Name, expression
 from spn.structural.symmetry.groups import Group
 from spn.structural.symmetry.trees import map_expression
 
-MOST = 10_000  # images of one primitive
+MAX_IMAGES = 10_000
 
 
 class TooManyImagesError(Exception):
-    """A primitive has too many images to be averaged over."""
+    """The orbit of a reward is too large to average over."""
 
 
 def images(p: Primitive, groups: Sequence[Group]) -> tuple[Primitive, ...]:
-    """The primitives that the groups map one to, itself included; those that differ only in the
-    order of sums count once.
-    """
+    """Return the orbit of a reward, up to the order of commutative operands."""
     renamings = [r for g in groups for r in _generators(g)]
     keys = Keys()
-    found = {_key(p, keys): p}
+    orbit = {_key(p, keys): p}
     todo = [p]
     while todo:
         q = todo.pop()
         for names in renamings:
             r = rename_primitive(q, names)
             k = _key(r, keys)
-            if k not in found:
-                found[k] = r
+            if k not in orbit:
+                orbit[k] = r
                 todo.append(r)
-                if len(found) > MOST:
+                if len(orbit) > MAX_IMAGES:
                     raise TooManyImagesError
-    return tuple(found.values())
+    return tuple(orbit.values())
 
 
 def _generators(g: Group) -> list[Mapping[Name, str]]:
@@ -55,12 +53,12 @@ def _generators(g: Group) -> list[Mapping[Name, str]]:
 
 
 def rename_primitive(p: Primitive, names: Mapping[Name, str]) -> Primitive:
-    """The same question with other names."""
+    """Rename the nodes that a reward refers to."""
     match p:
         case TimeAverage(value=v):
-            return TimeAverage(_renamed(v, names))
+            return TimeAverage(_rename_places(v, names))
         case FiringRate(transition=t, value=v):
-            return FiringRate(names.get(("transition", t), t), _renamed(v, names))
+            return FiringRate(names.get(("transition", t), t), _rename_places(v, names))
         case RunningClocks(transition=t):
             return RunningClocks(names.get(("transition", t), t))
         case LinkRate(link=link):
@@ -68,7 +66,7 @@ def rename_primitive(p: Primitive, names: Mapping[Name, str]) -> Primitive:
     raise TypeError(f"not a long-run average: {p!r}")
 
 
-def _renamed(node: Node, names: Mapping[Name, str]) -> Node:
+def _rename_places(node: Node, names: Mapping[Name, str]) -> Node:
     def leaf(n: Tokens) -> Node:
         return replace(n, place=names.get(("place", n.place), n.place))
 

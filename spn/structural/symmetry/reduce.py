@@ -1,6 +1,4 @@
-"""From the symmetries of a net to the smaller chain: groups folded to counts where that can be, the
-others by canonical markings.
-"""
+"""Symmetry reduction by counters where possible, and by canonical markings otherwise."""
 
 from __future__ import annotations
 
@@ -14,14 +12,14 @@ from spn.core import budget
 from spn.core.measure import Primitive, RunningClocks, TimeAverage
 from spn.core.net.model import Immediate, Marking, Net, Timed, place_index
 from spn.core.net.phase_expansion import Expansion, running_clocks
-from spn.structural.symmetry.counts import Folded, NotFoldable, Terms, folded
+from spn.structural.symmetry.counts import Folded, NotFoldableError, Terms, fold_replicas
 from spn.structural.symmetry.groups import Group, Part, invariant
 from spn.structural.symmetry.orbits import Ints, canonical
 
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """One group folded: as many replicas as its parts are, and what became of them."""
+    """A group and the result of folding it."""
 
     group: Group
     folded: Folded
@@ -29,11 +27,20 @@ class Step:
 
 @dataclass(frozen=True, slots=True)
 class Reduction:
-    """``net`` (distributions exponential) is to be explored, with ``canonical`` markings if that is
-    not None. ``terms`` gives each primitive asked of the net before as a weighted sum of primitives
-    of this one; ``averaged`` are those that hold for one replica among equals, whose value is the
-    mean over all of them. ``steps`` are the groups folded, in order; ``orbits`` those whose
-    markings are made canonical; ``notes`` say why a group was not folded.
+    """A reduced exponential net and its relation to the original.
+
+    Attributes
+    ----------
+    terms : mapping
+        Each original reward as a weighted sum of rewards of ``net``.
+    averaged : frozenset
+        Per-replica rewards that were replaced with their mean over all replicas.
+    canonical : callable or None
+        Canonicalisation to apply during exploration.
+    steps, orbits : tuple
+        The folded groups, in order, and the groups handled by canonicalisation.
+    notes : tuple of str
+        Reasons why groups could not be folded.
     """
 
     net: Net
@@ -46,14 +53,15 @@ class Reduction:
 
 
 def reduction(
-    net: Net, expansion: Expansion, groups: Sequence[Group], wanted: Iterable[Primitive]
+    net: Net, expansion: Expansion, groups: Sequence[Group], rewards: Iterable[Primitive]
 ) -> Reduction:
-    """Reduce the phase-type expansion of a net by the symmetry groups of the net. ``wanted`` are
-    primitives of the expansion, running clocks of the net itself.
+    """Reduce the phase-type expansion of a net by the net's symmetry groups.
+
+    ``rewards`` refer to the expansion, except that running clocks refer to the original net.
     """
-    work = _Work(expansion, groups)
-    asked = {p: _of_counts(p, net) if groups else p for p in wanted}
-    work.terms = {q: ((1.0, q),) for q in dict.fromkeys(asked.values())}
+    work = _Reducer(expansion, groups)
+    foldable = {p: _of_counts(p, net) if groups else p for p in rewards}
+    work.terms = {q: ((1.0, q),) for q in dict.fromkeys(foldable.values())}
     for k in range(len(work.groups)):
         budget.check()
         work.fold(k)
@@ -61,8 +69,8 @@ def reduction(
     terms, averaged = _orbit_means(work.terms, left)
     return Reduction(
         net=work.net,
-        terms={p: terms[q] for p, q in asked.items()},
-        averaged=frozenset(p for p, q in asked.items() if q in work.averaged or q in averaged),
+        terms={p: terms[q] for p, q in foldable.items()},
+        averaged=frozenset(p for p, q in foldable.items() if q in work.averaged or q in averaged),
         canonical=canonical(work.net, left) if left else None,
         steps=tuple(work.steps),
         orbits=tuple(left),
@@ -71,7 +79,7 @@ def reduction(
 
 
 def _of_counts(p: Primitive, net: Net) -> Primitive:
-    """Running clocks as the average of an expression, which can be folded."""
+    """Rewrite a running-clocks reward as a time average, which can be folded."""
     if isinstance(p, RunningClocks):
         t = next(t for t in net.transitions if t.name == p.transition)
         assert isinstance(t, Timed)
@@ -79,13 +87,13 @@ def _of_counts(p: Primitive, net: Net) -> Primitive:
     return p
 
 
-class _Work:
-    """The net as far as it is folded, and the groups that are left (None: folded or dropped)."""
+class _Reducer:
+    """A partly folded net; groups are set to None once folded or dropped."""
 
     def __init__(self, expansion: Expansion, groups: Sequence[Group]) -> None:
         self.net = expansion.net
         self.groups: list[Group | None] = [
-            _extended(g, expansion) for g in sorted(groups, key=_size)
+            _extend_group(g, expansion) for g in sorted(groups, key=_size)
         ]
         self.terms: dict[Primitive, Terms] = {}
         self.averaged: set[Primitive] = set()
@@ -99,41 +107,39 @@ class _Work:
         )
 
     def fold(self, k: int) -> None:
-        """Fold group k if it can be; the groups that contain its members get their counts
-        instead.
-        """
+        """Try to fold group ``k``, and substitute its counters in the enclosing groups."""
         group = self.groups[k]
         if group is None:
             return
-        if k in self.changed and not (_even(group) and invariant(self.net, group)):
+        if k in self.changed and not (_same_shape(group) and invariant(self.net, group)):
             self.groups[k] = None  # the members were folded in different ways
             return
         if group.step:
             return
         try:
-            found = folded(
+            folding = fold_replicas(
                 self.net,
                 group,
                 dict.fromkeys(q for terms in self.terms.values() for _, q in terms),
                 self.late,
             )
-        except NotFoldable as reason:
+        except NotFoldableError as reason:
             self.notes.append(f"{group.family} is not counted, its markings are sorted: {reason}")
             return
-        self.net = found.net
+        self.net = folding.net
         for p, terms in self.terms.items():
-            new = tuple((f * g, r) for f, q in terms for g, r in found.terms[q])
-            if any(g != 1.0 for _, q in terms for g, _ in found.terms[q]):
+            new = tuple((f * g, r) for f, q in terms for g, r in folding.terms[q])
+            if any(g != 1.0 for _, q in terms for g, _ in folding.terms[q]):
                 self.averaged.add(p)
             self.terms[p] = new
-        self.steps.append(Step(group, found))
+        self.steps.append(Step(group, folding))
         self.groups[k] = None
         names = {n for part in group.parts for n in part.names()}
         for j, other in enumerate(self.groups):
             if other is not None and j > k:
-                self._replace(j, other, names, found)
+                self._replace(j, other, names, folding)
 
-    def _replace(self, j: int, other: Group, names: set[tuple[str, str]], found: Folded) -> None:
+    def _replace(self, j: int, other: Group, names: set[tuple[str, str]], folding: Folded) -> None:
         parts = []
         for part in other.parts:
             if not any(n in names for n in part.names()):
@@ -143,11 +149,11 @@ class _Work:
             parts.append(
                 Part(
                     part.label,
-                    (*(p for p in part.places if ("place", p) not in names), *found.places),
+                    (*(p for p in part.places if ("place", p) not in names), *folding.places),
                     tuple(p for p in part.links if ("link", p) not in names),
                     (
                         *(t for t in part.transitions if ("transition", t) not in names),
-                        *found.transitions,
+                        *folding.transitions,
                     ),
                 )
             )
@@ -158,18 +164,18 @@ def _size(g: Group) -> int:
     return len(g.parts[0].places) + len(g.parts[0].transitions) + len(g.parts[0].links)
 
 
-def _even(g: Group) -> bool:
+def _same_shape(g: Group) -> bool:
     return len({(len(p.places), len(p.links), len(p.transitions)) for p in g.parts}) == 1
 
 
-def _extended(g: Group, expansion: Expansion) -> Group | None:
-    """The group with what the expansion added to its members."""
+def _extend_group(g: Group, expansion: Expansion) -> Group | None:
+    """Add the nodes created by phase expansion to the members of a group."""
     places: dict[str, list[str]] = {}
     transitions: dict[str, list[str]] = {}
     for p in expansion.net.places:
         if p.name in expansion.owner:
             places.setdefault(expansion.owner[p.name], []).append(p.name)
-    kept = {t.name for t in expansion.net.transitions}
+    present = {t.name for t in expansion.net.transitions}
     for t in expansion.net.transitions:
         transitions.setdefault(expansion.owner.get(t.name, t.name), []).append(t.name)
     parts = tuple(
@@ -177,12 +183,12 @@ def _extended(g: Group, expansion: Expansion) -> Group | None:
             part.label,
             (*part.places, *(p for t in part.transitions for p in places.get(t, ()))),
             part.links,
-            tuple(u for t in part.transitions for u in transitions.get(t, ()) if u in kept),
+            tuple(u for t in part.transitions for u in transitions.get(t, ()) if u in present),
         )
         for part in g.parts
     )
-    made = replace(g, parts=parts)
-    return made if _even(made) else None
+    extended = replace(g, parts=parts)
+    return extended if _same_shape(extended) else None
 
 
 # --- canonical markings ---------------------------------------------------------------------------
@@ -191,9 +197,7 @@ def _extended(g: Group, expansion: Expansion) -> Group | None:
 def _orbit_means(
     terms: Mapping[Primitive, Terms], groups: Sequence[Group]
 ) -> tuple[dict[Primitive, Terms], set[Primitive]]:
-    """In a chain of canonical markings a primitive that is not invariant has the mean of its
-    images.
-    """
+    """Replace each reward with its mean over its orbit, as canonical markings require."""
     if not groups:
         return dict(terms), set()
     from spn.structural.symmetry.images import images
@@ -215,7 +219,7 @@ def _orbit_means(
 
 
 def unfolded(r: Reduction, original: Net, marking: Marking) -> dict[str, int]:
-    """A marking of the net before that one of the reduced net stands for: its non-empty places."""
+    """Return the non-empty places of one original marking that a reduced one represents."""
     held = {p.name: k for p, k in zip(r.net.places, marking, strict=True)}
     for step in reversed(r.steps):
         members = iter(step.group.parts)
@@ -226,10 +230,7 @@ def unfolded(r: Reduction, original: Net, marking: Marking) -> dict[str, int]:
 
 
 def seen(r: Reduction, original: Net, markings: Ints) -> Iterator[frozenset[object]]:
-    """What the places of the net before hold in each marking (a row) of the reduced net, whichever
-    replica it is in: equal for two markings that differ in nothing but what the expansion added, as
-    the phases of clocks.
-    """
+    """Yield a key per reduced marking that ignores clock phases and replica identities."""
     own = {p.name for p in original.places}
     local = {
         name: (step.group.parts[0].places, state)
@@ -238,38 +239,36 @@ def seen(r: Reduction, original: Net, markings: Ints) -> Iterator[frozenset[obje
     }
 
     def held(places: Sequence[str], tokens: Sequence[int]) -> frozenset[object]:
-        found: Counter[object] = Counter()
+        counts: Counter[object] = Counter()
         for p, k in zip(places, tokens, strict=True):
             if k and (p in own or p in local):
-                found[held(*local[p]) if p in local else p] += k
-        return frozenset(found.items())
+                counts[held(*local[p]) if p in local else p] += k
+        return frozenset(counts.items())
 
     names = [p.name for p in r.net.places]
     return (held(names, row) for row in markings.tolist())
 
 
 def stands_for(r: Reduction, markings: Ints) -> int:
-    """How many markings of the net before the rows of ``markings`` stand for, as far as groups are
-    folded.
-    """
+    """Count the original markings represented; return 0 unless exactly one group is folded."""
     index = place_index(r.net)
-    known = [[index[p] for p in step.folded.places if p in index] for step in r.steps]
+    counters = [[index[p] for p in step.folded.places if p in index] for step in r.steps]
     if len(r.steps) != 1:
         return 0
     n = len(r.steps[0].group.parts)
     factorial = [math.factorial(k) for k in range(n + 1)]
     total = 0
-    for row in markings[:, known[0]].tolist():
-        below = 1
+    for row in markings[:, counters[0]].tolist():
+        denominator = 1
         for k in row:
-            below *= factorial[k]
-        total += factorial[n] // below
+            denominator *= factorial[k]
+        total += factorial[n] // denominator
     return total
 
 
 def describe_reduction(r: Reduction) -> list[str]:
-    """What was done, for people."""
-    told = []
+    """Describe the reductions applied, one line each."""
+    lines = []
     alike: dict[tuple[str, int, int], list[str]] = {}
     for step in r.steps:
         key = (
@@ -286,7 +285,7 @@ def describe_reduction(r: Reduction) -> list[str]:
             if len(families) == 1
             else f"{families[0]} and {len(families) - 1} more like it"
         )
-        told.append(
+        lines.append(
             f"{who}: {what} are counted, {most:,} combinations at most instead of {_power(k, n)}"
         )
     for g in r.orbits:
@@ -295,8 +294,8 @@ def describe_reduction(r: Reduction) -> list[str]:
             if g.step
             else f"permutations of its {len(g.parts)} members"
         )
-        told.append(f"{g.family}: markings that {how} map to one another are one state")
-    return told
+        lines.append(f"{g.family}: markings that {how} map to one another are one state")
+    return lines
 
 
 def _power(k: int, n: int) -> str:

@@ -9,7 +9,7 @@ from spn.core.expr.nodes import Binary, Call, Conditional, Node, Tokens, Unary
 
 
 def rebuild_expression(node: Node, change: Callable[[Node], Node]) -> Node:
-    """The node with ``change`` applied to its children."""
+    """Return a copy of a node with ``change`` applied to its children."""
     match node:
         case Unary(operand=x):
             return replace(node, operand=change(x))
@@ -23,7 +23,7 @@ def rebuild_expression(node: Node, change: Callable[[Node], Node]) -> Node:
 
 
 def map_expression(node: Node, leaf: Callable[[Tokens], Node]) -> Node:
-    """The tree with ``leaf`` applied to every marking of a place."""
+    """Return a copy of a tree with ``leaf`` applied to every token count."""
     return (
         leaf(node)
         if isinstance(node, Tokens)
