@@ -1,1 +1,1 @@
-
+"""The model language: parser, type checker, elaboration and formatter."""

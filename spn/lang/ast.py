@@ -1,6 +1,4 @@
-"""The syntax tree of a model file: what was written, with the span of everything; nothing is
-resolved or computed yet.
-"""
+"""Abstract syntax tree of a model file, with source spans and unresolved names."""
 
 from __future__ import annotations
 
@@ -18,10 +16,9 @@ from spn.core.source import Source, Span
 
 @dataclass(frozen=True, slots=True)
 class Name:
-    """A name, without its backquotes: of whatever the place where it stands asks for.
+    """An identifier, without backquotes.
 
-    A qualified or indexed one, ``w[2].idle``, has its steps in ``path``, and ``text`` as written;
-    expansion makes plain names of them.
+    A qualified or indexed name such as ``w[2].idle`` also has a ``path``, which expansion removes.
     """
 
     text: str
@@ -41,14 +38,14 @@ class Step:
 
 @dataclass(frozen=True, slots=True)
 class Star:
-    """``*`` as an index: every one there is."""
+    """The wildcard index ``*``."""
 
     span: Span = field(compare=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)
 class Value:
-    """A value in base units, put in for a name by expansion; it is never written."""
+    """A constant in base units that expansion substitutes for a name."""
 
     value: Exact
     dimension: Dimension
@@ -133,9 +130,7 @@ class ListOf:
 
 @dataclass(frozen=True, slots=True)
 class Argument:
-    """An argument of a call: ``value``, ``name = value``, ``weight : value`` or ``value |
-    given``.
-    """
+    """A call argument: ``value``, ``name = value``, ``weight : value`` or ``value | given``."""
 
     value: Expr
     span: Span = field(compare=False, repr=False)
@@ -163,9 +158,7 @@ class Reduction:
 
 @dataclass(frozen=True, slots=True)
 class Timed:
-    """A measure at a time: ``P(…) at 10 s`` (``start`` is None), ``over start..end``, or with
-    ``total`` the sum over it.
-    """
+    """A transient measure: ``at end`` (``start`` is None) or ``[total] over start..end``."""
 
     measure: Call
     start: Expr | None
@@ -186,7 +179,7 @@ class Until:
 
 @dataclass(frozen=True, slots=True)
 class FromTo:
-    """``time from t1 to t2``, of tokens, or with ``op`` and ``bound`` a comparison of it."""
+    """A token delay ``time from t1 to t2``, optionally compared with ``bound``."""
 
     first: Name
     second: Name
@@ -223,7 +216,7 @@ class Statement:
     doc: str = ""
 
 
-# after the name of what is declared: w[i in 1..n], and in `for` w[i]
+# The indices of a declaration: w[i in 1..n], or w[i] inside a loop.
 Index = tuple[Range | Expr, ...]
 
 
@@ -272,7 +265,7 @@ class Places(Statement):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ArcItem:
-    """An arc as listed: the factors before the place multiply."""
+    """An arc whose multiplicity is the product of ``factors``."""
 
     kind: ArcKind
     factors: tuple[Expr, ...]
@@ -292,9 +285,7 @@ class Clause:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Transition(Statement):
-    """``distribution`` is None for an immediate transition; ``over`` lists the links of a
-    transfer.
-    """
+    """A transition, immediate if ``distribution`` is None; ``over`` lists its links."""
 
     name: Name
     index: Index = ()
@@ -332,9 +323,7 @@ class Setting:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Property(Statement):
-    """``claim`` is the word: ``always`` and ``invariant`` with one expression, ``live`` … with
-    none, ``home`` and ``leads`` called.
-    """
+    """A property declaration; ``called`` marks call syntax, as in ``home(...)``."""
 
     name: Name
     claim: Name
@@ -344,7 +333,7 @@ class Property(Statement):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Axis:
-    """``parameter in low..high`` or ``parameter in [values]``, the list being ``low`` then."""
+    """A sweep axis ``name in low..high``; for a list, ``low`` holds it and ``high`` is None."""
 
     name: Name
     low: Expr
@@ -359,9 +348,7 @@ class Sweep(Statement):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Formal:
-    """A parameter of a component; ``type`` is the type of a ``param``, or one of the words dist,
-    place, link, transition.
-    """
+    """A component parameter, typed as a ``param`` or as dist, place, link or transition."""
 
     name: Name
     type: Expr
@@ -410,7 +397,7 @@ class If(Statement):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Join(Statement):
-    """The rest of a transition that a component was given."""
+    """Additional arcs and clauses for a transition passed to a component."""
 
     transition: Name
     arcs: tuple[ArcItem, ...]
@@ -452,7 +439,7 @@ def children(node: Expr) -> tuple[Expr, ...]:
 
 
 def walk(node: Expr) -> Iterator[Expr]:
-    """The node and all below it."""
+    """Yield a node and its descendants."""
     stack = [node]
     while stack:
         top = stack.pop()
@@ -461,23 +448,23 @@ def walk(node: Expr) -> Iterator[Expr]:
 
 
 def expressions(statement: Statement) -> Iterator[Expr]:
-    """The expressions that stand directly in a statement."""
-    found: list[Expr | None] = []
+    """Return the top-level expressions of a statement, excluding nested blocks."""
+    roots: list[Expr | None] = []
     match statement:
         case Param(type=kind, default=default, low=low, high=high):
-            found = [kind, default, low, high]
+            roots = [kind, default, low, high]
         case Dist(distribution=distribution):
-            found = [distribution]
+            roots = [distribution]
         case Link(index=index, arguments=arguments):
-            found = [*_index(index), *(a.value for a in arguments)]
+            roots = [*_index(index), *(a.value for a in arguments)]
         case Places(items=items):
-            found = [
+            roots = [
                 e for item in items for e in (item.initial, item.capacity, *_index(item.index))
             ]
         case Transition(
             index=index, arcs=arcs, distribution=distribution, over=over, clauses=clauses
         ):
-            found = [
+            roots = [
                 *_index(index),
                 *_of_arcs(arcs),
                 distribution,
@@ -485,24 +472,24 @@ def expressions(statement: Statement) -> Iterator[Expr]:
                 *_of_clauses(clauses),
             ]
         case Join(transition=transition, arcs=arcs, clauses=clauses):
-            found = [*_paths((transition,)), *_of_arcs(arcs), *_of_clauses(clauses)]
+            roots = [*_paths((transition,)), *_of_arcs(arcs), *_of_clauses(clauses)]
         case Component(formals=formals):
-            found = [e for f in formals for e in (f.type, f.default)]
+            roots = [e for f in formals for e in (f.type, f.default)]
         case Use(index=index, arguments=arguments):
-            found = [*_index(index), *(a.value for a in arguments)]
+            roots = [*_index(index), *(a.value for a in arguments)]
         case For(range=each):
-            found = [each.low, each.high]
+            roots = [each.low, each.high]
         case If(test=test):
-            found = [test]
+            roots = [test]
         case Measure(unit=unit, body=body):
-            found = [unit, body]
+            roots = [unit, body]
         case Expect(left=left, right=right, tolerance=tolerance, where=where):
-            found = [left, right, tolerance, *(s.value for s in where)]
+            roots = [left, right, tolerance, *(s.value for s in where)]
         case Property(arguments=arguments):
-            found = list(arguments)
+            roots = list(arguments)
         case Sweep(axes=axes):
-            found = [e for a in axes for e in (a.low, a.high)]
-    return (e for e in found if e is not None)
+            roots = [e for a in axes for e in (a.low, a.high)]
+    return (e for e in roots if e is not None)
 
 
 def _index(index: Index) -> list[Expr]:
@@ -523,8 +510,8 @@ def _paths(names: tuple[Name, ...]) -> list[Expr]:
     return [n for n in names if n.path]
 
 
-def nested(statement: Statement) -> tuple[Statement, ...]:
-    """The statements in the braces of a statement."""
+def child_statements(statement: Statement) -> tuple[Statement, ...]:
+    """Return the statements directly inside a statement's blocks."""
     match statement:
         case Component(body=body) | For(body=body):
             return body

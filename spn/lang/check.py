@@ -1,7 +1,7 @@
-"""Statements, checked for names and dimensions before any value is known.
+"""Name and dimension checking of statements.
 
-:meth:`Checker.statement` reports all that is wrong with a statement whatever the values of the
-parameters; :mod:`spn.lang.elaborate` computes the values of statements that pass.
+These checks do not depend on parameter values. :mod:`spn.lang.elaborate` evaluates the statements
+that pass.
 """
 
 from __future__ import annotations
@@ -14,9 +14,9 @@ from spn.core.expr.nodes import BinaryOp
 from spn.core.net.model import Memory
 from spn.lang import ast, joint
 from spn.lang.distributions import check_distribution
-from spn.lang.infer import CONDITION, Context, Type, as_number, spell
+from spn.lang.infer import CONDITION, Context, Type, as_number, describe_dimension
 from spn.lang.keywords import TRANSFER_ONLY, quoted
-from spn.lang.queries import Questions
+from spn.lang.queries import QueryChecker
 from spn.lang.scope import Kind
 from spn.lang.units import UNITS, Unit, unit_of
 
@@ -35,7 +35,7 @@ DIMENSIONS = {"cap": BANDWIDTH, "latency": TIME}
 
 
 def kind_of(node: ast.Expr) -> Type | None:
-    """The type that a parameter's type expression names, or None."""
+    """Return the type denoted by a parameter's type expression, or None."""
     if isinstance(node, ast.Name) and node.text in KINDS:
         return KINDS[node.text]
     unit = unit_of(_with_seconds(node))
@@ -43,7 +43,7 @@ def kind_of(node: ast.Expr) -> Type | None:
 
 
 def _with_seconds(node: ast.Expr) -> ast.Expr:
-    """``time`` in a product of types stands for s."""
+    """Replace ``time`` with ``s`` in a type expression."""
     match node:
         case ast.Name(text="time"):
             return ast.Name("s", node.span)
@@ -52,19 +52,19 @@ def _with_seconds(node: ast.Expr) -> ast.Expr:
     return node
 
 
-def shown_unit(node: ast.Expr) -> Unit | None:
-    """The unit in which a measure is shown."""
+def display_unit(node: ast.Expr) -> Unit | None:
+    """Resolve the display unit of a measure, or return None."""
     if isinstance(node, ast.Name) and node.text == "%":
         return UNITS["%"]
     return unit_of(node)
 
 
 @dataclass(slots=True)
-class Checker(Questions):
+class Checker(QueryChecker):
     """Checks statements against a scope, in the order of the file."""
 
     def statement(self, statement: ast.Statement) -> bool:
-        """Is a statement right as far as names and dimensions go?"""
+        """Check a statement, report its errors and return whether it is valid."""
         before = len(self.report.errors)
         self.scope.statement = statement.span
         match statement:
@@ -95,7 +95,7 @@ class Checker(Questions):
         return len(self.report.errors) == before
 
     def check_dist(self, name: str, distribution: ast.Expr, where: Context) -> None:
-        """Check a distribution, or a table of distributions, that gets a name."""
+        """Check the declaration of a distribution or joint table."""
         if joint.is_table(self, distribution):
             joint.declare(self, name, distribution)
         else:
@@ -164,12 +164,12 @@ class Checker(Questions):
                     argument.span,
                     help=f"link {quoted(link.name.text)}(capacity = 10 Gbit/s)",
                 )
-        given = [a for a in link.arguments if a.name is not None and a.name.text == "capacity"]
-        if len(given) != 1 and len(link.arguments) == len(given):
+        capacities = [a for a in link.arguments if a.name is not None and a.name.text == "capacity"]
+        if len(capacities) != 1 and len(link.arguments) == len(capacities):
             self.report.error(
                 "E0207", f"link {quoted(link.name.text)} takes one `capacity = …`", link.span
             )
-        for argument in given:
+        for argument in capacities:
             self.quantity(
                 argument.value, BANDWIDTH, Context(f"the capacity of link {quoted(link.name.text)}")
             )
@@ -182,11 +182,11 @@ class Checker(Questions):
             self.quantity(place.capacity, NUMBER, Context(f"the capacity of {name}"))
 
     def _measure(self, m: ast.Measure) -> None:
-        found = self.infer(m.body, Context(f"measure {quoted(m.name.text)}", measures=True))
-        self.types.setdefault(m.name.text, as_number(found))
+        inferred = self.infer(m.body, Context(f"measure {quoted(m.name.text)}", measures=True))
+        self.types.setdefault(m.name.text, as_number(inferred))
         if m.unit is None:
             return
-        unit = shown_unit(m.unit)
+        unit = display_unit(m.unit)
         if unit is None:
             near = closest_match(m.unit.span.text, UNITS)
             self.report.error(
@@ -197,10 +197,11 @@ class Checker(Questions):
             )
         elif self.scope.unitless and unit[0] != NUMBER:
             self.report.error("E0304", "a file with `units none` has no units", m.unit.span)
-        elif found is not None and found.dimension != unit[0]:
+        elif inferred is not None and inferred.dimension != unit[0]:
             self.report.error(
                 "E0303",
-                f"the measure is {spell(found.dimension)}, the unit is one of {spell(unit[0])}",
+                f"the measure is {describe_dimension(inferred.dimension)}, the unit is one of "
+                f"{describe_dimension(unit[0])}",
                 m.unit.span,
             )
 
@@ -221,10 +222,10 @@ class Checker(Questions):
                 right.dimension,
             )
         if e.tolerance is not None:
-            due = left.dimension if e.absolute else NUMBER
+            expected = left.dimension if e.absolute else NUMBER
             self.quantity(
                 e.tolerance,
-                due,
+                expected,
                 Context("an absolute tolerance" if e.absolute else "a relative tolerance"),
             )
 
@@ -248,11 +249,11 @@ class Checker(Questions):
         for link in t.over:
             self.scope.use(Kind.LINK, link, self.report, stars=True)
         if t.distribution is not None:
-            due = self.dimension(DATA if t.over else TIME)
+            expected = self.dimension(DATA if t.over else TIME)
             check_distribution(
                 self,
                 t.distribution,
-                due,
+                expected,
                 Context(f"the distribution of {name}", transfer=bool(t.over)),
                 rates=True,
             )

@@ -1,6 +1,4 @@
-"""Components and replication, checked where they stand: names, kinds and dimensions, whatever the
-values and however many the replicas.
-"""
+"""Static checking of components, instances, loops and conditionals before expansion."""
 
 from __future__ import annotations
 
@@ -12,11 +10,20 @@ from spn.core.source import position
 from spn.lang import ast, joint
 from spn.lang.check import Checker, kind_of
 from spn.lang.distributions import check_distribution
-from spn.lang.infer import Context, spell
+from spn.lang.infer import Context, describe_dimension
 from spn.lang.keywords import quoted
-from spn.lang.scope import FORMALS, IN_BRANCH, IN_COMPONENT, IN_LOOP, Component, Home, Kind, Report
+from spn.lang.scope import (
+    FORMALS,
+    IN_BRANCH,
+    IN_COMPONENT,
+    IN_LOOP,
+    Component,
+    Kind,
+    Module,
+    Report,
+)
 
-MAX_INSTANCES = 40  # inside one another
+MAX_INSTANCES = 40  # nesting depth
 JOINABLE = ("when", "resets")
 ARTICLES = {
     Kind.DIST: "a distribution",
@@ -27,9 +34,7 @@ ARTICLES = {
 
 
 def kind_of_formal(formal: ast.Formal) -> Kind:
-    """Is a parameter of a component a distribution, a place, a link, a transition, or a value (then
-    PARAM)?
-    """
+    """Return the kind of a component parameter, which is ``Kind.PARAM`` for a value."""
     return (
         FORMALS.get(formal.type.text, Kind.PARAM)
         if isinstance(formal.type, ast.Name)
@@ -75,9 +80,7 @@ class Composition(Checker):
                 self.statement(inner)
 
     def _in_branch(self, statement: ast.Dist | ast.Measure, name: ast.Name) -> None:
-        """A distribution or measure that both branches of an ``if`` may declare: it has one
-        dimension.
-        """
+        """Check that a name declared in both branches of an ``if`` has one dimension."""
         one = self._dimension_of(statement, name)
         self.works.pop(name.text, None)
         self.types.pop(name.text, None)
@@ -85,18 +88,19 @@ class Composition(Checker):
         other = self._dimension_of(statement, name)
         if one is not None and other is not None and one != other:
             message = (
-                f"{quoted(name.text)} is {spell(other)} here and {spell(one)} in the other branch"
+                f"{quoted(name.text)} is {describe_dimension(other)} here and "
+                f"{describe_dimension(one)} in the other branch"
             )
             self.report.error("E0303", message, name.span, help="give them two names")
 
     def _dimension_of(self, statement: ast.Dist | ast.Measure, name: ast.Name) -> Dimension | None:
-        found = self.types.get(name.text)
+        resolved = self.types.get(name.text)
         return (
             self.works.get(name.text)
             if isinstance(statement, ast.Dist)
             else None
-            if found is None
-            else found.dimension
+            if resolved is None
+            else resolved.dimension
         )
 
     # --- components
@@ -143,22 +147,22 @@ class Composition(Checker):
     # --- use
 
     def _use(self, use: ast.Use) -> None:
-        component = self._used(use)
+        component = self._resolve_component(use)
         if component is None:
             return
-        given = arguments_of(use, component, self.report)
-        for formal, argument in given:
+        arguments = arguments_of(use, component, self.report)
+        for formal, argument in arguments:
             if argument is not None:
                 self._argument(use, formal, argument.value, component)
 
-    def _used(self, use: ast.Use) -> Component | None:
-        found = self.scope.component(use)
-        if found is not None:
+    def _resolve_component(self, use: ast.Use) -> Component | None:
+        resolved = self.scope.component(use)
+        if resolved is not None:
             self.scope.used_components.add(
-                found.name if use.library is None else f"{use.library.text}.{found.name}"
+                resolved.name if use.library is None else f"{use.library.text}.{resolved.name}"
             )
-            return found
-        name, where, known = use.component, "", self.scope.components
+            return resolved
+        name, where, declared = use.component, "", self.scope.components
         if use.library is not None:
             library = self.scope.libraries.get(use.library.text)
             if library is None:
@@ -175,8 +179,8 @@ class Composition(Checker):
                     help=help,
                 )
                 return None
-            where, known = f" in {library.file.source.name}", library.scope.components
-        near = self.report.nearest(name.text, known)
+            where, declared = f" in {library.file.source.name}", library.scope.components
+        near = self.report.nearest(name.text, declared)
         elsewhere = (
             [k for k, home in self.scope.libraries.items() if name.text in home.scope.components]
             if use.library is None
@@ -185,8 +189,8 @@ class Composition(Checker):
         help = (
             f"did you mean {quoted(near)}?"
             if near
-            else f"there are {', '.join(map(quoted, known))}"
-            if known
+            else f"there are {', '.join(map(quoted, declared))}"
+            if declared
             else ""
         )
         if elsewhere:
@@ -204,10 +208,10 @@ class Composition(Checker):
         if kind is Kind.DIST:
             columns = {
                 c: component.works[f"{formal.name.text}.{c}"]
-                for c in joint.asked(component.works, formal.name.text)
+                for c in joint.required_columns(component.works, formal.name.text)
             }
             if columns:
-                joint.given(self, value, columns, where)
+                joint.check_argument(self, value, columns, where)
             else:
                 check_distribution(self, value, component.works.get(formal.name.text), where)
         elif kind is not Kind.PARAM:
@@ -222,7 +226,7 @@ class Composition(Checker):
                 self.quantity(value, type_.dimension, where)
 
     def _node(self, kind: Kind, value: ast.Expr, where: Context) -> None:
-        """A place, link or transition that is given to a component."""
+        """Check a place, link or transition passed to a component."""
         if isinstance(value, ast.Name):
             self.scope.use(kind, value, self.report)
             return
@@ -275,19 +279,17 @@ class Composition(Checker):
 def arguments_of(
     use: ast.Use, component: Component, report: Report
 ) -> list[tuple[ast.Formal, ast.Argument | None]]:
-    """The parameters of a component with what a ``use`` gives for each, None for the default; all
-    that does not fit is reported.
-    """
+    """Pair each component parameter with its argument or None, reporting mismatches."""
     formals = component.statement.formals
     named = {a.name.text: a for a in use.arguments if a.name is not None}
     positional = [a for a in use.arguments if a.name is None]
     signature = f"it takes {signature_of(component)}"
-    known = {f.name.text for f in formals}
+    declared = {f.name.text for f in formals}
     for a in use.arguments:
         if a.weight is not None or a.given is not None:
             report.error("E0232", "a component takes values and names", a.span, help=signature)
-        elif a.name is not None and a.name.text not in known:
-            near = report.nearest(a.name.text, known)
+        elif a.name is not None and a.name.text not in declared:
+            near = report.nearest(a.name.text, declared)
             help = f"did you mean {quoted(near)}?" if near else signature
             report.error(
                 "E0232",
@@ -318,21 +320,23 @@ def arguments_of(
             help=signature if formals else "remove it",
         )
         break
-    given = [
+    arguments = [
         positional[i] if i < len(positional) else named.get(f.name.text)
         for i, f in enumerate(formals)
     ]
-    missing = [f for f, a in zip(formals, given, strict=True) if a is None and f.default is None]
+    missing = [
+        f for f, a in zip(formals, arguments, strict=True) if a is None and f.default is None
+    ]
     if missing:
         names = ", ".join(quoted(f.name.text) for f in missing)
         report.error(
             "E0232", f"{quoted(use.name.text)} needs {names}", use.name.span, help=signature
         )
-    return list(zip(formals, given, strict=True))
+    return list(zip(formals, arguments, strict=True))
 
 
 def signature_of(component: Component) -> str:
-    """The parameters of a component, as it declares them."""
+    """Format the declared signature of a component."""
     formals = [" ".join(f.span.text.split()) for f in component.statement.formals]
     return f"{quoted(component.name)}({', '.join(formals)})"
 
@@ -341,19 +345,17 @@ def signature_of(component: Component) -> str:
 
 
 def uses(body: Iterable[ast.Statement]) -> Iterator[ast.Use]:
-    """The ``use`` statements in a body, those in braces included."""
+    """Yield the ``use`` statements of a body, including nested ones."""
     stack = list(body)
     while stack:
         statement = stack.pop()
         if isinstance(statement, ast.Use):
             yield statement
-        stack.extend(ast.nested(statement))
+        stack.extend(ast.child_statements(statement))
 
 
-def inner_first(home: Home, report: Report) -> list[Component]:
-    """The components of a file, those that others use before them; a component that contains itself
-    is an error and broken.
-    """
+def sort_components(home: Module, report: Report) -> list[Component]:
+    """Sort a file's components with dependencies first, reporting recursive ones."""
     done: dict[int, Component] = {}
     for root in home.scope.components.values():
         path = {} if id(root) in done else {id(root): (root, _inner(root))}
@@ -363,16 +365,18 @@ def inner_first(home: Home, report: Report) -> list[Component]:
             if following is None:
                 path.popitem()
                 done[id(top)] = top
-                _measure(top, report)
+                _check_depth(top, report)
             elif id(following) in path:
-                _recursive([c for c, _ in path.values()][list(path).index(id(following)) :], report)
+                _report_recursion(
+                    [c for c, _ in path.values()][list(path).index(id(following)) :], report
+                )
             elif id(following) not in done and following.home is home:
                 path[id(following)] = (following, _inner(following))
     return list(done.values())
 
 
-def _measure(component: Component, report: Report) -> None:
-    """How deep the instances in a component are nested; too deep is an error."""
+def _check_depth(component: Component, report: Report) -> None:
+    """Compute a component's nesting depth and report it if excessive."""
     component.depth = 1 + max((c.depth for c in _inner(component)), default=0)
     if component.depth == MAX_INSTANCES + 1:
         message = f"instances are nested more than {MAX_INSTANCES} deep"
@@ -382,11 +386,11 @@ def _measure(component: Component, report: Report) -> None:
 
 
 def _inner(component: Component) -> Iterator[Component]:
-    found = (component.scope.component(u) for u in uses(component.statement.body))
-    return iter([c for c in found if c is not None])
+    resolved = (component.scope.component(u) for u in uses(component.statement.body))
+    return iter([c for c in resolved if c is not None])
 
 
-def _recursive(cycle: Sequence[Component], report: Report) -> None:
+def _report_recursion(cycle: Sequence[Component], report: Report) -> None:
     if any(c.broken for c in cycle):
         return
     for component in cycle:

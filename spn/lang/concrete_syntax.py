@@ -1,9 +1,7 @@
-"""A model text as nested statements of tokens and comments, for the formatter: nothing is dropped
-but white space.
+"""Concrete syntax tree for the formatter, which preserves everything but white space.
 
-The statements come from the syntax tree, since only the grammar knows where one begins (``if``
-opens a statement or an expression); what stands between their first characters comes from the text,
-so that no number, pair of parentheses or comment is spelt anew.
+Statement boundaries come from the parser, since ``if`` can start a statement or an expression.
+Tokens come from the source, so numbers, parentheses and comments keep their spelling.
 """
 
 from __future__ import annotations
@@ -29,9 +27,7 @@ _PIECE = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class Piece:
-    """A token or a comment; ``breaks`` counts the line breaks between it and the piece before
-    it.
-    """
+    """A token or comment, with the number of line ``breaks`` before it."""
 
     kind: str
     text: str
@@ -49,8 +45,10 @@ class Piece:
 
 @dataclass(slots=True)
 class Statement:
-    """A statement: pieces and the blocks among them. ``lead`` are comments before it on its line,
-    ``trail`` those after it; ``blank`` says that an empty line stands above it.
+    """The tokens and blocks of a statement.
+
+    ``lead`` and ``trail`` are comments before and after it on the same line. ``blank`` is true if
+    an empty line precedes it.
     """
 
     parts: list[Piece | Block] = field(default_factory=list)
@@ -74,8 +72,9 @@ class Remark:
 
 @dataclass(slots=True)
 class Block:
-    """What stands in braces; ``open`` are the comments after the brace on its line, ``folded`` says
-    that it was written on one line.
+    """The contents of a pair of braces.
+
+    ``open`` holds comments after the opening brace. ``folded`` is true for a one-line block.
     """
 
     items: list[Statement | Remark] = field(default_factory=list)
@@ -84,24 +83,22 @@ class Block:
 
 
 def pieces(text: str) -> list[Piece]:
-    """The tokens and comments of a text, in order."""
-    found: list[Piece] = []
+    """Split a text into tokens and comments."""
+    tokens: list[Piece] = []
     breaks = 0
     for match in _PIECE.finditer(text):
         kind = match.lastgroup or "mark"
         if kind == "skip":
             breaks += match.group().count("\n")
             continue
-        shown = match.group().rstrip() if kind == "comment" else match.group()
-        found.append(Piece(kind, shown, match.start(), breaks))
+        lexeme = match.group().rstrip() if kind == "comment" else match.group()
+        tokens.append(Piece(kind, lexeme, match.start(), breaks))
         breaks = 0
-    return found
+    return tokens
 
 
 def nodes(node: object) -> Iterator[object]:
-    """A node of the syntax tree and all below it, statements, names and parts of them too, whatever
-    kinds there are.
-    """
+    """Yield an AST node and its descendants of all types."""
     stack: list[object] = [node]
     while stack:
         top = stack.pop()
@@ -113,14 +110,14 @@ def nodes(node: object) -> Iterator[object]:
 
 
 def _parts(node: Any) -> list[str]:
-    """The fields of a node that may hold nodes."""
+    """Return the fields of a node that may contain other nodes."""
     return [
         name for name in node.__dataclass_fields__ if name not in ("span", "source", "doc", "text")
     ]
 
 
 def statements(node: object) -> Iterator[ast.Statement]:
-    """All statements of a file, those in blocks too."""
+    """Yield all statements, including nested ones."""
     stack = [node]
     while stack:
         top = stack.pop()
@@ -133,65 +130,61 @@ def statements(node: object) -> Iterator[ast.Statement]:
 
 
 def structure(file: ast.File) -> Block:
-    """The statements and comments of a file, nested as written."""
+    """Build the concrete syntax tree of a parsed file."""
     starts = frozenset(s.span.start for s in statements(file))
-    found = pieces(file.source.text)
-    block, at = _Reader(found, starts).block(0)
-    assert at == len(found), "braces match in a text that parses"
+    tokens = pieces(file.source.text)
+    block, at = _Reader(tokens, starts).block(0)
+    assert at == len(tokens), "braces match in a text that parses"
     return block
 
 
 @dataclass(frozen=True, slots=True)
 class _Reader:
-    """Reads nested statements; each method takes the index of a piece and gives the index of the
-    first one it leaves.
-    """
+    """Recursive reader whose methods take a token index and return the next unread one."""
 
-    found: Sequence[Piece]
+    tokens: Sequence[Piece]
     starts: frozenset[int]
 
     def block(self, at: int) -> tuple[Block, int]:
-        """The items up to a closing brace or the end of the text."""
+        """Read items up to a closing brace or the end of the text."""
         block, lead = Block(), list[Piece]()
-        while at < len(self.found) and not self._closes(at):
-            if self.found[at].kind == "comment":
+        while at < len(self.tokens) and not self._closes(at):
+            if self.tokens[at].kind == "comment":
                 end = self._run(at)
-                self._comments(block, list(self.found[at:end]), lead, self._goes_on(end))
+                self._comments(block, list(self.tokens[at:end]), lead, self._continues_line(end))
             else:
                 statement, end = self.statement(at)
                 statement.lead, lead = lead, []
-                statement.blank = self.found[at - len(statement.lead)].breaks > 1
+                statement.blank = self.tokens[at - len(statement.lead)].breaks > 1
                 block.items.append(statement)
             at = end
         return block, at
 
     def statement(self, at: int) -> tuple[Statement, int]:
-        """A statement from its first token to its last one."""
-        made, begin, last = Statement(), at, at
+        """Read one statement, excluding trailing comments."""
+        node, begin, last = Statement(), at, at
         while (
-            at < len(self.found) and not self._closes(at) and (at == begin or not self._begins(at))
+            at < len(self.tokens) and not self._closes(at) and (at == begin or not self._begins(at))
         ):
-            piece = self.found[at]
+            piece = self.tokens[at]
             if piece.kind == "mark" and piece.text == "{":
                 block, end = self.block(at + 1)
-                block.folded = not any(p.breaks for p in self.found[at + 1 : end + 1])
-                made.parts.append(block)
+                block.folded = not any(p.breaks for p in self.tokens[at + 1 : end + 1])
+                node.parts.append(block)
                 at = end
             else:
-                made.parts.append(piece)
+                node.parts.append(piece)
             last = last if piece.kind == "comment" else at
             at += 1
-        while isinstance(tail := made.parts[-1], Piece) and tail.kind == "comment":
-            made.parts.pop()
-        return made, last + 1
+        while isinstance(tail := node.parts[-1], Piece) and tail.kind == "comment":
+            node.parts.pop()
+        return node, last + 1
 
     def _comments(self, block: Block, run: list[Piece], lead: list[Piece], goes_on: bool) -> None:
-        """File the comments of one line: with what comes before them on it, or after them, or by
-        themselves.
-        """
+        """Attach one line's comments to an adjacent statement, or add them as a remark."""
         if goes_on:
             lead.extend(run)
-        elif run[0].breaks or run[0].start == self.found[0].start:
+        elif run[0].breaks or run[0].start == self.tokens[0].start:
             block.items.append(Remark(run, run[0].breaks > 1))
         elif block.items and isinstance(last := block.items[-1], Statement):
             last.trail.extend(run)
@@ -199,28 +192,28 @@ class _Reader:
             block.open.extend(run)
 
     def _run(self, at: int) -> int:
-        """The end of the comments that stand side by side from here."""
+        """Return the index after the consecutive comments on this line."""
         end = at + 1
         while (
-            end < len(self.found)
-            and self.found[end].kind == "comment"
-            and not self.found[end].breaks
+            end < len(self.tokens)
+            and self.tokens[end].kind == "comment"
+            and not self.tokens[end].breaks
         ):
             end += 1
         return end
 
-    def _goes_on(self, at: int) -> bool:
-        """Does the line before this piece go on with it?"""
-        return at < len(self.found) and not self.found[at].breaks and not self._closes(at)
+    def _continues_line(self, at: int) -> bool:
+        """Return whether this token continues the current line within the block."""
+        return at < len(self.tokens) and not self.tokens[at].breaks and not self._closes(at)
 
     def _closes(self, at: int) -> bool:
-        return self.found[at].kind == "mark" and self.found[at].text == "}"
+        return self.tokens[at].kind == "mark" and self.tokens[at].text == "}"
 
     def _begins(self, at: int) -> bool:
-        """Does a statement begin here? The `if` of an `else if` goes on with the one before."""
-        if self.found[at].start not in self.starts:
+        """Return whether a statement starts here; ``else if`` continues the previous one."""
+        if self.tokens[at].start not in self.starts:
             return False
         before = at - 1
-        while self.found[before].kind == "comment":
+        while self.tokens[before].kind == "comment":
             before -= 1
-        return not (self.found[before].kind == "word" and self.found[before].text == "else")
+        return not (self.tokens[before].kind == "word" and self.tokens[before].text == "else")

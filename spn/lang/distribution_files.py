@@ -1,13 +1,11 @@
-"""What distributions of all kinds share while they are checked: their files, and the dimension of
-their work.
-"""
+"""File arguments and dimension checks shared by ordinary and joint distributions."""
 
 from __future__ import annotations
 
 from spn.core.errors import closest_match
 from spn.core.expr.dimensions import Dimension
 from spn.lang import ast
-from spn.lang.infer import Context, Inference, spell
+from spn.lang.infer import Context, Inference, describe_dimension
 
 FILE_OPTIONS = {
     "fit": ("name", "family", "criterion", "mark", "column", "unit", "method", "zeros", "censored"),
@@ -16,23 +14,27 @@ FILE_OPTIONS = {
 }
 
 
-def agreed(
+def unify_dimensions(
     inference: Inference,
     work: Dimension | None,
-    due: Dimension | None,
+    expected: Dimension | None,
     node: ast.Expr,
     where: Context,
 ) -> Dimension | None:
-    if work is None or due is None or work == due:
-        return work or due
+    """Unify an actual and an expected dimension; report a mismatch and return None."""
+    if work is None or expected is None or work == expected:
+        return work or expected
     help = "over a link the distribution is of a size, elsewhere of a time"
-    message = f"{where.what}: a distribution of {spell(due)} is due, this is one of {spell(work)}"
+    message = (
+        f"{where.what}: a distribution of {describe_dimension(expected)} is due, this is one of "
+        f"{describe_dimension(work)}"
+    )
     inference.report.error("E0303", message, node.span, help=help)
     return None
 
 
 def check_file(inference: Inference, node: ast.Call) -> None:
-    """The arguments of a distribution that is read from a file: the file, then options."""
+    """Check the file name and options of a distribution that reads data."""
     name, report = node.function.text, inference.report
     options = FILE_OPTIONS[name]
     first, *rest = node.arguments or (None,)

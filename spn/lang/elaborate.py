@@ -1,7 +1,7 @@
-"""From the syntax tree to the model: checks, then values, then the net and its measures.
+"""Elaboration of a syntax tree into a model: checking, expansion and evaluation.
 
-All errors of the passes are collected and raised together; a statement that depends on a value that
-could not be computed is left out in silence, since the reason is reported where it lies.
+Errors from all passes are raised together. A statement that depends on an invalid value is skipped,
+because the cause has already been reported.
 """
 
 from __future__ import annotations
@@ -45,22 +45,22 @@ from spn.core.net.model import (
 )
 from spn.core.source import Span
 from spn.lang import ast, parameters
-from spn.lang.check import Checker, kind_of, shown_unit
-from spn.lang.compose import Composition, inner_first, kind_of_formal
+from spn.lang.check import Checker, display_unit, kind_of
+from spn.lang.compose import Composition, kind_of_formal, sort_components
 from spn.lang.distributions import Distributions, Resolver
-from spn.lang.expand import Expansion, TooLarge
+from spn.lang.expand import Expander, ModelTooLargeError
 from spn.lang.infer import Type
 from spn.lang.keywords import TRANSFER_ONLY, quoted
-from spn.lang.libraries import Libraries, Reader, inner_homes
-from spn.lang.lower import Missing, Values, constant, folded
+from spn.lang.libraries import Libraries, Reader, transitive_imports
+from spn.lang.lower import EvaluationError, Values, constant, lower_and_fold
 from spn.lang.overrides import Setting, Settings, apply
 from spn.lang.parameters import Declared
-from spn.lang.scope import Home, Kind, Report, Scope, declare
-from spn.lang.studies import Study, check_question
+from spn.lang.scope import Kind, Module, Report, Scope, declare
+from spn.lang.studies import SweepEvaluator, check_query
 from spn.structural.lint import SourceHints, lint_net
 
 MAX_TOKENS = 2**53
-MAX_NODES = 10_000  # of a measure, with the measures it uses written out
+MAX_NODES = 10_000  # per measure, after inlining other measures
 MAX_DEPTH = 150
 
 
@@ -72,8 +72,29 @@ def elaborate(
     resolver: Resolver,
     reader: Reader | None = None,
 ) -> Model:
-    """The model that a file means with these values of parameters and distributions; one ModelError
-    holds all that is wrong. ``reader`` reads the files of imports.
+    """Build the model that a file defines.
+
+    Parameters
+    ----------
+    file : ast.File
+        The parsed file.
+    name : str
+        Name of the model.
+    given : mapping
+        Overrides for parameters and distributions. Numbers are in base units.
+    resolver : Resolver
+        Loads the data files that distributions refer to.
+    reader : Reader, optional
+        Loads imported files.
+
+    Returns
+    -------
+    Model
+
+    Raises
+    ------
+    ModelError
+        With one diagnostic for each problem.
     """
     work = _Elaboration(apply(file, given), resolver, reader)
     work.run()
@@ -88,31 +109,29 @@ def flat(
     resolver: Resolver,
     reader: Reader | None = None,
 ) -> tuple[list[ast.Statement], Model]:
-    """The statements of a file written out, with flat names and the values of parameters in them,
-    and the model they make.
-    """
-    work = _Keeping(apply(file, given), resolver, reader)
+    """Elaborate a file and return its expanded statements together with the model."""
+    work = _RecordingElaboration(apply(file, given), resolver, reader)
     work.run()
-    return work.kept, work.model(name)
+    return work.expanded, work.model(name)
 
 
 def declarations(file: ast.File) -> tuple[Declared, ...]:
-    """The parameters that a file declares, with defaults and ranges; nothing else of the file is
-    looked at.
-    """
+    """Return a file's parameters with defaults and ranges, ignoring other statements."""
     report = Report()
     scope = declare(file, report)
     assert scope.file is not None
-    checker, values, found = Checker(scope, report), Values(), []
-    expansion = Expansion(values, report)
+    checker, values, declared = Checker(scope, report), Values(), []
+    expansion = Expander(values, report)
     for p in file.statements:
         if isinstance(p, ast.Param) and checker.statement(p):
             try:
                 dimension = checker.dimension((kind_of(p.type) or Type()).dimension)
-                d = parameters.declared(expansion.param(p, scope.file), values, report, dimension)
-            except (Missing, TooLarge):
+                d = parameters.evaluate_declaration(
+                    expansion.param(p, scope.file), values, report, dimension
+                )
+            except (EvaluationError, ModelTooLargeError):
                 continue
-            found.append(d)
+            declared.append(d)
             if d.default is not None:
                 values.numbers[d.name] = d.default
     own = [s.span for s in file.statements if isinstance(s, ast.Param)]
@@ -123,14 +142,14 @@ def declarations(file: ast.File) -> tuple[Declared, ...]:
     ]
     if errors:
         raise ModelError(*errors)
-    return tuple(found)
+    return tuple(declared)
 
 
 class _Elaboration:
-    """The state of one run: what was computed so far, in base units."""
+    """The state of one elaboration, with values in base units."""
 
     def __init__(self, settings: Settings, resolver: Resolver, reader: Reader | None) -> None:
-        self.file, self.given, self.given_distributions, self.report = (
+        self.file, self.given, self.distribution_overrides, self.report = (
             settings.file,
             settings.numbers,
             settings.distributions,
@@ -140,7 +159,7 @@ class _Elaboration:
         self.scope: Scope = self.home.scope
         self.checker = Composition(self.scope, self.report)
         self.values = Values()
-        self.expansion = Expansion(self.values, self.report)
+        self.expansion = Expander(self.values, self.report)
         self.distributions = Distributions(self.values, self.report, resolver)
         self.parameters: list[Parameter] = []
         self.places: list[Place] = []
@@ -151,21 +170,19 @@ class _Elaboration:
         self.properties: list[Property] = []
         self.sweeps: list[Sweep] = []
         self.sizes: dict[str, tuple[int, int]] = {}
-        self.said: set[str] = set()  # transitions that say how many servers they have
+        self.explicit_servers: set[str] = set()  # transitions with an explicit server count
         self.varying: set[str] = set()  # places whose initial tokens are computed
 
     def run(self) -> None:
-        """Check every statement as it stands, components before what uses them; then write them out
-        and compute them.
-        """
-        for library in inner_homes(self.home):
+        """Check all statements in dependency order, then expand and evaluate them."""
+        for library in transitive_imports(self.home):
             self.library(library)
-        good = self.check(self.checker, self.home)
+        valid = self.check(self.checker, self.home)
         for p in self.file.statements:
             if isinstance(p, ast.Param):
                 self.home.numbers[p.name.text] = None
-                if id(p) in good:
-                    with suppress(Missing, TooLarge):
+                if id(p) in valid:
+                    with suppress(EvaluationError, ModelTooLargeError):
                         self.statement(self.expansion.param(p, self.home))
         dimensions = {
             name: kind.dimension for name, kind in self.checker.types.items() if kind is not None
@@ -173,39 +190,39 @@ class _Elaboration:
         self.home.numbers.update(
             {n: (v, dimensions.get(n, NUMBER)) for n, v in self.values.numbers.items()}
         )
-        statements = [s for s in self.file.statements if id(s) in good]
+        statements = [s for s in self.file.statements if id(s) in valid]
         self.expansion.complete = not self.report.errors
         try:
             for statement, note in self.expansion.statements(statements, self.home):
                 self.report.instance = note
                 self.statement(statement)
-        except TooLarge:
+        except ModelTooLargeError:
             self.expansion.complete = False
         self.report.instance = ""
 
-    def check(self, checker: Composition, home: Home) -> set[int]:
-        """The ids of the statements of a file that are right as far as names and dimensions go."""
-        components = [c.statement for c in inner_first(home, self.report)]
+    def check(self, checker: Composition, home: Module) -> set[int]:
+        """Check a file and return the ids of its valid statements."""
+        components = [c.statement for c in sort_components(home, self.report)]
         others = [s for s in home.file.statements if not isinstance(s, ast.Param | ast.Component)]
         params = [s for s in home.file.statements if isinstance(s, ast.Param)]
         return {id(s) for s in [*params, *components, *others] if checker.statement(s)}
 
-    def library(self, home: Home) -> None:
-        """Check the parameters and components of an imported file; its parameters have their
-        defaults.
-        """
+    def library(self, home: Module) -> None:
+        """Check the parameters and components of an import, using its default values."""
         checker, values = Composition(home.scope, self.report), Values()
         params = [s for s in home.file.statements if isinstance(s, ast.Param)]
         for p in params:
             home.numbers[p.name.text] = None
             if checker.statement(p):
                 dimension = checker.dimension((kind_of(p.type) or Type()).dimension)
-                with suppress(Missing, TooLarge):
-                    flat = Expansion(values, self.report).param(p, home)
-                    d = parameters.declared(flat, values, self.report, dimension)
-                    value = parameters.valued(d, flat, None, self.report, home.scope.unitless).value
+                with suppress(EvaluationError, ModelTooLargeError):
+                    flat = Expander(values, self.report).param(p, home)
+                    d = parameters.evaluate_declaration(flat, values, self.report, dimension)
+                    value = parameters.bind_value(
+                        d, flat, None, self.report, home.scope.unitless
+                    ).value
                     values.numbers[d.name], home.numbers[d.name] = value, (value, dimension)
-        for component in inner_first(home, self.report):
+        for component in sort_components(home, self.report):
             checker.statement(component.statement)
 
     def statement(self, statement: ast.Statement) -> None:
@@ -216,7 +233,7 @@ class _Elaboration:
                     self.param(statement)
                 case ast.Dist(name=name, distribution=distribution):
                     self.distributions.declare(
-                        name.text, distribution, self.given_distributions.get(name.text)
+                        name.text, distribution, self.distribution_overrides.get(name.text)
                     )
                 case ast.Link():
                     self.link(statement)
@@ -235,7 +252,7 @@ class _Elaboration:
                     self.property(statement)
                 case ast.Sweep():
                     self.sweep(statement)
-        except Missing:
+        except EvaluationError:
             pass
 
     # --- values
@@ -244,7 +261,7 @@ class _Elaboration:
         return constant(node, self.values, self.report, what)
 
     def expression(self, node: ast.Expr, what: str) -> Node:
-        return folded(node, self.values, self.report, what)
+        return lower_and_fold(node, self.values, self.report, what)
 
     def positive(self, node: ast.Expr, what: str, *, zero: bool = False) -> Exact:
         value = self.number(node, what)
@@ -255,29 +272,29 @@ class _Elaboration:
                 f"{'not be negative' if zero else 'be positive'}",
                 node.span,
             )
-            raise Missing
+            raise EvaluationError
         return value
 
-    def whole(self, node: ast.Expr, what: str, *, least: int | None = None) -> int:
+    def integer(self, node: ast.Expr, what: str, *, least: int | None = None) -> int:
         value = self.number(node, what)
-        whole = value == math.floor(value)
-        if not whole or not -MAX_TOKENS <= value <= MAX_TOKENS:
-            problem = "is out of range" if whole else "is not an integer"
+        integral = value == math.floor(value)
+        if not integral or not -MAX_TOKENS <= value <= MAX_TOKENS:
+            problem = "is out of range" if integral else "is not an integer"
             self.report.error("E0402", f"{what} {problem}: {float(value):g}", node.span)
-            raise Missing
+            raise EvaluationError
         if least is not None and value < least:
             self.report.error(
                 "E0402", f"{what} is {int(value)}; it must be at least {least}", node.span
             )
-            raise Missing
+            raise EvaluationError
         return int(value)
 
     # --- statements
 
     def param(self, p: ast.Param) -> None:
         dimension = self.checker.dimension((kind_of(p.type) or Type()).dimension)
-        d = parameters.declared(p, self.values, self.report, dimension)
-        parameter = parameters.valued(
+        d = parameters.evaluate_declaration(p, self.values, self.report, dimension)
+        parameter = parameters.bind_value(
             d, p, self.given.get(d.name), self.report, self.scope.unitless
         )
         self.values.numbers[d.name] = parameter.value
@@ -295,12 +312,12 @@ class _Elaboration:
     def place(self, place: ast.Place, doc: str) -> None:
         name = quoted(place.name.text)
         initial = (
-            self.whole(place.initial, f"the initial marking of {name}", least=0)
+            self.integer(place.initial, f"the initial marking of {name}", least=0)
             if place.initial is not None
             else 0
         )
         capacity = (
-            self.whole(place.capacity, f"the capacity of {name}", least=1)
+            self.integer(place.capacity, f"the capacity of {name}", least=1)
             if place.capacity is not None
             else None
         )
@@ -316,7 +333,7 @@ class _Elaboration:
         body = self.result(m.body, f"measure {quoted(m.name.text)}")
         self.sizes[m.name.text] = self.extent(m.body)
         self.values.bodies[m.name.text] = body
-        unit = shown_unit(m.unit) if m.unit is not None else None
+        unit = display_unit(m.unit) if m.unit is not None else None
         kind = self.checker.types.get(m.name.text)
         dimension = kind.dimension if kind is not None else NUMBER
         base = "" if self.scope.unitless else base_unit(dimension)
@@ -357,7 +374,7 @@ class _Elaboration:
         )
 
     def settings(self, where: tuple[ast.Setting, ...]) -> tuple[tuple[str, Exact], ...]:
-        """The values of ``where``, each fit for its parameter."""
+        """Evaluate and validate the parameter values of a ``where`` clause."""
         study = self.study()
         return tuple((s.name.text, study.value(s.name.text, s.value, self.values)) for s in where)
 
@@ -371,8 +388,8 @@ class _Elaboration:
             )
         )
 
-    def study(self) -> Study:
-        return Study(
+    def study(self) -> SweepEvaluator:
+        return SweepEvaluator(
             [s for s in self.file.statements if isinstance(s, ast.Param)],
             {p.name: p for p in self.parameters},
             self.report,
@@ -397,8 +414,9 @@ class _Elaboration:
         )
 
     def tolerance(self, e: ast.Expect, tolerance: Exact, right: Node) -> None:
-        """Refuse one that leaves no room; but where given values make the right side 0, the model
-        is still good for other questions.
+        """Reject a negative tolerance, or a relative one around 0.
+
+        The latter is allowed if parameters are overridden, so that the model remains usable.
         """
         assert e.tolerance is not None
         if tolerance < 0:
@@ -415,17 +433,17 @@ class _Elaboration:
             )
 
     def result(self, node: ast.Expr, what: str) -> Node:
-        """The body of a measure; one grown too large by the measures inside it is refused."""
+        """Lower the body of a measure, unless inlining makes it too large."""
         nodes, depth = self.extent(node)
         if nodes > MAX_NODES or depth > MAX_DEPTH:
             self.report.error(
                 "E0409", f"{what} is too large once the measures it uses are written out", node.span
             )
-            raise Missing
+            raise EvaluationError
         return self.expression(node, what)
 
     def extent(self, node: ast.Expr) -> tuple[int, int]:
-        """Nodes and depth of an expression with its measures written out."""
+        """Return the node count and depth of an expression after inlining measures."""
         if isinstance(node, ast.Name):
             return self.sizes.get(node.text, (1, 1))
         below = [self.extent(c) for c in ast.children(node)]
@@ -477,9 +495,7 @@ class _Elaboration:
     def distribution(
         self, node: ast.Expr, t: ast.Transition, speed: Node
     ) -> tuple[Distribution, Node]:
-        """The distribution and the speed: a rate that depends on the marking is Exp(1) at that
-        speed, times any `speed` given.
-        """
+        """Return the distribution and speed, moving a marking-dependent rate into the speed."""
         what = quoted(t.name.text)
         rate = self.distributions.rate(node, what)
         if rate is None:
@@ -510,7 +526,7 @@ class _Elaboration:
         )
 
     def factor(self, t: ast.Transition, clauses: Clauses, word: str) -> Node:
-        """The expression of a clause, 1 where it is not given."""
+        """Return the expression of a clause, which defaults to 1."""
         return (
             self.expression(_value(clauses[word]), f"`{word}` of {quoted(t.name.text)}")
             if word in clauses
@@ -519,7 +535,7 @@ class _Elaboration:
 
     def priority(self, t: ast.Transition, clauses: Clauses) -> int:
         return (
-            self.whole(
+            self.integer(
                 _value(clauses["priority"]), f"the priority of {quoted(t.name.text)}", least=1
             )
             if "priority" in clauses
@@ -530,11 +546,11 @@ class _Elaboration:
         clause = clauses.get("servers")
         if clause is None:
             return INFINITE if t.over else 1
-        self.said.add(t.name.text)
+        self.explicit_servers.add(t.name.text)
         return (
             INFINITE
             if clause.value is None
-            else self.whole(
+            else self.integer(
                 clause.value, f"the number of servers of {quoted(t.name.text)}", least=1
             )
         )
@@ -556,10 +572,10 @@ class _Elaboration:
             span=Span(t.span.source, min(s.start for s in spans), max(s.end for s in spans)),
         )
 
-    # --- the whole
+    # --- the model
 
     def model(self, name: str) -> Model:
-        """The model, or the ModelError that holds everything found."""
+        """Return the model, or raise ModelError with all collected errors."""
         net = Net(
             name=name,
             places=tuple(self.places),
@@ -568,7 +584,9 @@ class _Elaboration:
             replicas=self.expansion.replicas() if self.expansion.complete else (),
             instances=self.expansion.instances() if self.expansion.complete else (),
         )
-        self.report.errors.extend(once(d for d in check_net(net) if d.code.startswith("E04")))
+        self.report.errors.extend(
+            deduplicate(d for d in check_net(net) if d.code.startswith("E04"))
+        )
         self.atoms(net)
         if self.report.errors:
             raise ModelError(*sorted(self.report.errors, key=self.position))
@@ -584,17 +602,17 @@ class _Elaboration:
             doc=self.file.doc,
             fits=tuple(dict.fromkeys(self.distributions.fits)),
             warnings=(
-                *once(warnings(self.file, self.scope, net)),
-                *once(lint_net(net, SourceHints(servers=self.said, varying=self.varying))),
-                *once(self.distributions.warnings),
+                *deduplicate(warnings(self.file, self.scope, net)),
+                *deduplicate(
+                    lint_net(net, SourceHints(servers=self.explicit_servers, varying=self.varying))
+                ),
+                *deduplicate(self.distributions.warnings),
             ),
             source=self.file.source,
         )
 
     def position(self, d: Diagnostic) -> tuple[bool, int]:
-        """Where to list a diagnostic: those of this file in the order of its text, then those of
-        imported ones.
-        """
+        """Return a sort key that lists diagnostics in source order, with imports last."""
         inside = (
             d.span is None
             or d.span.source is self.file.source
@@ -603,7 +621,7 @@ class _Elaboration:
         return not inside, d.span.start if d.span else -1
 
     def atoms(self, net: Net) -> None:
-        """Check what a measure asks of the net."""
+        """Check that each measure atom is defined for the net."""
         bodies = [m.body for m in self.measures] + [
             side for e in self.expectations for side in (e.left, e.right)
         ]
@@ -614,7 +632,7 @@ class _Elaboration:
                 case Sojourn(place=place, span=span):
                     self.sojourn(place, span, net)
                 case Horizon() | Passage() | Delay() | Quantile():
-                    check_question(atom, self.report)
+                    check_query(atom, self.report)
 
     def utilisation(self, target: str, span: Span | None, net: Net) -> None:
         t = next((t for t in net.transitions if t.name == target), None)
@@ -647,16 +665,16 @@ class _Elaboration:
             )
 
 
-class _Keeping(_Elaboration):
+class _RecordingElaboration(_Elaboration):
     """An elaboration that keeps the statements it has computed."""
 
     def __init__(self, settings: Settings, resolver: Resolver, reader: Reader | None) -> None:
         super().__init__(settings, resolver, reader)
-        self.kept: list[ast.Statement] = []
+        self.expanded: list[ast.Statement] = []
 
     def statement(self, statement: ast.Statement) -> None:
         super().statement(statement)
-        self.kept.append(statement)
+        self.expanded.append(statement)
 
 
 Clauses = Mapping[str, ast.Clause]
@@ -673,24 +691,24 @@ def _resets(clauses: Clauses) -> tuple[str, ...]:
     )
 
 
-def once(found: Iterable[Diagnostic]) -> list[Diagnostic]:
-    """Diagnostics without those that replicas of one statement repeat."""
+def deduplicate(diagnostics: Iterable[Diagnostic]) -> list[Diagnostic]:
+    """Drop the diagnostics that repeat across replicas of one statement."""
     seen: set[tuple[str, Span | None, str]] = set()
-    kept = []
-    for d in found:
-        key = (d.code, d.span, "" if d.span and _replicated(d.message) else d.message)
+    unique = []
+    for d in diagnostics:
+        key = (d.code, d.span, "" if d.span and _names_replica(d.message) else d.message)
         if key not in seen:
-            kept.append(d)
+            unique.append(d)
         seen.add(key)
-    return kept
+    return unique
 
 
-def _replicated(message: str) -> bool:
+def _names_replica(message: str) -> bool:
     return "[" in message or "." in message
 
 
 def warnings(file: ast.File, scope: Scope, net: Net) -> Iterator[Diagnostic]:
-    """A text without any statement; what is declared and not used; a place that no arc touches."""
+    """Warn about an empty file, unused declarations and isolated places."""
     if not file.statements:
         yield _warning(
             "W0203",
@@ -701,8 +719,7 @@ def warnings(file: ast.File, scope: Scope, net: Net) -> Iterator[Diagnostic]:
     for place in net.places:
         if place.name not in touched:
             yield _warning("W0201", f"no arc touches place {quoted(place.name)}", place.span)
-    # A distribution that the caller replaced may have been the only one to use a parameter: no
-    # fault of the file's.
+    # An overridden distribution may have been a parameter's only use, so do not warn then.
     replaced = any(
         isinstance(s, ast.Dist) and s.distribution.span.source is not s.span.source
         for s in file.statements
@@ -722,9 +739,7 @@ def warnings(file: ast.File, scope: Scope, net: Net) -> Iterator[Diagnostic]:
 
 
 def _unused_parts(file: ast.File, scope: Scope) -> Iterator[Diagnostic]:
-    """Parameters that a component does not use; components and imports that nothing uses, in a file
-    that uses any.
-    """
+    """Warn about unused component parameters, imports and (if any is used) components."""
     used = scope.used_components.union(
         *(c.scope.used_components for c in scope.components.values())
     )

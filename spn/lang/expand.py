@@ -1,9 +1,8 @@
-"""Expansion: components, replicas, loops and branches written out, with the values of parameters
-put in.
+"""Expansion of components, arrays, loops and conditionals.
 
-The result is a list of plain statements whose names are flat, ``w[2].idle``, in the order of the
-text. Spans stay those of the text, so that all replicas of a statement share one; a note names the
-replica. All bounds are checked before anything is written out.
+The result is a list of plain statements in source order, with flat names such as ``w[2].idle``.
+Replicas share the span of their source statement, and a note identifies each. Size limits are
+checked before a range is expanded.
 """
 
 from __future__ import annotations
@@ -24,15 +23,15 @@ from spn.lang import ast, joint
 from spn.lang.check import kind_of
 from spn.lang.compose import arguments_of, kind_of_formal
 from spn.lang.keywords import quoted
-from spn.lang.lower import Missing, Values, constant
-from spn.lang.parameters import unfit
+from spn.lang.lower import EvaluationError, Values, constant
+from spn.lang.parameters import type_problem
 from spn.lang.parse import LONG_CHAIN
-from spn.lang.scope import Component, Home, Kind, Report, Scope
+from spn.lang.scope import Component, Kind, Module, Report, Scope
 from spn.lang.units import UNITS
 
-MAX_STATEMENTS = 200_000  # written out, empty rounds of loops counted
-MAX_WHOLE = 2**53
-MAX_TERMS = 200_000  # of all sums over an index
+MAX_STATEMENTS = 200_000  # after expansion, counting empty loop iterations
+MAX_INTEGER = 2**53
+MAX_TERMS = 200_000  # total over all reductions
 
 Index = tuple[int, ...]
 TARGETS = {
@@ -44,11 +43,10 @@ TARGETS = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Frame:
-    """Where a statement is written out: the names and values that it sees, and what goes before its
-    own names.
+    """The environment in which a statement is expanded.
 
-    ``numbers`` holds values in base units with their dimensions, ``given`` the flat names of what a
-    component was given.
+    ``prefix`` qualifies declared names. ``numbers`` holds values in base units with their
+    dimensions, and ``given`` holds the flat names of a component's arguments.
     """
 
     scope: Scope
@@ -58,15 +56,13 @@ class Frame:
     note: str = ""
 
     def at(self, variable: str, value: int) -> Frame:
-        """The same place for one value of an index."""
+        """Return a copy with an index variable bound to a value."""
         return replace(self, numbers={**self.numbers, variable: (Fraction(value), NUMBER)})
 
 
 @dataclass(slots=True)
-class Family:
-    """The elements of an array so far: for each index, from where to where its names lie in the
-    lists of all names.
-    """
+class Array:
+    """An array, with each element's start and end in the place, link and transition lists."""
 
     name: str
     shifted: bool
@@ -76,10 +72,8 @@ class Family:
 
 
 @dataclass(frozen=True, slots=True)
-class Later:
-    """A statement to be written out when all names are known; ``name`` is the flat name of a
-    transition.
-    """
+class Deferred:
+    """A statement deferred until all names are declared, with its flat name if any."""
 
     statement: ast.Statement
     frame: Frame
@@ -87,62 +81,60 @@ class Later:
 
 
 @dataclass(slots=True)
-class Expansion:
-    """Writes out the checked statements of a file. ``complete`` turns False where something was
-    left out because of an error.
-    """
+class Expander:
+    """Expander of checked statements; ``complete`` is False if an error skipped any."""
 
     values: Values
     report: Report
     complete: bool = True
     left: int = MAX_STATEMENTS
     terms: int = MAX_TERMS
-    flat: list[tuple[ast.Statement | Later, str]] = field(default_factory=list)
+    flat: list[tuple[ast.Statement | Deferred, str]] = field(default_factory=list)
     places: list[str] = field(default_factory=list)
     links: list[str] = field(default_factory=list)
     transitions: list[str] = field(default_factory=list)
-    # and whether it is an immediate transition
+    # The value is true for an immediate transition.
     declared: dict[tuple[Kind, str], bool] = field(default_factory=dict)
-    families: dict[tuple[Kind, str], Family] = field(default_factory=dict)
-    # instances of the file itself
+    families: dict[tuple[Kind, str], Array] = field(default_factory=dict)
+    # Top-level instances.
     used: list[tuple[str, str, tuple[int, int, int], tuple[int, int, int]]] = field(
         default_factory=list
     )
-    joins: dict[str, list[Later]] = field(default_factory=dict)
-    asked: dict[tuple[Kind, Span, bool], tuple[str, str]] = field(default_factory=dict)
+    joins: dict[str, list[Deferred]] = field(default_factory=dict)
+    required: dict[tuple[Kind, Span, bool], tuple[str, str]] = field(default_factory=dict)
     distributions: dict[int, tuple[ast.Expr, str]] = field(default_factory=dict)
-    least: dict[int, int] = field(default_factory=dict)
+    min_sizes: dict[int, int] = field(default_factory=dict)
 
-    # --- the whole
+    # --- entry points
 
     def statements(
-        self, statements: Sequence[ast.Statement], home: Home
+        self, statements: Sequence[ast.Statement], home: Module
     ) -> Iterator[tuple[ast.Statement, str]]:
-        """The statements written out, each with the note that names its replica."""
+        """Yield each expanded statement with a note that identifies its replica."""
         frame = Frame(scope=home.scope)
         self._walk(statements, frame)
         for item, note in self.flat:
             self.report.instance = note
             try:
-                yield (self._written(item) if isinstance(item, Later) else item), note
-            except Missing:
+                yield (self._expand_deferred(item) if isinstance(item, Deferred) else item), note
+            except EvaluationError:
                 self.complete = False
         self.report.instance = ""
         if self.complete:
             self._verify()
 
-    def param(self, p: ast.Param, home: Home) -> ast.Param:
-        """The statement of a parameter with its sums over an index written out."""
+    def param(self, p: ast.Param, home: Module) -> ast.Param:
+        """Expand the reductions in a parameter declaration."""
         frame = Frame(scope=home.scope)
-        written: ast.Param = _rebuilt(p, lambda e: self.expr(e, frame))
-        return written
+        expanded: ast.Param = _map_children(p, lambda e: self.expr(e, frame))
+        return expanded
 
     def replicas(self) -> tuple[Replicas, ...]:
-        """The arrays of the file, as candidates for symmetry."""
+        """Return the arrays of the file, as candidates for symmetry."""
         return tuple(self._replicas(f) for f in self.families.values() if len(f.members) > 1)
 
     def instances(self) -> tuple[Instance, ...]:
-        """The instances that stand in the file itself."""
+        """Return the top-level component instances."""
         return tuple(
             Instance(
                 name=name,
@@ -153,7 +145,7 @@ class Expansion:
             for name, component, a, b in self.used
         )
 
-    def _replicas(self, family: Family) -> Replicas:
+    def _replicas(self, family: Array) -> Replicas:
         everything = (self.places, self.links, self.transitions)
         members = []
         for index, (start, end) in family.members.items():
@@ -163,7 +155,7 @@ class Expansion:
             members.append(Member(index=index, places=places, links=links, transitions=transitions))
         return Replicas(name=family.name, members=tuple(members), shifted=family.shifted)
 
-    # --- names first
+    # --- first pass: declarations
 
     def _walk(self, statements: Iterable[ast.Statement], frame: Frame) -> None:
         budget.check()
@@ -171,7 +163,7 @@ class Expansion:
             self.report.instance = frame.note
             try:
                 self._declare(statement, frame)
-            except Missing:
+            except EvaluationError:
                 self.complete = False
 
     def _declare(self, s: ast.Statement, frame: Frame) -> None:
@@ -185,8 +177,8 @@ class Expansion:
                     arguments = tuple(self._argument(a, inner) for a in s.arguments)
                     self._put(replace(s, name=name, index=(), arguments=arguments), inner)
             case ast.Dist():
-                name = self._own(s.name, frame)
-                self._new(Kind.DIST, name, frame)
+                name = self._qualify(s.name, frame)
+                self._register(Kind.DIST, name, frame)
                 self._put(
                     replace(s, name=name, distribution=self.expr(s.distribution, frame)), frame
                 )
@@ -194,14 +186,16 @@ class Expansion:
                 for name, inner in self._elements(
                     Kind.TRANSITION, s.name, s.index, s, frame, immediate=s.distribution is None
                 ):
-                    self._put(Later(s, inner, name), inner)
+                    self._put(Deferred(s, inner, name), inner)
             case ast.Use():
                 self._use(s, frame)
             case ast.For(range=each, body=body):
-                for i in self._round(each, frame, self._least_of(body, frame)):
+                for i in self._range(each, frame, self._min_block_size(body, frame)):
                     self._walk(
                         body,
-                        _noted(frame.at(each.variable.text, i), f"for {each.variable.text} = {i}"),
+                        _add_note(
+                            frame.at(each.variable.text, i), f"for {each.variable.text} = {i}"
+                        ),
                     )
             case ast.If(test=test, then=then, otherwise=otherwise):
                 self._walk(
@@ -209,11 +203,11 @@ class Expansion:
                 )
             case ast.Join(transition=transition):
                 for name in self._refs(Kind.TRANSITION, transition, frame):
-                    self.joins.setdefault(name.text, []).append(Later(s, frame))
+                    self.joins.setdefault(name.text, []).append(Deferred(s, frame))
             case _:
-                self._put(Later(s, frame), frame)
+                self._put(Deferred(s, frame), frame)
 
-    def _put(self, item: ast.Statement | Later, frame: Frame) -> None:
+    def _put(self, item: ast.Statement | Deferred, frame: Frame) -> None:
         self.flat.append((item, frame.note))
 
     def _places(self, s: ast.Places, items: Iterable[ast.Place], frame: Frame) -> None:
@@ -226,22 +220,22 @@ class Expansion:
                 flat = replace(item, name=name, index=(), initial=initial, capacity=capacity)
                 self._put(ast.Places(items=(flat,), span=s.span, doc=s.doc), inner)
 
-    def _own(self, name: ast.Name, frame: Frame, index: Index = ()) -> ast.Name:
-        """The flat name of what is declared here."""
+    def _qualify(self, name: ast.Name, frame: Frame, index: Index = ()) -> ast.Name:
+        """Return the flat name of a declaration in this frame."""
         if not frame.prefix and not index:
             return name
         return ast.Name(f"{frame.prefix}{name.text}{_indices(index)}", name.span)
 
-    def _new(self, kind: Kind, name: ast.Name, frame: Frame, immediate: bool = False) -> None:
-        """Enter a flat name."""
+    def _register(self, kind: Kind, name: ast.Name, frame: Frame, immediate: bool = False) -> None:
+        """Register a flat name, reporting duplicates."""
         self._charge(1, name.span)
         if (kind, name.text) in self.declared:
-            if self.complete:  # else that may be reported
+            if self.complete:  # otherwise this may result from an earlier error
                 message = f"{kind} {quoted(name.text)} is declared twice"
                 self.report.error(
                     "E0202", message, name.span, help="every one needs an index of its own"
                 )
-            raise Missing
+            raise EvaluationError
         self.declared[kind, name.text] = immediate
         names = {
             Kind.PLACE: self.places,
@@ -260,18 +254,16 @@ class Expansion:
         frame: Frame,
         immediate: bool = False,
     ) -> Iterator[tuple[ast.Name, Frame]]:
-        """The flat names of a declaration, one for each index, each with the frame that knows the
-        index.
-        """
+        """Declare each element of an array and yield its flat name and frame."""
         if not index:
-            flat = self._own(name, frame)
-            self._new(kind, flat, frame, immediate)
+            flat = self._qualify(name, frame)
+            self._register(kind, flat, frame, immediate)
             yield flat, frame
             return
         for place, inner in self._frames(index, frame, 1):
-            flat = self._own(name, frame, place)
+            flat = self._qualify(name, frame, place)
             before = self._sizes()
-            self._new(kind, flat, inner, immediate)
+            self._register(kind, flat, inner, immediate)
             self._family(kind, name, index, node, frame).members[place] = (before, self._sizes())
             yield flat, inner
 
@@ -280,7 +272,7 @@ class Expansion:
 
     def _family(
         self, kind: Kind, name: ast.Name, index: ast.Index, node: Any, frame: Frame
-    ) -> Family:
+    ) -> Array:
         key = (kind, frame.prefix + name.text)
         family = self.families.get(key)
         if family is None:
@@ -289,21 +281,21 @@ class Expansion:
                 for slot in index
                 for n in ((slot.variable,) if isinstance(slot, ast.Range) else _names_in(slot))
             }
-            family = self.families[key] = Family(key[1], _shifts(node, frozenset(variables)))
+            family = self.families[key] = Array(key[1], _shifts(node, frozenset(variables)))
         return family
 
     def _frames(self, index: ast.Index, frame: Frame, each: int) -> Iterator[tuple[Index, Frame]]:
-        """Every value of an index, with the frame in which its variables have that value."""
+        """Yield each index tuple with a frame that binds its variables."""
         ranges = [
-            self._round(slot, frame, each)
+            self._range(slot, frame, each)
             if isinstance(slot, ast.Range)
-            else (self._whole(slot, frame, "an index"),)
+            else (self._integer(slot, frame, "an index"),)
             for slot in index
         ]
         variables = [slot.variable.text if isinstance(slot, ast.Range) else "" for slot in index]
-        many = math.prod(len(r) for r in ranges)
-        if len(ranges) > 1 and many * max(1, each) > self.left:
-            self._too_many(many, index[0].span)
+        count = math.prod(len(r) for r in ranges)
+        if len(ranges) > 1 and count * max(1, each) > self.left:
+            self._too_many(count, index[0].span)
         for place in product(*ranges):
             inner = frame
             notes = []
@@ -311,33 +303,33 @@ class Expansion:
                 if variable:
                     inner = inner.at(variable, value)
                     notes.append(f"for {variable} = {value}")
-            yield place, _noted(inner, ", ".join(notes)) if notes else inner
+            yield place, _add_note(inner, ", ".join(notes)) if notes else inner
 
     # --- components
 
     def _use(self, use: ast.Use, frame: Frame) -> None:
         component = frame.scope.component(use)
         if component is None or component.broken:
-            raise Missing
-        given = arguments_of(use, component, self.report)
+            raise EvaluationError
+        bindings = arguments_of(use, component, self.report)
         line = position(use.span.source, use.span.start).line
         if not use.index:
-            name = self._own(use.name, frame)
-            self._new(Kind.INSTANCE, name, frame)
+            name = self._qualify(use.name, frame)
+            self._register(Kind.INSTANCE, name, frame)
             before = self._sizes()
-            self._instance(component, name.text, given, frame, line)
-            self._used(name, component, before, frame)
+            self._instance(component, name.text, bindings, frame, line)
+            self._record_instance(name, component, before, frame)
             return
-        for place, inner in self._frames(use.index, frame, self._least(component)):
-            name = self._own(use.name, frame, place)
-            self._new(Kind.INSTANCE, name, inner)
+        for place, inner in self._frames(use.index, frame, self._min_size(component)):
+            name = self._qualify(use.name, frame, place)
+            self._register(Kind.INSTANCE, name, inner)
             before = self._sizes()
             family = self._family(Kind.INSTANCE, use.name, use.index, use, frame)
-            self._instance(component, name.text, given, inner, line)
-            self._used(name, component, before, frame)
+            self._instance(component, name.text, bindings, inner, line)
+            self._record_instance(name, component, before, frame)
             family.members[place] = (before, self._sizes())
 
-    def _used(
+    def _record_instance(
         self, name: ast.Name, component: Component, before: tuple[int, int, int], frame: Frame
     ) -> None:
         if not frame.prefix:
@@ -347,7 +339,7 @@ class Expansion:
         self,
         component: Component,
         name: str,
-        given: list[tuple[ast.Formal, ast.Argument | None]],
+        bindings: list[tuple[ast.Formal, ast.Argument | None]],
         caller: Frame,
         line: int,
     ) -> None:
@@ -357,7 +349,7 @@ class Expansion:
             numbers=dict(component.home.numbers),
             note=f"in {quoted(name)}, used in line {line}",
         )
-        for formal, argument in given:
+        for formal, argument in bindings:
             self.report.instance = inner.note
             node, where = (
                 (argument.value, caller) if argument is not None else (formal.default, inner)
@@ -368,7 +360,7 @@ class Expansion:
                 inner.numbers[key] = None
                 inner.numbers[key] = self._value_for(formal, node, where, inner)
             elif kind is Kind.DIST:
-                table = any(joint.asked(component.works, key))
+                table = any(joint.required(component.works, key))
                 inner.given[kind, key] = (self._row if table else self._distribution)(
                     node, where, f"{name}.{key}", formal
                 )
@@ -383,24 +375,25 @@ class Expansion:
         what = f"{quoted(formal.name.text)} of {quoted(inner.prefix.rstrip('.'))}"
         value = self._number(node, where, what)
         type_ = kind_of(formal.type)
-        problem = unfit(value, "".join(formal.type.span.text.split()))
+        problem = type_problem(value, "".join(formal.type.span.text.split()))
         if problem:
-            shown = f"{float(value):g}"
-            self.report.error("E0401", f"{what} = {shown} is {problem}", node.span)
-            raise Missing
+            text = f"{float(value):g}"
+            self.report.error("E0401", f"{what} = {text} is {problem}", node.span)
+            raise EvaluationError
         return value, type_.dimension if type_ is not None and not inner.scope.unitless else NUMBER
 
     def _distribution(self, node: ast.Expr, where: Frame, name: str, formal: ast.Formal) -> str:
-        """The flat name of a distribution that a component is given; a distribution without name
-        gets one, shared by the replicas that it is the same for.
+        """Return the flat name of a distribution argument.
+
+        An anonymous distribution is declared once and shared by replicas for which it is the same.
         """
         distribution = self.expr(node, where)
         if isinstance(distribution, ast.Name) and distribution.text not in UNITS:
             return distribution.text
-        known = self.distributions.get(id(distribution))
-        if known is None:
+        cached = self.distributions.get(id(distribution))
+        if cached is None:
             # the distribution is kept, so that no other gets its id
-            known = self.distributions[id(distribution)] = (distribution, name)
+            cached = self.distributions[id(distribution)] = (distribution, name)
             self._put(
                 ast.Dist(
                     name=ast.Name(name, formal.name.span),
@@ -409,12 +402,10 @@ class Expansion:
                 ),
                 where,
             )
-        return known[1]
+        return cached[1]
 
     def _row(self, node: ast.Expr, where: Frame, name: str, formal: ast.Formal) -> str:
-        """The flat name of a table that a component is given: every instance has a row of its
-        own.
-        """
+        """Declare an instance's own row of a joint table and return its flat name."""
         distribution = self.expr(node, where)
         self._charge(1, node.span)
         self._put(
@@ -429,118 +420,116 @@ class Expansion:
 
     # --- bounds
 
-    def _charge(self, many: int, span: Span) -> None:
-        self.left -= many
+    def _charge(self, count: int, span: Span) -> None:
+        self.left -= count
         if self.left < 0:
-            self._too_many(many, span)
+            self._too_many(count, span)
 
-    def _too_many(self, many: int, span: Span) -> None:
+    def _too_many(self, count: int, span: Span) -> None:
         self.left = -1
         help = (
             "are the ends of the range meant so? tokens in one place are replicas too, at no cost"
         )
         message = f"written out, this model has more than {MAX_STATEMENTS:,} statements"
         self.report.error(
-            "E0431", message, span, help=help, notes=[f"here are {many:,}"] if many > 1 else []
+            "E0431", message, span, help=help, notes=[f"here are {count:,}"] if count > 1 else []
         )
-        raise TooLarge
+        raise ModelTooLargeError
 
-    def _round(self, each: ast.Range, frame: Frame, least: int) -> range:
-        """The values of an index; those of an empty range are none. ``least``: the statements that
-        every one brings at least.
-        """
+    def _range(self, each: ast.Range, frame: Frame, least: int) -> range:
+        """Evaluate a range, checking the size limit at ``least`` statements per iteration."""
         what = f"the range of {quoted(each.variable.text)}"
-        low, high = (self._whole(end, frame, what) for end in (each.low, each.high))
-        many = max(0, high - low + 1)
-        if many * max(1, least) > self.left:
-            self._too_many(many * max(1, least), each.span)
-        self.left -= many
+        low, high = (self._integer(end, frame, what) for end in (each.low, each.high))
+        count = max(0, high - low + 1)
+        if count * max(1, least) > self.left:
+            self._too_many(count * max(1, least), each.span)
+        self.left -= count
         return range(low, high + 1)
 
-    def _least(self, component: Component) -> int:
-        """How many statements an instance brings at least; where a range depends on what it is
-        given, that counts as none.
-        """
+    def _min_size(self, component: Component) -> int:
+        """Return a lower bound on the statements per instance, for any arguments."""
         key = id(component)
-        if key not in self.least:
-            self.least[key] = 1
+        if key not in self.min_sizes:
+            self.min_sizes[key] = 1
             frame = Frame(scope=component.scope, numbers=dict(component.home.numbers))
             own = {f.name.text for f in component.statement.formals}
             for name in own:
                 frame.numbers[name] = None
-            self.least[key] = 1 + self._least_of(component.statement.body, frame)
-        return self.least[key]
+            self.min_sizes[key] = 1 + self._min_block_size(component.statement.body, frame)
+        return self.min_sizes[key]
 
-    def _least_of(self, body: Iterable[ast.Statement], frame: Frame) -> int:
-        return min(sum(self._least_in(s, frame) for s in body), 10**30)
+    def _min_block_size(self, body: Iterable[ast.Statement], frame: Frame) -> int:
+        return min(sum(self._min_statement_size(s, frame) for s in body), 10**30)
 
-    def _least_in(self, s: ast.Statement, frame: Frame) -> int:
+    def _min_statement_size(self, s: ast.Statement, frame: Frame) -> int:
         match s:
             case ast.Places(items=items):
-                return sum(self._many(item.index, frame) for item in items)
+                return sum(self._index_count(item.index, frame) for item in items)
             case ast.Link(index=index) | ast.Transition(index=index):
-                return self._many(index, frame)
+                return self._index_count(index, frame)
             case ast.Use(index=index):
                 component = frame.scope.component(s)
                 return (
                     0
                     if component is None or component.broken
-                    else self._many(index, frame) * self._least(component)
+                    else self._index_count(index, frame) * self._min_size(component)
                 )
             case ast.For(range=each, body=body):
                 inner = replace(frame, numbers={**frame.numbers, each.variable.text: None})
-                return self._many((each,), frame) * max(1, self._least_of(body, inner))
+                return self._index_count((each,), frame) * max(1, self._min_block_size(body, inner))
             case ast.If(then=then, otherwise=otherwise):
-                return min(self._least_of(then, frame), self._least_of(otherwise, frame))
+                return min(
+                    self._min_block_size(then, frame), self._min_block_size(otherwise, frame)
+                )
             case ast.Measure() | ast.Expect() | ast.Dist() | ast.Property():
                 return 1
         return 0
 
-    def _many(self, index: ast.Index, frame: Frame) -> int:
-        """How many elements an index has; 0 where that depends on what is not known yet."""
-        many = 1
-        silent = Expansion(self.values, Report())
+    def _index_count(self, index: ast.Index, frame: Frame) -> int:
+        """Return the size of an index set, or 0 if it depends on unknown values."""
+        count = 1
+        silent = Expander(self.values, Report())
         for slot in index:
             if isinstance(slot, ast.Range):
                 try:
-                    low, high = (silent._whole(end, frame, "") for end in (slot.low, slot.high))
-                except Missing:
+                    low, high = (silent._integer(end, frame, "") for end in (slot.low, slot.high))
+                except EvaluationError:
                     return 0
-                many *= max(0, high - low + 1)
-        return many
+                count *= max(0, high - low + 1)
+        return count
 
     # --- values
 
     def _number(self, node: ast.Expr, frame: Frame, what: str) -> Exact:
         flat = self.expr(node, frame)
-        if isinstance(flat, ast.Number | ast.Value) and -MAX_WHOLE <= flat.value <= MAX_WHOLE:
+        if isinstance(flat, ast.Number | ast.Value) and -MAX_INTEGER <= flat.value <= MAX_INTEGER:
             return flat.value
         return constant(flat, self.values, self.report, what)
 
-    def _whole(self, node: ast.Expr, frame: Frame, what: str) -> int:
+    def _integer(self, node: ast.Expr, frame: Frame, what: str) -> int:
         value = self._number(node, frame, what)
-        if value != math.floor(value) or not -MAX_WHOLE <= value <= MAX_WHOLE:
+        if value != math.floor(value) or not -MAX_INTEGER <= value <= MAX_INTEGER:
             self.report.error("E0402", f"{what} is not an integer: {float(value):g}", node.span)
-            raise Missing
+            raise EvaluationError
         return int(value)
 
     # --- names
 
     def _refs(self, kind: Kind, name: ast.Name, frame: Frame) -> list[ast.Name]:
-        """The plain names that a name or path stands for: several only where it has ``*``."""
+        """Resolve a name or path to flat names; only ``*`` can give several."""
         if not name.path:
             return [self._plain(kind, name, frame)]
-        found = [""]
+        paths = [""]
         scope: Scope | None = frame.scope
         for number, step in enumerate(name.path):
             last = number == len(name.path) - 1
-            found = [
+            paths = [
                 f + e
-                for f in found
+                for f in paths
                 for e in self._step(kind if last else Kind.INSTANCE, step, frame, frame.prefix + f)
             ]
             if not last:
-                found = [f"{f}." for f in found]
+                paths = [f"{f}." for f in paths]
                 symbol = scope.instances.get(step.text) if scope is not None else None
                 component = (
                     scope.component(symbol.use)
@@ -548,31 +537,34 @@ class Expansion:
                     else None
                 )
                 scope = component.scope if component is not None else None
-        if len(found) > 1:
-            self._charge(len(found), name.span)
-        names = [ast.Name(frame.prefix + f, name.span) for f in found]
+        if len(paths) > 1:
+            self._charge(len(paths), name.span)
+        names = [ast.Name(frame.prefix + f, name.span) for f in paths]
         for flat in names:
-            self._ask(kind, flat, frame)
+            self._require(kind, flat, frame)
         return names
 
     def _plain(self, kind: Kind, name: ast.Name, frame: Frame) -> ast.Name:
-        given = frame.given.get((kind, name.text)) if frame.prefix else None
-        flat = name if not frame.prefix else ast.Name(given or frame.prefix + name.text, name.span)
+        argument = frame.given.get((kind, name.text)) if frame.prefix else None
+        flat = (
+            name if not frame.prefix else ast.Name(argument or frame.prefix + name.text, name.span)
+        )
         symbol = frame.scope.space(kind).get(name.text)
         if symbol is not None and symbol.branches:
-            self._ask(kind, flat, frame)
+            self._require(kind, flat, frame)
         return flat
 
     def _step(self, kind: Kind, step: ast.Step, frame: Frame, before: str) -> list[str]:
-        """A step of a path with its indices written out; ``*`` gives all there are."""
+        """Evaluate the indices of a path step, expanding wildcards."""
         if not step.indices:
             return [step.text]
         if not any(isinstance(i, ast.Star) for i in step.indices):
             return [
-                step.text + _indices(tuple(self._whole(i, frame, "an index") for i in step.indices))
+                step.text
+                + _indices(tuple(self._integer(i, frame, "an index") for i in step.indices))
             ]
-        wanted = [
-            None if isinstance(i, ast.Star) else self._whole(i, frame, "an index")
+        pattern = [
+            None if isinstance(i, ast.Star) else self._integer(i, frame, "an index")
             for i in step.indices
         ]
         family = self.families.get((kind, before + step.text))
@@ -580,18 +572,18 @@ class Expansion:
         return [
             step.text + _indices(m)
             for m in members
-            if all(w in (None, v) for w, v in zip(wanted, m, strict=True))
+            if all(w in (None, v) for w, v in zip(pattern, m, strict=True))
         ]
 
-    def _ask(self, kind: Kind, name: ast.Name, frame: Frame, clock: bool = False) -> None:
-        """Remember that a flat name must exist, and be a timed transition if it has a ``clock``."""
+    def _require(self, kind: Kind, name: ast.Name, frame: Frame, clock: bool = False) -> None:
+        """Record that a name must exist and, if ``clock`` is set, be a timed transition."""
         if (
             self.declared.get((kind, name.text), True) and (kind, name.text) not in self.declared
         ) or clock:
-            self.asked.setdefault((kind, name.span, clock), (name.text, frame.note))
+            self.required.setdefault((kind, name.span, clock), (name.text, frame.note))
 
     def _verify(self) -> None:
-        for (kind, span, clock), (name, note) in self.asked.items():
+        for (kind, span, clock), (name, note) in self.required.items():
             self.report.instance = note
             if (kind, name) not in self.declared:
                 self._missing(kind, name, span)
@@ -611,14 +603,14 @@ class Expansion:
                 "E0430",
                 f"there is no {kind} {quoted(name)}",
                 span,
-                help=f"{quoted(stem)} has {_listed(family)}",
+                help=f"{quoted(stem)} has {_describe_indices(family)}",
             )
         elif head and (Kind.INSTANCE, head) not in self.declared and owner is not None:
             self.report.error(
                 "E0430",
                 f"there is no instance {quoted(head)}",
                 span,
-                help=f"{quoted(owner.name)} has {_listed(owner)}",
+                help=f"{quoted(owner.name)} has {_describe_indices(owner)}",
             )
         else:
             help = (
@@ -630,9 +622,7 @@ class Expansion:
     # --- expressions
 
     def expr(self, node: ast.Expr, frame: Frame) -> ast.Expr:
-        """An expression with flat names, the values of this frame, and sums over an index written
-        out; itself where nothing changes.
-        """
+        """Expand names, values and reductions; return the same object if nothing changes."""
         match node:
             case ast.Number() | ast.Quantity() | ast.Truth() | ast.Text() | ast.Value():
                 return node
@@ -650,11 +640,11 @@ class Expansion:
                 return self._reduction(node, frame)
             case ast.Call(function=function, arguments=arguments):
                 kinds = TARGETS.get(function.text, ())
-                given = tuple(self._argument(a, frame, kinds) for a in arguments)
+                expanded = tuple(self._argument(a, frame, kinds) for a in arguments)
                 return (
                     node
-                    if all(a is b for a, b in zip(given, arguments, strict=True))
-                    else ast.Call(function, given, node.span)
+                    if all(a is b for a, b in zip(expanded, arguments, strict=True))
+                    else ast.Call(function, expanded, node.span)
                 )
             case ast.FromTo(first=first, second=second, bound=bound):
                 ends = [self._refs(Kind.TRANSITION, t, frame)[0] for t in (first, second)]
@@ -665,28 +655,28 @@ class Expansion:
                     None if bound is None else self.expr(bound, frame),
                     node.span,
                 )
-        rebuilt: ast.Expr = _rebuilt(node, lambda e: self.expr(e, frame))
+        rebuilt: ast.Expr = _map_children(node, lambda e: self.expr(e, frame))
         return rebuilt
 
     def _name(self, name: ast.Name, frame: Frame) -> ast.Expr:
         if name.path:
             return self._column(name, frame)
         if name.text in frame.numbers and not (name.text in UNITS and not name.in_quotes):
-            known = frame.numbers[name.text]
-            if known is None:
-                raise Missing
-            return ast.Value(known[0], known[1], name.span)
+            binding = frame.numbers[name.text]
+            if binding is None:
+                raise EvaluationError
+            return ast.Value(binding[0], binding[1], name.span)
         symbol = frame.scope.values.get(name.text)
         if symbol is None or (name.text in UNITS and not name.in_quotes):
             return name
         if symbol.kind is Kind.DIST:
             return self._plain(Kind.DIST, name, frame)
         if symbol.kind is Kind.MEASURE and symbol.branches:
-            self._ask(Kind.MEASURE, name, frame)
+            self._require(Kind.MEASURE, name, frame)
         return name
 
     def _column(self, name: ast.Name, frame: Frame) -> ast.Name:
-        """A column of a table, by the flat name of its row."""
+        """Qualify a joint column with the flat name of its row."""
         table, *rest = name.path
         flat = self._plain(Kind.DIST, ast.Name(table.text, table.span), frame).text
         return (
@@ -707,17 +697,17 @@ class Expansion:
         else:
             value = self.expr(value, frame)
         weight = None if argument.weight is None else self.expr(argument.weight, frame)
-        given = (
+        transition = (
             None
             if argument.given is None
             else self._refs(Kind.TRANSITION, argument.given, frame)[0]
         )
-        if value is argument.value and weight is argument.weight and given is argument.given:
+        if value is argument.value and weight is argument.weight and transition is argument.given:
             return argument
-        return replace(argument, value=value, weight=weight, given=given)
+        return replace(argument, value=value, weight=weight, given=transition)
 
     def _reduction(self, node: ast.Reduction, frame: Frame) -> ast.Expr:
-        terms = [self.expr(node.body, inner) for inner in self._rounds(node, frame)]
+        terms = [self.expr(node.body, inner) for inner in self._reduction_frames(node, frame)]
         name, span = node.function.text, node.span
         match name:
             case "sum":
@@ -736,17 +726,17 @@ class Expansion:
                 span,
                 help="if(n > 0, …, 0) chooses another value",
             )
-            raise Missing
+            raise EvaluationError
         if len(terms) == 1:
             return terms[0]
         return ast.Call(node.function, tuple(ast.Argument(t, t.span) for t in terms), span)
 
-    def _rounds(self, node: ast.Reduction, frame: Frame) -> list[Frame]:
+    def _reduction_frames(self, node: ast.Reduction, frame: Frame) -> list[Frame]:
         frames = [frame]
         for r in node.ranges:
             what, grown = f"the range of {quoted(r.variable.text)}", []
             for f in frames:
-                low, high = (self._whole(end, f, what) for end in (r.low, r.high))
+                low, high = (self._integer(end, f, what) for end in (r.low, r.high))
                 self.terms -= max(1, high - low + 1)
                 if self.terms < 0:
                     help = "are the ends of the range meant so?"
@@ -756,21 +746,21 @@ class Expansion:
                         r.span,
                         help=help,
                     )
-                    raise TooLarge
+                    raise ModelTooLargeError
                 grown += [f.at(r.variable.text, i) for i in range(low, high + 1)]
             frames = grown
         return frames
 
     # --- statements, when all names are known
 
-    def _written(self, later: Later) -> ast.Statement:
+    def _expand_deferred(self, later: Deferred) -> ast.Statement:
         s, frame = later.statement, later.frame
         if isinstance(s, ast.Transition) and later.name is not None:
             return self._transition(s, later.name, frame)
         if isinstance(s, ast.Measure):
             self.declared.setdefault((Kind.MEASURE, s.name.text), False)
-        written: ast.Statement = _rebuilt(s, lambda e: self.expr(e, frame))
-        return written
+        expanded: ast.Statement = _map_children(s, lambda e: self.expr(e, frame))
+        return expanded
 
     def _transition(self, s: ast.Transition, name: ast.Name, frame: Frame) -> ast.Transition:
         arcs, clauses = self._arcs(s.arcs, frame), self._clauses(s.clauses, frame)
@@ -779,7 +769,7 @@ class Expansion:
             assert isinstance(join, ast.Join)
             note, self.report.instance = self.report.instance, later.frame.note
             arcs += self._arcs(join.arcs, later.frame)
-            clauses = _joined(clauses, self._clauses(join.clauses, later.frame))
+            clauses = _merge_clauses(clauses, self._clauses(join.clauses, later.frame))
             self.report.instance = note
         if name.text in self.joins:
             arcs.sort(key=lambda a: a.kind is ArcKind.OUTPUT)  # inputs first, as they are written
@@ -813,16 +803,16 @@ class Expansion:
             names = tuple(n for name in c.names for n in self._refs(Kind.TRANSITION, name, frame))
             for n in names:
                 if n is not c.names[0]:
-                    self._ask(Kind.TRANSITION, n, frame, clock=True)
+                    self._require(Kind.TRANSITION, n, frame, clock=True)
             return replace(c, names=names)
         return c if c.value is None else replace(c, value=self.expr(c.value, frame))
 
 
-class TooLarge(Exception):
-    """The model is too large to be written out; the reason is reported."""
+class ModelTooLargeError(Exception):
+    """The expanded model exceeds a size limit. The error is already reported."""
 
 
-def _noted(frame: Frame, note: str) -> Frame:
+def _add_note(frame: Frame, note: str) -> Frame:
     return replace(frame, note=f"{frame.note}, {note}" if frame.note else note)
 
 
@@ -830,43 +820,41 @@ def _indices(index: Index) -> str:
     return f"[{','.join(map(str, index))}]" if index else ""
 
 
-def _listed(family: Family) -> str:
-    """The indices of a family, for a message."""
-    found = sorted(family.members)
-    if len(found) == 1:
-        return f"the index {_indices(found[0])[1:-1]} alone"
-    if all(len(i) == 1 for i in found) and found[-1][0] - found[0][0] == len(found) - 1:
-        return f"the indices {found[0][0]} to {found[-1][0]}"
+def _describe_indices(family: Array) -> str:
+    """Describe the indices of an array for an error message."""
+    indices = sorted(family.members)
+    if len(indices) == 1:
+        return f"the index {_indices(indices[0])[1:-1]} alone"
+    if all(len(i) == 1 for i in indices) and indices[-1][0] - indices[0][0] == len(indices) - 1:
+        return f"the indices {indices[0][0]} to {indices[-1][0]}"
     return (
-        f"the indices {', '.join(_indices(i)[1:-1] for i in found[:8])}"
-        f"{', …' if len(found) > 8 else ''}"
+        f"the indices {', '.join(_indices(i)[1:-1] for i in indices[:8])}"
+        f"{', …' if len(indices) > 8 else ''}"
     )
 
 
-def _joined(clauses: list[ast.Clause], more: Iterable[ast.Clause]) -> list[ast.Clause]:
-    """The clauses of a transition and of a ``join`` to it: guards must all hold, resets add up."""
-    found = {c.word: c for c in clauses}
+def _merge_clauses(clauses: list[ast.Clause], more: Iterable[ast.Clause]) -> list[ast.Clause]:
+    """Merge the clauses of a ``join``, conjoining guards and concatenating resets."""
+    merged = {c.word: c for c in clauses}
     for c in more:
-        own = found.get(c.word)
+        own = merged.get(c.word)
         if own is None:
-            found[c.word] = c
+            merged[c.word] = c
         elif own.value is not None and c.value is not None:
-            found[c.word] = replace(
+            merged[c.word] = replace(
                 own, value=ast.Binary(BinaryOp.AND, own.value, c.value, own.value.span)
             )
         else:
-            found[c.word] = replace(own, names=own.names + c.names)
-    return list(found.values())
+            merged[c.word] = replace(own, names=own.names + c.names)
+    return list(merged.values())
 
 
 def chain(op: BinaryOp, nodes: Sequence[ast.Expr], span: Span) -> ast.Expr:
-    """``a op b op c …`` as the parser makes it: to the left, long ones balanced, so that they are
-    not deep.
-    """
+    """Combine operands as the parser does: from the left, or balanced if there are many."""
     if len(nodes) > LONG_CHAIN:
         half = len(nodes) // 2
         return ast.Binary(
-            op, _balanced(op, nodes[:half], span), _balanced(op, nodes[half:], span), span
+            op, _balanced_tree(op, nodes[:half], span), _balanced_tree(op, nodes[half:], span), span
         )
     node = nodes[0]
     for right in nodes[1:]:
@@ -874,12 +862,12 @@ def chain(op: BinaryOp, nodes: Sequence[ast.Expr], span: Span) -> ast.Expr:
     return node
 
 
-def _balanced(op: BinaryOp, nodes: Sequence[ast.Expr], span: Span) -> ast.Expr:
+def _balanced_tree(op: BinaryOp, nodes: Sequence[ast.Expr], span: Span) -> ast.Expr:
     if len(nodes) == 1:
         return nodes[0]
     half = len(nodes) // 2
     return ast.Binary(
-        op, _balanced(op, nodes[:half], span), _balanced(op, nodes[half:], span), span
+        op, _balanced_tree(op, nodes[:half], span), _balanced_tree(op, nodes[half:], span), span
     )
 
 
@@ -892,37 +880,35 @@ _PARTS: dict[type, tuple[str, ...]] = {}
 
 
 def _parts(node: Any) -> tuple[str, ...]:
-    """The fields of a node in which expressions may lie; names in `name`, `unit`, `claim` are no
-    values.
-    """
-    known = _PARTS.get(type(node))
-    if known is None:
-        known = _PARTS[type(node)] = tuple(
+    """Return the fields of a node that may contain value expressions."""
+    cached = _PARTS.get(type(node))
+    if cached is None:
+        cached = _PARTS[type(node)] = tuple(
             f.name for f in fields(node) if f.name not in _NO_EXPRESSIONS
         )
-    return known
+    return cached
 
 
-def _rebuilt(node: Any, change: Callable[[ast.Expr], ast.Expr]) -> Any:
-    """The node with ``change`` applied to the expressions right below it; itself where nothing
-    changes.
-    """
+def _map_children(node: Any, change: Callable[[ast.Expr], ast.Expr]) -> Any:
+    """Apply ``change`` to a node's direct subexpressions, copying only if one changes."""
     changed = {}
     for name in _parts(node):
         before = getattr(node, name)
-        after = _changed(before, change)
+        after = _map_field(before, change)
         if after is not before:
             changed[name] = after
     return replace(node, **changed) if changed else node
 
 
-def _changed(part: Any, change: Callable[[ast.Expr], ast.Expr]) -> Any:
+def _map_field(part: Any, change: Callable[[ast.Expr], ast.Expr]) -> Any:
     if isinstance(part, tuple):
-        new = tuple(_changed(p, change) for p in part)
+        new = tuple(_map_field(p, change) for p in part)
         return part if all(a is b for a, b in zip(new, part, strict=True)) else new
     if isinstance(part, ast.Expr):
         return change(part)
-    return _rebuilt(part, change) if is_dataclass(part) and not isinstance(part, type) else part
+    return (
+        _map_children(part, change) if is_dataclass(part) and not isinstance(part, type) else part
+    )
 
 
 def _names_in(node: ast.Expr) -> Iterator[ast.Name]:
@@ -935,9 +921,7 @@ def _names_in(node: ast.Expr) -> Iterator[ast.Name]:
 
 
 def _shifts(node: Any, variables: frozenset[str]) -> bool:
-    """Does a declaration reach other indices than its own: ``i mod n + 1`` or ``1`` where the index
-    is i?
-    """
+    """Return whether a declaration uses a computed index such as ``i mod n + 1``."""
     stack = [node]
     while stack:
         top = stack.pop()

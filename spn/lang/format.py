@@ -1,11 +1,9 @@
-"""Canonical text of a model: the same tokens and comments in the same order, with white space that
-shows their structure.
+"""Formatter for model files, which changes only white space.
 
-What follows from the text alone: statements begin a line, blocks are indented by two columns,
-statements of one kind that follow each other are lined up in columns, at most one empty line is
-kept, lines are broken at WIDTH where they can be, and line breaks are ``\\n``. A block of one
-statement that was written on one line stays there. Comments stand where they stood: on lines of
-their own, or after what they follow.
+Each statement starts a line, and blocks are indented by two columns. Consecutive statements of one
+kind are aligned. Runs of empty lines collapse to one, long lines wrap at ``WIDTH``, and line
+endings become LF. A one-line block with a single statement stays on one line. Comments keep their
+position relative to the code.
 """
 
 from __future__ import annotations
@@ -21,13 +19,13 @@ from spn.lang.spacing import TRANSITIONS, Word, words
 
 WIDTH = 120
 INDENT = "  "
-# columns: a continued line begins below the first value, but not further right than this
+# Maximum indentation of a continuation line.
 HANGING = 24
 _OPEN, _SHUT = Piece("mark", "{", -1, 0), Piece("mark", "}", -1, 0)
 
 
 def format_source(source: Source) -> str:
-    """The canonical text of a model; ModelError where it has syntax errors."""
+    """Return the formatted text of a model; raise ModelError for syntax errors."""
     text = "".join(line.rstrip() + "\n" for line in _lines(structure(parse(source)), ""))
     if _signature(text) != _signature(source.text):
         raise AssertionError("the formatter changed more than white space")
@@ -43,13 +41,11 @@ def _signature(text: str) -> list[tuple[str, str]]:
 
 @dataclass(slots=True)
 class _Row:
-    """An item as lines of text, or as the cells of one line that is to be lined up: text and the
-    column where each begins.
-    """
+    """A formatted item: its lines, and its (column, text) cells for alignment."""
 
     lines: list[str]
     cells: list[tuple[int, str]] = field(default_factory=list)
-    # the statement, where it takes several lines: then its head alone is lined up
+    # Set for a multi-line statement, of which only the head is aligned.
     broken: Statement | None = None
     group: str = ""
     trail: str = ""
@@ -60,14 +56,14 @@ class _Row:
 def _lines(block: Block, indent: str) -> list[str]:
     rows = [_row(item, indent) for item in block.items]
     for run in _runs(rows):
-        _line_up(run, indent)
-    _trails(rows)
-    found: list[str] = []
+        _align(run, indent)
+    _add_trailing_comments(rows)
+    output: list[str] = []
     for row in rows:
-        if row.blank and found:
-            found.append("")
-        found.extend(row.lines)
-    return found
+        if row.blank and output:
+            output.append("")
+        output.extend(row.lines)
+    return output
 
 
 def _row(item: Statement | Remark, indent: str) -> _Row:
@@ -81,28 +77,28 @@ def _row(item: Statement | Remark, indent: str) -> _Row:
     group = "transition" if item.keyword in TRANSITIONS else item.keyword
     if flat is None or len(indent + flat) > WIDTH:
         head = cells[:1] if len(cells) > 1 and cells[1][0] == 1 else []
-        return _Row(_broken(item, indent), head, item, group, trail, item.blank)
+        return _Row(_wrap(item, indent), head, item, group, trail, item.blank)
     return _Row([indent + flat], cells, None, group, trail, item.blank)
 
 
 def _flat(statement: Statement) -> str | None:
-    """A statement on one line, however long; None where comments or blocks take several."""
-    found: list[str] = []
+    """Format a statement on one line; return None if comments or blocks prevent it."""
+    output: list[str] = []
     for run, block in _runs_of(statement):
         spaced = words(run, statement.keyword)
         if any(w.hard or "\n" in w.text for w in spaced):
             return None
-        found.append(_joined(spaced))
+        output.append(_join(spaced))
         if block is not None and block.items:
-            inside = _folded(block)
+            inside = _inline_block(block)
             if inside is None:
                 return None
-            found.append(f" {inside} ")
-    return "".join(found)
+            output.append(f" {inside} ")
+    return "".join(output)
 
 
-def _folded(block: Block) -> str | None:
-    """The only statement of a block that was written on one line, if it can stay there."""
+def _inline_block(block: Block) -> str | None:
+    """Format a one-line, single-statement block; return None for any other."""
     if not block.folded or block.open or len(block.items) != 1:
         return None
     (item,) = block.items
@@ -110,7 +106,7 @@ def _folded(block: Block) -> str | None:
 
 
 def _runs_of(statement: Statement) -> Iterator[tuple[list[Piece], Block | None]]:
-    """The tokens of a statement up to each block, with their braces, and the block."""
+    """Split a statement into (tokens including braces, following block) pairs."""
     run: list[Piece] = []
     for part in statement.parts:
         if isinstance(part, Block):
@@ -121,7 +117,7 @@ def _runs_of(statement: Statement) -> Iterator[tuple[list[Piece], Block | None]]
     yield run, None
 
 
-def _joined(run: Sequence[Word]) -> str:
+def _join(run: Sequence[Word]) -> str:
     return run[0].text + "".join(w.space + w.text for w in run[1:])
 
 
@@ -136,11 +132,11 @@ def _cells(statement: Statement) -> list[tuple[int, str]]:
         if word.column is not None:
             cells.append((word.column, []))
         cells[-1][1].append(word)
-    return [(column, _joined(run)) for column, run in cells] if len(cells) > 1 else []
+    return [(column, _join(run)) for column, run in cells] if len(cells) > 1 else []
 
 
 def _runs(rows: Sequence[_Row]) -> Iterator[list[_Row]]:
-    """The rows of one kind that follow each other with nothing but comments between."""
+    """Group rows of the same kind that are separated only by comments."""
     run: list[_Row] = []
     for row in rows:
         if run and (row.blank or (not row.remark and (not row.cells or row.group != run[0].group))):
@@ -152,10 +148,10 @@ def _runs(rows: Sequence[_Row]) -> Iterator[list[_Row]]:
         yield run
 
 
-def _line_up(run: Sequence[_Row], indent: str) -> None:
-    """Line the cells of rows up, as many columns from the left as fit the width."""
-    whole = [row for row in run if row.broken is None]
-    last = max((column for row in whole for column, _ in row.cells), default=1)
+def _align(run: Sequence[_Row], indent: str) -> None:
+    """Align as many leading columns as fit within the line width."""
+    single_line = [row for row in run if row.broken is None]
+    last = max((column for row in single_line for column, _ in row.cells), default=1)
     for columns in range(last, -1, -1):
         lines = _columns([row.cells for row in run], columns)
         if columns == 0 or all(len(indent + line) <= WIDTH for line in lines):
@@ -163,13 +159,11 @@ def _line_up(run: Sequence[_Row], indent: str) -> None:
     heads = [row for row in run if row.broken is not None or row.cells[1][0] == 1]
     head = max((len(row.cells[0][1]) for row in heads), default=0) if columns else 0
     for row, line in zip(run, lines, strict=True):
-        row.lines = [indent + line] if row.broken is None else _broken(row.broken, indent, head)
+        row.lines = [indent + line] if row.broken is None else _wrap(row.broken, indent, head)
 
 
 def _columns(rows: Sequence[Sequence[tuple[int, str]]], columns: int) -> list[str]:
-    """The rows as text with the first columns lined up. Clauses are lined up after all
-    distributions, other columns after what precedes them.
-    """
+    """Join cells with the first ``columns`` aligned; clauses start after all distributions."""
     lines = [cells[0][1] for cells in rows]
     by_column = [dict(cells) for cells in rows]
     for column in range(1, 5):
@@ -193,8 +187,8 @@ def _columns(rows: Sequence[Sequence[tuple[int, str]]], columns: int) -> list[st
     return lines
 
 
-def _trails(rows: Sequence[_Row]) -> None:
-    """Add the comments after statements, those on adjacent lines one below the other."""
+def _add_trailing_comments(rows: Sequence[_Row]) -> None:
+    """Append trailing comments, aligning those on adjacent lines."""
     run: list[_Row] = []
     for row in [*rows, _Row([])]:
         if run and (not row.trail or row.blank or len(row.lines) > 1 or row.remark):
@@ -211,15 +205,13 @@ def _trails(rows: Sequence[_Row]) -> None:
 # --- several lines --------------------------------------------------------------------------------
 
 
-def _broken(statement: Statement, indent: str, head: int = 0) -> list[str]:
-    """A statement on as many lines as it takes; ``head``: how wide what stands before its first
-    column is made.
-    """
+def _wrap(statement: Statement, indent: str, head: int = 0) -> list[str]:
+    """Wrap a statement over several lines, padding its head to width ``head``."""
     lines = [indent]
     for piece in statement.lead:
         lines[-1] += piece.text + " "
     for number, (run, block) in enumerate(_runs_of(statement)):
-        spaced = _padded(words(run, statement.keyword), head)
+        spaced = _pad_head(words(run, statement.keyword), head)
         hanging = indent if number else indent + " " * _hanging(spaced, block is not None)
         _fill(spaced, lines, hanging, fresh=True)
         if block is not None:
@@ -232,16 +224,16 @@ def _broken(statement: Statement, indent: str, head: int = 0) -> list[str]:
     return lines
 
 
-def _padded(run: list[Word], head: int) -> list[Word]:
+def _pad_head(run: list[Word], head: int) -> list[Word]:
     at = next((i for i, w in enumerate(run) if w.column == 1), 0)
     if at == 0:
         return run
-    space = " " * max(1, head - len(_joined(run[:at])) + 1)
+    space = " " * max(1, head - len(_join(run[:at])) + 1)
     return [*run[:at], replace(run[at], space=space), *run[at + 1 :]]
 
 
 def _hanging(run: Sequence[Word], braces: bool) -> int:
-    """How far continued lines are indented: to the first value, unless that is far to the right."""
+    """Return the continuation indent: the column of the first value, unless too large."""
     at = 0
     for word, after in pairwise(run):
         at += len(word.space if at else "") + len(word.text)
@@ -252,9 +244,7 @@ def _hanging(run: Sequence[Word], braces: bool) -> int:
 
 
 def _fill(run: Sequence[Word], lines: list[str], hanging: str, *, fresh: bool) -> None:
-    """Write words at the end of the last line, breaking where it is due; ``fresh``: nothing needs a
-    space before them.
-    """
+    """Append words to ``lines`` with wrapping; ``fresh`` suppresses the leading space."""
     hard = [i for i, w in enumerate(run) if w.hard and i > 0]
     if hard:
         for number, (start, end) in enumerate(zip([0, *hard], [*hard, len(run)], strict=True)):
@@ -263,7 +253,7 @@ def _fill(run: Sequence[Word], lines: list[str], hanging: str, *, fresh: bool) -
             _fill(run[start:end], lines, hanging, fresh=fresh or number > 0)
         return
     space = "" if fresh else run[0].space
-    flat = space + _joined(run)
+    flat = space + _join(run)
     ranks = [w.rank for w in run[1:] if w.rank is not None]
     if not ranks or _fits(lines[-1], flat):
         lines[-1] += flat
@@ -272,7 +262,7 @@ def _fill(run: Sequence[Word], lines: list[str], hanging: str, *, fresh: bool) -
     cuts = [0, *(i for i, w in enumerate(run) if i and w.rank == best), len(run)]
     for start, end in pairwise(cuts):
         chunk = run[start:end]
-        if start and not _fits(lines[-1], chunk[0].space + _joined(chunk)):
+        if start and not _fits(lines[-1], chunk[0].space + _join(chunk)):
             lines.append(hanging)
             _fill(chunk, lines, hanging, fresh=True)
         else:

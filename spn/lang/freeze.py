@@ -1,4 +1,4 @@
-"""Distributions that are read from files, as text that needs no file."""
+"""Replacement of fitted distributions with literals."""
 
 from __future__ import annotations
 
@@ -15,9 +15,10 @@ from spn.lang.parse import parse
 
 
 def freeze_distributions(source: Source, resolver: Resolver) -> str:
-    """The canonical text of a model with every ``fit("file", …)`` replaced by the distribution it
-    gives, to the last digit, and a comment above the statement that says what it was fitted to.
-    DataError where a file cannot be read, ModelError for syntax errors.
+    """Return model text with each ``fit(...)`` replaced by its result at full precision.
+
+    A comment above each statement records the fit. Raises DataError for an unreadable file and
+    ModelError for syntax errors.
     """
     file = parse(source)
     unit = "" if any(isinstance(s, ast.UnitsNone) for s in file.statements) else "s"
@@ -31,11 +32,9 @@ def freeze_distributions(source: Source, resolver: Resolver) -> str:
         ]
         notes: list[str] = []
         for call in sorted(calls, key=lambda c: c.span.start, reverse=True):
-            found = resolver.fit(*file_arguments(call))
-            notes.insert(0, f"{' '.join(call.span.text.split())}: {found.description}")
-            text = (
-                text[: call.span.start] + found.distribution.literal(unit) + text[call.span.end :]
-            )
+            fit = resolver.fit(*file_arguments(call))
+            notes.insert(0, f"{' '.join(call.span.text.split())}: {fit.description}")
+            text = text[: call.span.start] + fit.distribution.literal(unit) + text[call.span.end :]
         if notes:
             at = _above(text, statement.span.start)
             text = text[:at] + _comment(notes, at > 0 and text[at - 1] != "\n") + text[at:]
@@ -43,7 +42,7 @@ def freeze_distributions(source: Source, resolver: Resolver) -> str:
 
 
 def _own_parts(statement: ast.Statement) -> list[object]:
-    """The parts of a statement that are not statements in its braces."""
+    """Return the fields of a statement other than its nested blocks."""
     parts = [getattr(statement, f.name) for f in fields(statement)]
     return [
         p for p in parts if not (isinstance(p, tuple) and p and isinstance(p[0], ast.Statement))
@@ -51,9 +50,7 @@ def _own_parts(statement: ast.Statement) -> list[object]:
 
 
 def _above(text: str, start: int) -> int:
-    """Where a comment about a statement goes: above it and its documentation, or right before it
-    where others share its line.
-    """
+    """Return the offset for a comment: above the statement's doc comment, or else inline."""
     at = text.rfind("\n", 0, start) + 1
     if text[at:start].strip():
         return start

@@ -1,6 +1,4 @@
-"""Colours for model texts wherever Pygments is used (Sphinx, MkDocs, LaTeX's minted, the console).
-The only module that knows Pygments.
-"""
+"""Pygments lexer for the model language."""
 
 from __future__ import annotations
 
@@ -41,8 +39,8 @@ CALLED = tuple(
 _UNITS = tuple(u for u in UNITS if u.isalpha())
 
 
-def _words(known: Any, after: str = r"\b") -> Any:
-    return words(tuple(sorted(known)), prefix=r"(?<![\w`])", suffix=after)
+def _words(vocabulary: Any, after: str = r"\b") -> Any:
+    return words(tuple(sorted(vocabulary)), prefix=r"(?<![\w`])", suffix=after)
 
 
 class SpnLexer(RegexLexer):  # type: ignore[misc]  # Pygments has no types

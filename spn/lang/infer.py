@@ -1,4 +1,4 @@
-"""Types of expressions: names are looked up and dimensions computed, before any value is known."""
+"""Name resolution and dimension inference for expressions."""
 
 from __future__ import annotations
 
@@ -17,14 +17,12 @@ from spn.lang import ast
 from spn.lang.keywords import COMBINATORS, FUNCTIONS, MEASURES, REDUCTIONS, quoted
 from spn.lang.lower import Values, lower
 from spn.lang.scope import Kind, Report, Scope, Symbol
-from spn.lang.units import MAX_POWER, UNITS, proposed
+from spn.lang.units import MAX_POWER, UNITS, suggest_unit
 
 
 @dataclass(frozen=True, slots=True)
 class Type:
-    """What an expression is: its dimension, and whether it is a condition (which counts as 0 or 1
-    in arithmetic).
-    """
+    """The dimension of an expression and whether it is Boolean (0 or 1 in arithmetic)."""
 
     dimension: Dimension = NUMBER
     condition: bool = False
@@ -35,8 +33,7 @@ CONDITION = Type(NUMBER, True)
 
 @dataclass(frozen=True, slots=True)
 class Context:
-    """Where an expression stands: may it read markings, may it hold measures, does it go over
-    links? ``what`` and ``hint`` are for messages."""
+    """The constructs allowed at a position, with ``what`` and ``hint`` for messages."""
 
     what: str
     markings: bool = False
@@ -45,8 +42,8 @@ class Context:
     hint: str = "only parameters and numbers can stand here"
 
 
-def spell(dimension: Dimension) -> str:
-    """A dimension as people say it."""
+def describe_dimension(dimension: Dimension) -> str:
+    """Describe a dimension in words."""
     return {
         NUMBER: "a plain number",
         TIME: "a time",
@@ -57,10 +54,10 @@ def spell(dimension: Dimension) -> str:
 
 @dataclass(slots=True)
 class Inference:
-    """Infers the types of expressions against a scope.
+    """Type inference within a scope.
 
-    ``types`` are those of the parameters and measures checked so far, ``works`` the dimensions of
-    the work of distributions.
+    ``types`` holds the types of parameters and measures, and ``works`` the dimensions of
+    distributions.
     """
 
     scope: Scope
@@ -74,7 +71,7 @@ class Inference:
     # --- expressions
 
     def infer(self, node: ast.Expr, where: Context) -> Type | None:
-        """The type of an expression; None where it has an error, which is then reported."""
+        """Return the type of an expression, or report an error and return None."""
         match node:
             case ast.Number():
                 return Type()
@@ -115,73 +112,78 @@ class Inference:
         return None
 
     def question(self, node: ast.Timed | ast.Until | ast.FromTo, where: Context) -> Type | None:
-        """The type of a measure at a time, and of ``time until`` and ``time from``:
-        :mod:`spn.lang.queries` knows them.
-        """
+        """Reject a transient or passage-time query; :mod:`spn.lang.queries` overrides this."""
         help = "it stands in `measure` and `expect` only"
         self.report.error(
             "E0220",
-            f"{short(node)} is a result; {where.what} cannot depend on it",
+            f"{excerpt(node)} is a result; {where.what} cannot depend on it",
             node.span,
             help=help,
         )
         return None
 
-    def quantity(self, node: ast.Expr, due: Dimension, where: Context) -> bool:
-        """Is this a value of the dimension that is due? Reports where it is not."""
-        due = self.dimension(due)
-        found = self.infer(node, where)
-        if found is None:
+    def quantity(self, node: ast.Expr, expected: Dimension, where: Context) -> bool:
+        """Return whether an expression has the expected dimension, reporting it if not."""
+        expected = self.dimension(expected)
+        actual = self.infer(node, where)
+        if actual is None:
             return False
-        if found.dimension == due:
+        if actual.dimension == expected:
             return True
-        self._mismatch(node, found.dimension, due, where)
+        self._mismatch(node, actual.dimension, expected, where)
         return False
 
     def condition(self, node: ast.Expr, where: Context) -> bool:
-        found = self.infer(node, where)
-        if found is None or found.condition:
-            return found is not None
-        help = f"compare it: {node.span.text} > 0" if found.dimension == NUMBER else ""
+        actual = self.infer(node, where)
+        if actual is None or actual.condition:
+            return actual is not None
+        help = f"compare it: {node.span.text} > 0" if actual.dimension == NUMBER else ""
         self.report.error(
             "E0305",
-            f"{where.what}: a condition is due, this is {spell(found.dimension)}",
+            f"{where.what}: a condition is due, this is {describe_dimension(actual.dimension)}",
             node.span,
             help=help,
         )
         return False
 
     def dimension(self, dimension: Dimension) -> Dimension:
-        """The dimension as this file has it: with ``units none`` everything is a number."""
+        """Return ``dimension``, or the dimensionless one under ``units none``."""
         return NUMBER if self.scope.unitless else dimension
 
-    def _mismatch(self, node: ast.Expr, found: Dimension, due: Dimension, where: Context) -> None:
+    def _mismatch(
+        self, node: ast.Expr, actual: Dimension, expected: Dimension, where: Context
+    ) -> None:
         text = node.span.text
-        if found == NUMBER and not self.scope.unitless:
-            example = proposed(
-                due, text if isinstance(node, ast.Number | ast.Name) else f"({text})"
+        if actual == NUMBER and not self.scope.unitless:
+            example = suggest_unit(
+                expected, text if isinstance(node, ast.Number | ast.Name) else f"({text})"
             )
             self.report.error(
                 "E0301",
-                f"{where.what}: the unit is missing, {spell(due)} is due",
+                f"{where.what}: the unit is missing, {describe_dimension(expected)} is due",
                 node.span,
                 help=f"write {example}",
             )
             return
         help = ""
-        if isinstance(node, ast.Binary) and node.op is BinaryOp.DIV and found * TIME * TIME == due:
+        if (
+            isinstance(node, ast.Binary)
+            and node.op is BinaryOp.DIV
+            and actual * TIME * TIME == expected
+        ):
             help = (
                 "`/` binds to the left, so that a / 10 Gbit/s is (a / 10 Gbit) / s: write a / "
                 "(10 Gbit/s)"
             )
-        elif found == due * TIME and due != NUMBER and not isinstance(node, ast.Binary):
+        elif actual == expected * TIME and expected != NUMBER and not isinstance(node, ast.Binary):
             help = f"write {text}/s"
-        elif found * due == NUMBER:
+        elif actual * expected == NUMBER:
             help = f"write 1 / ({text})"
-        label = f"this is {spell(found)}"
+        label = f"this is {describe_dimension(actual)}"
         self.report.error(
             "E0303",
-            f"{where.what}: {spell(due)} is due, found {spell(found)}",
+            f"{where.what}: {describe_dimension(expected)} is due, found "
+            f"{describe_dimension(actual)}",
             node.span,
             label=label,
             help=help,
@@ -232,7 +234,7 @@ class Inference:
         return self.types.get(name.text)
 
     def _path(self, name: ast.Name, where: Context) -> None:
-        """The error for ``w[2].idle`` where a value is due."""
+        """Report a path such as ``w[2].idle`` that is used as a value."""
         help = "instances have places, transitions and links"
         for kind, how in (
             (Kind.PLACE, "#{0} is its marking"),
@@ -244,9 +246,7 @@ class Inference:
 
     @contextmanager
     def indexed(self, ranges: Sequence[ast.Range | ast.Expr]) -> Iterator[None]:
-        """Check ranges such as ``i in 1..n``; inside, their variables have values. Other indices
-        are numbers.
-        """
+        """Check indices, and keep their range variables in scope within the block."""
         names = [r.variable.text for r in ranges if isinstance(r, ast.Range)]
         before = {n: (self.scope.values.get(n), self.types.get(n)) for n in names}
         for r in ranges:
@@ -298,8 +298,8 @@ class Inference:
         with self.indexed(node.ranges):
             if name in ("all", "any"):
                 return CONDITION if self.condition(node.body, where) else None
-            found = self.infer(node.body, where)
-        return as_number(found) if name in REDUCTIONS else None
+            actual = self.infer(node.body, where)
+        return as_number(actual) if name in REDUCTIONS else None
 
     def _marking(self, node: ast.Marking, where: Context) -> Type | None:
         if where.markings:
@@ -337,7 +337,10 @@ class Inference:
         return Type() if node.op is BinaryOp.IDIV else CONDITION
 
     def two_sides(self, node: ast.Binary, left: Dimension, right: Dimension) -> None:
-        notes = [f"{short(node.left)} is {spell(left)}", f"{short(node.right)} is {spell(right)}"]
+        notes = [
+            f"{excerpt(node.left)} is {describe_dimension(left)}",
+            f"{excerpt(node.right)} is {describe_dimension(right)}",
+        ]
         bare = next(
             (
                 side
@@ -346,8 +349,8 @@ class Inference:
             ),
             None,
         )
-        due = right if bare is node.left else left
-        help = f"write {proposed(due, bare.span.text)}" if bare is not None else ""
+        expected = right if bare is node.left else left
+        help = f"write {suggest_unit(expected, bare.span.text)}" if bare is not None else ""
         self.report.error(
             "E0302", f"`{node.op}` joins two dimensions", node.span, notes=notes, help=help
         )
@@ -356,7 +359,7 @@ class Inference:
         if exponent.dimension != NUMBER:
             self.report.error(
                 "E0303",
-                f"an exponent is a plain number, this is {spell(exponent.dimension)}",
+                f"an exponent is a plain number, this is {describe_dimension(exponent.dimension)}",
                 node.right.span,
             )
             return None
@@ -366,20 +369,21 @@ class Inference:
         if power is None or abs(power) > MAX_POWER:
             limits = f"a literal number from -{MAX_POWER} to {MAX_POWER}"
             message = (
-                f"{short(node.left)} is {spell(base.dimension)}; its exponent must be {limits}"
+                f"{excerpt(node.left)} is {describe_dimension(base.dimension)}; its exponent "
+                f"must be {limits}"
             )
             self.report.error("E0303", message, node.right.span)
             return None
         return Type(base.dimension**power)
 
     def _conditional(self, node: ast.Conditional, where: Context) -> Type | None:
-        good = self.condition(node.test, where)
+        valid = self.condition(node.test, where)
         then, otherwise = self.infer(node.then, where), self.infer(node.otherwise, where)
-        if then is None or otherwise is None or not good:
+        if then is None or otherwise is None or not valid:
             return None
         if then.dimension != otherwise.dimension:
             notes = [
-                f"{short(n)} is {spell(t.dimension)}"
+                f"{excerpt(n)} is {describe_dimension(t.dimension)}"
                 for n, t in ((node.then, then), (node.otherwise, otherwise))
             ]
             self.report.error(
@@ -406,17 +410,17 @@ class Inference:
             )
             self.report.error("E0207", f"{name}(…) takes plain values here", node.span, help=what)
             return None
-        found = [self.infer(a.value, where) for a in node.arguments]
-        most = len(found) if name in ("min", "max") else 1
-        if not 1 <= len(found) <= most:
+        actual = [self.infer(a.value, where) for a in node.arguments]
+        most = len(actual) if name in ("min", "max") else 1
+        if not 1 <= len(actual) <= most:
             self.report.error(
                 "E0207",
                 f"{name}(…) takes {'at least ' if name in ('min', 'max') else ''}one value",
                 node.span,
             )
             return None
-        types = [t for t in found if t is not None]
-        return self._function(node, types) if len(types) == len(found) else None
+        types = [t for t in actual if t is not None]
+        return self._function(node, types) if len(types) == len(actual) else None
 
     def _function(self, node: ast.Call, types: Sequence[Type]) -> Type | None:
         name, first = node.function.text, types[0].dimension
@@ -426,7 +430,7 @@ class Inference:
             if all(t.dimension == first for t in types):
                 return Type(first)
             notes = [
-                f"{short(a.value)} is {spell(t.dimension)}"
+                f"{excerpt(a.value)} is {describe_dimension(t.dimension)}"
                 for a, t in zip(node.arguments, types, strict=True)
             ]
             self.report.error(
@@ -435,10 +439,10 @@ class Inference:
             return None
         if first == NUMBER:
             return Type()
-        help = f"divide by a unit: {name}(x / {proposed(first, '1')})"
+        help = f"divide by a unit: {name}(x / {suggest_unit(first, '1')})"
         self.report.error(
             "E0303",
-            f"{name}(…) takes a plain number, this is {spell(first)}",
+            f"{name}(…) takes a plain number, this is {describe_dimension(first)}",
             node.arguments[0].span,
             help=help,
         )
@@ -494,13 +498,13 @@ class Inference:
 
     def _average(self, node: ast.Call, argument: ast.Argument) -> Type | None:
         inside = Context(f"the inside of {node.function.text}(…)", markings=True)
-        known = argument.given is None or self.scope.use(
+        resolved = argument.given is None or self.scope.use(
             Kind.TRANSITION, argument.given, self.report
         )
         if node.function.text == "P":
-            return Type() if self.condition(argument.value, inside) and known else None
-        found = self.infer(argument.value, inside)
-        return as_number(found) if known else None
+            return Type() if self.condition(argument.value, inside) and resolved else None
+        actual = self.infer(argument.value, inside)
+        return as_number(actual) if resolved else None
 
     def _of_node(self, node: ast.Call, argument: ast.Argument) -> Type | None:
         name, target = node.function.text, argument.value
@@ -570,18 +574,18 @@ ALIASES = {
 }
 
 
-def as_number(found: Type | None) -> Type | None:
-    return None if found is None else Type(found.dimension)
+def as_number(actual: Type | None) -> Type | None:
+    return None if actual is None else Type(actual.dimension)
 
 
-def short(node: ast.Expr) -> str:
-    """The source text of an expression, cut where it is long."""
+def excerpt(node: ast.Expr) -> str:
+    """Return the source text of an expression, truncated if long."""
     text = " ".join(node.span.text.split())
     return text if len(text) <= 40 else text[:37] + "…"
 
 
 def _literal(node: ast.Expr) -> Fraction | None:
-    """The exact value of an expression of literal numbers, or None."""
+    """Return the exact value of an expression of literals, or None."""
     stack: list[ast.Expr] = [node]
     while stack:
         top = stack.pop()
@@ -589,7 +593,9 @@ def _literal(node: ast.Expr) -> Fraction | None:
             return None
         stack.extend(ast.children(top))
     try:
-        found = fold(lower(node, Values()))
+        folded = fold(lower(node, Values()))
     except ArithmeticError:
         return None
-    return found.value if isinstance(found, Number) and isinstance(found.value, Fraction) else None
+    return (
+        folded.value if isinstance(folded, Number) and isinstance(folded.value, Fraction) else None
+    )

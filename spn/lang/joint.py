@@ -1,9 +1,10 @@
-"""Joint distributions in the language: ``dist step = joint("steps.csv")``, then ``~ step.forward``.
+"""Type checking of joint distributions, such as ``dist step = joint("steps.csv")``.
 
-A name declared so is a row of its own (see :mod:`spn.core.distributions.joint`), and so is another
-name for the same table: ``dist other = step``, or the parameter of a component, which every
-instance has its own of. In the checker's table of works, ``"step."`` stands for the columns of a
-table that are not listed (None: all are), ``"step.forward"`` for one of them.
+Each declared name samples its own row (:mod:`spn.core.distributions.joint`). So does an alias such
+as ``dist other = step``, and each instance that receives the table as an argument.
+
+In ``Inference.works``, ``"step.forward"`` holds the dimension of one column. ``"step."`` holds that
+of unlisted columns, or None if all columns are listed.
 """
 
 from __future__ import annotations
@@ -13,8 +14,8 @@ from collections.abc import Iterator, Mapping
 from spn.core.errors import closest_match
 from spn.core.expr.dimensions import DATA, TIME, Dimension
 from spn.lang import ast
-from spn.lang.distribution_files import agreed, check_file
-from spn.lang.infer import Context, Inference, spell
+from spn.lang.distribution_files import check_file, unify_dimensions
+from spn.lang.infer import Context, Inference, describe_dimension
 from spn.lang.keywords import quoted
 from spn.lang.scope import Kind
 
@@ -22,14 +23,14 @@ TABLE = "joint"
 
 
 def is_table(inference: Inference, node: ast.Expr) -> bool:
-    """Does an expression stand for a table, not for a distribution?"""
+    """Return whether an expression denotes a joint table."""
     if isinstance(node, ast.Call):
         return node.function.text == TABLE
     return isinstance(node, ast.Name) and not node.path and f"{node.text}." in inference.works
 
 
 def from_file(node: ast.Call) -> bool:
-    """Is a table read from a file, rather than listed?"""
+    """Return whether a table is read from a file rather than written inline."""
     return not node.arguments or node.arguments[0].name is None
 
 
@@ -37,30 +38,28 @@ def from_file(node: ast.Call) -> bool:
 
 
 def declare(inference: Inference, name: str, node: ast.Expr) -> None:
-    """Check a table that gets a name, and enter its columns."""
+    """Check a table declaration and register its columns."""
     for column, work in columns(inference, node).items():
         inference.works.setdefault(f"{name}.{column}", work)
 
 
 def columns(inference: Inference, node: ast.Expr) -> Mapping[str, Dimension | None]:
-    """The dimension of the work of every column of a table; under "" that of those that are not
-    listed, None where all are.
-    """
+    """Return the dimension of each column, with the key "" for unlisted columns."""
     if isinstance(node, ast.Name):
         inference.scope.value(node, inference.report)
-        return known(inference.works, node.text)
+        return declared_columns(inference.works, node.text)
     assert isinstance(node, ast.Call)
     if from_file(node):
         check_file(inference, node)
         return {"": inference.dimension(TIME)}
-    found: dict[str, Dimension | None] = {"": None}
+    dimensions: dict[str, Dimension | None] = {"": None}
     for a in node.arguments:
         if (
             a.name is None
             or a.weight is not None
             or a.given is not None
             or not isinstance(a.value, ast.ListOf)
-            or a.name.text in found
+            or a.name.text in dimensions
         ):
             inference.report.error(
                 "E0207",
@@ -69,39 +68,43 @@ def columns(inference: Inference, node: ast.Expr) -> Mapping[str, Dimension | No
                 a.span,
             )
             continue
-        found[a.name.text] = _column_of(inference, a.name.text, a.value)
-    return found
+        dimensions[a.name.text] = _column_of(inference, a.name.text, a.value)
+    return dimensions
 
 
 def _column_of(inference: Inference, name: str, values: ast.ListOf) -> Dimension | None:
-    """The dimension of a listed column: what its first value says; bare zeros say nothing."""
-    where, due = Context(f"column {quoted(name)} of {TABLE}(…)"), None
+    """Infer the dimension of an inline column from its first value that is not a bare 0."""
+    where, expected = Context(f"column {quoted(name)} of {TABLE}(…)"), None
     for value in values.items:
-        if due is not None:
+        if expected is not None:
             if not (isinstance(value, ast.Number) and value.value == 0):
-                inference.quantity(value, due, where)
+                inference.quantity(value, expected, where)
         elif (
             not (isinstance(value, ast.Number) and value.value == 0)
-            and (found := inference.infer(value, where)) is not None
+            and (inferred := inference.infer(value, where)) is not None
         ):
-            due = found.dimension
-            if due not in (inference.dimension(TIME), inference.dimension(DATA)):
-                message = f"{where.what}: a time or a size is due, found {spell(due)}"
+            expected = inferred.dimension
+            if expected not in (inference.dimension(TIME), inference.dimension(DATA)):
+                message = (
+                    f"{where.what}: a time or a size is due, found {describe_dimension(expected)}"
+                )
                 inference.report.error(
                     "E0303", message, value.span, help="write the unit: 3 ms, or 4 MB"
                 )
-    return due
+    return expected
 
 
-def known(works: Mapping[str, Dimension | None], name: str) -> dict[str, Dimension | None]:
-    """The columns of a table by its name, as far as the checker knows them."""
+def declared_columns(
+    works: Mapping[str, Dimension | None], name: str
+) -> dict[str, Dimension | None]:
+    """Return the registered column dimensions of a named table."""
     return {k.removeprefix(f"{name}."): v for k, v in works.items() if k.startswith(f"{name}.")}
 
 
 def column(
-    inference: Inference, node: ast.Name, due: Dimension | None, where: Context
+    inference: Inference, node: ast.Name, expected: Dimension | None, where: Context
 ) -> Dimension | None:
-    """The dimension of the work of ``step.forward``."""
+    """Check a column reference such as ``step.forward`` and return its dimension."""
     table = ast.Name(node.path[0].text, node.path[0].span)
     if inference.scope.value(table, inference.report) is None:
         return None
@@ -113,26 +116,26 @@ def column(
             help="write TABLE.COLUMN",
         )
         return None
-    name, listed = node.path[1].text, known(inference.works, table.text)
+    name, listed = node.path[1].text, declared_columns(inference.works, table.text)
     if table.text in inference.works:
         _no_table(inference, table)
         return None
-    if "" not in listed:  # the parameter of a component: what that is given must have this column
-        work = agreed(inference, listed.get(name), due, node, where)
+    if "" not in listed:  # a component parameter: require this column of its argument
+        work = unify_dimensions(inference, listed.get(name), expected, node, where)
         inference.works[f"{table.text}.{name}"] = work
         return work
     if name not in listed and listed[""] is None:
         _no_column(inference, name, [c for c in listed if c], table.text, node)
         return None
-    return agreed(inference, listed.get(name, listed[""]), due, node, where)
+    return unify_dimensions(inference, listed.get(name, listed[""]), expected, node, where)
 
 
-def given(
+def check_argument(
     inference: Inference, node: ast.Expr, needed: Mapping[str, Dimension | None], where: Context
 ) -> None:
-    """Check a table that is given to a component, which draws from the columns ``needed``."""
-    if isinstance(node, ast.Name) and _is_given(inference, node):
-        # handed on: what it is given there must have these columns
+    """Check that a table passed to a component has the ``needed`` columns."""
+    if isinstance(node, ast.Name) and _is_parameter(inference, node):
+        # A forwarded parameter inherits the required columns.
         if inference.scope.value(node, inference.report) is not None:
             inference.works.update(
                 {
@@ -147,18 +150,16 @@ def given(
             "E0416", f"{where.what}: a table of recorded steps is due", node.span, help=help
         )
         return
-    found = columns(inference, node)
-    for name, due in needed.items():
-        if name not in found and found[""] is None:
-            _no_column(inference, name, [c for c in found if c], node.span.text, node)
+    dimensions = columns(inference, node)
+    for name, expected in needed.items():
+        if name not in dimensions and dimensions[""] is None:
+            _no_column(inference, name, [c for c in dimensions if c], node.span.text, node)
         else:
-            agreed(inference, found.get(name, found[""]), due, node, where)
+            unify_dimensions(inference, dimensions.get(name, dimensions[""]), expected, node, where)
 
 
-def _is_given(inference: Inference, name: ast.Name) -> bool:
-    """Is a name that of a parameter of the component around, of which nothing is known but what is
-    drawn from it?
-    """
+def _is_parameter(inference: Inference, name: ast.Name) -> bool:
+    """Return whether a name is a component parameter whose type is inferred from use."""
     symbol = inference.scope.values.get(name.text)
     known_distribution = name.text in inference.works or f"{name.text}." in inference.works
     return (
@@ -166,8 +167,8 @@ def _is_given(inference: Inference, name: ast.Name) -> bool:
     )
 
 
-def misplaced(inference: Inference, node: ast.Call) -> None:
-    """The error for a table where a distribution is due."""
+def report_table_call(inference: Inference, node: ast.Call) -> None:
+    """Report a ``joint(...)`` call that is used as a single distribution."""
     columns(inference, node)
     help = f'write dist step = {TABLE}("steps.csv"), then ~ step.forward'
     inference.report.error(
@@ -178,10 +179,10 @@ def misplaced(inference: Inference, node: ast.Call) -> None:
     )
 
 
-def whole(inference: Inference, name: ast.Name) -> None:
-    """The error for the name of a table where a distribution is due."""
-    found = next((c for c in known(inference.works, name.text) if c), "COLUMN")
-    help = f"name the column: {quoted(name.text)}.{quoted(found)}"
+def report_table_name(inference: Inference, name: ast.Name) -> None:
+    """Report a table name that is used without a column."""
+    example = next((c for c in declared_columns(inference.works, name.text) if c), "COLUMN")
+    help = f"name the column: {quoted(name.text)}.{quoted(example)}"
     inference.report.error(
         "E0416",
         f"{quoted(name.text)} is a table of several distributions, here one is due",
@@ -197,22 +198,24 @@ def _no_table(inference: Inference, name: ast.Name) -> None:
     )
 
 
-def _no_column(inference: Inference, name: str, has: list[str], table: str, node: ast.Expr) -> None:
+def _no_column(
+    inference: Inference, name: str, available: list[str], table: str, node: ast.Expr
+) -> None:
     inference.report.error(
         "E0416",
         f"{quoted(table)} has no column {quoted(name)}",
         node.span,
-        help=column_help(name, has),
+        help=column_help(name, available),
     )
 
 
-def column_help(name: str, has: list[str]) -> str:
-    """What to write instead of a column that does not exist."""
-    near = closest_match(name, has)
-    listed = ", ".join(map(quoted, has[:20])) + (" …" if len(has) > 20 else "")
-    return f"did you mean {quoted(near)}?" if near else f"it has {listed}" if has else ""
+def column_help(name: str, available: list[str]) -> str:
+    """Suggest alternatives to an unknown column."""
+    near = closest_match(name, available)
+    listed = ", ".join(map(quoted, available[:20])) + (" …" if len(available) > 20 else "")
+    return f"did you mean {quoted(near)}?" if near else f"it has {listed}" if available else ""
 
 
-def asked(works: Mapping[str, Dimension | None], name: str) -> Iterator[str]:
-    """The columns that a component draws from a table that it is given under this name."""
-    return (c for c in known(works, name) if c)
+def required_columns(works: Mapping[str, Dimension | None], name: str) -> Iterator[str]:
+    """Return the columns that a component uses from a table parameter."""
+    return (c for c in declared_columns(works, name) if c)

@@ -1,4 +1,4 @@
-"""The words of the language: what is reserved, what begins a statement, what stands where."""
+"""Reserved and contextual keywords of the model language."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ AFTER_ARCS = (
 CONTEXTUAL = (
     TIMED_ONLY
     | TRANSFER_ONLY
-    | frozenset(  # keywords in places, names elsewhere
+    | frozenset(  # keywords only in certain positions
         {
             "none",
             "capacity",
@@ -71,6 +71,6 @@ _PATH = re.compile(r"[^\W\d]\w*(?:\[[^\]`\n]*\])?(?:\.[^\W\d]\w*(?:\[[^\]`\n]*\]
 
 
 def quoted(name: str) -> str:
-    """A name as it is written in a model: in backquotes where it could not stand bare."""
+    """Put a name in backquotes if it is reserved or is not an identifier or path."""
     bare = (name.isidentifier() or _PATH.match(name)) and name not in RESERVED
     return name if bare else f"`{name}`"

@@ -1,6 +1,4 @@
-"""Imports: the files that a file takes components from, each read once, and the cycles and clashes
-there can be.
-"""
+"""Loading of imported files, with detection of cycles and name clashes."""
 
 from __future__ import annotations
 
@@ -13,53 +11,49 @@ from spn.core.source import Source, Span, position
 from spn.lang import ast
 from spn.lang.keywords import quoted
 from spn.lang.parse import parse
-from spn.lang.scope import Home, Report, declare
+from spn.lang.scope import Module, Report, declare
 
 MAX_IMPORTS = 200  # files
 
 
 class Reader(Protocol):
-    """What reads the files of imports."""
+    """Loader of imported files."""
 
     def library(self, file: str, importer: Source) -> Source:
-        """The text of a file named as in an import; equal names mean the same file. SpnError where
-        there is none.
-        """
+        """Load an import or raise SpnError. Sources with equal names must be the same file."""
 
 
 @dataclass(slots=True)
 class Libraries:
-    """The files read so far, by name, those that others import before them; ``way`` leads from the
-    model to the file being read.
-    """
+    """Cache of loaded files, with the stack of imports in progress."""
 
     reader: Reader | None
     report: Report
-    homes: dict[str, Home] = field(default_factory=dict)
-    way: list[tuple[str, Span | None]] = field(default_factory=list)
+    homes: dict[str, Module] = field(default_factory=dict)
+    import_stack: list[tuple[str, Span | None]] = field(default_factory=list)
 
-    def home(self, file: ast.File, importing: Span | None = None) -> Home:
-        """A file with its names, the files that it imports read first."""
-        self.way.append((file.source.name, importing))
-        found: dict[str, Home] = {}
-        places: dict[str, ast.Import] = {}
+    def home(self, file: ast.File, importing: Span | None = None) -> Module:
+        """Load the imports of a file and declare its names."""
+        self.import_stack.append((file.source.name, importing))
+        imported: dict[str, Module] = {}
+        aliases: dict[str, ast.Import] = {}
         for statement in file.statements:
-            if isinstance(statement, ast.Import) and self._is_new(statement, places):
+            if isinstance(statement, ast.Import) and self._is_new(statement, aliases):
                 library = self._read(statement)
                 if library is not None:
-                    found[statement.name.text] = library
-        self.way.pop()
-        scope = declare(file, self.report, found)
-        for alias, library in found.items():
-            self._units(places[alias], scope.unitless, library)
+                    imported[statement.name.text] = library
+        self.import_stack.pop()
+        scope = declare(file, self.report, imported)
+        for alias, library in imported.items():
+            self._units(aliases[alias], scope.unitless, library)
         assert scope.file is not None
         return scope.file
 
-    def _is_new(self, statement: ast.Import, places: dict[str, ast.Import]) -> bool:
-        earlier = places.setdefault(statement.name.text, statement)
+    def _is_new(self, statement: ast.Import, aliases: dict[str, ast.Import]) -> bool:
+        earlier = aliases.setdefault(statement.name.text, statement)
         if earlier is statement:
             return True
-        notes = [f'{_place(earlier.span)} imports "{earlier.file.value}" under that name']
+        notes = [f'{_location(earlier.span)} imports "{earlier.file.value}" under that name']
         name = quoted(statement.name.text)
         self.report.error(
             "E0234",
@@ -70,11 +64,11 @@ class Libraries:
         )
         return False
 
-    def _read(self, statement: ast.Import) -> Home | None:
+    def _read(self, statement: ast.Import) -> Module | None:
         source = self._source(statement)
         if source is None:
             return None
-        if any(name == source.name for name, _ in self.way):
+        if any(name == source.name for name, _ in self.import_stack):
             self._cycle(statement, source)
             return None
         if source.name not in self.homes:
@@ -93,7 +87,7 @@ class Libraries:
                 "E0234", "this text has no folder to import from", span, help="load it from a file"
             )
             return None
-        if len(self.homes) + len(self.way) > MAX_IMPORTS:
+        if len(self.homes) + len(self.import_stack) > MAX_IMPORTS:
             self.report.error("E0234", f"more than {MAX_IMPORTS} files are imported", span)
             return None
         try:
@@ -104,13 +98,14 @@ class Libraries:
             return None
 
     def _cycle(self, statement: ast.Import, source: Source) -> None:
-        start = next(i for i, (name, _) in enumerate(self.way) if name == source.name)
-        round_ = [name for name, _ in self.way[start:]] + [source.name]
-        spans = [span for _, span in self.way[start + 1 :] if span is not None]
+        start = next(i for i, (name, _) in enumerate(self.import_stack) if name == source.name)
+        cycle = [name for name, _ in self.import_stack[start:]] + [source.name]
+        spans = [span for _, span in self.import_stack[start + 1 :] if span is not None]
         notes = [
-            f"{_place(span)} imports {into}" for span, into in zip(spans, round_[1:], strict=False)
+            f"{_location(span)} imports {into}"
+            for span, into in zip(spans, cycle[1:], strict=False)
         ]
-        message = f"{source.name} imports itself: {' -> '.join(round_)}"
+        message = f"{source.name} imports itself: {' -> '.join(cycle)}"
         self.report.error(
             "E0234",
             message,
@@ -119,7 +114,7 @@ class Libraries:
             notes=notes,
         )
 
-    def _units(self, statement: ast.Import, unitless: bool, library: Home) -> None:
+    def _units(self, statement: ast.Import, unitless: bool, library: Module) -> None:
         if library.scope.unitless != unitless:
             one, other = (
                 ("this file", library.file.source.name)
@@ -132,14 +127,14 @@ class Libraries:
             )
 
 
-def _place(span: Span) -> str:
+def _location(span: Span) -> str:
     return f"{span.source.name}:{position(span.source, span.start).line}"
 
 
-def inner_homes(home: Home) -> Iterator[Home]:
-    """The files that a file imports, directly or not, those that others import before them."""
+def transitive_imports(home: Module) -> Iterator[Module]:
+    """Yield the transitive imports of a file, dependencies first."""
     seen: set[int] = set()
-    stack: list[tuple[Home, bool]] = [(home, False)]
+    stack: list[tuple[Module, bool]] = [(home, False)]
     while stack:
         top, ready = stack.pop()
         if ready:

@@ -1,6 +1,4 @@
-"""Checked expressions to trees of numbers and markings, in base units, with the values of
-parameters put in.
-"""
+"""Lowering of checked syntax trees to core expressions in base units."""
 
 from __future__ import annotations
 
@@ -43,20 +41,20 @@ LARGEST = 10**300
 MAX_BITS = 4096  # of numerator and denominator; a longer constant is rounded to a float
 
 
-class Missing(Exception):
+class EvaluationError(Exception):
     """A value that an expression needs could not be computed; the reason is already reported."""
 
 
 @dataclass(slots=True)
 class Values:
-    """What names stand for: parameters for numbers, measures for their bodies."""
+    """The values of parameters and the bodies of measures, by name."""
 
     numbers: dict[str, Exact] = field(default_factory=dict)
     bodies: dict[str, Node] = field(default_factory=dict)
 
 
 def lower(node: ast.Expr, values: Values) -> Node:
-    """The tree of an expression that :mod:`spn.lang.infer` found right."""
+    """Convert a type-checked expression, substituting parameters and measures."""
     match node:
         case ast.Number(value=value, span=span):
             return Number(value, span=span)
@@ -67,7 +65,7 @@ def lower(node: ast.Expr, values: Values) -> Node:
         case ast.Quantity(value=value, unit=unit, span=span):
             return Number(value * UNITS[unit.text][1], span=span)
         case ast.Name():
-            return _named(node, values)
+            return _lower_name(node, values)
         case ast.Marking(place=place, span=span):
             return Tokens(place.text, span=span)
         case ast.Unary(op=op, operand=operand, span=span):
@@ -81,37 +79,37 @@ def lower(node: ast.Expr, values: Values) -> Node:
         case ast.Call():
             return _call(node, values)
         case ast.Timed(measure=measure, start=start, end=end, total=total, span=span):
-            asked = _call(measure, values)
-            assert isinstance(asked, Average | Throughput)
+            query = _call(measure, values)
+            assert isinstance(query, Average | Throughput)
             return Horizon(
-                asked,
-                None if start is None else _exactly(start, values),
-                _exactly(end, values),
+                query,
+                None if start is None else _query_constant(start, values),
+                _query_constant(end, values),
                 total,
                 span=span,
             )
-    raise Missing
+    raise EvaluationError
 
 
-def _named(name: ast.Name, values: Values) -> Node:
+def _lower_name(name: ast.Name, values: Values) -> Node:
     if name.text in UNITS and not name.in_quotes:
         return Number(UNITS[name.text][1], span=name.span)
     if name.text in values.numbers:
         return Number(values.numbers[name.text], span=name.span)
     if name.text in values.bodies:
         return values.bodies[name.text]
-    raise Missing
+    raise EvaluationError
 
 
 def _call(node: ast.Call, values: Values) -> Node:
     first = node.arguments[0]
     match node.function.text:
         case "P" | "E" if isinstance(first.value, ast.Until | ast.FromTo):
-            return _waiting(node, first.value, None, values)
+            return _lower_passage(node, first.value, None, values)
         case "quantile":
-            level, second = _exactly(first.value, values), node.arguments[1]
+            level, second = _query_constant(first.value, values), node.arguments[1]
             if isinstance(second.value, ast.Until | ast.FromTo):
-                return _waiting(node, second.value, level, values)
+                return _lower_passage(node, second.value, level, values)
             return Quantile(
                 level,
                 fold(lower(second.value, values)),
@@ -119,8 +117,8 @@ def _call(node: ast.Call, values: Values) -> Node:
                 span=node.span,
             )
         case "P" | "E":
-            given = first.given.text if first.given else None
-            return Average(fold(lower(first.value, values)), given, span=node.span)
+            transition = first.given.text if first.given else None
+            return Average(fold(lower(first.value, values)), transition, span=node.span)
         case "throughput":
             return Throughput(_target(first), span=node.span)
         case "utilisation":
@@ -135,26 +133,24 @@ def _call(node: ast.Call, values: Values) -> Node:
             )
 
 
-def _waiting(
+def _lower_passage(
     node: ast.Call, time: ast.Until | ast.FromTo, level: Exact | None, values: Values
 ) -> Node:
-    """The mean, the probability or a quantile of a time until, or from one transition to
-    another.
-    """
-    within = None if time.bound is None else _exactly(time.bound, values)
+    """Lower the mean, probability or quantile of a passage time or token delay."""
+    within = None if time.bound is None else _query_constant(time.bound, values)
     if isinstance(time, ast.FromTo):
-        asked: Node = Delay(time.first.text, time.second.text, level, within, span=node.span)
+        query: Node = Delay(time.first.text, time.second.text, level, within, span=node.span)
     else:
-        asked = Passage(fold(lower(time.condition, values)), within, level, span=node.span)
-    return Binary(BinaryOp.SUB, ONE, asked, span=node.span) if time.op is BinaryOp.GT else asked
+        query = Passage(fold(lower(time.condition, values)), within, level, span=node.span)
+    return Binary(BinaryOp.SUB, ONE, query, span=node.span) if time.op is BinaryOp.GT else query
 
 
-def _exactly(node: ast.Expr, values: Values) -> Exact:
-    """The value of a constant inside a question."""
-    found = fold(lower(node, values))
-    if not isinstance(found, Number):
+def _query_constant(node: ast.Expr, values: Values) -> Exact:
+    """Evaluate a constant argument of a query."""
+    tree = fold(lower(node, values))
+    if not isinstance(tree, Number):
         raise UndefinedError("not a constant")
-    return shortened(found.value)
+    return limit_precision(tree.value)
 
 
 def _target(argument: ast.Argument) -> str:
@@ -162,24 +158,20 @@ def _target(argument: ast.Argument) -> str:
     return argument.value.text
 
 
-def folded(node: ast.Expr, values: Values, report: Report, what: str) -> Node:
-    """The tree with constants reduced; a constant part that is undefined or out of range is an
-    error, then :class:`Missing`.
-    """
+def lower_and_fold(node: ast.Expr, values: Values, report: Report, what: str) -> Node:
+    """Lower and fold an expression; report invalid constants and raise :class:`EvaluationError`."""
     try:
         tree = fold(lower(node, values))
     except ArithmeticError:
         report.error("E0408", f"{what} is out of range", node.span)
-        raise Missing from None
-    if not finite(tree, node.span, report, what):
-        raise Missing
+        raise EvaluationError from None
+    if not check_constants(tree, node.span, report, what):
+        raise EvaluationError
     return tree
 
 
-def finite(tree: Node, span: Span, report: Report, what: str) -> bool:
-    """Is every constant part of a folded tree a number that an engine can hold? Reports the first
-    that is not.
-    """
+def check_constants(tree: Node, span: Span, report: Report, what: str) -> bool:
+    """Return whether all constants are defined and in range, reporting the first that is not."""
     stack = [tree]
     while stack:
         node = stack.pop()
@@ -187,7 +179,7 @@ def finite(tree: Node, span: Span, report: Report, what: str) -> bool:
         problem = (
             _problem(node)
             if isinstance(node, Number)
-            else _undefined(node)
+            else _evaluation_problem(node)
             if children(node)
             else ""
         )
@@ -198,7 +190,7 @@ def finite(tree: Node, span: Span, report: Report, what: str) -> bool:
     return True
 
 
-def _undefined(node: Node) -> str:
+def _evaluation_problem(node: Node) -> str:
     if not all(isinstance(c, Number) for c in children(node)):
         return ""
     try:
@@ -225,16 +217,16 @@ def _problem(number: Number) -> str:
 
 
 def constant(node: ast.Expr, values: Values, report: Report, what: str) -> Exact:
-    """The value of an expression without markings."""
-    tree = folded(node, values, report, what)
+    """Evaluate an expression that does not depend on the marking."""
+    tree = lower_and_fold(node, values, report, what)
     if not isinstance(tree, Number):
         report.error("E0408", f"{what} is no constant", node.span)
-        raise Missing
-    return shortened(tree.value)
+        raise EvaluationError
+    return limit_precision(tree.value)
 
 
-def shortened(value: Exact) -> Exact:
-    """The value, as a float where its exact form has grown beyond use."""
+def limit_precision(value: Exact) -> Exact:
+    """Round a fraction to a float if it exceeds ``MAX_BITS``."""
     long = (
         isinstance(value, Fraction)
         and max(value.numerator.bit_length(), value.denominator.bit_length()) > MAX_BITS

@@ -1,6 +1,4 @@
-"""A net as model text, for nets that come from no text: built in Python, or read from another
-format.
-"""
+"""Conversion of a net to model source."""
 
 from __future__ import annotations
 
@@ -25,22 +23,23 @@ from spn.core.source import Source, Span
 from spn.lang import ast
 from spn.lang.joint import TABLE
 from spn.lang.parse import parse_constant
-from spn.lang.write import decimal, written
+from spn.lang.write import decimal, format_file
 
 _NOWHERE = Source("net", "")
 _SPAN = Span(_NOWHERE, 0, 0)
 
 
 def net_text(net: Net) -> str:
-    """The canonical text of a net, in base units under ``units none``. It loads to an equal net,
-    provided that the arcs of every transition list outputs last, as the language does.
+    """Format a net as a model file in base units, with ``units none``.
+
+    Loading the text gives an equal net if every transition lists its output arcs last.
     """
     statements: list[ast.Statement] = [ast.UnitsNone(span=_SPAN)]
     statements += [_table(row) for row in rows(net)]
     statements += [_link(link) for link in net.links]
     statements += [_place(p) for p in net.places]
     statements += [_transition(t) for t in net.transitions]
-    return written(ast.File(source=Source(net.name or "net", ""), statements=tuple(statements)))
+    return format_file(ast.File(source=Source(net.name or "net", ""), statements=tuple(statements)))
 
 
 def _name(text: str) -> ast.Name:
@@ -52,7 +51,7 @@ def _value(value: Exact) -> ast.Expr:
 
 
 def _table(row: JointDraw) -> ast.Dist:
-    """The table of a joint distribution, of its columns in use."""
+    """Declare a joint table with the columns that are in use."""
     listed = (
         ast.Argument(ast.ListOf(tuple(map(_value, c.values)), _SPAN), _SPAN, name=_name(c.column))
         for c in row.columns
@@ -111,33 +110,33 @@ def _clause(word: str, value: ast.Expr | None = None, names: tuple[str, ...] = (
 
 
 def _common(t: Transition) -> list[ast.Clause]:
-    found = []
+    clauses = []
     if t.guard is not None:
-        found.append(_clause("when", _condition(t.guard)))
+        clauses.append(_clause("when", _condition(t.guard)))
     if t.priority != 1:
-        found.append(_clause("priority", _value(nodes.exact(t.priority))))
+        clauses.append(_clause("priority", _value(nodes.exact(t.priority))))
     if t.weight != ONE:
-        found.append(_clause("weight", expression(t.weight)))
+        clauses.append(_clause("weight", expression(t.weight)))
     if t.resets:
-        found.append(_clause("resets", names=t.resets))
-    return found
+        clauses.append(_clause("resets", names=t.resets))
+    return clauses
 
 
 def _of_timed(t: Timed) -> list[ast.Clause]:
-    found = [_servers(t.servers)] if t.transfer is None or t.servers != "inf" else []
+    clauses = [_servers(t.servers)] if t.transfer is None or t.servers != "inf" else []
     if t.memory is not Memory.RESTART:
-        found.append(_clause("memory", names=(t.memory.value,)))
-    found += [
+        clauses.append(_clause("memory", names=(t.memory.value,)))
+    clauses += [
         _clause(word, expression(x))
         for word, x in (("speed", t.speed), ("scaled", t.scale))
         if x != ONE
     ]
     if t.transfer is not None:
         if t.transfer.share != ONE:
-            found.append(_clause("share", expression(t.transfer.share)))
-        found += [_clause("cap", _value(t.transfer.cap))] if t.transfer.cap is not None else []
-        found += [_clause("latency", _value(t.transfer.latency))] if t.transfer.latency else []
-    return found
+            clauses.append(_clause("share", expression(t.transfer.share)))
+        clauses += [_clause("cap", _value(t.transfer.cap))] if t.transfer.cap is not None else []
+        clauses += [_clause("latency", _value(t.transfer.latency))] if t.transfer.latency else []
+    return clauses
 
 
 def _servers(servers: Servers) -> ast.Clause:
@@ -148,7 +147,7 @@ def _servers(servers: Servers) -> ast.Clause:
 
 
 def expression(node: nodes.Node) -> ast.Expr:
-    """A marking expression as a syntax tree."""
+    """Convert a marking expression to a syntax tree."""
     match node:
         case nodes.Number(value=value):
             return _value(value)
@@ -172,22 +171,20 @@ def expression(node: nodes.Node) -> ast.Expr:
 
 
 def _condition(node: nodes.Node) -> ast.Expr:
-    """A condition; the language takes no number for one, so a constant becomes true or false and
-    other numbers are compared with 0.
-    """
+    """Convert to a Boolean syntax tree, comparing numeric expressions with 0."""
     if isinstance(node, nodes.Number):
         return ast.Truth(node.value != 0, _SPAN)
     if isinstance(node, nodes.Conditional):
         return ast.Conditional(
             _condition(node.test), _condition(node.then), _condition(node.otherwise), _SPAN
         )
-    found = expression(node)
+    tree = expression(node)
     conditions = nodes.COMPARISONS | nodes.LOGICAL
     if (isinstance(node, nodes.Binary) and node.op in conditions) or (
         isinstance(node, nodes.Unary) and node.op is nodes.UnaryOp.NOT
     ):
-        return found
-    return ast.Binary(nodes.BinaryOp.NE, found, _value(nodes.exact(0)), _SPAN)
+        return tree
+    return ast.Binary(nodes.BinaryOp.NE, tree, _value(nodes.exact(0)), _SPAN)
 
 
 # --- distributions --------------------------------------------------------------------------------
@@ -195,7 +192,7 @@ def _condition(node: nodes.Node) -> ast.Expr:
 
 @singledispatch
 def distribution_text(distribution: Distribution) -> str:
-    """A distribution without units, as text that reads back to the very same distribution."""
+    """Format a distribution without units, so that it parses back exactly."""
     return distribution.literal()
 
 

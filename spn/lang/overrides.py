@@ -1,6 +1,4 @@
-"""What a caller gives for the names of a file: numbers for parameters, distributions for
-``dist``s.
-"""
+"""Caller-supplied overrides for the parameters and distributions of a file."""
 
 from __future__ import annotations
 
@@ -20,9 +18,7 @@ Setting = Given | Distribution
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Settings:
-    """Values for parameters, and distributions for ``dist``s that are given as such; those given as
-    text are put into the file.
-    """
+    """Overrides by kind; distributions given as text are already substituted in ``file``."""
 
     file: ast.File
     numbers: Mapping[str, Given] = field(default_factory=dict)
@@ -30,28 +26,26 @@ class Settings:
 
 
 def names(file: ast.File) -> tuple[str, ...]:
-    """The names that may be given: parameters and distributions, in order."""
+    """Return the names that can be overridden, in source order."""
     return tuple(s.name.text for s in file.statements if isinstance(s, ast.Param | ast.Dist))
 
 
-def apply(file: ast.File, given: Mapping[str, Setting]) -> Settings:
-    """The file with the given distributions in it. ModelError names every unknown name and every
-    value that is none.
-    """
-    problems = [_unknown(name, file) for name in given if name not in names(file)]
+def apply(file: ast.File, overrides: Mapping[str, Setting]) -> Settings:
+    """Apply overrides to a file; raise ModelError for unknown names or wrong kinds."""
+    problems = [_unknown(name, file) for name in overrides if name not in names(file)]
     distributions: dict[str, Distribution] = {}
     statements: list[ast.Statement] = []
     for s in file.statements:
         try:
             statements.append(
-                _with_distribution(s, given[s.name.text], distributions)
-                if isinstance(s, ast.Dist) and s.name.text in given
+                _with_distribution(s, overrides[s.name.text], distributions)
+                if isinstance(s, ast.Dist) and s.name.text in overrides
                 else s
             )
         except ModelError as error:
             problems.extend(error.diagnostics)
     numbers = {}
-    for name, value in given.items():
+    for name, value in overrides.items():
         if isinstance(value, Distribution):
             if name in names(file) and name not in distributions:
                 problems.append(
@@ -88,9 +82,9 @@ def _with_distribution(
 
 
 def _unknown(name: str, file: ast.File) -> Diagnostic:
-    known = names(file)
-    near = closest_match(name, known)
-    listed = f"there are {', '.join(map(quoted, known))}" if known else "the model has none"
+    declared = names(file)
+    near = closest_match(name, declared)
+    listed = f"there are {', '.join(map(quoted, declared))}" if declared else "the model has none"
     return _error(
         f"there is no parameter or distribution {quoted(name)}",
         f"did you mean {quoted(near)}?" if near else listed,

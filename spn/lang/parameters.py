@@ -1,6 +1,4 @@
-"""Parameters: their values from defaults or from the caller, checked for dimension, kind and
-range.
-"""
+"""Evaluation and validation of parameter defaults and overrides."""
 
 from __future__ import annotations
 
@@ -17,19 +15,17 @@ from spn.lang import ast
 from spn.lang.check import Checker, kind_of
 from spn.lang.infer import Context, Type
 from spn.lang.keywords import quoted
-from spn.lang.lower import Missing, Values, constant
+from spn.lang.lower import EvaluationError, Values, constant
 from spn.lang.parse import parse_constant
 from spn.lang.scope import Report, Scope
 
-# what a caller may give: a number in base units, or text as in a model ("10 Gbit/s")
+# A number in base units, or model source such as "10 Gbit/s".
 Given = int | float | Fraction | str | bool
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Declared:
-    """A parameter as a file declares it: ``default`` and the range in base units, None where there
-    is none.
-    """
+    """A parameter declaration, with its optional default and range in base units."""
 
     name: str
     kind: str
@@ -42,15 +38,15 @@ class Declared:
     span: Span | None = field(default=None, compare=False, repr=False)
 
 
-def declared(p: ast.Param, values: Values, report: Report, dimension: Dimension) -> Declared:
-    """The parameter with its default, which becomes its value; :class:`Missing` where a value is
-    wrong, which is then reported.
-    """
+def evaluate_declaration(
+    p: ast.Param, values: Values, report: Report, dimension: Dimension
+) -> Declared:
+    """Evaluate a default and range, or report an error and raise EvaluationError."""
     low, high = _range(p, values, report)
     default = None
     if p.default is not None:
         default = constant(p.default, values, report, _what(p))
-        suits(default, p, low, high, report, p.default.span)
+        check_value(default, p, low, high, report, p.default.span)
     return Declared(
         name=p.name.text,
         kind=_kind(p),
@@ -64,16 +60,14 @@ def declared(p: ast.Param, values: Values, report: Report, dimension: Dimension)
     )
 
 
-def valued(
-    d: Declared, p: ast.Param, given: Given | None, report: Report, unitless: bool
+def bind_value(
+    d: Declared, p: ast.Param, override: Given | None, report: Report, unitless: bool
 ) -> Parameter:
-    """The parameter with the value given, or its default; :class:`Missing` where it has neither or
-    it is wrong.
-    """
+    """Bind a parameter to its override or default, or report and raise EvaluationError."""
     value, text = d.default, d.text
-    if given is not None:
-        value, text = _given(given, p, report, unitless), str(given)
-        suits(value, p, d.low, d.high, report, None, text)
+    if override is not None:
+        value, text = _convert_override(override, p, report, unitless), str(override)
+        check_value(value, p, d.low, d.high, report, None, text)
     if value is None:
         name = quoted(d.name)
         report.error(
@@ -82,7 +76,7 @@ def valued(
             p.name.span,
             help=f"give it a value: {name} = …",
         )
-        raise Missing
+        raise EvaluationError
     return Parameter(
         name=d.name,
         kind=d.kind,
@@ -90,7 +84,7 @@ def valued(
         dimension=d.dimension,
         low=d.low,
         high=d.high,
-        given=given is not None,
+        given=override is not None,
         text=text,
         doc=d.doc,
         span=p.span,
@@ -118,27 +112,27 @@ def _range(p: ast.Param, values: Values, report: Report) -> tuple[Exact | None, 
             p.low.span.to(p.high.span),
             help="the smaller end comes first",
         )
-        raise Missing
+        raise EvaluationError
     return low, high
 
 
-def _given(given: Given, p: ast.Param, report: Report, unitless: bool) -> Exact:
-    """The value that a caller gives, in base units."""
-    if isinstance(given, str):
-        return _from_text(given, p, report, unitless)
-    if isinstance(given, Integral):
-        return Fraction(int(given))
-    if isinstance(given, Fraction):
-        return given
-    if isinstance(given, Real):
-        return exact(float(given))
+def _convert_override(override: Given, p: ast.Param, report: Report, unitless: bool) -> Exact:
+    """Convert an override to a number in base units."""
+    if isinstance(override, str):
+        return _from_text(override, p, report, unitless)
+    if isinstance(override, Integral):
+        return Fraction(int(override))
+    if isinstance(override, Fraction):
+        return override
+    if isinstance(override, Real):
+        return exact(float(override))
     report.error(
         "E0212",
-        f"{_what(p)} is given a {type(given).__name__}",
+        f"{_what(p)} is given a {type(override).__name__}",
         p.name.span,
         help='give a number, or text such as "10 Gbit/s"',
     )
-    raise Missing
+    raise EvaluationError
 
 
 def _from_text(text: str, p: ast.Param, report: Report, unitless: bool) -> Exact:
@@ -146,26 +140,26 @@ def _from_text(text: str, p: ast.Param, report: Report, unitless: bool) -> Exact
         node = parse_constant(Source(f"<{p.name.text}>", text))
     except ModelError as e:
         report.errors.extend(e.diagnostics)
-        raise Missing from None
+        raise EvaluationError from None
     if any(isinstance(n, ast.Reduction) for n in ast.walk(node)):
         report.error(
             "E0204", f"{_what(p)} is given a sum over an index", node.span, help="give its value"
         )
-        raise Missing
+        raise EvaluationError
     checker = Checker(Scope(unitless=unitless), report)
     kind = kind_of(p.type) or Type()
     where = Context(_what(p))
-    good = (
+    valid = (
         checker.condition(node, where)
         if kind.condition
         else checker.quantity(node, kind.dimension, where)
     )
-    if not good:
-        raise Missing
+    if not valid:
+        raise EvaluationError
     return constant(node, Values(), report, _what(p))
 
 
-def suits(
+def check_value(
     value: Exact,
     p: ast.Param,
     low: Exact | None,
@@ -174,24 +168,24 @@ def suits(
     span: Span | None,
     text: str = "",
 ) -> None:
-    """Does the value suit the kind and lie in the range?"""
-    shown = text or (span.text if span is not None else "")
-    problem = unfit(value, _kind(p))
+    """Check a value's type and range, or report an error and raise EvaluationError."""
+    value_text = text or (span.text if span is not None else "")
+    problem = type_problem(value, _kind(p))
     if not problem and low is not None and high is not None and not low <= value <= high:
         assert p.low is not None and p.high is not None
         problem = f"outside its range {p.low.span.text}..{p.high.span.text}"
     if problem:
         report.error(
             "E0401",
-            f"{_what(p)} = {shown} is {problem}",
+            f"{_what(p)} = {value_text} is {problem}",
             span or p.name.span,
             label="" if span else "declared here",
         )
-        raise Missing
+        raise EvaluationError
 
 
-def unfit(value: Exact, kind: str) -> str:
-    """What is wrong with a value for a parameter of this kind; nothing where it suits."""
+def type_problem(value: Exact, kind: str) -> str:
+    """Return why a value is invalid for a parameter type, or ""."""
     if value - value != 0:
         return "not finite"
     match kind:

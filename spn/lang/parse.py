@@ -1,8 +1,7 @@
-"""Text to syntax tree, by the grammar in grammar/spn.lark.
+"""Parser for the grammar in grammar/spn.lark.
 
-The tree is built bottom-up while the parser runs, without recursion, so that no nesting of the
-input can exhaust the stack; trees deeper than MAX_DEPTH are refused, so that the passes after this
-one may recurse.
+The tree is built bottom-up without recursion, so deep nesting cannot overflow the stack. Trees
+deeper than ``MAX_DEPTH`` are rejected, which lets later passes recurse safely.
 """
 
 from __future__ import annotations
@@ -32,40 +31,36 @@ from spn.lang.scan import open_braces
 
 MAX_DEPTH = 100  # of an expression
 MAX_BLOCKS = 32  # of braces inside braces
-MAX_STACK = 3000  # symbols that wait for the rest of what they are part of; a few for each level
+MAX_STACK = 3000  # parser stack entries, a few per nesting level
 MAX_DIGITS = 400  # of a number, written out
 MAX_ERRORS = 20  # syntax errors reported in one run
-KEPT = 16  # syntax trees of the last texts: a sweep elaborates the same few again and again
+CACHE_SIZE = 16  # a sweep elaborates the same few files repeatedly
 _COMMENT_OR_NOT = re.compile(r"//[^\n]*|/\*[\s\S]*?\*/|`[^`\n]+`|\"[^\"\n]*\"|\s+|[\s\S]")
 LONG_CHAIN = 32  # operands; a longer sum or product becomes a balanced tree
 
 _LOCK = threading.Lock()
 
 
-@lru_cache(maxsize=KEPT)
+@lru_cache(maxsize=CACHE_SIZE)
 def parse(source: Source) -> ast.File:
-    """The syntax tree of a model text; all syntax errors found are raised together as one
-    ModelError.
-    """
+    """Parse a model; raise one ModelError with all syntax errors."""
     statements, problems = _run(source, "start")
     if problems:
         raise ModelError(*problems)
-    return _documented(source, statements)
+    return _build_file(source, statements)
 
 
 def parse_constant(source: Source) -> ast.Expr:
-    """The expression that a text consists of, as given for a parameter: ``10 Gbit/s``."""
-    found, problems = _run(source, "constant")
+    """Parse a single expression, such as the parameter value ``10 Gbit/s``."""
+    tree, problems = _run(source, "constant")
     if problems:
         raise ModelError(problems[0])
-    expression: ast.Expr = found
+    expression: ast.Expr = tree
     return expression
 
 
 def _run(source: Source, start: str) -> tuple[Any, list[Diagnostic]]:
-    """What the start rule built, and the problems; after a syntax error parsing resumes at the next
-    statement.
-    """
+    """Return the tree and diagnostics, resuming at the next statement after each error."""
     machine, builder = _machine()
     problems: list[Diagnostic] = []
     tree: Any = ()
@@ -75,12 +70,12 @@ def _run(source: Source, start: str) -> tuple[Any, list[Diagnostic]]:
         while len(problems) < MAX_ERRORS:
             try:
                 tree = _tree(machine, source, at, start)
-            except _Deep as e:
+            except _NestingError as e:
                 problems.append(e.problem)
                 break
             except lark.UnexpectedInput as e:
                 problem, resume = syntax_errors.explain(
-                    source, at, _offset(e, source), _expected(e)
+                    source, at, _offset(e, source), _expected_terminals(e)
                 )
                 problems.append(problem)
                 if resume is None or start != "start":
@@ -93,8 +88,8 @@ def _run(source: Source, start: str) -> tuple[Any, list[Diagnostic]]:
     return tree, problems
 
 
-class _Deep(Exception):
-    """Brackets, signs or blocks inside each other without end. Internal."""
+class _NestingError(Exception):
+    """The input is nested too deeply."""
 
     def __init__(self, span: Span) -> None:
         super().__init__()
@@ -108,42 +103,36 @@ class _Deep(Exception):
 
 
 def _tree(machine: lark.Lark, source: Source, at: int, start: str) -> Any:
-    """What the start rule builds of the text from an offset on. The parser's stack is watched, so
-    that a text of nothing but opening brackets ends at once and not after millions of them.
-    """
-    steps = machine.parse_interactive(_from(source.text, at), start=start)
+    """Parse from an offset, stopping early if the parser stack grows too deep."""
+    steps = machine.parse_interactive(_blank_prefix(source.text, at), start=start)
     stack = steps.parser_state.state_stack
     last: lark.Token | None = None
     try:
         for last in steps.iter_parse():
             if len(stack) > MAX_STACK:
-                raise _Deep(Span(source, last.start_pos or 0, last.end_pos or 0))
+                raise _NestingError(Span(source, last.start_pos or 0, last.end_pos or 0))
         return steps.feed_eof(last)  # type: ignore[no-untyped-call]  # lark gives it no types
     except lark.UnexpectedCharacters as e:
         e.interactive_parser = steps
         raise
 
 
-def _from(text: str, at: int) -> str:
-    """The text from an offset on, everything before it blank but the heads of the braces that are
-    open there.
-    """
+def _blank_prefix(text: str, at: int) -> str:
+    """Blank out the text before an offset, except for the headers of open blocks."""
     if not at:
         return text
     blank = [" "] * at
     for brace in open_braces(text, at):
         head = text[brace.header : brace.start + 1]
         opened = head.find("{")  # of an `if`, whose else-branch is open: its first brace
-        kept = head if opened < 0 else head[: opened + 1]
-        blank[brace.header : brace.header + len(kept)] = kept
+        header = head if opened < 0 else head[: opened + 1]
+        blank[brace.header : brace.header + len(header)] = header
     return "".join(blank) + text[at:]
 
 
 @cache
 def _machine() -> tuple[lark.Lark, _Builder]:
-    """The parser. Its tables take a quarter of a second to make, and are kept between runs; a file
-    of them appears whole or not at all.
-    """
+    """Build the parser, caching its tables on disk with an atomic write."""
     text, builder = grammar(), _Builder()
     build = partial(
         lark.Lark,
@@ -163,7 +152,7 @@ def _machine() -> tuple[lark.Lark, _Builder]:
     new = tables if tables.exists() else tables.with_suffix(f".{os.getpid()}")
     machine = build(cache=str(new))
     if new != tables:
-        with suppress(OSError):  # nothing can be kept there
+        with suppress(OSError):  # the cache is not writable
             new.replace(tables)
     return machine, builder
 
@@ -175,7 +164,7 @@ def _offset(error: lark.UnexpectedInput, source: Source) -> int:
     return error.pos_in_stream if error.pos_in_stream is not None else len(source.text)
 
 
-def _expected(error: lark.UnexpectedInput) -> frozenset[str]:
+def _expected_terminals(error: lark.UnexpectedInput) -> frozenset[str]:
     if isinstance(error, lark.UnexpectedCharacters) and error.interactive_parser is not None:
         return frozenset(str(name) for name in error.interactive_parser.accepts())  # type: ignore[no-untyped-call]  # nor this
     names = (
@@ -206,7 +195,7 @@ def _too_deep(roots: Sequence[ast.Statement | ast.Expr]) -> list[Diagnostic]:
                 )
             ]
         stack.extend((e, 1) for e in ast.expressions(root))
-        pending.extend((inner, depth + 1) for inner in ast.nested(root))
+        pending.extend((inner, depth + 1) for inner in ast.child_statements(root))
     while stack:
         node, depth = stack.pop()
         if depth > MAX_DEPTH:
@@ -226,7 +215,7 @@ def _too_deep(roots: Sequence[ast.Statement | ast.Expr]) -> list[Diagnostic]:
 
 
 def _doc_before(text: str, start: int) -> str:
-    """The ``///`` lines right above a statement that begins its line."""
+    """Return the ``///`` lines directly above a statement that starts its line."""
     end = text.rfind("\n", 0, start)
     if end < 0 or text[end + 1 : start].strip():
         return ""
@@ -244,13 +233,13 @@ def _doc_before(text: str, start: int) -> str:
 
 
 def _is_comment(text: str, at: int) -> bool:
-    """Does a comment begin here, rather than go on?"""
+    """Return whether a comment starts at this offset, rather than continuing."""
     last = next(c for c in _COMMENT_OR_NOT.finditer(text) if c.end() > at)
     return last.start() == at
 
 
-def _documented(source: Source, statements: list[ast.Statement]) -> ast.File:
-    """The file; the first ``///`` lines are its own and not the first statement's."""
+def _build_file(source: Source, statements: list[ast.Statement]) -> ast.File:
+    """Build the file node, assigning it the leading ``///`` lines."""
     doc, end = _file_doc(source.text, statements)
     if doc and statements:
         between = source.text[end : statements[0].span.start]
@@ -260,17 +249,15 @@ def _documented(source: Source, statements: list[ast.Statement]) -> ast.File:
 
 
 def _file_doc(text: str, statements: Sequence[ast.Statement]) -> tuple[str, int]:
-    """The first ``///`` lines of the file, if they stand above all statements, and where they
-    end.
-    """
+    """Return the first ``///`` block before any statement, and its end offset."""
     head = text[: statements[0].span.start] if statements else text
     lines: list[str] = []
     end = 0
-    for found in _COMMENT_OR_NOT.finditer(head):
-        piece = found.group()
+    for match in _COMMENT_OR_NOT.finditer(head):
+        piece = match.group()
         if piece.startswith("///"):
             lines.append(piece[3:].strip())
-            end = found.end()
+            end = match.end()
         elif lines and (not piece.isspace() or piece.count("\n") > 1):
             break
     return "\n".join(lines), end
@@ -278,12 +265,12 @@ def _file_doc(text: str, statements: Sequence[ast.Statement]) -> tuple[str, int]
 
 # --- the builder ----------------------------------------------------------------------------------
 
-Part = Any  # a token or a node that a rule's part became
+Part = Any  # a child of a grammar rule: a token or a node
 
 
 @dataclass(frozen=True, slots=True)
-class _Declared:
-    """A name with its index, where it is declared."""
+class _Declarator:
+    """The name and indices of a declaration."""
 
     name: ast.Name
     index: ast.Index
@@ -291,7 +278,7 @@ class _Declared:
 
 
 class _Builder(lark.Transformer[Token, Any]):
-    """One method a grammar rule; each gets the parts of the rule and gives the node."""
+    """Transformer with one method per grammar rule, named after the rule."""
 
     source: Source
     problems: list[Diagnostic]
@@ -310,12 +297,12 @@ class _Builder(lark.Transformer[Token, Any]):
 
     def param(self, parts: list[Part]) -> ast.Param:
         keyword, name, kind, *rest = parts
-        given = dict(p for p in rest)
-        low, high = given.get("bounds", (None, None))
+        options = dict(p for p in rest)
+        low, high = options.get("bounds", (None, None))
         return ast.Param(
             name=self._name(name),
             type=kind,
-            default=given.get("default"),
+            default=options.get("default"),
             low=low,
             high=high,
             span=self._ends(parts),
@@ -337,7 +324,7 @@ class _Builder(lark.Transformer[Token, Any]):
         )
 
     def link(self, parts: list[Part]) -> ast.Link:
-        name, index = self._declared(parts[1])
+        name, index = self._split_declaration(parts[1])
         return ast.Link(
             name=name,
             index=index,
@@ -350,9 +337,9 @@ class _Builder(lark.Transformer[Token, Any]):
         return ast.Places(items=tuple(parts[1:]), span=self._span(parts), doc=self._doc(parts[0]))
 
     def place(self, parts: list[Part]) -> ast.Place:
-        given = dict(parts[1:])
-        name, index = self._declared(parts[0])
-        initial, capacity = given.get("initial"), given.get("capacity")
+        options = dict(parts[1:])
+        name, index = self._split_declaration(parts[0])
+        initial, capacity = options.get("initial"), options.get("capacity")
         return ast.Place(
             name=name, index=index, initial=initial, capacity=capacity, span=self._ends(parts)
         )
@@ -379,9 +366,9 @@ class _Builder(lark.Transformer[Token, Any]):
 
     def expect(self, parts: list[Part]) -> ast.Expect:
         keyword, left, op, right, *more = parts
-        given = dict(more)
-        tolerance, absolute = given.get("within", (None, False))
-        where = given.get("where", ())
+        options = dict(more)
+        tolerance, absolute = options.get("within", (None, False))
+        where = options.get("where", ())
         end = where[-1] if where else tolerance if tolerance is not None else right
         return ast.Expect(
             left=left,
@@ -390,7 +377,7 @@ class _Builder(lark.Transformer[Token, Any]):
             tolerance=tolerance,
             absolute=absolute,
             where=where,
-            span=self._closed(self._between(keyword, end)),
+            span=self._close_span(self._between(keyword, end)),
             doc=self._doc(keyword),
         )
 
@@ -413,7 +400,7 @@ class _Builder(lark.Transformer[Token, Any]):
             claim=claim,
             arguments=arguments,
             called=called,
-            span=self._closed(self._between(keyword, end)),
+            span=self._close_span(self._between(keyword, end)),
             doc=self._doc(keyword),
         )
 
@@ -464,14 +451,14 @@ class _Builder(lark.Transformer[Token, Any]):
     def use(self, parts: list[Part]) -> ast.Use:
         keyword, *names = [p for p in parts if not isinstance(p, tuple)]
         *component, declared = names
-        name, index = self._declared(declared)
-        given = parts[-1] if isinstance(parts[-1], tuple) else ()
+        name, index = self._split_declaration(declared)
+        arguments = parts[-1] if isinstance(parts[-1], tuple) else ()
         return ast.Use(
             library=self._name(component[0]) if len(component) == 2 else None,
             component=self._name(component[-1]),
             name=name,
             index=index,
-            arguments=given,
+            arguments=arguments,
             span=self._ends(parts),
             doc=self._doc(keyword),
         )
@@ -504,9 +491,9 @@ class _Builder(lark.Transformer[Token, Any]):
             doc=self._doc(keyword),
         )
 
-    def declared(self, parts: list[Part]) -> _Declared:
+    def declared(self, parts: list[Part]) -> _Declarator:
         name, (index, end) = parts
-        return _Declared(self._name(name), index, self._between(name, end))
+        return _Declarator(self._name(name), index, self._between(name, end))
 
     def index(self, parts: list[Part]) -> tuple[ast.Index, Token]:
         return tuple(parts[:-1]), parts[-1]
@@ -532,7 +519,7 @@ class _Builder(lark.Transformer[Token, Any]):
     def star(self, parts: list[Part]) -> ast.Star:
         return ast.Star(self._span(parts))
 
-    def _declared(self, part: Part) -> tuple[ast.Name, ast.Index]:
+    def _split_declaration(self, part: Part) -> tuple[ast.Name, ast.Index]:
         return (self._name(part), ()) if isinstance(part, Token) else (part.name, part.index)
 
     # --- transitions
@@ -563,7 +550,7 @@ class _Builder(lark.Transformer[Token, Any]):
         over: tuple[ast.Name, ...],
         clauses: list[ast.Clause],
     ) -> ast.Transition:
-        name, index = self._declared(declared)
+        name, index = self._split_declaration(declared)
         last = max(
             [
                 self._end(p)
@@ -614,7 +601,7 @@ class _Builder(lark.Transformer[Token, Any]):
         )
 
     def _opening(self, start: int) -> int:
-        """Where the parentheses before an offset open, since they leave no node."""
+        """Move a start offset back over opening parentheses, which have no node."""
         at = start
         while at > 0 and (self.source.text[at - 1].isspace() or self.source.text[at - 1] == "("):
             at -= 1
@@ -668,32 +655,30 @@ class _Builder(lark.Transformer[Token, Any]):
         return node if sign == "+" else ast.Unary(UnaryOp.NEGATE, node, self._span(parts))
 
     def _chain(self, parts: list[Part]) -> ast.Expr:
-        """``a op b op c …``, to the left; long chains of one associative operation balanced, so
-        that they are not deep.
-        """
+        """Build a left-associative chain, or a balanced tree for a long associative one."""
         if len(parts) > 2 * LONG_CHAIN:
             operators = {str(p) for p in parts[1::2]}
             if operators <= {"+", "-"}:
                 signed = [
-                    self._signed(op, p)
+                    self._apply_sign(op, p)
                     for op, p in zip(["+", *parts[1::2]], parts[::2], strict=True)
                 ]
-                return self._balanced(BinaryOp.ADD, signed)
+                return self._balanced_tree(BinaryOp.ADD, signed)
             if len(operators) == 1 and operators <= {"*", "and", "or"}:
-                return self._balanced(BinaryOp(operators.pop()), parts[::2])
+                return self._balanced_tree(BinaryOp(operators.pop()), parts[::2])
         node: ast.Expr = parts[0]
         for op, right in zip(parts[1::2], parts[2::2], strict=True):
             node = ast.Binary(BinaryOp(op), node, right, self._between(node, right))
         return node
 
-    def _signed(self, op: str, node: ast.Expr) -> ast.Expr:
+    def _apply_sign(self, op: str, node: ast.Expr) -> ast.Expr:
         return node if op == "+" else ast.Unary(UnaryOp.NEGATE, node, node.span)
 
-    def _balanced(self, op: BinaryOp, nodes: Sequence[ast.Expr]) -> ast.Expr:
+    def _balanced_tree(self, op: BinaryOp, nodes: Sequence[ast.Expr]) -> ast.Expr:
         if len(nodes) == 1:
             return nodes[0]
         half = len(nodes) // 2
-        left, right = self._balanced(op, nodes[:half]), self._balanced(op, nodes[half:])
+        left, right = self._balanced_tree(op, nodes[:half]), self._balanced_tree(op, nodes[half:])
         return ast.Binary(op, left, right, left.span.to(right.span))
 
     def number(self, parts: list[Part]) -> ast.Expr:
@@ -827,8 +812,8 @@ class _Builder(lark.Transformer[Token, Any]):
     def _between(self, first: Part, last: Part) -> Span:
         return Span(self.source, self._start(first), self._end(last))
 
-    def _closed(self, span: Span) -> Span:
-        """The span with the closing parentheses that follow it: they leave no node."""
+    def _close_span(self, span: Span) -> Span:
+        """Extend a span over its missing closing parentheses, which have no node."""
         end, text = span.end, self.source.text
         for _ in range(span.text.count("(") - span.text.count(")")):
             ahead = end
@@ -840,7 +825,7 @@ class _Builder(lark.Transformer[Token, Any]):
         return Span(self.source, span.start, end)
 
     def _ends(self, parts: Sequence[Part]) -> Span:
-        """The span of parts that need not be nodes: tuples of them too."""
+        """Return the span of children that may include nested tuples."""
         return Span(self.source, self._start(parts[0]), max(_ends_of(parts, self._end)))
 
     def _start(self, part: Part) -> int:
@@ -851,7 +836,7 @@ class _Builder(lark.Transformer[Token, Any]):
 
 
 def is_condition(node: ast.Expr) -> bool:
-    """Is this a condition by its form?"""
+    """Return whether an expression is syntactically Boolean."""
     match node:
         case ast.Truth() | ast.Unary(op=UnaryOp.NOT):
             return True
@@ -865,10 +850,10 @@ def is_condition(node: ast.Expr) -> bool:
 
 
 def _ends_of(parts: Sequence[Part], end: Callable[[Part], int]) -> list[int]:
-    found: list[int] = []
+    offsets: list[int] = []
     for part in parts:
         if isinstance(part, tuple):
-            found.extend(_ends_of(part, end))
+            offsets.extend(_ends_of(part, end))
         elif isinstance(part, Token) or hasattr(part, "span"):
-            found.append(end(part))
-    return found
+            offsets.append(end(part))
+    return offsets

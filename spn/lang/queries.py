@@ -1,6 +1,4 @@
-"""Questions beyond long-run averages, checked for names and dimensions: values at a time, first
-passage, quantiles, properties, sweeps.
-"""
+"""Type checking of transient measures, passage times, quantiles, properties and sweeps."""
 
 from __future__ import annotations
 
@@ -10,7 +8,7 @@ from spn.core.errors import closest_match
 from spn.core.expr.dimensions import NUMBER, TIME
 from spn.core.expr.nodes import COMPARISONS, BinaryOp
 from spn.lang import ast
-from spn.lang.infer import USAGE, Context, Inference, Type, as_number, short
+from spn.lang.infer import USAGE, Context, Inference, Type, as_number, excerpt
 from spn.lang.keywords import CLAIMS, PLAIN_CLAIMS, quoted
 from spn.lang.scope import Kind, Symbol
 
@@ -21,35 +19,33 @@ CLAIM_USAGE = {
     "home": "home(#idle == 3)",
     "leads": "leads(#sent > 0, #received > 0)",
 }
-WAITING = (
+PASSAGE_USAGE = (
     "E(time until #up < 2), P(time until #up < 2 <= 5 s) or quantile(0.99, time until #up < 2)"
 )
 
 
 @dataclass(slots=True)
-class Questions(Inference):
-    """Inference that knows the questions of measures and expectations, and checks `property` and
-    `sweep`.
-    """
+class QueryChecker(Inference):
+    """Type inference extended to queries, properties and sweeps."""
 
     # --- measures
 
     def question(self, node: ast.Timed | ast.Until | ast.FromTo, where: Context) -> Type | None:
         if where.measures and isinstance(node, ast.Timed):
-            return self._timed(node, where)
+            return self._infer_transient(node, where)
         if where.measures:
             word = "time until" if isinstance(node, ast.Until) else "time from"
             self.report.error(
                 "E0220",
                 f"`{word}` stands inside E(…), P(…) and quantile(…) only",
                 node.span,
-                help=WAITING,
+                help=PASSAGE_USAGE,
             )
             return None
         return Inference.question(self, node, where)
 
-    def _timed(self, node: ast.Timed, where: Context) -> Type | None:
-        """``P(…) at 10 s``, ``E(…) over 0 s..10 s``, ``throughput(t) total over 0 s..10 s``."""
+    def _infer_transient(self, node: ast.Timed, where: Context) -> Type | None:
+        """Infer the type of a transient measure such as ``P(...) at 10 s``."""
         argument = node.measure.arguments[0] if len(node.measure.arguments) == 1 else None
         if argument is not None and (
             argument.given or isinstance(argument.value, ast.Until | ast.FromTo)
@@ -62,12 +58,14 @@ class Questions(Inference):
                 help="leave `at` or `over` out",
             )
             return None
-        found = self._measure_call(node.measure, where)
+        inferred = self._measure_call(node.measure, where)
         ends = [e for e in (node.start, node.end) if e is not None]
-        good = [self.quantity(e, TIME, Context(f"the time of {short(node.measure)}")) for e in ends]
-        if found is None or not all(good):
+        valid = [
+            self.quantity(e, TIME, Context(f"the time of {excerpt(node.measure)}")) for e in ends
+        ]
+        if inferred is None or not all(valid):
             return None
-        return Type(found.dimension * self.dimension(TIME)) if node.total else found
+        return Type(inferred.dimension * self.dimension(TIME)) if node.total else inferred
 
     def _measure_call(self, node: ast.Call, where: Context) -> Type | None:
         first = node.arguments[0].value if node.arguments else None
@@ -79,11 +77,11 @@ class Questions(Inference):
             and isinstance(first, ast.Until | ast.FromTo)
             and len(node.arguments) == 1
         ):
-            return self._waiting(node, first)
+            return self._infer_passage(node, first)
         return Inference._measure_call(self, node, where)
 
-    def _waiting(self, node: ast.Call, time: ast.Until | ast.FromTo) -> Type | None:
-        good = self._time(node, time)
+    def _infer_passage(self, node: ast.Call, time: ast.Until | ast.FromTo) -> Type | None:
+        valid = self._time(node, time)
         if node.function.text == "E":
             if time.bound is not None:
                 self.report.error(
@@ -93,7 +91,7 @@ class Questions(Inference):
                     help="P(time … <= …) is the probability",
                 )
                 return None
-            return Type(self.dimension(TIME)) if good else None
+            return Type(self.dimension(TIME)) if valid else None
         if time.bound is None:
             help = (
                 "compare it: P(time until … <= 5 s); a condition that holds `and` or `or` goes "
@@ -113,17 +111,17 @@ class Questions(Inference):
             return None
         return (
             Type()
-            if good and self.quantity(time.bound, TIME, Context("the bound on the time"))
+            if valid and self.quantity(time.bound, TIME, Context("the bound on the time"))
             else None
         )
 
     def _time(self, node: ast.Call, time: ast.Until | ast.FromTo) -> bool:
-        """Are the names and the condition of a time right?"""
+        """Check the transitions or condition of a passage time."""
         if isinstance(time, ast.FromTo):
-            known = [
+            resolved = [
                 self.scope.use(Kind.TRANSITION, t, self.report) for t in (time.first, time.second)
             ]
-            return all(known)
+            return all(resolved)
         return self.condition(
             time.condition, Context(f"the inside of {node.function.text}(…)", markings=True)
         )
@@ -141,7 +139,7 @@ class Questions(Inference):
             )
             return None
         level, of = node.arguments
-        good = self.quantity(level.value, NUMBER, Context("the level of a quantile"))
+        valid = self.quantity(level.value, NUMBER, Context("the level of a quantile"))
         if isinstance(of.value, ast.Until | ast.FromTo):
             if of.value.bound is not None:
                 self.report.error(
@@ -151,15 +149,15 @@ class Questions(Inference):
                     help="leave the comparison out",
                 )
                 return None
-            return Type(self.dimension(TIME)) if self._time(node, of.value) and good else None
-        known = of.given is None or self.scope.use(Kind.TRANSITION, of.given, self.report)
-        found = self.infer(of.value, Context("the inside of quantile(…)", markings=True))
-        return as_number(found) if good and known else None
+            return Type(self.dimension(TIME)) if self._time(node, of.value) and valid else None
+        resolved = of.given is None or self.scope.use(Kind.TRANSITION, of.given, self.report)
+        inferred = self.infer(of.value, Context("the inside of quantile(…)", markings=True))
+        return as_number(inferred) if valid and resolved else None
 
     # --- properties
 
     def check_property(self, p: ast.Property) -> None:
-        """A claim has the arguments it takes, all of them about markings."""
+        """Check the kind of a property and its arguments."""
         word = p.claim.text
         if word not in CLAIMS or (word in ("always", "invariant") and p.called):
             near = closest_match(word, CLAIMS)
@@ -170,10 +168,10 @@ class Questions(Inference):
             )
             self.report.error("E0221", f"{quoted(word)} is no claim", p.claim.span, help=help)
             return
-        due = 0 if word in PLAIN_CLAIMS else 2 if word == "leads" else 1
-        if len(p.arguments) != due or (p.called and due == 0):
+        arity = 0 if word in PLAIN_CLAIMS else 2 if word == "leads" else 1
+        if len(p.arguments) != arity or (p.called and arity == 0):
             usage = CLAIM_USAGE.get(word, word)
-            takes = ("nothing", "one condition", "two conditions")[due]
+            takes = ("nothing", "one condition", "two conditions")[arity]
             self.report.error("E0221", f"`{word}` takes {takes}", p.span, help=f"write {usage}")
             return
         where = Context(f"property {quoted(p.name.text)}", markings=True)
@@ -187,7 +185,9 @@ class Questions(Inference):
         if not isinstance(node, ast.Binary) or node.op is not BinaryOp.EQ:
             compared = isinstance(node, ast.Binary) and node.op in COMPARISONS
             help = (
-                f"write always {short(node)}" if compared else f"write invariant {short(node)} == 3"
+                f"write always {excerpt(node)}"
+                if compared
+                else f"write invariant {excerpt(node)} == 3"
             )
             self.report.error(
                 "E0221", "an invariant is an equation of markings", node.span, help=help
@@ -199,7 +199,7 @@ class Questions(Inference):
     # --- sweeps and settings
 
     def check_sweep(self, s: ast.Sweep) -> None:
-        """Every axis is a parameter, once, with values of its kind."""
+        """Check that the axes are distinct parameters with values of the right type."""
         seen: set[str] = set()
         for axis in s.axes:
             if axis.name.text in seen:
@@ -207,7 +207,7 @@ class Questions(Inference):
                     "E0222", f"{quoted(axis.name.text)} is swept twice", axis.name.span
                 )
             seen.add(axis.name.text)
-            kind = self._swept(axis.name, "a sweep goes over parameters")
+            kind = self._find_parameter(axis.name, "a sweep goes over parameters")
             for value in self._values(axis):
                 self._setting(axis.name, kind, value)
 
@@ -219,8 +219,8 @@ class Questions(Inference):
             and (kind.condition or kind.dimension != NUMBER)
         ):
             help = (
-                f"list the values: {quoted(axis.name.text)} in [{short(axis.low)}, "
-                f"{short(axis.high)}]"
+                f"list the values: {quoted(axis.name.text)} in [{excerpt(axis.low)}, "
+                f"{excerpt(axis.high)}]"
             )
             self.report.error(
                 "E0222",
@@ -242,34 +242,34 @@ class Questions(Inference):
         return ()
 
     def check_settings(self, settings: tuple[ast.Setting, ...]) -> None:
-        """``where``: every name is a parameter, once, with a value of its kind."""
+        """Check that ``where`` sets distinct parameters to values of the right type."""
         seen: set[str] = set()
         for s in settings:
             if s.name.text in seen:
                 self.report.error("E0222", f"{quoted(s.name.text)} is set twice", s.name.span)
             seen.add(s.name.text)
-            self._setting(s.name, self._swept(s.name, "`where` sets parameters"), s.value)
+            self._setting(s.name, self._find_parameter(s.name, "`where` sets parameters"), s.value)
 
-    def _swept(self, name: ast.Name, what: str) -> Symbol | None:
-        """The parameter of that name; to be swept is no use of it."""
+    def _find_parameter(self, name: ast.Name, what: str) -> Symbol | None:
+        """Look up a parameter without marking it as used."""
         symbol = self.scope.values.get(name.text)
         if symbol is not None and symbol.kind is Kind.PARAM:
             return symbol
-        known = [s.name.text for s in self.scope.values.values() if s.kind is Kind.PARAM]
-        near = self.report.nearest(name.text, known)
+        parameters = [s.name.text for s in self.scope.values.values() if s.kind is Kind.PARAM]
+        near = self.report.nearest(name.text, parameters)
         help = (
             f"did you mean {quoted(near)}?"
             if near
-            else f"parameters are {', '.join(map(quoted, known))}"
-            if known
+            else f"parameters are {', '.join(map(quoted, parameters))}"
+            if parameters
             else ""
         )
-        found = (
+        problem = (
             f"{quoted(name.text)} is a {symbol.kind}"
             if symbol is not None
             else f"there is no parameter {quoted(name.text)}"
         )
-        self.report.error("E0222", f"{what}: {found}", name.span, help=help)
+        self.report.error("E0222", f"{what}: {problem}", name.span, help=help)
         return None
 
     def _setting(self, name: ast.Name, symbol: Symbol | None, value: ast.Expr) -> None:

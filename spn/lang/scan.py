@@ -1,6 +1,4 @@
-"""A plain scanner of model texts, for messages about syntax errors and for finding the statement to
-go on with.
-"""
+"""Error-tolerant scanner for syntax error messages and recovery."""
 
 from __future__ import annotations
 
@@ -24,9 +22,7 @@ _TOKEN = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class Tok:
-    """A token: ``kind`` is name, text, number, word, mark, open (a text, name or comment without
-    its end) or end.
-    """
+    """A token of kind name, text, number, word, mark, open (unterminated) or end."""
 
     kind: str
     text: str
@@ -39,7 +35,7 @@ class Tok:
 
 
 def tokens(text: str, start: int) -> Iterator[Tok]:
-    """The tokens from an offset on; a last one of kind ``end`` lies at the end of the text."""
+    """Yield the tokens from an offset, followed by an ``end`` token."""
     fresh = (
         start == 0
         or text.rfind("\n", 0, start) + 1 == start
@@ -56,7 +52,7 @@ def tokens(text: str, start: int) -> Iterator[Tok]:
 
 
 def begins_statement(token: Tok, depth: int) -> bool:
-    """Is this the keyword of a statement? Inside brackets only where it comes first on its line."""
+    """Return whether a token starts a statement; in brackets it must start a line."""
     if token.text == "if":  # in an expression too
         return token.first
     return (
@@ -67,15 +63,16 @@ def begins_statement(token: Tok, depth: int) -> bool:
 
 
 def depth_after(token: Tok, depth: int) -> int:
-    """How many brackets are open after a token."""
+    """Return the bracket depth after a token."""
     if token.kind == "mark" and token.text in "([":
         return depth + 1
     return max(0, depth - 1) if token.kind == "mark" and token.text in ")]" else depth
 
 
 def next_statement(text: str, start: int) -> int | None:
-    """Where to go on after an error at ``start``: at the next statement, or at the brace that
-    closes the last block around it. Braces that open on the way are skipped whole.
+    """Return the recovery point after an error: the next statement or a closing brace.
+
+    Blocks that open after the error are skipped entirely.
     """
     depth, inner, around, closing = 0, 0, len(open_braces(text, start)), None
     for token in tokens(text, start):
@@ -99,15 +96,15 @@ def next_statement(text: str, start: int) -> int | None:
 
 @dataclass(frozen=True, slots=True)
 class Brace:
-    """An open brace and where the statement begins that it belongs to (for ``else``: the `if`)."""
+    """Offsets of an open brace and of its statement (the ``if``, for an ``else`` block)."""
 
     header: int
     start: int
 
 
 def open_braces(text: str, end: int) -> list[Brace]:
-    """The braces that are open at an offset, the outermost first."""
-    found: list[Brace] = []
+    """Return the braces open at an offset, outermost first."""
+    braces: list[Brace] = []
     last, closed, otherwise, depth = 0, 0, None, 0
     for token in tokens(text, 0):
         if token.start >= end:
@@ -118,9 +115,9 @@ def open_braces(text: str, end: int) -> list[Brace]:
             last = token.start
             otherwise = None
         elif token.kind == "mark" and token.text == "{":
-            found.append(Brace(last if otherwise is None else otherwise, token.start))
+            braces.append(Brace(last if otherwise is None else otherwise, token.start))
             otherwise, depth = None, 0
         elif token.kind == "mark" and token.text == "}":
-            closed, depth = (found.pop().header if found else 0), 0
+            closed, depth = (braces.pop().header if braces else 0), 0
         depth = depth_after(token, depth)
-    return found
+    return braces

@@ -1,9 +1,8 @@
-"""Names: what a file declares, the name spaces, and looking a name up.
+"""Declarations, namespaces and name lookup.
 
-There are four name spaces: parameters, distributions and measures share one (they stand in the same
-expressions); places, transitions and links have one each. So a place and a transition may have the
-same name, and either may be called as a unit word is; a parameter, distribution or measure may not.
-A link and a transition must differ, since both stand in ``utilisation(…)``.
+Parameters, distributions and measures share a namespace and cannot be named after units. Places,
+transitions and links each have their own. A link and a transition must still differ, since
+``utilisation(...)`` accepts both.
 """
 
 from __future__ import annotations
@@ -38,20 +37,18 @@ VALUES = (Kind.PARAM, Kind.DIST, Kind.MEASURE)
 
 @dataclass(slots=True)
 class Report:
-    """The errors found so far; ``patience`` bounds the search for nearest names in a file with very
-    many errors.
-    """
+    """Error collector; ``patience`` limits the total work spent on spelling suggestions."""
 
     errors: list[Diagnostic] = field(default_factory=list)
     patience: int = 200_000
-    # the note of errors in a replica; of each such error the first replica is reported
+    # Identifies the current replica. Each error is reported for its first replica only.
     instance: str = ""
     _seen: set[tuple[str, Span]] = field(default_factory=set)
 
-    def nearest(self, name: str, known: Collection[str]) -> str | None:
-        """The known name most like ``name``."""
-        self.patience -= len(known)
-        return closest_match(name, known) if self.patience > 0 else None
+    def nearest(self, name: str, candidates: Collection[str]) -> str | None:
+        """Return the candidate most similar to ``name``, or None."""
+        self.patience -= len(candidates)
+        return closest_match(name, candidates) if self.patience > 0 else None
 
     def error(
         self,
@@ -77,29 +74,25 @@ class Report:
 
 @dataclass(frozen=True, slots=True)
 class Symbol:
-    """A declared name; ``position`` is where its declaration begins, since values may use earlier
-    ones only.
-    """
+    """A declared name; a value can be used only after the offset ``position``."""
 
     kind: Kind
     name: ast.Name
     position: int
     immediate: bool = False
     rank: int = 0  # how many indices it has
-    branches: tuple[tuple[int, int], ...] = ()  # the branches of `if` that it stands in
+    branches: tuple[tuple[int, int], ...] = ()  # the enclosing `if` branches
     use: ast.Use | None = None  # of an instance
 
 
 @dataclass(slots=True)
 class Component:
-    """A component: its statement, its own names, and the file it stands in. One with an error is
-    ``broken`` and not expanded.
-    """
+    """A component with its scope and file; it is not expanded if ``broken`` by an error."""
 
     statement: ast.Component
     scope: Scope
-    home: Home
-    # of the distributions it is given, as far as its body tells
+    home: Module
+    # Dimensions of its distribution parameters, inferred from the body.
     works: dict[str, Dimension | None] = field(default_factory=dict)
     broken: bool = False
     depth: int = 0  # of the instances nested in it
@@ -110,14 +103,12 @@ class Component:
 
 
 @dataclass(slots=True)
-class Home:
-    """A file: its names, the files it imports, and the values of its parameters; None where one
-    could not be computed.
-    """
+class Module:
+    """A file with its scope, imports and parameter values (None where invalid)."""
 
     file: ast.File
     scope: Scope
-    libraries: Mapping[str, Home] = field(default_factory=dict)
+    libraries: Mapping[str, Module] = field(default_factory=dict)
     numbers: dict[str, tuple[Exact, Dimension] | None] = field(default_factory=dict)
 
 
@@ -132,9 +123,9 @@ class Scope:
     properties: dict[str, Symbol] = field(default_factory=dict)
     instances: dict[str, Symbol] = field(default_factory=dict)
     components: dict[str, Component] = field(default_factory=dict)
-    file: Home | None = None
+    file: Module | None = None
     used_components: set[str] = field(default_factory=set)
-    libraries: Mapping[str, Home] = field(default_factory=dict)
+    libraries: Mapping[str, Module] = field(default_factory=dict)
     within: bool = False  # a component
     # the values of the file, for a component
     outer: Mapping[str, Symbol] = field(default_factory=dict)
@@ -159,40 +150,39 @@ class Scope:
                 return self.values
 
     def use(self, kind: Kind, name: ast.Name, report: Report, *, stars: bool = False) -> bool:
-        """Mark a place, transition or link as used; False, with an error, where it is not
-        declared.
-        """
+        """Mark a node as used; report an undeclared one and return False."""
         return self.find(kind, name, report, stars=stars) is not None
 
     def find(
         self, kind: Kind, name: ast.Name, report: Report, *, stars: bool = False
     ) -> Symbol | None:
-        """The place, transition or link of that name, marked as used; None, with an error, where
-        there is none. ``stars``: may ``*`` be an index?
+        """Look up a node and mark it as used, or report an error and return None.
+
+        ``stars`` allows wildcard indices.
         """
         if name.path:
             return _find_path(kind, name, self, report, stars)
         symbol = self.space(kind).get(name.text)
         if symbol is None:
-            undeclared(kind, name, self, report)
+            report_undeclared(kind, name, self, report)
             return None
         self.used.add((kind, name.text))
         return symbol if _has_rank(symbol, 0, name.text, name.span, report, stars) else None
 
     def home_of(self, name: str) -> bool:
-        """Is a value declared here, rather than seen from inside a component?"""
+        """Return whether a value is declared in this scope rather than inherited."""
         symbol = self.values[name]
         return not (self.outer and symbol.kind is Kind.PARAM and self.outer.get(name) is symbol)
 
     def component(self, use: ast.Use) -> Component | None:
-        """The component that a ``use`` names, if there is one."""
+        """Return the component that a ``use`` refers to, or None."""
         if use.library is None:
             return self.components.get(use.component.text)
         library = self.libraries.get(use.library.text)
         return library.scope.components.get(use.component.text) if library is not None else None
 
     def leads_to(self, kind: Kind, name: ast.Name) -> bool:
-        """Does a name, or the path of one, lead to something of this kind?"""
+        """Return whether a name or path resolves to a symbol of this kind."""
         scope, steps = self, name.path or (ast.Step(name.text, (), name.span),)
         for step in steps[:-1]:
             symbol = scope.instances.get(step.text)
@@ -207,16 +197,13 @@ class Scope:
         return steps[-1].text in scope.space(kind)
 
     def value(self, name: ast.Name, report: Report) -> Symbol | None:
-        """The parameter, distribution or measure of that name, which must be declared before the
-        place of use.
-        """
+        """Look up a parameter, distribution or measure, which must be declared before use."""
         symbol = self.values.get(name.text)
         if symbol is None:
             _unknown_value(name, self, report)
             return None
         self.used.add((symbol.kind, name.text))
-        # A distribution that the caller gives has a text of its own and stands where its statement
-        # stands.
+        # An override has its own source text, so use the position of the statement it replaces.
         inside = self.statement is None or name.span.source is self.statement.source
         at = name.span.start if inside or self.statement is None else self.statement.start
         if symbol.position >= at:
@@ -233,7 +220,7 @@ class Scope:
 def _find_path(
     kind: Kind, name: ast.Name, scope: Scope, report: Report, stars: bool
 ) -> Symbol | None:
-    """What a path such as ``w[2].idle`` leads to."""
+    """Resolve a path such as ``w[2].idle``."""
     inside, within = scope, ""
     for step in name.path[:-1]:
         symbol = inside.instances.get(step.text)
@@ -251,18 +238,18 @@ def _find_path(
         inside, within = component.scope, component.name
     last = name.path[-1]
     _check_indices(last, scope)
-    found = inside.space(kind).get(last.text)
-    if found is None or (inside is not scope and found.position < 0):
+    member = inside.space(kind).get(last.text)
+    if member is None or (inside is not scope and member.position < 0):
         plain = ast.Name(last.text, last.span)
         if inside is scope:
-            undeclared(kind, plain, inside, report)
+            report_undeclared(kind, plain, inside, report)
         else:
             _no_member(kind, plain, inside, within, report)
         return None
     inside.used.add((kind, last.text))
     return (
-        found
-        if _has_rank(found, len(last.indices), last.text, last.span, report, stars, last)
+        member
+        if _has_rank(member, len(last.indices), last.text, last.span, report, stars, last)
         else None
     )
 
@@ -275,16 +262,16 @@ def _check_indices(step: ast.Step, scope: Scope) -> None:
 
 def _has_rank(
     symbol: Symbol,
-    given: int,
+    index_count: int,
     text: str,
     span: Span,
     report: Report,
     stars: bool = False,
     step: ast.Step | None = None,
 ) -> bool:
-    """Does a name stand with as many indices as it was declared with, ``*`` only where it may?"""
-    if given != symbol.rank:
-        if not given:
+    """Check the number of indices and the use of wildcards."""
+    if index_count != symbol.rank:
+        if not index_count:
             example = f"{quoted(text)}[{', '.join('1' for _ in range(symbol.rank))}]"
             also = f", or {quoted(text)}[*] for all of them" if stars and symbol.rank == 1 else ""
             report.error(
@@ -294,7 +281,7 @@ def _has_rank(
                 help=f"write {example}{also}",
             )
         else:
-            has = f"{_indices(symbol.rank)}, here are {given}" if symbol.rank else "no index"
+            has = f"{_indices(symbol.rank)}, here are {index_count}" if symbol.rank else "no index"
             report.error("E0231", f"{symbol.kind} {quoted(text)} has {has}", span)
         return False
     star = (
@@ -357,9 +344,7 @@ IN_BRANCH = (*IN_COMPONENT, ast.Measure, ast.Expect, ast.Property)
 
 @dataclass(frozen=True, slots=True)
 class Block:
-    """Where a statement stands: in the braces of ``outer``, below the indices of the loops around
-    it.
-    """
+    """The enclosing block, loop variables and branches of a statement."""
 
     outer: str = ""
     allowed: tuple[type[ast.Statement], ...] = (ast.Statement,)
@@ -382,13 +367,13 @@ class Block:
         )
 
 
-def declare(file: ast.File, report: Report, libraries: Mapping[str, Home] | None = None) -> Scope:
-    """The names of a file; duplicates and names that can be none are errors."""
+def declare(file: ast.File, report: Report, libraries: Mapping[str, Module] | None = None) -> Scope:
+    """Build the scope of a file, reporting duplicate and invalid names."""
     scope = Scope(libraries=libraries or {})
     scope.unitless = any(isinstance(s, ast.UnitsNone) for s in file.statements)
-    scope.file = home = Home(file, scope, scope.libraries)
+    scope.file = home = Module(file, scope, scope.libraries)
     _declare_all(file.statements, scope, Block(), report, home)
-    _apart(scope, report)
+    _check_link_names(scope, report)
     for component in scope.components.values():
         _declare_component(component, scope, report)
     return scope
@@ -405,13 +390,13 @@ def _declare_component(component: Component, file: Scope, report: Report) -> Non
     for formal in statement.formals:
         word = formal.type.text if isinstance(formal.type, ast.Name) else ""
         kind = FORMALS.get(word, Kind.PARAM)
-        # what is given from outside is no member
+        # Position -1 marks node parameters, which cannot be accessed as members.
         position = formal.span.end if kind in VALUES else -1
         _add(inner, Symbol(kind, formal.name, position), report)
     _declare_all(
         statement.body, inner, Block().into("a component", IN_COMPONENT), report, component.home
     )
-    _apart(inner, report)
+    _check_link_names(inner, report)
     for name, symbol in file.values.items():
         if symbol.kind is Kind.PARAM:
             inner.values.setdefault(name, symbol)
@@ -421,14 +406,14 @@ FORMALS = {"dist": Kind.DIST, "place": Kind.PLACE, "link": Kind.LINK, "transitio
 
 
 def _declare_all(
-    statements: Iterable[ast.Statement], scope: Scope, block: Block, report: Report, home: Home
+    statements: Iterable[ast.Statement], scope: Scope, block: Block, report: Report, home: Module
 ) -> None:
     twice = False
     for statement in statements:
         if not isinstance(statement, block.allowed) or (
             isinstance(statement, ast.Join) and not block.outer
         ):
-            _misplaced(statement, block, report)
+            _report_misplaced(statement, block, report)
             continue
         match statement:
             case ast.UnitsNone():
@@ -461,7 +446,7 @@ def _declare_all(
 def _declare_one(statement: ast.Statement, scope: Scope, block: Block, report: Report) -> None:
     immediate = isinstance(statement, ast.Transition) and statement.distribution is None
     used = statement if isinstance(statement, ast.Use) else None
-    for kind, name, index in _declared(statement):
+    for kind, name, index in _declarations(statement):
         missing = [
             i
             for i in block.indices
@@ -490,7 +475,7 @@ def _reads(node: ast.Expr, name: str) -> bool:
     )
 
 
-def _misplaced(statement: ast.Statement, block: Block, report: Report) -> None:
+def _report_misplaced(statement: ast.Statement, block: Block, report: Report) -> None:
     word = statement.span.text.split(maxsplit=1)[0]
     if isinstance(statement, ast.Join):
         message, help = (
@@ -523,8 +508,8 @@ def _add_component(component: Component, scope: Scope, report: Report) -> None:
         )
 
 
-def _apart(scope: Scope, report: Report) -> None:
-    """A link and a transition of one name are an error."""
+def _check_link_names(scope: Scope, report: Report) -> None:
+    """Report links and transitions that share a name."""
     for shared in sorted(scope.links.keys() & scope.transitions.keys()):
         later = max(scope.links[shared], scope.transitions[shared], key=lambda s: s.name.span.start)
         message = f"a link and a transition are both called {quoted(shared)}"
@@ -536,7 +521,7 @@ def _apart(scope: Scope, report: Report) -> None:
         )
 
 
-def _declared(statement: ast.Statement) -> list[tuple[Kind, ast.Name, ast.Index]]:
+def _declarations(statement: ast.Statement) -> list[tuple[Kind, ast.Name, ast.Index]]:
     match statement:
         case ast.Param(name=name):
             return [(Kind.PARAM, name, ())]
@@ -581,7 +566,7 @@ def _add(scope: Scope, symbol: Symbol, report: Report) -> None:
 
 
 def _exclusive(one: Symbol, other: Symbol) -> bool:
-    """Do two declarations of like things stand in the two branches of an ``if``?"""
+    """Return whether two compatible declarations are in opposite branches of an ``if``."""
     apart = any(a == c and b != d for a, b in one.branches for c, d in other.branches)
     return (
         apart
@@ -602,8 +587,8 @@ def _line(name: ast.Name) -> int:
     return name.span.source.text.count("\n", 0, name.span.start) + 1
 
 
-def undeclared(kind: Kind, name: ast.Name, scope: Scope, report: Report) -> None:
-    """The error for a name that is not declared, with the nearest one that is."""
+def report_undeclared(kind: Kind, name: ast.Name, scope: Scope, report: Report) -> None:
+    """Report an undeclared name and suggest a similar one."""
     near = report.nearest(name.text, scope.space(kind))
     other = _elsewhere(name.text, scope)
     if name.in_quotes and quoted(name.text) == name.text and not name.text.isidentifier():

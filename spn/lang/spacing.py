@@ -1,8 +1,7 @@
-"""White space inside a statement: which tokens stand close together, where a line may be broken,
-which columns line up.
+"""Spacing, line-break priorities and alignment columns within a statement.
 
-One pass over the tokens of a statement, by what stands around each, in which part of the statement
-and in which brackets.
+A single pass classifies each token by its neighbours, its region of the statement and its bracket
+depth.
 """
 
 from __future__ import annotations
@@ -16,7 +15,7 @@ from spn.lang.units import is_unit
 
 TRANSITIONS = frozenset({"timed", "immediate", "join"})
 CLAUSES = AFTER_ARCS - {"over"}
-# lined up, by statement
+# The tokens that are aligned in each kind of statement.
 COLUMNS = {
     "param": (":", "="),
     "dist": ("=",),
@@ -25,8 +24,7 @@ COLUMNS = {
     "property": (":",),
 }
 
-# Where a line breaks first: the smaller, the sooner. Inside brackets DEEPER is added for each of
-# them.
+# Line-break penalties, lowest preferred. Each enclosing bracket adds _DEEPER.
 _CLAUSE, _DISTRIBUTION, _OUTPUTS, _COMMA, _OR, _AND, _COMPARE, _SUM, _PRODUCT, _EQUALS = range(
     10, 110, 10
 )
@@ -46,9 +44,10 @@ _AFTER_KEYWORDS = frozenset(
 
 @dataclass(frozen=True, slots=True)
 class Word:
-    """A token or comment with the white space before it: spaces, or a line break where it must be
-    one (``hard``). ``rank`` says how gladly a line is broken here, None for never; ``column``
-    begins a cell that is lined up with those of the statements around.
+    """A token or comment with the white space before it.
+
+    ``hard`` forces a line break, and ``rank`` is the penalty of an optional one (None forbids it).
+    ``column`` marks the start of an aligned cell.
     """
 
     text: str
@@ -59,45 +58,39 @@ class Word:
 
 
 def words(pieces: Sequence[Piece], keyword: str) -> list[Word]:
-    """The tokens and comments of a statement, or of the part of it before a block, with the white
-    space before each.
-    """
+    """Assign spacing to the tokens and comments of a statement, up to a block."""
     tokens = [p for p in pieces if p.kind != "comment"]
     spaced = _Spacing(tokens, keyword)
-    made = [spaced.word(at) for at in range(len(tokens))]
-    if keyword == "place" and any(w.rank == _COMMA for w in made):
-        made = [replace(w, column=None) for w in made]
-    return made if len(tokens) == len(pieces) else _with_comments(pieces, made)
+    formatted = [spaced.word(at) for at in range(len(tokens))]
+    if keyword == "place" and any(w.rank == _COMMA for w in formatted):
+        formatted = [replace(w, column=None) for w in formatted]
+    return formatted if len(tokens) == len(pieces) else _with_comments(pieces, formatted)
 
 
-def _with_comments(pieces: Sequence[Piece], made: Sequence[Word]) -> list[Word]:
-    """The comments in their places: one to the end of the line breaks it, one on lines of its own
-    keeps them.
-    """
-    found: list[Word] = []
-    tokens, commented, hard = iter(made), False, False
+def _with_comments(pieces: Sequence[Piece], formatted: Sequence[Word]) -> list[Word]:
+    """Reinsert comments, keeping the line breaks that they require."""
+    merged: list[Word] = []
+    tokens, commented, hard = iter(formatted), False, False
     for at, piece in enumerate(pieces):
         if piece.kind != "comment":
             word = next(tokens)
-            found.append(
+            merged.append(
                 replace(word, space=" ", rank=None, hard=hard, column=None) if commented else word
             )
             commented = hard = False
             continue
         alone = piece.breaks > 0 and (at + 1 == len(pieces) or pieces[at + 1].breaks > 0)
         rank = None if piece.line_comment or commented else _PRODUCT
-        found.append(
+        merged.append(
             Word(piece.text, "  " if piece.line_comment else " ", rank, hard=hard or alone)
         )
         commented, hard = True, piece.line_comment or alone
-    return found
+    return merged
 
 
 @dataclass(slots=True)
 class _Spacing:
-    """What was read so far: ``operand`` says whether the last token ends a value, so that a sign
-    after it is an operator.
-    """
+    """Scanner state; ``operand`` is true after a value, where a sign is a binary operator."""
 
     tokens: Sequence[Piece]
     keyword: str
@@ -111,16 +104,16 @@ class _Spacing:
     tight: set[int] = field(default_factory=set)  # the quotients written without spaces
 
     def word(self, at: int) -> Word:
-        """The token with the white space before it; to be called for each in order."""
+        """Assign spacing to a token. Must be called for each token in order."""
         token = self.tokens[at]
         keyword = self._is_keyword(at)
         self._follow(token, keyword)
         if at == 0 or self._close(at, keyword):
-            made = Word(token.text, "")
+            formatted = Word(token.text, "")
         else:
-            made = self._breakable(at, keyword)
+            formatted = self._breakable(at, keyword)
         self._advance(token, keyword)
-        return made
+        return formatted
 
     # --- keywords and parts of the statement
 
@@ -139,12 +132,12 @@ class _Spacing:
         return (self.tokens[at - 1].text, token.text) in _AFTER_KEYWORDS
 
     def _is_call(self, at: int) -> bool:
-        """Is this ``if`` that of an expression, ``if(c, a, b)``?"""
+        """Return whether this ``if`` starts the expression ``if(c, a, b)``."""
         opens = at + 1 < len(self.tokens) and self.tokens[at + 1].text == "("
         return opens and at > 0 and self.tokens[at - 1].text != "else"
 
     def _follow(self, token: Piece, keyword: bool) -> None:
-        """The part of the statement that the token ends."""
+        """Update the region if this token ends the current one."""
         text = token.text
         if (
             self.keyword in TRANSITIONS
@@ -182,7 +175,7 @@ class _Spacing:
     # --- close together or not
 
     def _close(self, at: int, keyword: bool) -> bool:
-        """Does the token stand right after the one before it?"""
+        """Return whether a token follows the previous one without a space."""
         token, last = self.tokens[at], self.tokens[at - 1]
         text = token.text
         if last.kind == "mark":
@@ -213,7 +206,7 @@ class _Spacing:
         return (self.region == "arcs" and self.depth == 0) or self.region == "type"
 
     def _tight_quotient(self, at: int) -> bool:
-        """``4/s``, ``Gbit/s``, ``2/3``: a quotient of units or of plain numbers."""
+        """Return whether a slash joins units or literals, as in ``Gbit/s`` or ``2/3``."""
         left, right = self.tokens[at - 1], self.tokens[at + 1]
         after = self.tokens[at + 2].text if at + 2 < len(self.tokens) else ""
         number = left.kind == "number" and (at < 2 or self.tokens[at - 2].text != "^")
@@ -252,7 +245,7 @@ class _Spacing:
         )
 
     def _column(self, text: str) -> int | None:
-        """The column that begins with this mark or keyword, each once in a statement."""
+        """Return the alignment column that this token starts, if not yet used."""
         if self.keyword in TRANSITIONS:
             clauses = 3 if self.column == 2 else 4
             number = {":": 1, "->": 2, "~": 3}.get(text, clauses if text in CLAUSES else 0)

@@ -1,6 +1,4 @@
-"""The values of what a file studies: the points of a sweep, the settings of `where`, the times and
-levels of questions.
-"""
+"""Evaluation of sweep points and ``where`` clauses, and validation of query arguments."""
 
 from __future__ import annotations
 
@@ -14,8 +12,8 @@ from spn.core.measure import Delay, Horizon, Passage, Quantile, Special
 from spn.core.model import Parameter
 from spn.lang import ast
 from spn.lang.keywords import quoted
-from spn.lang.lower import LARGEST, Missing, Values, constant
-from spn.lang.parameters import suits
+from spn.lang.lower import LARGEST, EvaluationError, Values, constant
+from spn.lang.parameters import check_value
 from spn.lang.scope import Report
 
 MAX_POINTS = 10_000  # of a sweep
@@ -24,46 +22,40 @@ Point = tuple[Exact, ...]
 
 
 @dataclass(frozen=True, slots=True)
-class Study:
-    """What is needed to give parameters other values: their statements, what they are now, and
-    where to report.
-    """
+class SweepEvaluator:
+    """Evaluator of alternative parameter values, given declarations and current values."""
 
     statements: Sequence[ast.Param]
     parameters: Mapping[str, Parameter]
     report: Report
 
     def value(self, name: str, node: ast.Expr, values: Values) -> Exact:
-        """The value of an expression, fit for a parameter; :class:`Missing` where it is not, which
-        is then reported.
-        """
+        """Evaluate and validate a parameter value, or report and raise EvaluationError."""
         value = constant(node, values, self.report, f"a value of {quoted(name)}")
-        self._fits(name, value, node)
+        self._validate(name, value, node)
         return value
 
-    def _fits(self, name: str, value: Exact, node: ast.Expr) -> None:
+    def _validate(self, name: str, value: Exact, node: ast.Expr) -> None:
         statement = next((p for p in self.statements if p.name.text == name), None)
-        known = self.parameters.get(name)
-        if statement is None or known is None:
-            raise Missing
-        suits(value, statement, known.low, known.high, self.report, node.span)
+        parameter = self.parameters.get(name)
+        if statement is None or parameter is None:
+            raise EvaluationError
+        check_value(value, statement, parameter.low, parameter.high, self.report, node.span)
 
     def points(self, sweep: ast.Sweep, values: Values) -> tuple[Point, ...]:
-        """All points of a sweep, the last axis changing fastest. An axis may depend on those before
-        it, and on what depends on them.
-        """
-        found: list[Point] = [()]
+        """Return all sweep points, last axis fastest. An axis may depend on earlier ones."""
+        grid: list[Point] = [()]
         for k, axis in enumerate(sweep.axes):
-            found = self._product(sweep, axis, found, [a.name.text for a in sweep.axes[:k]], values)
-        if not found:
+            grid = self._product(sweep, axis, grid, [a.name.text for a in sweep.axes[:k]], values)
+        if not grid:
             self.report.error(
                 "E0421",
                 "the sweep has no points: a range is empty",
                 sweep.span,
                 help="the smaller end comes first",
             )
-            raise Missing
-        return tuple(found)
+            raise EvaluationError
+        return tuple(grid)
 
     def _product(
         self,
@@ -74,10 +66,12 @@ class Study:
         values: Values,
     ) -> list[Point]:
         longer: list[Point] = []
-        fixed = None if self._depends(axis, names) else self._along(axis, values)
+        fixed = None if self._depends(axis, names) else self._axis_values(axis, values)
         for point in points:
             along = (
-                self._along(axis, self._changed(dict(zip(names, point, strict=True)), values))
+                self._axis_values(
+                    axis, self._apply_overrides(dict(zip(names, point, strict=True)), values)
+                )
                 if fixed is None
                 else fixed
             )
@@ -88,12 +82,12 @@ class Study:
                     sweep.span,
                     help="go through fewer values",
                 )
-                raise Missing
+                raise EvaluationError
             longer.extend((*point, value) for value in along)
         return longer
 
     def _depends(self, axis: ast.Axis, names: list[str]) -> bool:
-        """Can the values of an axis depend on those of the axes before it?"""
+        """Return whether an axis may depend on earlier axes."""
         if not names:
             return False
         stack = [e for e in (axis.low, axis.high) if e is not None]
@@ -104,25 +98,25 @@ class Study:
             stack.extend(ast.children(node))
         return False
 
-    def _changed(self, chosen: Mapping[str, Exact], values: Values) -> Values:
-        """The values of all parameters with some of them chosen."""
+    def _apply_overrides(self, overrides: Mapping[str, Exact], values: Values) -> Values:
+        """Apply overrides and re-evaluate the defaults of the other parameters."""
         changed = replace(values, numbers=dict(values.numbers))
         for p in self.statements:
-            name, known = p.name.text, self.parameters.get(p.name.text)
-            if name in chosen:
-                changed.numbers[name] = chosen[name]
-            elif known is not None and not known.given and p.default is not None:
+            name, parameter = p.name.text, self.parameters.get(p.name.text)
+            if name in overrides:
+                changed.numbers[name] = overrides[name]
+            elif parameter is not None and not parameter.given and p.default is not None:
                 changed.numbers[name] = constant(
                     p.default, changed, self.report, f"parameter {quoted(name)}"
                 )
         return changed
 
-    def _along(self, axis: ast.Axis, values: Values) -> list[Exact]:
+    def _axis_values(self, axis: ast.Axis, values: Values) -> list[Exact]:
         name = axis.name.text
         if axis.high is None:
             items = axis.low.items if isinstance(axis.low, ast.ListOf) else ()
             return [self.value(name, item, values) for item in items]
-        low, high = (self._whole(name, end, values) for end in (axis.low, axis.high))
+        low, high = (self._integer(name, end, values) for end in (axis.low, axis.high))
         if high - low >= MAX_POINTS:
             span = axis.low.span.to(axis.high.span)
             self.report.error(
@@ -131,13 +125,13 @@ class Study:
                 span,
                 help=f"list some: {name} in [1, 10, 100]",
             )
-            raise Missing
+            raise EvaluationError
         if low <= high:
-            self._fits(name, Fraction(low), axis.low)
-            self._fits(name, Fraction(high), axis.high)
+            self._validate(name, Fraction(low), axis.low)
+            self._validate(name, Fraction(high), axis.high)
         return [Fraction(v) for v in range(low, high + 1)]
 
-    def _whole(self, name: str, node: ast.Expr, values: Values) -> int:
+    def _integer(self, name: str, node: ast.Expr, values: Values) -> int:
         value = constant(node, values, self.report, f"the range of {quoted(name)}")
         if value != math.floor(value):
             help = f"list the values: {quoted(name)} in [0.5, 1, 2]"
@@ -147,12 +141,12 @@ class Study:
                 node.span,
                 help=help,
             )
-            raise Missing
+            raise EvaluationError
         return int(value)
 
 
-def check_question(atom: Special, report: Report) -> None:
-    """Times are not negative and in order, levels of quantiles lie between 0 and 1."""
+def check_query(atom: Special, report: Report) -> None:
+    """Check that times are non-negative and ordered, and quantile levels are in (0, 1)."""
     match atom:
         case Horizon(start=start, end=end):
             _check_times(atom, start, end, report)

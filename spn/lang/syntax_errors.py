@@ -1,9 +1,8 @@
-"""What to say about a syntax error: a table of the mistakes that people make, tried in order; the
-last entry always applies.
+"""Diagnostics for common syntax errors.
 
-Each rule looks at the tokens of the statement before the error, the token found and what the
-grammar would have taken, and gives a diagnostic or None. tests/lang/golden/mistakes.txt shows them
-all.
+Rules are tried in order, and the last always matches. Each inspects the surrounding tokens and the
+expected terminals, and returns a diagnostic or None. tests/lang/golden/mistakes.txt shows all the
+messages.
 """
 
 from __future__ import annotations
@@ -53,14 +52,12 @@ DISTRIBUTION_WORDS = (
 
 
 @dataclass(frozen=True, slots=True)
-class Mistake:
-    """A syntax error: the statement's tokens before it, the token found, those after it, and the
-    terminals that were expected.
-    """
+class ErrorContext:
+    """An unexpected token, its neighbours in the statement and the expected terminals."""
 
     source: Source
     before: tuple[Tok, ...]
-    found: Tok
+    token: Tok
     after: tuple[Tok, ...]
     expected: frozenset[str]
 
@@ -70,22 +67,20 @@ class Mistake:
 
     @property
     def last(self) -> Tok:
-        """The token before the one found."""
-        return self.before[-1] if self.before else Tok("end", "", self.found.start)
+        """The token before the unexpected one."""
+        return self.before[-1] if self.before else Tok("end", "", self.token.start)
 
     def has(self, text: str) -> bool:
         return any(t.kind == "mark" and t.text == text for t in self.before)
 
     @property
-    def over(self) -> bool:
-        """Does the found token begin something else: the next statement, a clause, or the end of
-        the file?
-        """
+    def at_boundary(self) -> bool:
+        """Whether the token starts a statement or clause, or ends a block or the file."""
         words = STATEMENTS | CONTINUED | AFTER_ARCS
         return (
-            self.found.kind == "end"
-            or self.found.text == "}"
-            or (self.found.kind == "word" and self.found.text in words)
+            self.token.kind == "end"
+            or self.token.text == "}"
+            or (self.token.kind == "word" and self.token.text in words)
         )
 
     def at(self, token: Tok) -> Span:
@@ -94,13 +89,13 @@ class Mistake:
     def error(
         self, code: str, message: str, help: str = "", span: Span | None = None
     ) -> Diagnostic:
-        return Diagnostic(code=code, message=message, span=span or self.place(), help=help)
+        return Diagnostic(code=code, message=message, span=span or self.span(), help=help)
 
-    def place(self) -> Span:
-        """The found token; where that is the end of the file, the end of what stands before it."""
+    def span(self) -> Span:
+        """Return the span of the token, or the end of the previous one at end of file."""
         return (
-            self.at(self.found)
-            if self.found.kind != "end"
+            self.at(self.token)
+            if self.token.kind != "end"
             else Span(self.source, self.last.end, self.last.end)
         )
 
@@ -108,14 +103,12 @@ class Mistake:
 def explain(
     source: Source, begin: int, at: int, expected: frozenset[str]
 ) -> tuple[Diagnostic, int | None]:
-    """What is wrong at offset ``at`` of a text parsed from ``begin`` on, and the offset of the
-    statement to go on with.
-    """
-    mistake = _mistake(source, begin, at, expected)
-    problem = next(d for rule in RULES if (d := rule(mistake)) is not None)
-    ahead = mistake.found
+    """Diagnose the error at ``at`` in a parse from ``begin``; also return where to resume."""
+    context = _error_context(source, begin, at, expected)
+    problem = next(d for rule in RULES if (d := rule(context)) is not None)
+    ahead = context.token
     depth = sum(
-        (t.text in ("(", "[")) - (t.text in (")", "]")) for t in mistake.before if t.kind == "mark"
+        (t.text in ("(", "[")) - (t.text in (")", "]")) for t in context.before if t.kind == "mark"
     )
     if (
         begins_statement(ahead, depth)
@@ -127,34 +120,34 @@ def explain(
     return problem, next_statement(source.text, ahead.start)
 
 
-def _mistake(source: Source, begin: int, at: int, expected: frozenset[str]) -> Mistake:
+def _error_context(source: Source, begin: int, at: int, expected: frozenset[str]) -> ErrorContext:
     before: list[Tok] = []
     depth = 0
     scanned = tokens(source.text, begin)
     for token in scanned:
         if token.start >= at or token.end > at:
-            return Mistake(source, tuple(before), token, tuple(islice(scanned, 3)), expected)
+            return ErrorContext(source, tuple(before), token, tuple(islice(scanned, 3)), expected)
         if begins_statement(token, depth):
             before, depth = [], 0
         before.append(token)
         depth = depth_after(token, depth)
-    return Mistake(source, tuple(before), Tok("end", "", len(source.text), True), (), expected)
+    return ErrorContext(source, tuple(before), Tok("end", "", len(source.text), True), (), expected)
 
 
 # --- the rules ------------------------------------------------------------------------------------
 
 
-def _unclosed_text(m: Mistake) -> Diagnostic | None:
-    if m.found.kind != "open":
+def _unclosed_text(m: ErrorContext) -> Diagnostic | None:
+    if m.token.kind != "open":
         return None
     what = {"/": ("comment", "*/"), '"': ("text", '"'), "`": ("name in backquotes", "`")}[
-        m.found.text[0]
+        m.token.text[0]
     ]
-    span = Span(m.source, m.found.start, m.found.start + (2 if m.found.text[0] == "/" else 1))
+    span = Span(m.source, m.token.start, m.token.start + (2 if m.token.text[0] == "/" else 1))
     return m.error("E0105", f"this {what[0]} is never closed", f"close it with {what[1]}", span)
 
 
-def _unclosed_bracket(m: Mistake) -> Diagnostic | None:
+def _unclosed_bracket(m: ErrorContext) -> Diagnostic | None:
     stack: list[Tok] = []
     for token in m.before:
         if token.kind == "mark" and token.text in "([{":
@@ -162,9 +155,9 @@ def _unclosed_bracket(m: Mistake) -> Diagnostic | None:
         elif token.kind == "mark" and token.text in ")]}" and stack:
             stack.pop()
     if stack and (
-        m.found.kind == "end"
-        or (m.over and (m.found.first or m.found.text in AFTER_ARCS))
-        or m.found.text in ("{", "->", "~")
+        m.token.kind == "end"
+        or (m.at_boundary and (m.token.first or m.token.text in AFTER_ARCS))
+        or m.token.text in ("{", "->", "~")
     ):
         closing = {"(": ")", "[": "]", "{": "}"}[stack[-1].text]
         return m.error(
@@ -173,8 +166,8 @@ def _unclosed_bracket(m: Mistake) -> Diagnostic | None:
             f"close it with `{closing}`",
             m.at(stack[-1]),
         )
-    braces = open_braces(m.source.text, m.found.start)
-    if m.found.kind == "end" and braces and "RBRACE" in m.expected:
+    braces = open_braces(m.source.text, m.token.start)
+    if m.token.kind == "end" and braces and "RBRACE" in m.expected:
         return m.error(
             "E0105",
             "this `{` is never closed",
@@ -183,16 +176,16 @@ def _unclosed_bracket(m: Mistake) -> Diagnostic | None:
         )
     if (
         not stack
-        and m.found.kind == "mark"
-        and m.found.text in ")]}"
-        and not (m.found.text == "}" and braces)
+        and m.token.kind == "mark"
+        and m.token.text in ")]}"
+        and not (m.token.text == "}" and braces)
     ):
-        return m.error("E0105", f"nothing is open that this `{m.found.text}` closes", "remove it")
+        return m.error("E0105", f"nothing is open that this `{m.token.text}` closes", "remove it")
     return None
 
 
-def _asked(m: Mistake) -> Diagnostic | None:
-    """What goes wrong in questions: properties, sweeps, times, and `where`."""
+def _of_query(m: ErrorContext) -> Diagnostic | None:
+    """Diagnose errors in properties, sweeps, measures and expectations."""
     rule = {
         "property": _of_property,
         "sweep": _of_sweep,
@@ -202,30 +195,33 @@ def _asked(m: Mistake) -> Diagnostic | None:
     return rule(m) if rule is not None else None
 
 
-def _of_property(m: Mistake) -> Diagnostic | None:
+def _of_property(m: ErrorContext) -> Diagnostic | None:
     if len(m.before) == 2 and "COLON" in m.expected:
-        found = f", not `{m.found.text}`" if m.found.text else ""
+        actual = f", not `{m.token.text}`" if m.token.text else ""
         help = f"property {m.last.text} : always #a <= 1, or live, bounded, deadlock_free …"
-        return m.error("E0111", f"after the name of a property stands `:`{found}", help)
+        return m.error("E0111", f"after the name of a property stands `:`{actual}", help)
     if m.last.text == ":" and len(m.before) == 3:
         help = "property NAME : always #a <= 1; claims are " + ", ".join(CLAIMS)
         return m.error(
-            "E0122", "a property begins with what it claims", help, m.at(m.last) if m.over else None
+            "E0122",
+            "a property begins with what it claims",
+            help,
+            m.at(m.last) if m.at_boundary else None,
         )
-    together = f"{m.last.text}_{m.found.text}"
+    together = f"{m.last.text}_{m.token.text}"
     if m.last.kind == "word" and together in CLAIMS:
         return m.error("E0122", f"`{together}` is one word", f"write {together}", m.at(m.last))
     return None
 
 
-def _of_sweep(m: Mistake) -> Diagnostic | None:
-    if m.found.text in ("=", ":", "from", "over") and "IN" in m.expected:
+def _of_sweep(m: ErrorContext) -> Diagnostic | None:
+    if m.token.text in ("=", ":", "from", "over") and "IN" in m.expected:
         return m.error(
             "E0122",
-            f"the values of a sweep follow `in`, not `{m.found.text}`",
+            f"the values of a sweep follow `in`, not `{m.token.text}`",
             f"write {m.last.text} in 1..8",
         )
-    if (m.found.kind == "number" or m.found.text == "{") and m.last.text in (",", "in"):
+    if (m.token.kind == "number" or m.token.text == "{") and m.last.text in (",", "in"):
         return m.error(
             "E0122", "the values of a list stand in brackets", "for instance sweep n in [1, 2, 4]"
         )
@@ -243,9 +239,9 @@ def _of_sweep(m: Mistake) -> Diagnostic | None:
     return None
 
 
-def _of_times(m: Mistake) -> Diagnostic | None:
-    word = m.found.text
-    if m.found.kind == "word" and word in ("at", "over", "total"):
+def _of_times(m: ErrorContext) -> Diagnostic | None:
+    word = m.token.text
+    if m.token.kind == "word" and word in ("at", "over", "total"):
         return m.error(
             "E0122",
             f"`{word}` a time follows P(…), E(…) or throughput(…)",
@@ -260,7 +256,7 @@ def _of_times(m: Mistake) -> Diagnostic | None:
             "E0122", "after `total` stands `over`", f"for instance throughput(t) {_TIMES['total']}"
         )
     if m.last.text in ("at", "over", "..") and "NUMBER" in m.expected and "IF" not in m.expected:
-        where = m.at(m.last) if m.over else None
+        where = m.at(m.last) if m.at_boundary else None
         return m.error(
             "E0122",
             "a time is a number with a unit, a name, or in parentheses",
@@ -273,52 +269,52 @@ def _of_times(m: Mistake) -> Diagnostic | None:
 _TIMES = {"at": "at 10 s", "over": "over 0 s..10 s", "total": "total over 0 s..10 s"}
 
 
-def _of_waiting(m: Mistake) -> Diagnostic | None:
-    """``time until`` and ``time from … to``, misspelt."""
+def _of_waiting(m: ErrorContext) -> Diagnostic | None:
+    """Diagnose malformed ``time until`` and ``time from ... to``."""
     if "TO" in m.expected:
         return m.error(
             "E0122", "`time from` a transition needs `to` another", "write E(time from t1 to t2)"
         )
-    if m.last.text == "time" and m.found.kind == "word" and m.found.text not in ("until", "from"):
+    if m.last.text == "time" and m.token.kind == "word" and m.token.text not in ("until", "from"):
         return m.error(
             "E0122",
-            f"`time {m.found.text}` is none to ask for",
+            f"`time {m.token.text}` is none to ask for",
             "write E(time until #a > 1), or E(time from t1 to t2)",
         )
     if m.last.text == "until" and (len(m.before) < 2 or m.before[-2].text != "time"):
         return m.error(
             "E0122", "`until` needs `time` before it", "write E(time until #a > 1)", m.at(m.last)
         )
-    if m.last.text == "until" and m.found.text == ")":
+    if m.last.text == "until" and m.token.text == ")":
         return m.error("E0122", "the time until what?", "write E(time until #a > 1)", m.at(m.last))
     return None
 
 
-def _of_where(m: Mistake) -> Diagnostic | None:
+def _of_where(m: ErrorContext) -> Diagnostic | None:
     after = any(t.text == "where" for t in m.before)
-    if m.keyword != "expect" or not (after or m.found.text in ("if", "when", "with")):
+    if m.keyword != "expect" or not (after or m.token.text in ("if", "when", "with")):
         return None
-    if m.found.text == "within":
+    if m.token.text == "within":
         return m.error(
             "E0122", "`within` comes before `where`", "write expect x == 1 within 1 % where n = 3"
         )
     if not after:
         return m.error(
             "E0122",
-            f"the values of parameters follow `where`, not `{m.found.text}`",
+            f"the values of parameters follow `where`, not `{m.token.text}`",
             "write where n = 3",
         )
-    if "EQUAL" in m.expected or (m.found.text == "==" and m.before[-2].text in ("where", ",")):
+    if "EQUAL" in m.expected or (m.token.text == "==" and m.before[-2].text in ("where", ",")):
         return m.error(
             "E0122",
-            f"`where` gives a parameter its value by `=`, not by `{m.found.text}`",
+            f"`where` gives a parameter its value by `=`, not by `{m.token.text}`",
             f"write where {m.last.text} = 3",
         )
     return None
 
 
-def _composed(m: Mistake) -> Diagnostic | None:
-    """What goes wrong in components, loops and branches."""
+def _of_block(m: ErrorContext) -> Diagnostic | None:
+    """Diagnose errors in components, imports, loops and conditionals."""
     rule = {
         "component": _of_component,
         "use": _of_use,
@@ -327,7 +323,7 @@ def _composed(m: Mistake) -> Diagnostic | None:
         "else": _of_if,
         "import": _of_import,
     }.get(m.keyword)
-    if m.found.text == "else" and m.keyword != "else":
+    if m.token.text == "else" and m.keyword != "else":
         return m.error(
             "E0121", "`else` follows the closing brace of an `if`", "if n > 1 { … } else { … }"
         )
@@ -336,18 +332,18 @@ def _composed(m: Mistake) -> Diagnostic | None:
     return _of_index(m)
 
 
-def _of_component(m: Mistake) -> Diagnostic | None:
+def _of_component(m: ErrorContext) -> Diagnostic | None:
     kinds = "kinds are place, link, transition, dist, and the types of a param"
     if (
-        m.found.kind == "word"
-        and m.found.text in ("place", "link", "dist")
+        m.token.kind == "word"
+        and m.token.text in ("place", "link", "dist")
         and m.last.text in ("(", ",")
     ):
         name = m.after[0].text if m.after else "x"
         return m.error(
-            "E0121", "the kind of a parameter follows its name", f"write {name} : {m.found.text}"
+            "E0121", "the kind of a parameter follows its name", f"write {name} : {m.token.text}"
         )
-    if m.found.text in (",", ")", "=") and m.last.text not in (",", "(") and "COLON" in m.expected:
+    if m.token.text in (",", ")", "=") and m.last.text not in (",", "(") and "COLON" in m.expected:
         return m.error(
             "E0121",
             f"parameter {m.last.text} has no kind",
@@ -357,16 +353,16 @@ def _of_component(m: Mistake) -> Diagnostic | None:
     return _braces(m, f"component {_name(m)}(…) {{ … }}")
 
 
-def _of_use(m: Mistake) -> Diagnostic | None:
-    if m.found.text == "(" and len(m.before) == 2:
+def _of_use(m: ErrorContext) -> Diagnostic | None:
+    if m.token.text == "(" and len(m.before) == 2:
         return m.error(
             "E0121", "an instance has a name of its own", f"write use {m.last.text} w(…)"
         )
     return _of_index(m)
 
 
-def _of_for(m: Mistake) -> Diagnostic | None:
-    if m.found.text == "(" and len(m.before) == 1:
+def _of_for(m: ErrorContext) -> Diagnostic | None:
+    if m.token.text == "(" and len(m.before) == 1:
         return m.error("E0121", "`for` has no parentheses", "write for i in 1..n { … }")
     if len(m.before) == 2:
         return m.error(
@@ -381,11 +377,11 @@ def _of_for(m: Mistake) -> Diagnostic | None:
     return _braces(m, "for i in 1..n { … }")
 
 
-def _of_if(m: Mistake) -> Diagnostic | None:
+def _of_if(m: ErrorContext) -> Diagnostic | None:
     return _braces(m, "else { … }" if m.keyword == "else" else "if n > 1 { … } else { … }")
 
 
-def _of_import(m: Mistake) -> Diagnostic | None:
+def _of_import(m: ErrorContext) -> Diagnostic | None:
     if len(m.before) == 1:
         return m.error(
             "E0121", "the file of an import stands in double quotes", 'import "lib.spn" as L'
@@ -393,39 +389,39 @@ def _of_import(m: Mistake) -> Diagnostic | None:
     return m.error("E0121", "an import gets a name, after `as`", f"import {m.before[1].text} as L")
 
 
-def _of_index(m: Mistake) -> Diagnostic | None:
+def _of_index(m: ErrorContext) -> Diagnostic | None:
     opened = next((i for i in range(len(m.before) - 1, 0, -1) if m.before[i].text in "[]"), 0)
     name = m.before[opened - 1].text if opened and m.before[opened].text == "[" else ""
-    if m.found.text == ".." and name:
+    if m.token.text == ".." and name:
         low = " ".join(t.text for t in m.before[opened + 1 :])
         high = m.after[0].text if m.after and m.after[0].kind != "end" else "n"
         return m.error("E0121", "an index has a name", f"write {name}[i in {low}..{high}]")
-    if m.found.text == "]" and m.last.text == "[":
+    if m.token.text == "]" and m.last.text == "[":
         return m.error(
             "E0121", "an index is missing", f"write {name}[1], or {name}[*] for all of them"
         )
-    if m.found.text == "*" and m.last.text == "." and len(m.before) > 1:
+    if m.token.text == "*" and m.last.text == "." and len(m.before) > 1:
         return m.error(
             "E0121", "all instances are written with [*]", f"write {m.before[-2].text}[*].…"
         )
     return None
 
 
-def _braces(m: Mistake, example: str) -> Diagnostic | None:
+def _braces(m: ErrorContext, example: str) -> Diagnostic | None:
     if "LBRACE" not in m.expected or not (
-        m.over or m.found.text == ":" or m.found.kind in ("word", "name")
+        m.at_boundary or m.token.text == ":" or m.token.kind in ("word", "name")
     ):
         return None
     return m.error("E0121", f"the statements of `{m.keyword}` stand in braces", f"write {example}")
 
 
-def _name(m: Mistake) -> str:
+def _name(m: ErrorContext) -> str:
     return m.before[1].text if len(m.before) > 1 else "NAME"
 
 
-def _wants_name(m: Mistake) -> bool:
-    """Was a name due, on this line, so that a reserved word is meant as one?"""
-    if not m.before or m.found.first:
+def _wants_name(m: ErrorContext) -> bool:
+    """Return whether a name was expected at this position on the same line."""
+    if not m.before or m.token.first:
         return False
     return m.last.text in _BEFORE_NAMES or (
         "NAME" in m.expected and "NUMBER" not in m.expected and m.last.text != ","
@@ -435,9 +431,9 @@ def _wants_name(m: Mistake) -> bool:
 _BEFORE_NAMES = ("->", "*", "#", "?", "!", "/", "+", "-", "|")
 
 
-def _reserved(m: Mistake) -> Diagnostic | None:
-    word = m.found.text
-    if m.found.kind != "word" or word not in RESERVED or not _wants_name(m):
+def _reserved_word(m: ErrorContext) -> Diagnostic | None:
+    word = m.token.text
+    if m.token.kind != "word" or word not in RESERVED or not _wants_name(m):
         return None
     return m.error(
         "E0106",
@@ -446,23 +442,23 @@ def _reserved(m: Mistake) -> Diagnostic | None:
     )
 
 
-def _marks(m: Mistake) -> Diagnostic | None:
-    """Spellings of other languages, and look-alikes."""
+def _marks(m: ErrorContext) -> Diagnostic | None:
+    """Diagnose operators from other languages and look-alike characters."""
     text = m.source.text
     for wrong, right in _SPELLINGS.items():
-        for start in (m.found.start, m.last.start):
-            if text.startswith(wrong, start) and start + len(wrong) > m.found.start:
+        for start in (m.token.start, m.last.start):
+            if text.startswith(wrong, start) and start + len(wrong) > m.token.start:
                 span = Span(m.source, start, start + len(wrong))
                 return m.error(
                     "E0101", f"`{wrong}` is written `{right}` here", f"write {right}", span
                 )
-    if m.found.text == "!" and "NOT" in m.expected:
+    if m.token.text == "!" and "NOT" in m.expected:
         return m.error("E0101", "`!` is written `not` in expressions", "write not")
-    if m.found.text == "?" and "COMPARE" in m.expected:
+    if m.token.text == "?" and "COMPARE" in m.expected:
         return m.error(
             "E0101", "a choice is written if(condition, a, b)", "for instance if(n > 1, 2 s, 1 s)"
         )
-    if m.found.text == "%" and "COMPARE" in m.expected:
+    if m.token.text == "%" and "COMPARE" in m.expected:
         return m.error(
             "E0101", "`%` is a unit, 0.01, and follows a number", "the remainder is `mod`"
         )
@@ -494,38 +490,38 @@ _SPELLINGS = {
 }
 
 
-def _semicolon(m: Mistake) -> Diagnostic | None:
+def _semicolon(m: ErrorContext) -> Diagnostic | None:
     return (
         m.error("E0101", "statements end by themselves, without `;`", "remove it")
-        if m.found.text == ";"
+        if m.token.text == ";"
         else None
     )
 
 
-def _comment(m: Mistake) -> Diagnostic | None:
-    if m.found.text != "#" or not m.found.first or "NUMBER" in m.expected:
+def _comment(m: ErrorContext) -> Diagnostic | None:
+    if m.token.text != "#" or not m.token.first or "NUMBER" in m.expected:
         return None
     return m.error("E0101", "a comment begins with //", "`#p` is the marking of place p")
 
 
-def _decimal(m: Mistake) -> Diagnostic | None:
-    follows = m.after[0] if m.after else m.found
+def _decimal(m: ErrorContext) -> Diagnostic | None:
+    follows = m.after[0] if m.after else m.token
     if (
-        m.found.text == "."
+        m.token.text == "."
         and follows.kind == "number"
-        and follows.start == m.found.end
+        and follows.start == m.token.end
         and "NUMBER" in m.expected
     ):
         return m.error("E0101", "a number has a digit before the dot", f"write 0.{follows.text}")
-    if m.found.text == "." and m.last.kind == "number" and m.last.end == m.found.start:
+    if m.token.text == "." and m.last.kind == "number" and m.last.end == m.token.start:
         return m.error("E0101", "a number has a digit after the dot", f"write {m.last.text}.0")
     return None
 
 
-def _odd_name(m: Mistake) -> Diagnostic | None:
-    """A name with marks, spaces or digits in the wrong place, where one is declared."""
-    if m.found.kind == "number" and _wants_name(m) and m.keyword in DECLARE_ONE:
-        text = _run(m, m.found.start)
+def _odd_name(m: ErrorContext) -> Diagnostic | None:
+    """Diagnose a declared name with punctuation or misplaced digits."""
+    if m.token.kind == "number" and _wants_name(m) and m.keyword in DECLARE_ONE:
+        text = _run(m, m.token.start)
         return m.error(
             "E0107",
             f"`{text}` is no name: a name begins with a letter",
@@ -533,19 +529,19 @@ def _odd_name(m: Mistake) -> Diagnostic | None:
         )
     if (
         not _just_declared(m)
-        or m.found.first
-        or not (m.found.kind == "number" or m.found.text in tuple("-.+/\\@$&'!?*"))
+        or m.token.first
+        or not (m.token.kind == "number" or m.token.text in tuple("-.+/\\@$&'!?*"))
     ):
         return None
     text, tokens = _run(m, m.last.start), ""
-    if m.found.kind == "number":
-        text = f"{m.last.text} {m.found.text}"
+    if m.token.kind == "number":
+        text = f"{m.last.text} {m.token.text}"
         tokens = (
-            f"; initial tokens are written {m.last.text} = {m.found.text}"
+            f"; initial tokens are written {m.last.text} = {m.token.text}"
             if m.keyword == "place"
             else ""
         )
-    span = Span(m.source, m.last.start, max(m.last.start + len(text), m.found.end))
+    span = Span(m.source, m.last.start, max(m.last.start + len(text), m.token.end))
     return m.error(
         "E0107",
         f"`{text}` is no name as it stands",
@@ -554,43 +550,43 @@ def _odd_name(m: Mistake) -> Diagnostic | None:
     )
 
 
-def _two_words(m: Mistake) -> Diagnostic | None:
-    """A name of two words, where one is declared: ``param big jobs : count``."""
+def _two_words(m: ErrorContext) -> Diagnostic | None:
+    """Diagnose a declared name with a space, as in ``param big jobs : count``."""
     declared = len(m.before) == 2 and m.keyword in DECLARE_ONE - {"place"} and m.last.kind == "word"
     follows = m.after[0].text if m.after else ""
     if (
         not declared
-        or m.found.kind != "word"
-        or m.found.first
-        or m.found.text in RESERVED
+        or m.token.kind != "word"
+        or m.token.first
+        or m.token.text in RESERVED
         or follows not in (":", "=", *("(" * (m.keyword == "link")))
     ):
         return None
-    text = f"{m.last.text} {m.found.text}"
-    if m.keyword == "param" and m.found.text in KINDS:
+    text = f"{m.last.text} {m.token.text}"
+    if m.keyword == "param" and m.token.text in KINDS:
         return m.error(
             "E0111",
-            f"after the name of a parameter stands `:`, not `{m.found.text}`",
-            f"write param {m.last.text} : {m.found.text}",
+            f"after the name of a parameter stands `:`, not `{m.token.text}`",
+            f"write param {m.last.text} : {m.token.text}",
         )
-    help = f"write it in backquotes, `{text}`, or as {m.last.text}_{m.found.text}"
+    help = f"write it in backquotes, `{text}`, or as {m.last.text}_{m.token.text}"
     return m.error(
         "E0107",
         f"`{text}` is no name as it stands",
         help,
-        Span(m.source, m.last.start, m.found.end),
+        Span(m.source, m.last.start, m.token.end),
     )
 
 
-def _just_declared(m: Mistake) -> bool:
-    """Is the token before the error the name that a statement declares?"""
+def _just_declared(m: ErrorContext) -> bool:
+    """Return whether the previous token is the name being declared."""
     if len(m.before) < 2 or m.last.kind != "word":
         return False
     return m.before[-2].text in DECLARE_ONE or (m.keyword == "place" and m.before[-2].text == ",")
 
 
-def _run(m: Mistake, start: int) -> str:
-    """The text from ``start`` up to a space or a mark that ends a name."""
+def _run(m: ErrorContext, start: int) -> str:
+    """Return the text from ``start`` to the next space or delimiter."""
     end = start
     while (
         end < len(m.source.text)
@@ -601,10 +597,10 @@ def _run(m: Mistake, start: int) -> str:
     return m.source.text[start:end]
 
 
-def _comma(m: Mistake) -> Diagnostic | None:
-    """A comma with nothing after it, or one missing."""
-    if m.last.text == "," and (m.over or m.found.text in ("->", "~", ")", "]")):
-        ends = m.found.text in STATEMENTS or m.found.kind == "end"
+def _comma(m: ErrorContext) -> Diagnostic | None:
+    """Diagnose a trailing or missing comma."""
+    if m.last.text == "," and (m.at_boundary or m.token.text in ("->", "~", ")", "]")):
+        ends = m.token.text in STATEMENTS or m.token.kind == "end"
         help = (
             "remove it: a statement begins with its keyword, without a comma"
             if ends
@@ -614,23 +610,23 @@ def _comma(m: Mistake) -> Diagnostic | None:
     if m.keyword == "place":
         return _comma_of_places(m)
     follows = m.after[0].text if m.after else ""
-    names = m.found.kind in ("word", "name") and m.last.kind in ("word", "name")
+    names = m.token.kind in ("word", "name") and m.last.kind in ("word", "name")
     if (
         names
         and _in_arcs(m)
-        and m.found.text not in DISTRIBUTION_WORDS | RESERVED
+        and m.token.text not in DISTRIBUTION_WORDS | RESERVED
         and (m.has("->") or follows in (",", "->", "*"))
     ):
         return m.error(
             "E0109",
-            f"a comma is missing before {m.found.text}",
-            f"arcs are listed as {m.last.text}, {m.found.text}",
+            f"a comma is missing before {m.token.text}",
+            f"arcs are listed as {m.last.text}, {m.token.text}",
         )
     return None
 
 
-def _comma_of_places(m: Mistake) -> Diagnostic | None:
-    if m.found.text == "=" and len(m.before) >= 4 and m.last.kind in ("word", "name"):
+def _comma_of_places(m: ErrorContext) -> Diagnostic | None:
+    if m.token.text == "=" and len(m.before) >= 4 and m.last.kind in ("word", "name"):
         return m.error(
             "E0109",
             f"a comma is missing before {m.last.text}",
@@ -638,52 +634,52 @@ def _comma_of_places(m: Mistake) -> Diagnostic | None:
             m.at(m.last),
         )
     if (
-        m.found.kind in ("word", "name")
-        and m.found.text not in RESERVED
-        and not m.found.first
+        m.token.kind in ("word", "name")
+        and m.token.text not in RESERVED
+        and not m.token.first
         and len(m.before) >= 2
     ):
         two = (
-            f", or, if it is one name, write `{m.last.text} {m.found.text}`"
+            f", or, if it is one name, write `{m.last.text} {m.token.text}`"
             if m.last.kind == "word"
             else ""
         )
         return m.error(
             "E0109",
-            f"a comma is missing before {m.found.text}",
+            f"a comma is missing before {m.token.text}",
             f"places are listed as place a, b{two}",
         )
     return None
 
 
-def _plus(m: Mistake) -> Diagnostic | None:
-    if _in_arcs(m) and m.found.text == "+":
+def _plus(m: ErrorContext) -> Diagnostic | None:
+    if _in_arcs(m) and m.token.text == "+":
         return m.error("E0109", "arcs are separated by commas, not by `+`", "write a, b -> c")
     return None
 
 
-def _in_arcs(m: Mistake) -> bool:
+def _in_arcs(m: ErrorContext) -> bool:
     return m.keyword in ("timed", "immediate", "join") and m.has(":") and not m.has("~")
 
 
-def _star(m: Mistake) -> Diagnostic | None:
+def _star(m: ErrorContext) -> Diagnostic | None:
     if (
         _in_arcs(m)
         and m.last.kind == "number"
-        and m.found.kind in ("word", "name")
-        and m.found.text not in RESERVED
+        and m.token.kind in ("word", "name")
+        and m.token.text not in RESERVED
     ):
         return m.error(
             "E0110",
             "between a multiplicity and its place stands *",
-            f"write {m.last.text}*{m.found.text}",
+            f"write {m.last.text}*{m.token.text}",
         )
     return None
 
 
-def _call(m: Mistake) -> Diagnostic | None:
-    """``det 3`` and ``0.5 exp(…)``."""
-    if m.found.kind == "number" and m.last.text in DISTRIBUTIONS:
+def _call(m: ErrorContext) -> Diagnostic | None:
+    """Diagnose malformed calls such as ``det 3`` and ``0.5 exp(...)``."""
+    if m.token.kind == "number" and m.last.text in DISTRIBUTIONS:
         example = _EXAMPLES.get(m.last.text, f"{m.last.text}(…)")
         return m.error(
             "E0119",
@@ -691,7 +687,7 @@ def _call(m: Mistake) -> Diagnostic | None:
             f"for instance {example}",
         )
     if (
-        m.found.text == "("
+        m.token.text == "("
         and m.last.kind == "word"
         and len(m.before) > 1
         and m.before[-2].kind == "number"
@@ -709,16 +705,16 @@ def _call(m: Mistake) -> Diagnostic | None:
 _EXAMPLES = {"exp": "exp(rate = 2/s) or exp(mean = 3 s)", "det": "det(3 s)"}
 
 
-def _place_tokens(m: Mistake) -> Diagnostic | None:
-    if m.keyword == "place" and m.found.text in ("(", ":") and len(m.before) >= 2:
+def _place_tokens(m: ErrorContext) -> Diagnostic | None:
+    if m.keyword == "place" and m.token.text in ("(", ":") and len(m.before) >= 2:
         return m.error(
             "E0101", "the initial tokens of a place follow `=`", f"write place {m.last.text} = 3"
         )
     return None
 
 
-def _capacity(m: Mistake) -> Diagnostic | None:
-    if m.keyword == "link" and len(m.before) == 2 and "LPAR" in m.expected and not m.over:
+def _capacity(m: ErrorContext) -> Diagnostic | None:
+    if m.keyword == "link" and len(m.before) == 2 and "LPAR" in m.expected and not m.at_boundary:
         return m.error(
             "E0101",
             "the capacity of a link stands in parentheses",
@@ -727,12 +723,12 @@ def _capacity(m: Mistake) -> Diagnostic | None:
     return None
 
 
-def _colon(m: Mistake) -> Diagnostic | None:
+def _colon(m: ErrorContext) -> Diagnostic | None:
     if m.keyword in ("timed", "immediate") and len(m.before) == 2 and "COLON" in m.expected:
         return m.error(
             "E0111",
-            f"after the name of a transition stands `:`, not `{m.found.text}`"
-            if m.found.text
+            f"after the name of a transition stands `:`, not `{m.token.text}`"
+            if m.token.text
             else "`:` is missing",
             f"{m.keyword} {m.last.text} : inputs -> outputs",
         )
@@ -745,58 +741,56 @@ def _colon(m: Mistake) -> Diagnostic | None:
     return None
 
 
-def _arrow(m: Mistake) -> Diagnostic | None:
+def _arrow(m: ErrorContext) -> Diagnostic | None:
     if not _in_arcs(m):
         return None
     if m.has("->"):
         return (
             m.error("E0108", "a transition has one `->`, from inputs to outputs", "remove it")
-            if m.found.text == "->"
+            if m.token.text == "->"
             else None
         )
     if (
-        m.over
-        or m.found.text in ("~", "=", ">", "-", "<")
-        or (m.found.kind in ("word", "name") and m.last.text != ":")
+        m.at_boundary
+        or m.token.text in ("~", "=", ">", "-", "<")
+        or (m.token.kind in ("word", "name") and m.last.text != ":")
     ):
         help = f"write {m.keyword} {m.before[1].text} : inputs -> outputs; either side may be empty"
         return m.error("E0108", "`->` is missing between inputs and outputs", help)
     return None
 
 
-def _output(m: Mistake) -> Diagnostic | None:
-    if _in_arcs(m) and m.has("->") and m.found.text in ("?", "!", "flush"):
-        what = {"?": "a test", "!": "an inhibitor", "flush": "a flush"}[m.found.text]
+def _output(m: ErrorContext) -> Diagnostic | None:
+    if _in_arcs(m) and m.has("->") and m.token.text in ("?", "!", "flush"):
+        what = {"?": "a test", "!": "an inhibitor", "flush": "a flush"}[m.token.text]
         return m.error("E0112", f"{what} arc is an input arc", "write it before `->`")
     return None
 
 
-def _timeless(m: Mistake) -> Diagnostic | None:
-    """What only a timed transition can say, said of an immediate one."""
+def _timeless(m: ErrorContext) -> Diagnostic | None:
+    """Diagnose timing clauses on an immediate transition."""
     if m.keyword != "immediate" or not m.has("->"):
         return None
-    if m.found.text == "~" or (m.found.text in DISTRIBUTION_WORDS and m.found.kind == "word"):
+    if m.token.text == "~" or (m.token.text in DISTRIBUTION_WORDS and m.token.kind == "word"):
         return m.error(
             "E0113",
             "an immediate transition takes no time, so it has no distribution",
             "make it `timed`, or remove the distribution",
         )
-    if m.found.kind == "word" and m.found.text in TIMED_ONLY | TRANSFER_ONLY | {"over"}:
+    if m.token.kind == "word" and m.token.text in TIMED_ONLY | TRANSFER_ONLY | {"over"}:
         help = "make it `timed`, with a distribution after `~`"
         return m.error(
-            "E0113", f"an immediate transition takes no time, so it has no `{m.found.text}`", help
+            "E0113", f"an immediate transition takes no time, so it has no `{m.token.text}`", help
         )
     return None
 
 
-def _condition(m: Mistake) -> Diagnostic | None:
-    """``if`` for ``when``, after the arcs or the distribution of a transition: on one line with
-    them, and no block follows.
-    """
+def _condition(m: ErrorContext) -> Diagnostic | None:
+    """Diagnose a guard written with ``if`` instead of ``when``."""
     if (
         m.keyword == "if"
         and not m.before[0].first
-        and "{" not in (m.found.text, *(t.text for t in m.before))
+        and "{" not in (m.token.text, *(t.text for t in m.before))
     ):
         start = m.before[0].start
         line = m.source.text[m.source.text.rfind("\n", 0, start) + 1 : start]
@@ -810,16 +804,16 @@ def _condition(m: Mistake) -> Diagnostic | None:
     return None
 
 
-def _clause(m: Mistake) -> Diagnostic | None:
-    """A clause before the distribution, or one that is misspelt."""
+def _clause(m: ErrorContext) -> Diagnostic | None:
+    """Diagnose a misspelt clause, or one that precedes the distribution."""
     if (
         m.keyword not in ("timed", "immediate")
         or not m.has("->")
-        or m.found.kind != "word"
-        or m.found.first
+        or m.token.kind != "word"
+        or m.token.first
     ):
         return None
-    word = m.found.text
+    word = m.token.text
     if (
         m.keyword == "timed"
         and word in AFTER_ARCS
@@ -853,7 +847,7 @@ _CLAUSE_WORDS = {
 }
 
 
-def _distribution(m: Mistake) -> Diagnostic | None:
+def _distribution(m: ErrorContext) -> Diagnostic | None:
     if m.keyword != "timed" or not m.has("->"):
         return None
     if m.has("~"):
@@ -866,19 +860,19 @@ def _distribution(m: Mistake) -> Diagnostic | None:
             if m.last.text == "~"
             else None
         )
-    if m.found.text in ("=", ":", "@") and m.found.kind == "mark":
+    if m.token.text in ("=", ":", "@") and m.token.kind == "mark":
         return m.error(
             "E0113",
-            f"the distribution of a transition follows `~`, not `{m.found.text}`",
+            f"the distribution of a transition follows `~`, not `{m.token.text}`",
             "for instance ~ exp(rate = 2/s)",
         )
-    if m.found.text in DISTRIBUTION_WORDS:
+    if m.token.text in DISTRIBUTION_WORDS:
         return m.error(
             "E0113",
             "the distribution of a timed transition follows `~`",
             "for instance ~ det(3 s) or ~ exp(rate = 2/s)",
         )
-    if m.over:
+    if m.at_boundary:
         return m.error(
             "E0113",
             "a timed transition needs a distribution, after `~`",
@@ -887,26 +881,26 @@ def _distribution(m: Mistake) -> Diagnostic | None:
     return None
 
 
-def _equals(m: Mistake) -> Diagnostic | None:
-    """``=`` and ``==`` and ``~``, mixed up or missing."""
-    if m.found.text == "=" and "COMPARE" in m.expected:
+def _equals(m: ErrorContext) -> Diagnostic | None:
+    """Diagnose a missing ``=``, or one used for comparison."""
+    if m.token.text == "=" and "COMPARE" in m.expected:
         return m.error("E0114", "`=` compares nothing", "to compare write ==")
     if (
         m.keyword in ("dist", "measure", "param")
         and "EQUAL" in m.expected
-        and m.found.kind != "end"
-        and not m.over
+        and m.token.kind != "end"
+        and not m.at_boundary
     ):
         return m.error(
             "E0114",
-            f"`=` is missing, found `{m.found.text}`",
+            f"`=` is missing, found `{m.token.text}`",
             f"{m.keyword} {m.before[1].text} = …" if len(m.before) > 1 else "",
         )
     return None
 
 
-def _expectation(m: Mistake) -> Diagnostic | None:
-    if m.keyword == "expect" and m.over and "COMPARE" in m.expected:
+def _expectation(m: ErrorContext) -> Diagnostic | None:
+    if m.keyword == "expect" and m.at_boundary and "COMPARE" in m.expected:
         return m.error(
             "E0115",
             "an expectation compares a result",
@@ -915,9 +909,9 @@ def _expectation(m: Mistake) -> Diagnostic | None:
     return None
 
 
-def _chain(m: Mistake) -> Diagnostic | None:
+def _chain(m: ErrorContext) -> Diagnostic | None:
     compared = any(t.kind == "mark" and t.text in _COMPARE for t in m.before)
-    if m.found.kind == "mark" and m.found.text in _COMPARE and compared:
+    if m.token.kind == "mark" and m.token.text in _COMPARE and compared:
         return m.error("E0116", "comparisons do not chain", "write a < b and b < c")
     return None
 
@@ -925,17 +919,15 @@ def _chain(m: Mistake) -> Diagnostic | None:
 _COMPARE = ("==", "!=", "<", ">", "<=", ">=")
 
 
-def _statement(m: Mistake) -> Diagnostic | None:
-    """A word where a statement is due: the one found, or the one before it, taken for a unit or a
-    place.
-    """
+def _statement(m: ErrorContext) -> Diagnostic | None:
+    """Diagnose an unknown statement keyword, possibly already parsed as a unit or place."""
     if (
-        m.found.kind == "word"
-        and m.found.text not in RESERVED
+        m.token.kind == "word"
+        and m.token.text not in RESERVED
         and {"PLACE", "TIMED"} <= m.expected
-        and (m.found.first or not m.before)
+        and (m.token.first or not m.before)
     ):
-        return _no_statement(m, m.found, closest_match(m.found.text, STATEMENTS))
+        return _no_statement(m, m.token, closest_match(m.token.text, STATEMENTS))
     near = closest_match(m.last.text, STATEMENTS)
     if (
         m.last.kind == "word"
@@ -947,7 +939,7 @@ def _statement(m: Mistake) -> Diagnostic | None:
     return None
 
 
-def _no_statement(m: Mistake, word: Tok, near: str | None) -> Diagnostic:
+def _no_statement(m: ErrorContext, word: Tok, near: str | None) -> Diagnostic:
     near = _STATEMENT_WORDS.get(word.text.casefold()) or near
     help = (
         f"did you mean {near}?"
@@ -973,33 +965,33 @@ _STATEMENT_WORDS = {
 }
 
 
-def _unfinished(m: Mistake) -> Diagnostic | None:
-    if not m.over or not m.before or (m.found.kind == "word" and not m.found.first):
+def _early_end(m: ErrorContext) -> Diagnostic | None:
+    if not m.at_boundary or not m.before or (m.token.kind == "word" and not m.token.first):
         return None
     return m.error(
         "E0118",
-        f"the statement ends too early: expected {_listed(m.expected)}",
+        f"the statement ends too early: expected {_describe_expected(m.expected)}",
         "",
         Span(m.source, m.last.end, m.last.end),
     )
 
 
-def _anything(m: Mistake) -> Diagnostic:
-    found = (
-        f"`{m.found.text}`"
-        if m.found.text.isprintable() and m.found.text
+def _fallback(m: ErrorContext) -> Diagnostic:
+    actual = (
+        f"`{m.token.text}`"
+        if m.token.text.isprintable() and m.token.text
         else "the end"
-        if not m.found.text
-        else _code(m.found.text)
+        if not m.token.text
+        else _code(m.token.text)
     )
-    return m.error("E0101", f"unexpected {found}: expected {_listed(m.expected)}")
+    return m.error("E0101", f"unexpected {actual}: expected {_describe_expected(m.expected)}")
 
 
 def _code(text: str) -> str:
     return f"character U+{ord(text[0]):04X}"
 
 
-RULES: tuple[Callable[[Mistake], Diagnostic | None], ...] = (
+RULES: tuple[Callable[[ErrorContext], Diagnostic | None], ...] = (
     _unclosed_text,
     _semicolon,
     _comment,
@@ -1007,8 +999,8 @@ RULES: tuple[Callable[[Mistake], Diagnostic | None], ...] = (
     _marks,
     _decimal,
     _condition,
-    _asked,
-    _composed,
+    _of_query,
+    _of_block,
     _statement,
     _timeless,
     _odd_name,
@@ -1016,7 +1008,7 @@ RULES: tuple[Callable[[Mistake], Diagnostic | None], ...] = (
     _clause,
     _plus,
     _comma,
-    _reserved,
+    _reserved_word,
     _call,
     _place_tokens,
     _capacity,
@@ -1028,15 +1020,15 @@ RULES: tuple[Callable[[Mistake], Diagnostic | None], ...] = (
     _equals,
     _expectation,
     _chain,
-    _unfinished,
-    _anything,
+    _early_end,
+    _fallback,
 )
 
 
 # --- what was expected ----------------------------------------------------------------------------
 
 _EXPRESSION = frozenset({"NUMBER", "IF", "TRUE"})
-_CALLED = {
+_TERMINAL_NAMES = {
     "NAME": "a name",
     "NUMBER": "a number",
     "COMPARE": "a comparison",
@@ -1066,8 +1058,8 @@ _CALLED = {
 _OPERATORS = frozenset({"SIGN", "STAR", "TIMES", "CIRCUMFLEX", "OR", "AND", "PERCENT", "COMPARE"})
 
 
-def _listed(expected: frozenset[str]) -> str:
-    """What the grammar would have taken, in words."""
+def _describe_expected(expected: frozenset[str]) -> str:
+    """Describe the expected terminals in words."""
     if expected >= _EXPRESSION:
         return "an expression"
     names = [
@@ -1080,7 +1072,9 @@ def _listed(expected: frozenset[str]) -> str:
     clauses = [n for n in names if n.lower() in AFTER_ARCS]
     if len(clauses) > 3:
         names = [n for n in names if n not in clauses]
-    parts = sorted({_shown(n) for n in names}, key=lambda s: (not s.startswith("a "), s))
+    parts = sorted(
+        {_describe_terminal(n) for n in names}, key=lambda s: (not s.startswith("a "), s)
+    )
     if len(clauses) > 3:
         parts.append("a clause such as `servers`")
     if expected & _OPERATORS:
@@ -1090,6 +1084,6 @@ def _listed(expected: frozenset[str]) -> str:
     return ", ".join(parts[:-1]) + (" or " if len(parts) > 1 else "") + parts[-1]
 
 
-def _shown(terminal: str) -> str:
-    called = _CALLED.get(terminal, terminal.lower())
+def _describe_terminal(terminal: str) -> str:
+    called = _TERMINAL_NAMES.get(terminal, terminal.lower())
     return called if called.startswith("a ") else f"`{called}`"

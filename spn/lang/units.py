@@ -39,7 +39,7 @@ UNITS: dict[str, Unit] = {
     PERCENT: (NUMBER, Fraction(1, 100)),
 }
 
-_PROPOSED = {TIME: "s", DATA: "bytes", RATE: "/s", BANDWIDTH: "bytes/s", NUMBER / DATA: "/bytes"}
+_BASE_UNITS = {TIME: "s", DATA: "bytes", RATE: "/s", BANDWIDTH: "bytes/s", NUMBER / DATA: "/bytes"}
 MAX_POWER = 8  # of a unit, in a unit expression
 
 
@@ -47,20 +47,16 @@ def is_unit(word: str) -> bool:
     return word in UNITS
 
 
-def proposed(dimension: Dimension, number: str) -> str:
-    """How a bare number would be written with a unit of this dimension: ``3`` and time give ``3
-    s``, and a rate ``3/s``; a unit stands right after a literal only, so ``n`` gives ``n * s``.
-    """
-    unit = _PROPOSED.get(dimension, str(dimension))
+def suggest_unit(dimension: Dimension, number: str) -> str:
+    """Attach a base unit to source text, giving ``3 s``, ``3/s`` or ``n * s``."""
+    unit = _BASE_UNITS.get(dimension, str(dimension))
     if unit.startswith("/"):
         return f"{number}{unit}"
     return f"{number} {unit}" if number[:1].isdigit() else f"{number} * {unit}"
 
 
 def unit_of(node: ast.Expr) -> Unit | None:
-    """Dimension and factor to base units of a unit expression: unit words and 1 under ``* / ^``;
-    None for anything else.
-    """
+    """Return the dimension and base-unit factor of a unit expression, or None if invalid."""
     match node:
         case ast.Number(value=value):
             return (NUMBER, Fraction(1)) if value == 1 else None
@@ -69,7 +65,7 @@ def unit_of(node: ast.Expr) -> Unit | None:
         case ast.Quantity(value=value, unit=ast.Name(text=word)):
             return UNITS.get(word) if value == 1 else None
         case ast.Binary(op=BinaryOp.MUL | BinaryOp.DIV as op, left=left, right=right):
-            return _combined(op, unit_of(left), unit_of(right))
+            return _combine(op, unit_of(left), unit_of(right))
         case ast.Binary(op=BinaryOp.POW, left=left, right=ast.Number(value=power)):
             base = unit_of(left)
             small = power.denominator == 1 and abs(power) <= MAX_POWER
@@ -79,7 +75,7 @@ def unit_of(node: ast.Expr) -> Unit | None:
     return None
 
 
-def _combined(op: BinaryOp, left: Unit | None, right: Unit | None) -> Unit | None:
+def _combine(op: BinaryOp, left: Unit | None, right: Unit | None) -> Unit | None:
     if left is None or right is None:
         return None
     if op is BinaryOp.MUL:

@@ -1,8 +1,7 @@
-"""The flat model: components, arrays, loops and branches written out and the values of parameters
-put in, as text.
+"""Export of a fully expanded model with its parameter values substituted.
 
-The text is a model of its own that loads to an equal net, with the same measures. What only makes
-sense with parameters is left out, and said to be: sweeps, and expectations at other values of them.
+The output loads to an equal net with the same measures. Sweeps and expectations that vary
+parameters are omitted and listed in a comment.
 """
 
 from __future__ import annotations
@@ -49,34 +48,32 @@ def unroll_file(
     resolver: Resolver,
     reader: Reader | None = None,
 ) -> str:
-    """The canonical text of the flat model; a ModelError holds all that is wrong with the file."""
-    found, model = flat(file, name=name, given=given, resolver=resolver, reader=reader)
-    kept = [
+    """Return the formatted text of the expanded model, or raise ModelError."""
+    expanded, model = flat(file, name=name, given=given, resolver=resolver, reader=reader)
+    retained = [
         s
-        for s in found
+        for s in expanded
         if not isinstance(s, ast.Param | ast.Sweep) and not (isinstance(s, ast.Expect) and s.where)
     ]
     if model.unitless:
-        kept.insert(0, ast.UnitsNone(span=file.statements[0].span))
-    kept.sort(key=_section)
-    values = _Values(model.parameters, found)
+        retained.insert(0, ast.UnitsNone(span=file.statements[0].span))
+    retained.sort(key=_section)
+    values = _Values(model.parameters, expanded)
     plain = ast.File(
-        source=file.source, statements=tuple(values.put(s) for s in kept), doc=file.doc
+        source=file.source, statements=tuple(values.substitute(s) for s in retained), doc=file.doc
     )
-    dropped = [s for s in found if s not in kept and not isinstance(s, ast.Param)]
+    dropped = [s for s in expanded if s not in retained and not isinstance(s, ast.Param)]
     return format_source(Source(name, _head(file, model.parameters, dropped) + write(plain)))
 
 
 def _section(s: ast.Statement) -> int:
-    """Distributions, links, places and transitions come first, each kind in its order; questions
-    keep theirs.
-    """
+    """Return a sort key: distributions, links, places, transitions, then the rest."""
     order = (ast.UnitsNone, ast.Dist, ast.Link, ast.Places, ast.Transition)
     return order.index(type(s)) if type(s) in order else len(order)
 
 
 def _head(file: ast.File, parameters: Sequence[Parameter], dropped: Sequence[ast.Statement]) -> str:
-    """What was put in and left out, as comments."""
+    """Format a header comment with the parameter values and omitted statements."""
     lines = [
         f"unrolled from {file.source.name}",
         *(f"  {p.name} = {p.text or decimal(p.value)}" for p in parameters),
@@ -111,47 +108,48 @@ _NO_VALUES = frozenset(
 
 
 class _Values:
-    """Puts the values of parameters into statements, in base units with their dimensions. A value
-    that is no fraction (a root, say) is put in as the expression that it is the default of, so that
-    the same arithmetic gives the same digits.
+    """Substitution of parameter values, in base units.
+
+    An inexact value such as a square root is replaced with its defining expression, so that it
+    evaluates to the same digits.
     """
 
     def __init__(
         self, parameters: Sequence[Parameter], statements: Iterable[ast.Statement]
     ) -> None:
-        self.known: dict[str, ast.Expr] = {}
+        self.replacements: dict[str, ast.Expr] = {}
         defaults = {s.name.text: s.default for s in statements if isinstance(s, ast.Param)}
         for p in parameters:
             default = defaults.get(p.name)
             if isinstance(p.value, float) and default is not None and not p.given:
-                self.known[p.name] = self.put(default)
+                self.replacements[p.name] = self.substitute(default)
             else:
                 assert p.span is not None
-                self.known[p.name] = ast.Value(p.value, p.dimension, p.span)
+                self.replacements[p.name] = ast.Value(p.value, p.dimension, p.span)
 
-    def put(self, node: Any) -> Any:
-        """The node with values for names, arithmetic on them done, and truth values where
-        conditions are due.
-        """
+    def substitute(self, node: Any) -> Any:
+        """Substitute parameters in a node and fold the resulting constants."""
         match node:
             case tuple():
-                return tuple(self.put(part) for part in node)
-            case ast.Name(text=text, path=()) if text in self.known:
-                return self.known[text]
+                return tuple(self.substitute(part) for part in node)
+            case ast.Name(text=text, path=()) if text in self.replacements:
+                return self.replacements[text]
             case ast.Unary(op=UnaryOp.NOT, operand=operand, span=span):
                 return ast.Unary(UnaryOp.NOT, self.condition(operand), span)
             case ast.Binary(op=op, left=left, right=right, span=span) if op in LOGICAL:
                 return ast.Binary(op, self.condition(left), self.condition(right), span)
             case ast.Binary(op=op, left=left, right=right, span=span):
-                return _reduced(ast.Binary(op, self.put(left), self.put(right), span))
+                return _fold_binary(
+                    ast.Binary(op, self.substitute(left), self.substitute(right), span)
+                )
             case ast.Conditional(test=test, then=then, otherwise=otherwise, span=span):
                 return ast.Conditional(
-                    self.condition(test), self.put(then), self.put(otherwise), span
+                    self.condition(test), self.substitute(then), self.substitute(otherwise), span
                 )
             case ast.Clause(word="when", value=value) if value is not None:
                 return replace(node, value=self.condition(value))
             case ast.Until(condition=condition):
-                return replace(self.rebuilt(node), condition=self.condition(condition))
+                return replace(self.substitute_children(node), condition=self.condition(condition))
             case ast.Property(claim=claim, arguments=arguments) if claim.text in _CONDITIONS:
                 return replace(node, arguments=tuple(self.condition(a) for a in arguments))
             case ast.Call(function=function) if function.text in TARGETS:
@@ -160,31 +158,31 @@ class _Values:
                 function=ast.Name(text="P"), arguments=(ast.Argument(value=value) as first, *rest)
             ):
                 inside = value if isinstance(value, ast.Until) else None
-                asked = self.put(inside) if inside is not None else self.condition(value)
+                argument = self.substitute(inside) if inside is not None else self.condition(value)
                 return replace(
-                    node, arguments=(replace(first, value=asked), *self.put(tuple(rest)))
+                    node, arguments=(replace(first, value=argument), *self.substitute(tuple(rest)))
                 )
         return (
-            self.rebuilt(node)
+            self.substitute_children(node)
             if is_dataclass(node) and type(node).__module__ == ast.__name__
             else node
         )
 
-    def rebuilt(self, node: Any) -> Any:
+    def substitute_children(self, node: Any) -> Any:
         return replace(
             node,
             **{
-                f.name: self.put(getattr(node, f.name))
+                f.name: self.substitute(getattr(node, f.name))
                 for f in fields(node)
                 if f.name not in _NO_VALUES
             },
         )
 
     def condition(self, node: ast.Expr) -> ast.Expr:
-        """A condition: the value of a bool parameter is true or false here, not 1 or 0."""
-        found: ast.Expr = self.put(node)
-        if isinstance(found, ast.Value):
-            return ast.Truth(bool(found.value), node.span)
+        """Substitute in a condition, writing Boolean parameters as true or false."""
+        expanded: ast.Expr = self.substitute(node)
+        if isinstance(expanded, ast.Value):
+            return ast.Truth(bool(expanded.value), node.span)
         if isinstance(node, ast.Conditional):
             return ast.Conditional(
                 self.condition(node.test),
@@ -192,13 +190,11 @@ class _Values:
                 self.condition(node.otherwise),
                 node.span,
             )
-        return found
+        return expanded
 
 
-def _reduced(node: ast.Binary) -> ast.Expr:
-    """The value of an operation on two constants of which one was a parameter, where it is an exact
-    decimal; else the operation.
-    """
+def _fold_binary(node: ast.Binary) -> ast.Expr:
+    """Fold an operation on a substituted parameter if the result is a short exact decimal."""
     left, right = _constant(node.left), _constant(node.right)
     put_in = isinstance(node.left, ast.Value) or isinstance(node.right, ast.Value)
     if left is None or right is None or not put_in or node.op not in _ARITHMETIC:

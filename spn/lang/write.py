@@ -1,9 +1,7 @@
-"""A syntax tree as text, for trees that no text holds: made in Python, or by unrolling. One rule
-for each kind of node, in RULES.
+"""Serialisation of syntax trees, with one entry in ``RULES`` per node type.
 
-The text parses to the very same tree, with two exceptions: values that only expansion puts in are
-written as what has that value, and names that cannot stand bare get backquotes.
-:mod:`spn.lang.format` makes it readable.
+The text parses back to the same tree, except that substituted values become literals and some names
+gain backquotes. :mod:`spn.lang.format` handles the layout.
 """
 
 from __future__ import annotations
@@ -21,10 +19,9 @@ from spn.lang import ast
 from spn.lang.format import format_source
 from spn.lang.keywords import AFTER_ARCS, RESERVED
 
-# How tightly a form binds; one that binds more loosely than its place asks for is put in
-# parentheses.
+# Precedence levels. An operand of lower precedence than required is parenthesised.
 _ANY, _OR, _AND, _NOT, _COMPARE, _SUM, _PRODUCT, _UNARY, _POWER, _ATOM = range(10)
-_BINDS = {
+_PRECEDENCE = {
     BinaryOp.OR: _OR,
     BinaryOp.AND: _AND,
     **dict.fromkeys(COMPARISONS, _COMPARE),
@@ -34,24 +31,24 @@ _BINDS = {
 }
 
 
-def written(file: ast.File) -> str:
-    """A file as canonical text."""
+def format_file(file: ast.File) -> str:
+    """Serialise and format a file."""
     return format_source(Source(file.source.name, write(file)))
 
 
 def write(node: object) -> str:
-    """A node as text, readable to the parser alone."""
+    """Serialise a node to valid but unformatted source."""
     return RULES[type(node)](node)
 
 
-def _at_least(node: ast.Expr, binding: int) -> str:
-    return write(node) if _binding(node) >= binding else f"({write(node)})"
+def _operand(node: ast.Expr, binding: int) -> str:
+    return write(node) if _precedence(node) >= binding else f"({write(node)})"
 
 
-def _binding(node: ast.Expr) -> int:
+def _precedence(node: ast.Expr) -> int:
     match node:
         case ast.Binary(op=op):
-            return _BINDS[op]
+            return _PRECEDENCE[op]
         case ast.Unary(op=op):
             return _NOT if op is UnaryOp.NOT else _UNARY
         case ast.Value(value=value, dimension=dimension):
@@ -72,22 +69,20 @@ def _list(nodes: Iterable[object]) -> str:
 def _name(n: ast.Name) -> str:
     if n.path:
         return ".".join(write(step) for step in n.path)
-    return f"`{n.text}`" if n.in_quotes else n.text if n.text == "%" else _bare(n.text)
+    return f"`{n.text}`" if n.in_quotes else n.text if n.text == "%" else _quote(n.text)
 
 
-def _bare(name: str) -> str:
-    """A name, in backquotes where it could not stand bare: ``w[2].idle`` as the name of one place,
-    say.
-    """
+def _quote(name: str) -> str:
+    """Put a name in backquotes unless it is an unreserved identifier."""
     return name if name.isidentifier() and name not in RESERVED else f"`{name}`"
 
 
 def _step(s: ast.Step) -> str:
-    return _bare(s.text) + (f"[{_list(s.indices)}]" if s.indices else "")
+    return _quote(s.text) + (f"[{_list(s.indices)}]" if s.indices else "")
 
 
 def decimal(value: Exact) -> str:
-    """A number as an exact decimal; as a quotient in parentheses where there is none."""
+    """Format a number as an exact decimal, or else as a parenthesised quotient."""
     exact = Fraction(value)
     if exact < 0:
         return f"-{decimal(-exact)}"
@@ -97,23 +92,23 @@ def decimal(value: Exact) -> str:
         return f"({exact.numerator}/{exact.denominator})"
     places = max(twos, fives)
     digits = str(exact.numerator * 10**places // exact.denominator).rjust(places + 1, "0")
-    whole, part = digits[: len(digits) - places], digits[len(digits) - places :]
-    if part.startswith("0000") and whole == "0":
+    integer, part = digits[: len(digits) - places], digits[len(digits) - places :]
+    if part.startswith("0000") and integer == "0":
         return _scientific(part.lstrip("0"), places)
-    shorter = whole.rstrip("0")
-    if not part and len(whole) - len(shorter) > 6:
-        return f"{shorter[0]}{'.' if len(shorter) > 1 else ''}{shorter[1:]}e{len(whole) - 1}"
-    return f"{whole}.{part}" if part else whole
+    shorter = integer.rstrip("0")
+    if not part and len(integer) - len(shorter) > 6:
+        return f"{shorter[0]}{'.' if len(shorter) > 1 else ''}{shorter[1:]}e{len(integer) - 1}"
+    return f"{integer}.{part}" if part else integer
 
 
 def _scientific(digits: str, places: int) -> str:
-    """``digits`` times 10^-places, with one digit before the point."""
+    """Format ``digits * 10**-places`` in scientific notation."""
     mantissa = digits[0] + (f".{digits[1:]}" if len(digits) > 1 else "")
     return f"{mantissa}e-{places - len(digits) + 1}"
 
 
 def _power_of(base: int, number: int) -> tuple[int, int]:
-    """How often a number can be divided by ``base``, and what remains."""
+    """Return the multiplicity of ``base`` in ``number`` and the remaining factor."""
     count = 0
     while number % base == 0:
         number //= base
@@ -122,7 +117,7 @@ def _power_of(base: int, number: int) -> tuple[int, int]:
 
 
 def _value(value: Exact, dimension: Dimension) -> tuple[str, int]:
-    """A value in base units, and how tightly its text binds."""
+    """Return the text of a value in base units and its precedence."""
     text = decimal(value)
     own = _UNARY if text.startswith("-") else _ATOM
     if dimension == NUMBER:
@@ -141,17 +136,17 @@ def _unit(dimension: Dimension) -> str:
 
 
 def _binary(b: ast.Binary) -> str:
-    level = _BINDS[b.op]
+    level = _PRECEDENCE[b.op]
     if b.op is BinaryOp.POW:
-        return f"{_at_least(b.left, _ATOM)}^{_at_least(b.right, _UNARY)}"
+        return f"{_operand(b.left, _ATOM)}^{_operand(b.right, _UNARY)}"
     left = level + 1 if level == _COMPARE else level
-    return f"{_at_least(b.left, left)} {b.op} {_at_least(b.right, level + 1)}"
+    return f"{_operand(b.left, left)} {b.op} {_operand(b.right, level + 1)}"
 
 
 def _unary(u: ast.Unary) -> str:
     if u.op is UnaryOp.NOT:
-        return f"not {_at_least(u.operand, _NOT)}"
-    return f"-{_at_least(u.operand, _UNARY)}"
+        return f"not {_operand(u.operand, _NOT)}"
+    return f"-{_operand(u.operand, _UNARY)}"
 
 
 def _argument(a: ast.Argument) -> str:
@@ -163,9 +158,7 @@ def _argument(a: ast.Argument) -> str:
 
 
 def _time(node: ast.Expr) -> str:
-    """A time after `at` and `over`: anything but a number, a quantity or a plain name in
-    parentheses.
-    """
+    """Format a time after ``at`` or ``over``, in parentheses unless it is atomic."""
     plain = isinstance(node, ast.Number | ast.Quantity) or (
         isinstance(node, ast.Name) and not node.path
     )
@@ -174,7 +167,7 @@ def _time(node: ast.Expr) -> str:
     return write(node) if plain else f"({write(node)})"
 
 
-def _timed(t: ast.Timed) -> str:
+def _transient(t: ast.Timed) -> str:
     if t.start is None:
         return f"{write(t.measure)} at {_time(t.end)}"
     return (
@@ -183,23 +176,23 @@ def _timed(t: ast.Timed) -> str:
 
 
 def _until(u: ast.Until) -> str:
-    bound = "" if u.op is None or u.bound is None else f" {u.op} {_at_least(u.bound, _SUM)}"
+    bound = "" if u.op is None or u.bound is None else f" {u.op} {_operand(u.bound, _SUM)}"
     return f"time until {write(u.condition)}{bound}"
 
 
 def _from_to(n: ast.FromTo) -> str:
-    bound = "" if n.op is None or n.bound is None else f" {n.op} {_at_least(n.bound, _SUM)}"
+    bound = "" if n.op is None or n.bound is None else f" {n.op} {_operand(n.bound, _SUM)}"
     return f"time from {write(n.first)} to {write(n.second)}{bound}"
 
 
 def _range(r: ast.Range) -> str:
-    return f"{write(r.variable)} in {_at_least(r.low, _SUM)}..{_at_least(r.high, _SUM)}"
+    return f"{write(r.variable)} in {_operand(r.low, _SUM)}..{_operand(r.high, _SUM)}"
 
 
 # --- statements -----------------------------------------------------------------------------------
 
 
-def _documented(s: ast.Statement, text: str) -> str:
+def _with_doc(s: ast.Statement, text: str) -> str:
     return _doc(s.doc) + text
 
 
@@ -208,7 +201,7 @@ def _doc(doc: str) -> str:
 
 
 def _statement(s: ast.Statement) -> str:
-    return _documented(s, write(s))
+    return _with_doc(s, write(s))
 
 
 def _block(body: Iterable[ast.Statement]) -> str:
@@ -216,18 +209,18 @@ def _block(body: Iterable[ast.Statement]) -> str:
 
 
 def _file(f: ast.File) -> str:
-    """The statements, with an empty line between those of different kinds."""
+    """Serialise a file, with an empty line between statements of different kinds."""
     first = f.statements[0].doc if f.statements else ""
     # the first documentation comment is that of the file
     head = _doc(f.doc) or ("///\n" if first else "")
-    found = [head]
+    chunks = [head]
     last: type | None = ast.File if head else None
     for s in f.statements:
-        found.append(
+        chunks.append(
             ("\n" if last is not None and last is not type(s) else "") + _statement(s) + "\n"
         )
         last = type(s)
-    return "".join(found)
+    return "".join(chunks)
 
 
 def _index(index: ast.Index) -> str:
@@ -239,9 +232,9 @@ def _param(p: ast.Param) -> str:
     bounds = (
         ""
         if p.low is None or p.high is None
-        else f" in {_at_least(p.low, _SUM)}..{_at_least(p.high, _SUM)}"
+        else f" in {_operand(p.low, _SUM)}..{_operand(p.high, _SUM)}"
     )
-    return f"param {write(p.name)} : {_at_least(p.type, _PRODUCT)}{default}{bounds}"
+    return f"param {write(p.name)} : {_operand(p.type, _PRODUCT)}{default}{bounds}"
 
 
 def _place(p: ast.Place) -> str:
@@ -301,9 +294,7 @@ def _transition(t: ast.Transition) -> str:
 
 
 def _distribution(distribution: ast.Expr, over: tuple[ast.Name, ...]) -> str:
-    """The distribution with the links it is over; a measure in it would take the `over` for its
-    own.
-    """
+    """Format a distribution and its links, in parentheses if ``over`` is ambiguous."""
     text = write(distribution)
     if not over:
         return text
@@ -315,7 +306,7 @@ def _distribution(distribution: ast.Expr, over: tuple[ast.Name, ...]) -> str:
 
 
 def _measure(m: ast.Measure) -> str:
-    unit = "" if m.unit is None else f" in {_at_least(m.unit, _PRODUCT)}"
+    unit = "" if m.unit is None else f" in {_operand(m.unit, _PRODUCT)}"
     return f"measure {write(m.name)}{unit} = {write(m.body)}"
 
 
@@ -324,13 +315,13 @@ def _expect(e: ast.Expect) -> str:
         "" if e.tolerance is None else f" within {'abs ' if e.absolute else ''}{_tolerance(e)}"
     )
     where = f" where {_list(e.where)}" if e.where else ""
-    return f"expect {_at_least(e.left, _SUM)} {e.op} {_at_least(e.right, _SUM)}{tolerance}{where}"
+    return f"expect {_operand(e.left, _SUM)} {e.op} {_operand(e.right, _SUM)}{tolerance}{where}"
 
 
 def _tolerance(e: ast.Expect) -> str:
     assert e.tolerance is not None
     word = isinstance(e.tolerance, ast.Name | ast.Call) and not e.absolute
-    text = _at_least(e.tolerance, _SUM)
+    text = _operand(e.tolerance, _SUM)
     return f"({text})" if word and text.startswith("abs") else text
 
 
@@ -342,8 +333,8 @@ def _property(p: ast.Property) -> str:
 
 
 def _axis(a: ast.Axis) -> str:
-    return f"{write(a.name)} in {_at_least(a.low, _SUM)}" + (
-        "" if a.high is None else f"..{_at_least(a.high, _SUM)}"
+    return f"{write(a.name)} in {_operand(a.low, _SUM)}" + (
+        "" if a.high is None else f"..{_operand(a.high, _SUM)}"
     )
 
 
@@ -354,11 +345,11 @@ def _formal(f: ast.Formal) -> str:
 
 
 def _kind(node: ast.Expr) -> str:
-    """The type of a parameter; dist, place and link stand bare here."""
+    """Format a parameter type, leaving dist, place and link unquoted."""
     keyword = (
         isinstance(node, ast.Name) and node.text in ("dist", "place", "link") and not node.in_quotes
     )
-    return node.text if keyword and isinstance(node, ast.Name) else _at_least(node, _PRODUCT)
+    return node.text if keyword and isinstance(node, ast.Name) else _operand(node, _PRODUCT)
 
 
 def _component(c: ast.Component) -> str:
@@ -402,7 +393,7 @@ RULES: dict[type, Rule] = {
     ast.Argument: _argument,
     ast.Call: lambda n: f"{write(n.function)}({_list(n.arguments)})",
     ast.Reduction: lambda n: f"{write(n.function)}({write(n.body)} for {_list(n.ranges)})",
-    ast.Timed: _timed,
+    ast.Timed: _transient,
     ast.Until: _until,
     ast.FromTo: _from_to,
     ast.UnitsNone: lambda s: "units none",

@@ -18,7 +18,7 @@ from spn.lang import ast
 from spn.lang.concrete_syntax import pieces
 from spn.lang.format import WIDTH, format_source
 from spn.lang.parse import parse
-from spn.lang.write import RULES, written
+from spn.lang.write import RULES, format_file
 
 from .test_docs import EXAMPLES
 from .test_robust import EVERYTHING
@@ -92,7 +92,7 @@ def test_every_kind_of_node_has_a_rule() -> None:
 @settings(max_examples=60, deadline=None, derandomize=True, suppress_health_check=list(HealthCheck))
 @given(files)
 def test_trees_survive(file: ast.File) -> None:
-    text = written(file)
+    text = format_file(file)
     found = parse(Source("m.spn", text))
     assert found.statements == file.statements, text
     assert found.doc == file.doc

@@ -193,7 +193,7 @@ class _Reader:
                         )
                     self.declare(body, inner)
                 case ast.For() | ast.If():
-                    self.declare(ast.nested(s), region)
+                    self.declare(ast.child_statements(s), region)
 
     def add(
         self, kind: str, space: Space, name: ast.Name, node: object, region: Region, doc: str = ""
@@ -219,7 +219,7 @@ class _Reader:
                 self.resolve(body, self.under((each,), region))
             case ast.If(test=test):
                 self.expression(test, region)
-                self.resolve(ast.nested(s), region)
+                self.resolve(ast.child_statements(s), region)
             case ast.Places(items=items):
                 for item in items:
                     self.expressions((item.initial, item.capacity), self.under(item.index, region))

@@ -38,7 +38,7 @@ def _entries(statements: Iterable[ast.Statement]) -> Iterable[Entry]:
             case ast.Component(name=name, body=body):
                 yield Entry(name.text, "component", s.span, name.span, inside=tuple(_entries(body)))
             case ast.For() | ast.If():
-                yield from _entries(ast.nested(s))
+                yield from _entries(ast.child_statements(s))
             case ast.Param(name=name):
                 yield Entry(name.text, "parameter", s.span, name.span, s.type.span.text)
             case ast.Transition(name=name, distribution=distribution):
