@@ -63,7 +63,8 @@ def _disabling_conditions(net: Net, t: TransitionRules) -> Disjunction | None:
     ):
         return None
     needs = [(g.place, g.constant) for g in (*t.inputs, *t.tests) if g.constant]
-    stops = [(g.place, g.constant) for g in t.inhibitors if g.constant]
+    # An inhibitor of multiplicity #p disables the transition whenever p is marked.
+    stops = [(g.place, g.constant or 1) for g in t.inhibitors if g.constant != 0]
     false: Sequence[System] | None = (
         () if t.transition.guard is None else negate(fold(t.transition.guard), place_index(net))
     )

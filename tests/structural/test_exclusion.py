@@ -87,3 +87,9 @@ def test_a_net_that_may_stop_is_not_said_to_go_on() -> None:
     assert not no_dead_marking(
         load(SGD / "gossip.spn", params={"workers": 4, "matched": "false"}).net
     )
+
+
+def test_inhibitor_weighted_by_its_own_place_can_cause_a_deadlock() -> None:
+    net = parse("place p timed t : !#p*p -> p ~ exp(rate = 1/s)").net
+    assert semantics.is_dead(semantics.rules(net), (1,))
+    assert not no_dead_marking(net)
