@@ -410,11 +410,11 @@ def _uses(n: Node) -> Iterator[tuple[str, str]]:
     """Yield (kind, name) for each reference in a node, or ("", message) for an error."""
     match n:
         case Tokens(place=p):
-            yield "", f"#{p} stands outside of E(...) or P(...)"
+            yield "", f"#{p} must be inside E(...) or P(...)"
         case Average(value=v, given=t):
             yield from (("place", p) for p in sorted(places_of(v)))
             if any(isinstance(x, Atom) for x in walk(v)):
-                yield "", "a measure stands inside of E(...) or P(...)"
+                yield "", "a measure cannot be nested in E(...) or P(...)"
             if t is not None:
                 yield "transition", t
         case Throughput(transition=t):

@@ -144,8 +144,7 @@ def validate_model(model: object) -> Model:
     """Return ``model``; raise TypeError for a non-model or ModelError for bad measures."""
     if not isinstance(model, Model):
         raise TypeError(
-            "a Model is due, as spn.load and spn.parse make them, or spn.Model(name=…, net=…); "
-            f"not {type(model).__name__}"
+            f"expected a Model (from spn.load, spn.parse or spn.Model), got {type(model).__name__}"
         )
     problems = check_measures(model.measures, model.net)
     if problems:

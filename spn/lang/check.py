@@ -157,7 +157,7 @@ class Checker(QueryChecker):
     def _link(self, link: ast.Link) -> None:
         for argument in link.arguments:
             if argument.name is None or argument.name.text != "capacity":
-                message = f"link {quoted(link.name.text)} takes `capacity = …` alone"
+                message = f"link {quoted(link.name.text)} takes only `capacity = …`"
                 self.report.error(
                     "E0207",
                     message,
@@ -263,12 +263,12 @@ class Checker(QueryChecker):
         seen: set[str] = set()
         for clause in t.clauses:
             if clause.word in seen:
-                self.report.error("E0207", f"`{clause.word}` stands twice", clause.span)
+                self.report.error("E0207", f"`{clause.word}` appears twice", clause.span)
             seen.add(clause.word)
             if clause.word in TRANSFER_ONLY and not t.over:
                 self.report.error(
                     "E0207",
-                    f"`{clause.word}` belongs to a transfer",
+                    f"`{clause.word}` applies only to transfers",
                     clause.span,
                     help="~ size over link",
                 )
@@ -291,7 +291,7 @@ class Checker(QueryChecker):
                 near = closest_match(word.text, list(Memory))
                 help = f"did you mean {near}?" if near else ""
                 self.report.error(
-                    "E0207", "a memory is restart, resume or repeat", word.span, help=help
+                    "E0207", "memory must be restart, resume or repeat", word.span, help=help
                 )
         elif clause.value is None:
             return

@@ -235,7 +235,9 @@ class Composition(Checker):
             if isinstance(value, ast.Marking)
             else "give its name"
         )
-        self.report.error("E0232", f"{where.what}: {ARTICLES[kind]} is due", value.span, help=help)
+        self.report.error(
+            "E0232", f"{where.what}: expected {ARTICLES[kind]}", value.span, help=help
+        )
 
     # --- join
 
@@ -249,7 +251,7 @@ class Composition(Checker):
                 else "give the transition as a parameter"
             )
             message = (
-                f"`join` adds to a transition that the component is given, {name.text} is none"
+                f"`join` adds to a transition passed to the component, but {name.text} is not one"
             )
             self.report.error("E0236", message, name.span, help=help)
             return
@@ -303,7 +305,7 @@ def arguments_of(
         if formal.name.text in named:
             report.error(
                 "E0232",
-                f"{quoted(formal.name.text)} is given twice, by place and by name",
+                f"{quoted(formal.name.text)} is given twice, by position and by name",
                 a.span,
                 help=signature,
             )
@@ -380,7 +382,7 @@ def _check_depth(component: Component, report: Report) -> None:
     component.depth = 1 + max((c.depth for c in _inner(component)), default=0)
     if component.depth == MAX_INSTANCES + 1:
         message = f"instances are nested more than {MAX_INSTANCES} deep"
-        help = "a component may hold others, but not endlessly"
+        help = "reduce the nesting of components"
         report.error("E0431", message, component.statement.name.span, help=help)
     component.broken |= component.depth > MAX_INSTANCES
 

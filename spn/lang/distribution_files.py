@@ -26,7 +26,7 @@ def unify_dimensions(
         return work or expected
     help = "over a link the distribution is of a size, elsewhere of a time"
     message = (
-        f"{where.what}: a distribution of {describe_dimension(expected)} is due, this is one of "
+        f"{where.what}: expected a distribution of {describe_dimension(expected)}, got one of "
         f"{describe_dimension(work)}"
     )
     inference.report.error("E0303", message, node.span, help=help)
@@ -48,7 +48,7 @@ def check_file(inference: Inference, node: ast.Call) -> None:
             report.error("E0207", f"{name}(…) does not take this", a.span, help=help)
         elif not isinstance(a.value, ast.Text | ast.Name):
             report.error(
-                "E0207", f"{a.name.text} is a word or a text in double quotes", a.value.span
+                "E0207", f"{a.name.text} must be a word or a string in double quotes", a.value.span
             )
 
 

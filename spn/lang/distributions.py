@@ -176,7 +176,7 @@ def _check_bare_quantity(
         )
         inference.report.error(
             "E0210",
-            f"{where.what}: a distribution is due",
+            f"{where.what}: expected a distribution",
             node.span,
             help=f"a constant is det({text})",
         )
@@ -306,7 +306,7 @@ def _report_no_form(
         )
         report.error(
             "E0211",
-            f"the parameters of {family.name}(…) are always named",
+            f"the parameters of {family.name}(…) must be named",
             positional[0].span,
             help=f"write {suggestions}",
         )
@@ -317,7 +317,11 @@ def _report_no_form(
         if one
         else []
     )
-    what = f"also needs {', '.join(missing)}" if missing else "does not take just these parameters"
+    what = (
+        f"also needs {', '.join(missing)}"
+        if missing
+        else "does not accept this combination of parameters"
+    )
     report.error(
         "E0207", f"{family.name}(…) {what}", node.span, help=f"it takes {family.signatures()}"
     )
@@ -341,12 +345,14 @@ def _elements(node: ast.Expr, parameter: Parameter, report: Report) -> Sequence[
     if parameter.shape is Shape.SCALAR:
         return [node]
     if not isinstance(node, ast.ListOf):
-        report.error("E0204", f"{parameter.name} is a list: [a, b, …]", node.span)
+        report.error("E0204", f"{parameter.name} must be a list: [a, b, …]", node.span)
         return []
     if parameter.shape is Shape.LIST:
         return node.items
     if not all(isinstance(row, ast.ListOf) for row in node.items):
-        report.error("E0204", f"{parameter.name} is a list of rows: [[a, b], [c, d]]", node.span)
+        report.error(
+            "E0204", f"{parameter.name} must be a list of rows: [[a, b], [c, d]]", node.span
+        )
         return []
     return [value for row in node.items if isinstance(row, ast.ListOf) for value in row.items]
 
@@ -395,7 +401,7 @@ def _work(
         what = "1 over a time or a size" if inverse else "a time or a size"
         inference.report.error(
             "E0303",
-            f"{where.what}: {what} is due, found {describe_dimension(inferred.dimension)}",
+            f"{where.what}: expected {what}, got {describe_dimension(inferred.dimension)}",
             node.span,
         )
     return None

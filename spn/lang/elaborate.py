@@ -420,7 +420,7 @@ class _Elaboration:
         """
         assert e.tolerance is not None
         if tolerance < 0:
-            self.report.error("E0414", "a tolerance is not negative", e.tolerance.span)
+            self.report.error("E0414", "a tolerance must be non-negative", e.tolerance.span)
         elif (
             isinstance(right, Number)
             and right.value == 0
@@ -429,7 +429,10 @@ class _Elaboration:
         ):
             help = "give an absolute tolerance: within abs …"
             self.report.error(
-                "E0414", "a tolerance relative to 0 leaves no room", e.tolerance.span, help=help
+                "E0414",
+                "a relative tolerance cannot be used with an expected value of 0",
+                e.tolerance.span,
+                help=help,
             )
 
     def result(self, node: ast.Expr, what: str) -> Node:

@@ -360,7 +360,7 @@ class Expander:
                 inner.numbers[key] = None
                 inner.numbers[key] = self._value_for(formal, node, where, inner)
             elif kind is Kind.DIST:
-                table = any(joint.required(component.works, key))
+                table = any(joint.required_columns(component.works, key))
                 inner.given[kind, key] = (self._row if table else self._distribution)(
                     node, where, f"{name}.{key}", formal
                 )
@@ -427,9 +427,7 @@ class Expander:
 
     def _too_many(self, count: int, span: Span) -> None:
         self.left = -1
-        help = (
-            "are the ends of the range meant so? tokens in one place are replicas too, at no cost"
-        )
+        help = "check the range, or model identical replicas as tokens in one place"
         message = f"written out, this model has more than {MAX_STATEMENTS:,} statements"
         self.report.error(
             "E0431", message, span, help=help, notes=[f"here are {count:,}"] if count > 1 else []
@@ -722,7 +720,7 @@ class Expander:
         if not terms:
             self.report.error(
                 "E0432",
-                f"{name} over an empty range is no number",
+                f"{name} over an empty range is undefined",
                 span,
                 help="if(n > 0, …, 0) chooses another value",
             )
@@ -739,7 +737,7 @@ class Expander:
                 low, high = (self._integer(end, f, what) for end in (r.low, r.high))
                 self.terms -= max(1, high - low + 1)
                 if self.terms < 0:
-                    help = "are the ends of the range meant so?"
+                    help = "check the bounds of the range"
                     self.report.error(
                         "E0431",
                         f"written out, sums over an index have more than {MAX_TERMS:,} terms",

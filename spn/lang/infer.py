@@ -39,7 +39,7 @@ class Context:
     markings: bool = False
     measures: bool = False
     transfer: bool = False
-    hint: str = "only parameters and numbers can stand here"
+    hint: str = "only parameters and numbers are allowed here"
 
 
 def describe_dimension(dimension: Dimension) -> str:
@@ -107,13 +107,13 @@ class Inference:
             else "a text"
         )
         self.report.error(
-            "E0204", f"{what} cannot stand here: {where.what} is one value", node.span
+            "E0204", f"{what} is not allowed here: {where.what} must be a single value", node.span
         )
         return None
 
     def question(self, node: ast.Timed | ast.Until | ast.FromTo, where: Context) -> Type | None:
         """Reject a transient or passage-time query; :mod:`spn.lang.queries` overrides this."""
-        help = "it stands in `measure` and `expect` only"
+        help = "it is allowed only in `measure` and `expect`"
         self.report.error(
             "E0220",
             f"{excerpt(node)} is a result; {where.what} cannot depend on it",
@@ -140,7 +140,7 @@ class Inference:
         help = f"compare it: {node.span.text} > 0" if actual.dimension == NUMBER else ""
         self.report.error(
             "E0305",
-            f"{where.what}: a condition is due, this is {describe_dimension(actual.dimension)}",
+            f"{where.what}: expected a condition, got {describe_dimension(actual.dimension)}",
             node.span,
             help=help,
         )
@@ -160,7 +160,7 @@ class Inference:
             )
             self.report.error(
                 "E0301",
-                f"{where.what}: the unit is missing, {describe_dimension(expected)} is due",
+                f"{where.what}: the unit is missing, expected {describe_dimension(expected)}",
                 node.span,
                 help=f"write {example}",
             )
@@ -182,7 +182,7 @@ class Inference:
         label = f"this is {describe_dimension(actual)}"
         self.report.error(
             "E0303",
-            f"{where.what}: {describe_dimension(expected)} is due, found "
+            f"{where.what}: expected {describe_dimension(expected)}, got "
             f"{describe_dimension(actual)}",
             node.span,
             label=label,
@@ -196,10 +196,10 @@ class Inference:
             help = (
                 f"did you mean {near}?"
                 if near
-                else "between a number and a name stands an operator, or a comma"
+                else "separate a number from a name with an operator, or a comma"
             )
             if after_number and (word.text in self.scope.values or word.text in self.scope.places):
-                help = "between a number and a name stands an operator, as in 2 * n, or a comma"
+                help = "separate a number from a name with an operator, as in 2 * n, or a comma"
             self.report.error("E0302", f"{quoted(word.text)} is not a unit", word.span, help=help)
             return None
         if self.scope.unitless and word.text != "%":
@@ -242,7 +242,7 @@ class Inference:
         ):
             if self.scope.leads_to(kind, name):
                 help = how.format(name.text)
-        self.report.error("E0204", f"{name.text} is no value", name.span, help=help)
+        self.report.error("E0204", f"{name.text} is not a value", name.span, help=help)
 
     @contextmanager
     def indexed(self, ranges: Sequence[ast.Range | ast.Expr]) -> Iterator[None]:
@@ -288,10 +288,12 @@ class Inference:
         name = node.function.text
         if name not in REDUCTIONS:
             near = closest_match(name, REDUCTIONS)
-            help = f"did you mean {near}?" if near else f"over an index go {', '.join(REDUCTIONS)}"
+            help = (
+                f"did you mean {near}?" if near else f"the reductions are {', '.join(REDUCTIONS)}"
+            )
             self.report.error(
                 "E0201",
-                f"{quoted(name)}(…) does not go over an index",
+                f"{quoted(name)}(…) is not a reduction",
                 node.function.span,
                 help=help,
             )
@@ -352,14 +354,18 @@ class Inference:
         expected = right if bare is node.left else left
         help = f"write {suggest_unit(expected, bare.span.text)}" if bare is not None else ""
         self.report.error(
-            "E0302", f"`{node.op}` joins two dimensions", node.span, notes=notes, help=help
+            "E0302",
+            f"`{node.op}` has operands of different dimensions",
+            node.span,
+            notes=notes,
+            help=help,
         )
 
     def _power(self, node: ast.Binary, base: Type, exponent: Type, where: Context) -> Type | None:
         if exponent.dimension != NUMBER:
             self.report.error(
                 "E0303",
-                f"an exponent is a plain number, this is {describe_dimension(exponent.dimension)}",
+                f"an exponent must be a plain number, got {describe_dimension(exponent.dimension)}",
                 node.right.span,
             )
             return None
@@ -403,7 +409,7 @@ class Inference:
             return None
         if any(a.name or a.weight or a.given for a in node.arguments):
             what = (
-                "the distribution exp(rate = …) stands after `~` and in `dist`; "
+                "the distribution exp(rate = …) is allowed only after `~` and in `dist`; "
                 "scale(distribution, factor) multiplies it"
                 if name == "exp"
                 else ""
@@ -442,7 +448,7 @@ class Inference:
         help = f"divide by a unit: {name}(x / {suggest_unit(first, '1')})"
         self.report.error(
             "E0303",
-            f"{name}(…) takes a plain number, this is {describe_dimension(first)}",
+            f"{name}(…) takes a plain number, got {describe_dimension(first)}",
             node.arguments[0].span,
             help=help,
         )
@@ -452,7 +458,8 @@ class Inference:
         name = node.function.text
         if name in FAMILIES or name in COMBINATORS:
             help = (
-                "distributions stand after `~` and in `dist`; scale(distribution, factor) "
+                "distributions are allowed only after `~` and in `dist`; scale(distribution, "
+                "factor) "
                 "multiplies one"
             )
             self.report.error(
@@ -469,7 +476,7 @@ class Inference:
             else f"functions are {', '.join(FUNCTIONS)}; measures are {', '.join(MEASURES)}"
         )
         if name in self.scope.places or self.scope.values.get(name):
-            help = f"{quoted(name)} is no function; multiply with *"
+            help = f"{quoted(name)} is not a function; multiply with *"
         if name in REDUCTIONS:
             help = f"{name} goes over an index: {name}({EXAMPLES[name]} for i in 1..n)"
         self.report.error(
@@ -479,7 +486,9 @@ class Inference:
     def _measure_call(self, node: ast.Call, where: Context) -> Type | None:
         name = node.function.text
         if not where.measures:
-            help = "results stand in `measure` and `expect` only, and P and E cannot be nested"
+            help = (
+                "results are allowed only in `measure` and `expect`, and P and E cannot be nested"
+            )
             self.report.error(
                 "E0204",
                 f"{name}(…) is a result; {where.what} cannot depend on it",

@@ -86,7 +86,7 @@ def _column_of(inference: Inference, name: str, values: ast.ListOf) -> Dimension
             expected = inferred.dimension
             if expected not in (inference.dimension(TIME), inference.dimension(DATA)):
                 message = (
-                    f"{where.what}: a time or a size is due, found {describe_dimension(expected)}"
+                    f"{where.what}: expected a time or a size, got {describe_dimension(expected)}"
                 )
                 inference.report.error(
                     "E0303", message, value.span, help="write the unit: 3 ms, or 4 MB"
@@ -111,7 +111,7 @@ def column(
     if len(node.path) != 2 or any(step.indices for step in node.path):
         inference.report.error(
             "E0416",
-            f"{node.text} is no column of {quoted(table.text)}",
+            f"{node.text} is not a column of {quoted(table.text)}",
             node.span,
             help="write TABLE.COLUMN",
         )
@@ -147,7 +147,7 @@ def check_argument(
     if not is_table(inference, node):
         help = f'give {TABLE}("steps.csv"), or the name of one'
         inference.report.error(
-            "E0416", f"{where.what}: a table of recorded steps is due", node.span, help=help
+            "E0416", f"{where.what}: expected a table of recorded steps", node.span, help=help
         )
         return
     dimensions = columns(inference, node)
@@ -173,7 +173,7 @@ def report_table_call(inference: Inference, node: ast.Call) -> None:
     help = f'write dist step = {TABLE}("steps.csv"), then ~ step.forward'
     inference.report.error(
         "E0416",
-        f"{TABLE}(…) is a table of several distributions, here one is due",
+        f"{TABLE}(…) is a table of several distributions, but one is expected",
         node.span,
         help=help,
     )
@@ -185,7 +185,7 @@ def report_table_name(inference: Inference, name: ast.Name) -> None:
     help = f"name the column: {quoted(name.text)}.{quoted(example)}"
     inference.report.error(
         "E0416",
-        f"{quoted(name.text)} is a table of several distributions, here one is due",
+        f"{quoted(name.text)} is a table of several distributions, but one is expected",
         name.span,
         help=help,
     )

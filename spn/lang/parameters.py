@@ -190,9 +190,9 @@ def type_problem(value: Exact, kind: str) -> str:
         return "not finite"
     match kind:
         case "count" if value < 0 or value != int(value):
-            return "no count: an integer, not negative"
+            return "not a count (a non-negative integer)"
         case "probability" if not 0 <= value <= 1:
-            return "no probability: a number from 0 to 1, or 0 % to 100 %"
+            return "not a probability: use a number from 0 to 1, or 0 % to 100 %"
         case "bool" if value not in (0, 1):
-            return "no bool: true or false"
+            return "not a bool (true or false)"
     return ""

@@ -98,7 +98,7 @@ class _NestingError(Exception):
             "for statements"
         )
         self.problem = Diagnostic(
-            code="E0103", message="what is nested here is far too deep", span=span, help=help
+            code="E0103", message="the nesting here is too deep", span=span, help=help
         )
 
 

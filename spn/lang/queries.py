@@ -37,7 +37,7 @@ class QueryChecker(Inference):
             word = "time until" if isinstance(node, ast.Until) else "time from"
             self.report.error(
                 "E0220",
-                f"`{word}` stands inside E(…), P(…) and quantile(…) only",
+                f"`{word}` is allowed only inside E(…), P(…) and quantile(…)",
                 node.span,
                 help=PASSAGE_USAGE,
             )
@@ -53,7 +53,7 @@ class QueryChecker(Inference):
             what = "an average over firings" if argument.given else "a time until"
             self.report.error(
                 "E0220",
-                f"{what} is not asked at a time",
+                f"{what} cannot be evaluated at a given time",
                 node.span,
                 help="leave `at` or `over` out",
             )
@@ -104,7 +104,7 @@ class QueryChecker(Inference):
         if time.op not in BOUNDS:
             self.report.error(
                 "E0220",
-                "such a time is compared with <= or >",
+                "this time must be compared with <= or >",
                 time.span,
                 help=f"write {BOUNDS[time.op is BinaryOp.GE]}",
             )
@@ -134,7 +134,7 @@ class QueryChecker(Inference):
         ):
             self.report.error(
                 "E0207",
-                f"quantile(…) takes a level and what it is of: {USAGE['quantile']}",
+                f"quantile(…) takes a level and a quantity: {USAGE['quantile']}",
                 node.span,
             )
             return None
@@ -166,7 +166,9 @@ class QueryChecker(Inference):
                 if near
                 else f"claims are {', '.join(CLAIMS)}"
             )
-            self.report.error("E0221", f"{quoted(word)} is no claim", p.claim.span, help=help)
+            self.report.error(
+                "E0221", f"{quoted(word)} is not a kind of property", p.claim.span, help=help
+            )
             return
         arity = 0 if word in PLAIN_CLAIMS else 2 if word == "leads" else 1
         if len(p.arguments) != arity or (p.called and arity == 0):
@@ -190,7 +192,7 @@ class QueryChecker(Inference):
                 else f"write invariant {excerpt(node)} == 3"
             )
             self.report.error(
-                "E0221", "an invariant is an equation of markings", node.span, help=help
+                "E0221", "an invariant must be an equation of markings", node.span, help=help
             )
             return
         for side in (node.left, node.right):
@@ -224,7 +226,7 @@ class QueryChecker(Inference):
             )
             self.report.error(
                 "E0222",
-                "a range counts in steps of 1, so it is one of plain numbers",
+                "a range has steps of 1, so its bounds must be plain numbers",
                 axis.span,
                 help=help,
             )
@@ -236,7 +238,7 @@ class QueryChecker(Inference):
         name = quoted(axis.name.text)
         self.report.error(
             "E0222",
-            f"values to go through are a range or a list: {name} in 1..8, or {name} in [1, 2, 4]",
+            f"sweep values must be a range or a list: {name} in 1..8, or {name} in [1, 2, 4]",
             axis.low.span,
         )
         return ()

@@ -291,11 +291,14 @@ def _has_rank(
     )
     if star is not None and not stars:
         help = (
-            "it stands in lists of arcs, after `resets` and after `over`; sum(… for i in 1..n) "
+            "it is allowed in lists of arcs, after `resets` and after `over`; sum(… for i in 1..n) "
             "goes over an index elsewhere"
         )
         report.error(
-            "E0231", "`*` as an index means all of them, but one is due here", star.span, help=help
+            "E0231",
+            "`*` as an index means all elements, but only one is allowed here",
+            star.span,
+            help=help,
         )
         return False
     return True
@@ -309,7 +312,9 @@ def _no_instance(step: ast.Step, scope: Scope, within: str, report: Report) -> N
     near = report.nearest(step.text, scope.instances)
     of = f" in component {quoted(within)}" if within else ""
     help = (
-        f"did you mean {quoted(near)}?" if near else "what stands before a dot is declared by `use`"
+        f"did you mean {quoted(near)}?"
+        if near
+        else "the name before a dot must be declared by `use`"
     )
     report.error("E0201", f"there is no instance {quoted(step.text)}{of}", step.span, help=help)
 
@@ -418,7 +423,7 @@ def _declare_all(
         match statement:
             case ast.UnitsNone():
                 if twice:
-                    report.error("E0202", "`units none` stands twice", statement.span)
+                    report.error("E0202", "`units none` appears twice", statement.span)
                 twice = True
             case ast.Component():
                 _add_component(Component(statement, Scope(), home), scope, report)
@@ -461,7 +466,7 @@ def _declare_one(statement: ast.Statement, scope: Scope, block: Block, report: R
             example = f"{quoted(name.text)}[i in 1..{index[0].span.text}]"
             report.error(
                 "E0235",
-                f"{quoted(name.text)}{text} has no index that runs",
+                f"{quoted(name.text)}{text} has no index range",
                 name.span,
                 help=f"an array is written {example}",
             )
@@ -486,16 +491,16 @@ def _report_misplaced(statement: ast.Statement, block: Block, report: Report) ->
             "E0236",
             message,
             statement.span,
-            help="it stands in a component" if block.outer else help,
+            help="move it into a component" if block.outer else help,
         )
         return
     results = isinstance(statement, ast.Measure | ast.Expect | ast.Property)
     help = (
-        "ask of its instances, outside: throughput(w[1].t)"
+        "refer to an instance from outside: throughput(w[1].t)"
         if results
         else "write it outside the braces"
     )
-    report.error("E0233", f"`{word}` cannot stand in {block.outer}", statement.span, help=help)
+    report.error("E0233", f"`{word}` is not allowed in {block.outer}", statement.span, help=help)
 
 
 def _add_component(component: Component, scope: Scope, report: Report) -> None:

@@ -80,7 +80,7 @@ class SweepEvaluator:
                     "E0421",
                     f"the sweep has more than {MAX_POINTS:,} points",
                     sweep.span,
-                    help="go through fewer values",
+                    help="sweep fewer values",
                 )
                 raise EvaluationError
             longer.extend((*point, value) for value in along)
@@ -137,7 +137,7 @@ class SweepEvaluator:
             help = f"list the values: {quoted(name)} in [0.5, 1, 2]"
             self.report.error(
                 "E0421",
-                f"a range counts in whole steps, {float(value):g} is not whole",
+                f"the bounds of a range must be integers, got {float(value):g}",
                 node.span,
                 help=help,
             )
@@ -155,9 +155,9 @@ def check_query(atom: Special, report: Report) -> None:
         ):
             report.error(
                 "E0420",
-                f"a time of {float(within):g} s is none to wait",
+                f"invalid time bound {float(within):g} s",
                 atom.span,
-                help="times are not negative",
+                help="times must be non-negative",
             )
     level = (
         getattr(atom, "level", None)
@@ -168,7 +168,7 @@ def check_query(atom: Special, report: Report) -> None:
         help = "the median is quantile(0.5, …)"
         report.error(
             "E0420",
-            f"the level of a quantile lies between 0 and 1, not at {float(level):g}",
+            f"the level of a quantile must be between 0 and 1, got {float(level):g}",
             atom.span,
             help=help,
         )
@@ -178,7 +178,7 @@ def _check_times(atom: Horizon, start: Exact | None, end: Exact, report: Report)
     if not _is_time(end) or (start is not None and not _is_time(start)):
         report.error(
             "E0420",
-            "times begin at 0 and are finite",
+            "times must be finite and non-negative",
             atom.span,
             help="the net starts in its initial marking at time 0",
         )

@@ -180,7 +180,7 @@ def _unclosed_bracket(m: ErrorContext) -> Diagnostic | None:
         and m.token.text in ")]}"
         and not (m.token.text == "}" and braces)
     ):
-        return m.error("E0105", f"nothing is open that this `{m.token.text}` closes", "remove it")
+        return m.error("E0105", f"unmatched `{m.token.text}`", "remove it")
     return None
 
 
@@ -199,12 +199,12 @@ def _of_property(m: ErrorContext) -> Diagnostic | None:
     if len(m.before) == 2 and "COLON" in m.expected:
         actual = f", not `{m.token.text}`" if m.token.text else ""
         help = f"property {m.last.text} : always #a <= 1, or live, bounded, deadlock_free …"
-        return m.error("E0111", f"after the name of a property stands `:`{actual}", help)
+        return m.error("E0111", f"the name of a property must be followed by `:`{actual}", help)
     if m.last.text == ":" and len(m.before) == 3:
         help = "property NAME : always #a <= 1; claims are " + ", ".join(CLAIMS)
         return m.error(
             "E0122",
-            "a property begins with what it claims",
+            "a property must begin with its kind",
             help,
             m.at(m.last) if m.at_boundary else None,
         )
@@ -223,7 +223,7 @@ def _of_sweep(m: ErrorContext) -> Diagnostic | None:
         )
     if (m.token.kind == "number" or m.token.text == "{") and m.last.text in (",", "in"):
         return m.error(
-            "E0122", "the values of a list stand in brackets", "for instance sweep n in [1, 2, 4]"
+            "E0122", "the values of a list must be in brackets", "for instance sweep n in [1, 2, 4]"
         )
     if m.last.text in ("step", "by"):  # read as a unit
         return m.error(
@@ -253,7 +253,9 @@ def _of_times(m: ErrorContext) -> Diagnostic | None:
         )
     if m.last.text == "total" and word != "over":
         return m.error(
-            "E0122", "after `total` stands `over`", f"for instance throughput(t) {_TIMES['total']}"
+            "E0122",
+            "expected `over` after `total`",
+            f"for instance throughput(t) {_TIMES['total']}",
         )
     if m.last.text in ("at", "over", "..") and "NUMBER" in m.expected and "IF" not in m.expected:
         where = m.at(m.last) if m.at_boundary else None
@@ -278,7 +280,7 @@ def _of_waiting(m: ErrorContext) -> Diagnostic | None:
     if m.last.text == "time" and m.token.kind == "word" and m.token.text not in ("until", "from"):
         return m.error(
             "E0122",
-            f"`time {m.token.text}` is none to ask for",
+            f"`time {m.token.text}` is not a valid query",
             "write E(time until #a > 1), or E(time from t1 to t2)",
         )
     if m.last.text == "until" and (len(m.before) < 2 or m.before[-2].text != "time"):
@@ -286,7 +288,12 @@ def _of_waiting(m: ErrorContext) -> Diagnostic | None:
             "E0122", "`until` needs `time` before it", "write E(time until #a > 1)", m.at(m.last)
         )
     if m.last.text == "until" and m.token.text == ")":
-        return m.error("E0122", "the time until what?", "write E(time until #a > 1)", m.at(m.last))
+        return m.error(
+            "E0122",
+            "expected a condition after `time until`",
+            "write E(time until #a > 1)",
+            m.at(m.last),
+        )
     return None
 
 
@@ -355,9 +362,7 @@ def _of_component(m: ErrorContext) -> Diagnostic | None:
 
 def _of_use(m: ErrorContext) -> Diagnostic | None:
     if m.token.text == "(" and len(m.before) == 2:
-        return m.error(
-            "E0121", "an instance has a name of its own", f"write use {m.last.text} w(…)"
-        )
+        return m.error("E0121", "an instance needs a name", f"write use {m.last.text} w(…)")
     return _of_index(m)
 
 
@@ -367,7 +372,7 @@ def _of_for(m: ErrorContext) -> Diagnostic | None:
     if len(m.before) == 2:
         return m.error(
             "E0121",
-            "after the index of a loop stands `in`",
+            "expected `in` after the loop index",
             f"write for {m.last.text} in 1..n {{ … }}",
         )
     if "_DOTS" in m.expected:
@@ -384,9 +389,9 @@ def _of_if(m: ErrorContext) -> Diagnostic | None:
 def _of_import(m: ErrorContext) -> Diagnostic | None:
     if len(m.before) == 1:
         return m.error(
-            "E0121", "the file of an import stands in double quotes", 'import "lib.spn" as L'
+            "E0121", "the file of an import must be in double quotes", 'import "lib.spn" as L'
         )
-    return m.error("E0121", "an import gets a name, after `as`", f"import {m.before[1].text} as L")
+    return m.error("E0121", "an import needs a name after `as`", f"import {m.before[1].text} as L")
 
 
 def _of_index(m: ErrorContext) -> Diagnostic | None:
@@ -395,7 +400,9 @@ def _of_index(m: ErrorContext) -> Diagnostic | None:
     if m.token.text == ".." and name:
         low = " ".join(t.text for t in m.before[opened + 1 :])
         high = m.after[0].text if m.after and m.after[0].kind != "end" else "n"
-        return m.error("E0121", "an index has a name", f"write {name}[i in {low}..{high}]")
+        return m.error(
+            "E0121", "an index range needs a variable", f"write {name}[i in {low}..{high}]"
+        )
     if m.token.text == "]" and m.last.text == "[":
         return m.error(
             "E0121", "an index is missing", f"write {name}[1], or {name}[*] for all of them"
@@ -412,7 +419,9 @@ def _braces(m: ErrorContext, example: str) -> Diagnostic | None:
         m.at_boundary or m.token.text == ":" or m.token.kind in ("word", "name")
     ):
         return None
-    return m.error("E0121", f"the statements of `{m.keyword}` stand in braces", f"write {example}")
+    return m.error(
+        "E0121", f"the statements of `{m.keyword}` must be in braces", f"write {example}"
+    )
 
 
 def _name(m: ErrorContext) -> str:
@@ -492,7 +501,7 @@ _SPELLINGS = {
 
 def _semicolon(m: ErrorContext) -> Diagnostic | None:
     return (
-        m.error("E0101", "statements end by themselves, without `;`", "remove it")
+        m.error("E0101", "statements do not end with `;`", "remove it")
         if m.token.text == ";"
         else None
     )
@@ -512,9 +521,9 @@ def _decimal(m: ErrorContext) -> Diagnostic | None:
         and follows.start == m.token.end
         and "NUMBER" in m.expected
     ):
-        return m.error("E0101", "a number has a digit before the dot", f"write 0.{follows.text}")
+        return m.error("E0101", "a number needs a digit before the dot", f"write 0.{follows.text}")
     if m.token.text == "." and m.last.kind == "number" and m.last.end == m.token.start:
-        return m.error("E0101", "a number has a digit after the dot", f"write {m.last.text}.0")
+        return m.error("E0101", "a number needs a digit after the dot", f"write {m.last.text}.0")
     return None
 
 
@@ -524,7 +533,7 @@ def _odd_name(m: ErrorContext) -> Diagnostic | None:
         text = _run(m, m.token.start)
         return m.error(
             "E0107",
-            f"`{text}` is no name: a name begins with a letter",
+            f"`{text}` is not a valid name: it must begin with a letter",
             f"write it in backquotes: `{text}`",
         )
     if (
@@ -544,7 +553,7 @@ def _odd_name(m: ErrorContext) -> Diagnostic | None:
     span = Span(m.source, m.last.start, max(m.last.start + len(text), m.token.end))
     return m.error(
         "E0107",
-        f"`{text}` is no name as it stands",
+        f"`{text}` is not a valid name",
         f"write it in backquotes: `{text}`{tokens}",
         span,
     )
@@ -566,13 +575,13 @@ def _two_words(m: ErrorContext) -> Diagnostic | None:
     if m.keyword == "param" and m.token.text in KINDS:
         return m.error(
             "E0111",
-            f"after the name of a parameter stands `:`, not `{m.token.text}`",
+            f"the name of a parameter must be followed by `:`, not `{m.token.text}`",
             f"write param {m.last.text} : {m.token.text}",
         )
     help = f"write it in backquotes, `{text}`, or as {m.last.text}_{m.token.text}"
     return m.error(
         "E0107",
-        f"`{text}` is no name as it stands",
+        f"`{text}` is not a valid name",
         help,
         Span(m.source, m.last.start, m.token.end),
     )
@@ -671,7 +680,7 @@ def _star(m: ErrorContext) -> Diagnostic | None:
     ):
         return m.error(
             "E0110",
-            "between a multiplicity and its place stands *",
+            "expected * between a multiplicity and its place",
             f"write {m.last.text}*{m.token.text}",
         )
     return None
@@ -683,7 +692,7 @@ def _call(m: ErrorContext) -> Diagnostic | None:
         example = _EXAMPLES.get(m.last.text, f"{m.last.text}(…)")
         return m.error(
             "E0119",
-            f"the parameters of {m.last.text} stand in parentheses",
+            f"the parameters of {m.last.text} must be in parentheses",
             f"for instance {example}",
         )
     if (
@@ -695,7 +704,7 @@ def _call(m: ErrorContext) -> Diagnostic | None:
         help = "in mix(…) a colon: mix(0.9: d1, 0.1: d2)"
         return m.error(
             "E0119",
-            f"between {m.before[-2].text} and {m.last.text} stands an operator",
+            f"expected an operator between {m.before[-2].text} and {m.last.text}",
             help,
             m.at(m.last),
         )
@@ -717,7 +726,7 @@ def _capacity(m: ErrorContext) -> Diagnostic | None:
     if m.keyword == "link" and len(m.before) == 2 and "LPAR" in m.expected and not m.at_boundary:
         return m.error(
             "E0101",
-            "the capacity of a link stands in parentheses",
+            "the capacity of a link must be in parentheses",
             f"write link {m.last.text}(capacity = 10 Gbit/s)",
         )
     return None
@@ -727,7 +736,7 @@ def _colon(m: ErrorContext) -> Diagnostic | None:
     if m.keyword in ("timed", "immediate") and len(m.before) == 2 and "COLON" in m.expected:
         return m.error(
             "E0111",
-            f"after the name of a transition stands `:`, not `{m.token.text}`"
+            f"the name of a transition must be followed by `:`, not `{m.token.text}`"
             if m.token.text
             else "`:` is missing",
             f"{m.keyword} {m.last.text} : inputs -> outputs",
@@ -737,7 +746,7 @@ def _colon(m: ErrorContext) -> Diagnostic | None:
             f"param {m.last.text} : count = 4; types are count, number, bool, probability, time, "
             "bytes, 1/s, bytes/s"
         )
-        return m.error("E0111", "a parameter has a type, after `:`", help)
+        return m.error("E0111", "a parameter needs a type after `:`", help)
     return None
 
 
@@ -831,9 +840,7 @@ def _clause(m: ErrorContext) -> Diagnostic | None:
         and word not in RESERVED | AFTER_ARCS | DISTRIBUTION_WORDS
         and m.last.text not in (",", *_BEFORE_NAMES)
     ):
-        return m.error(
-            "E0101", f"`{word}` begins no clause of a transition", f"did you mean {near}?"
-        )
+        return m.error("E0101", f"`{word}` is not a transition clause", f"did you mean {near}?")
     return None
 
 
@@ -854,7 +861,7 @@ def _distribution(m: ErrorContext) -> Diagnostic | None:
         return (
             m.error(
                 "E0113",
-                "a distribution is due after `~`",
+                "expected a distribution after `~`",
                 "for instance ~ exp(rate = 2/s) or ~ det(3 s)",
             )
             if m.last.text == "~"
@@ -884,7 +891,7 @@ def _distribution(m: ErrorContext) -> Diagnostic | None:
 def _equals(m: ErrorContext) -> Diagnostic | None:
     """Diagnose a missing ``=``, or one used for comparison."""
     if m.token.text == "=" and "COMPARE" in m.expected:
-        return m.error("E0114", "`=` compares nothing", "to compare write ==")
+        return m.error("E0114", "`=` is not a comparison", "to compare write ==")
     if (
         m.keyword in ("dist", "measure", "param")
         and "EQUAL" in m.expected
@@ -903,7 +910,7 @@ def _expectation(m: ErrorContext) -> Diagnostic | None:
     if m.keyword == "expect" and m.at_boundary and "COMPARE" in m.expected:
         return m.error(
             "E0115",
-            "an expectation compares a result",
+            "an expectation must be a comparison",
             "expect x == 2.5/s within 1 %, or expect x < 3/s",
         )
     return None
@@ -946,7 +953,7 @@ def _no_statement(m: ErrorContext, word: Tok, near: str | None) -> Diagnostic:
         if near
         else f"statements begin with {', '.join(sorted(STATEMENTS))}"
     )
-    return m.error("E0117", f"`{word.text}` begins no statement", help, m.at(word))
+    return m.error("E0117", f"`{word.text}` is not a statement keyword", help, m.at(word))
 
 
 _STATEMENT_WORDS = {

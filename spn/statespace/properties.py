@@ -52,7 +52,7 @@ from spn.structural.proof import is_conserved, prove
 from spn.structural.semiflows import Limits as SearchLimits
 from spn.structural.siphons import minimal_siphons
 
-SUMS = "the sums of tokens that are kept leave no {} marking"
+SUMS = "the token invariants allow no {} marking"
 SAFETY = ("always", "invariant", "bounded", "deadlock_free")
 UNBOUNDED = ("E0600", "E0601")
 LARGE = 200_000  # arc count at which loading the kernel pays off
@@ -476,7 +476,7 @@ def _refute_invariant(net: Net, p: Property) -> Verdict | None:
         return None
     return Verdict(
         holds=False,
-        reason="no firing changes it, and it is wrong from the start",
+        reason="it is false initially, and no firing changes it",
         marking=initial_marking(net),
     )
 

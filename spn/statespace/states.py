@@ -321,9 +321,8 @@ def states_notes(summary: States, listed: int | None = None) -> list[str]:
     lines = [_reversibility_note(summary)]
     if summary.recurrent > len(summary.classes):
         lines.append(
-            f"of {summary.recurrent:,} sets that are never left the {len(summary.classes)} met "
-            "first "
-            "are listed"
+            f"of {summary.recurrent:,} recurrent classes, the first {len(summary.classes)} are "
+            "listed"
         )
     if summary.dead:
         lines.append(f"{count(summary.dead, 'dead marking')}: no transition is enabled")
@@ -353,16 +352,10 @@ def states_notes(summary: States, listed: int | None = None) -> list[str]:
 
 def _reversibility_note(summary: States) -> str:
     if summary.reversible:
-        return "from every marking there is a way back to the initial one"
+        return "reversible: the initial marking is reachable from every marking"
     if summary.home:
-        return (
-            f"{count(summary.home, 'home marking')}: reached from everywhere; the initial one is "
-            "none of them"
-        )
-    return (
-        f"{summary.recurrent:,} sets of markings that are never left, so that no marking can be "
-        "reached from everywhere"
-    )
+        return f"{count(summary.home, 'home marking')}, not including the initial marking"
+    return f"{summary.recurrent:,} recurrent classes, so there is no home marking"
 
 
 def _liveness_detail(summary: States) -> str:

@@ -218,7 +218,7 @@ def structure(model: Net | HasNet, *, most: int = 2_000, seconds: float = 5.0) -
         raise make_error(
             AnalysisError,
             "E0682",
-            f"the limits are most = {most!r}, seconds = {seconds!r}; they are positive numbers",
+            f"the limits are most = {most!r}, seconds = {seconds!r}; both must be positive",
         )
     net = net_of(model)
     matrix, limits = incidence(net), search.Limits(most=most, seconds=seconds)
@@ -288,7 +288,7 @@ def bounds(model: Net | HasNet, *transitions: str) -> tuple[ThroughputBound, ...
 def net_of(model: Net | HasNet) -> Net:
     net = model if isinstance(model, Net) else getattr(model, "net", None)
     if not isinstance(net, Net):
-        raise TypeError(f"a Model or a Net is due, not {type(model).__name__}")
+        raise TypeError(f"expected a Model or a Net, got {type(model).__name__}")
     return net
 
 
@@ -395,12 +395,12 @@ def _remarks(net: Net, matrix: Incidence) -> tuple[str, ...]:
         remarks.append(
             f"with {', '.join(special)} the place invariants and bounds hold (such features "
             "disable firings, or are counted in), siphons "
-            "stay empty and traps marked; the classes speak of input and output arcs alone, and "
+            "stay empty and traps marked; the classes refer only to input and output arcs, and "
             "theorems on liveness are not used"
         )
     if "inhibitor arcs" in special or "guards" in special or "capacities" in special:
         remarks.append(
-            "transition invariants say what gives back a marking, not that it can fire; a place "
+            "transition invariants need not be realisable as firing sequences; a place "
             "may be bounded in other ways"
         )
     if matrix.varying:

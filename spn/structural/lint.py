@@ -336,7 +336,8 @@ def _check_confusion(net: Net, token_bounds: Bounds) -> Iterator[Diagnostic]:
             f"{u} and {v} are in no conflict, but if {u} fires first, {w} competes with {v}: "
             "confusion",
             spans[v],
-            "give one of them a higher `priority`, so that the order is no matter of their weights",
+            "give one of them a higher `priority`, so that the order does not depend on their "
+            "weights",
         )
 
 
@@ -470,7 +471,7 @@ def _check_ties(net: Net) -> Iterator[Diagnostic]:
                 yield _warning(
                     "W0306",
                     f"{other.name} and {t.name} race for {place} and end at the same instant: "
-                    "chance decides, 1 : 1",
+                    "each wins with probability 1/2",
                     t.span,
-                    "say how ties end: a `priority`, or a `weight` for each",
+                    "break the tie with a `priority`, or a `weight` for each",
                 )

@@ -64,7 +64,7 @@ def inapplicable(net: Net) -> str:
     heavy = any(constant(a) != 1 for t in net.transitions for a in t.arcs if a.kind is ArcKind.TEST)
     if harmful or heavy or not is_ordinary(net):
         return (
-            "of deadlock and liveness nothing follows: the net has "
+            "no conclusion about deadlock or liveness: the net has "
             f"{', '.join(harmful) or 'weights other than 1'}"
         )
     return ""
@@ -82,13 +82,13 @@ def _conclude(net: Net, holds: bool | None, uncontrolled: tuple[Places, ...]) ->
             uncontrolled,
             free,
             None,
-            f"of liveness nothing follows: the net has {', '.join(limits)}",
+            f"no conclusion about liveness: the net has {', '.join(limits)}",
         )
     if "extended free choice" in kinds and (
         holds or all(any(a.kind is ArcKind.INPUT for a in t.arcs) for t in net.transitions)
     ):
         return Commoner(
-            holds, uncontrolled, free, holds, "free choice: live exactly where the condition holds"
+            holds, uncontrolled, free, holds, "free choice: live if and only if the condition holds"
         )
     if "asymmetric choice" in kinds:
         return Commoner(
@@ -96,12 +96,12 @@ def _conclude(net: Net, holds: bool | None, uncontrolled: tuple[Places, ...]) ->
             uncontrolled,
             free,
             True if holds else None,
-            "asymmetric choice: live where the condition holds",
+            "asymmetric choice: live if the condition holds",
         )
     return Commoner(
         holds,
         uncontrolled,
         free,
         None,
-        "of liveness nothing follows outside asymmetric-choice nets",
+        "no conclusion about liveness outside asymmetric-choice nets",
     )

@@ -72,12 +72,12 @@ def _check_routing(net: Net) -> ProductForm:
     ]
     bags = list(dict.fromkeys(b for i, o, _ in moves for b in (i, o)))
     if len(bags) > MAX_BAGS:
-        return ProductForm(None, f"more than {MAX_BAGS} bags: not looked at")
+        return ProductForm(None, f"more than {MAX_BAGS} bags: not checked")
     parts = _linkage_classes(bags, moves)
     if parts is None:
         return ProductForm(
             False,
-            "some tokens put together are not taken together, so that their routing does not close",
+            "the routing graph of input and output bags is not weakly reversible",
         )
     return _check_deficiency(net, moves, bags, parts)
 
@@ -143,12 +143,12 @@ def _check_rates(
 def _unsupported_reason(net: Net, bounds: Sequence[int | None]) -> str:
     features = obstacles(net)
     if features:
-        return f"not looked for with {', '.join(features)}"
+        return f"not checked for nets with {', '.join(features)}"
     if not net.transitions:
         return "no transition"
     for t in net.transitions:
         if not isinstance(t, Timed):
-            return "not looked for with immediate transitions"
+            return "not checked for nets with immediate transitions"
         steady = (
             isinstance(t.speed, Number)
             and isinstance(t.scale, Number)
@@ -180,7 +180,7 @@ def _check_servers(net: Net, bounds: Sequence[int | None]) -> str:
             most = bounds[p]
             n = min(k, math.inf if most is None else most) if alone else 1
             if servers.setdefault(p, n) != n and most != 1:
-                return f"what takes from {net.places[p].name} has different numbers of servers"
+                return f"the consumers of {net.places[p].name} have different numbers of servers"
     return ""
 
 

@@ -192,7 +192,7 @@ class _CycleFinder:
             branches += [self._branch(p, n, len(joins) - 1) for p, n in outputs(t).items()]
             paths.put.append(sum(b.tokens for b in branches[processed:]))
             if len(branches) == processed:
-                raise _NotForkJoinError(f"{t.name} takes tokens that nothing comes of", t.span)
+                raise _NotForkJoinError(f"{t.name} consumes tokens but produces none", t.span)
         phase = Phase(branches=tuple(branches), joins=tuple(joins), waiting=waiting)
         self._check_capacities(phase)
         return phase
@@ -238,7 +238,7 @@ class _CycleFinder:
             message = (
                 f"{names} compete for the tokens of {place}"
                 if consumers
-                else f"tokens come to rest in {place}"
+                else f"tokens are absorbed in {place}"
             )
             raise _NotForkJoinError(
                 message,

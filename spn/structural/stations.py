@@ -242,14 +242,14 @@ def _chains(net: Net) -> tuple[Chain, ...] | Diagnostic:
                 f"tokens of {p.name} may stay in different parts of the net for ever", p.span
             )
         if not routes[end[0]]:
-            return _diagnostic(f"tokens come to rest in {end[0]}", p.span)
+            return _diagnostic(f"tokens are absorbed in {end[0]}", p.span)
         tokens[end] = tokens.get(end, 0) + k
         if tokens[end] > MAX_TOKENS:
             return _diagnostic(
                 f"there are {tokens[end]:,} tokens round {end[0]}, more than {MAX_TOKENS:,}", p.span
             )
     if not tokens:
-        return _diagnostic("there are no tokens that go round", net.span)
+        return _diagnostic("there are no circulating tokens", net.span)
     return tuple(
         Chain(tokens=k, places=end, hops=tuple(h for p in end for h in routes[p]))
         for end, k in tokens.items()
@@ -322,7 +322,7 @@ def _work(t: Timed) -> float:
 class _NetworkBuilder:
     net: Net
     chains: tuple[Chain, ...]
-    found: list[Station] = field(default_factory=list)
+    stations: list[Station] = field(default_factory=list)
     stages: list[Stage] = field(default_factory=list)
     links: dict[str, int] = field(default_factory=dict)
     problems: list[Diagnostic] = field(default_factory=list)
@@ -347,7 +347,7 @@ class _NetworkBuilder:
                 )
         if self.problems:
             return tuple(self.problems)
-        return Network(chains=self.chains, stations=tuple(self.found), stages=tuple(self.stages))
+        return Network(chains=self.chains, stations=tuple(self.stations), stages=tuple(self.stages))
 
     def _place(self, c: int, place: str, consumers: Sequence[Timed]) -> None:
         """Add the stages of a place."""
@@ -369,8 +369,8 @@ class _NetworkBuilder:
             return
         service_rates = self._service_rates(first, place, tokens)
         if service_rates is not None:
-            self.stages.append(Stage(place=place, chain=c, station=len(self.found), work=work))
-            self.found.append(Station(name=first.name, pace=service_rates, link=False))
+            self.stages.append(Stage(place=place, chain=c, station=len(self.stations), work=work))
+            self.stations.append(Station(name=first.name, pace=service_rates, link=False))
 
     def _service_rates(self, t: Timed, place: str, tokens: int) -> tuple[float, ...] | None:
         fixed = constant(t.speed)
@@ -408,8 +408,8 @@ class _NetworkBuilder:
             )
         name = t.transfer.links[0]
         if name not in self.links:
-            self.links[name] = len(self.found)
-            self.found.append(
+            self.links[name] = len(self.stations)
+            self.stations.append(
                 Station(name=name, pace=self._link_rates(name, t.transfer.cap), link=True)
             )
         self.stages.append(Stage(place=place, chain=c, station=self.links[name], work=_work(t)))

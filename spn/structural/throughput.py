@@ -147,8 +147,8 @@ def _solve(program: _Program, cost: Mapping[int, float], name: str) -> Solution:
     if solution.status == "infeasible":
         help = "`spn solve` names the loop; let time pass in it, or give it a way out"
         message = (
-            "there is no steady state to bound: in none can time pass, as where immediate "
-            "transitions enable each other for ever"
+            "there is no steady state to bound: time cannot advance, for example because "
+            "immediate transitions enable each other for ever"
         )
         raise make_error(AnalysisError, "E0681", message, help=help)
     raise make_error(

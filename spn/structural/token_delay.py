@@ -12,10 +12,7 @@ from spn.core.model import Model
 from spn.core.net.model import Net
 from spn.structural.token_path import NoTokenPathError, find_token_path
 
-LITTLE = (
-    "where every token takes the same way, the sum of sojourn(p) over the places between is its "
-    "mean"
-)
+LITTLE = "if all tokens follow the same path, the mean is the sum of sojourn(p) over its places"
 
 
 def check_token_delays(model: Model) -> Iterator[Diagnostic]:
@@ -28,7 +25,8 @@ def check_token_delays(model: Model) -> Iterator[Diagnostic]:
         except NoTokenPathError as why:
             yield Diagnostic(
                 code="E0621",
-                message=f"the time from {delay.first} to {delay.second} is not told: {why}",
+                message=f"the time from {delay.first} to {delay.second} cannot be determined: "
+                f"{why}",
                 span=delay.span,
                 help=LITTLE,
             )
@@ -36,8 +34,8 @@ def check_token_delays(model: Model) -> Iterator[Diagnostic]:
         if path.overtaking and not is_mean(delay):
             yield Diagnostic(
                 code="E0626",
-                message=f"how the time from {delay.first} to {delay.second} is distributed is "
-                f"not told: {path.overtaking}",
+                message=f"how the time from {delay.first} to {delay.second} is distributed "
+                f"cannot be determined: {path.overtaking}",
                 span=delay.span,
                 help=f"its mean is known whatever the order: E(time from {delay.first} to "
                 f"{delay.second})",

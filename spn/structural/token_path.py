@@ -65,8 +65,7 @@ def find_token_path(net: Net, first: str, second: str) -> TokenPath:
     held = {sum(finder.initial[p] for p in s) for s in candidates}
     if len(held) > 1:
         raise NoTokenPathError(
-            f"it is not told which of the tokens on the way from {first} to {second} go on and "
-            "which stay"
+            f"it is ambiguous which tokens between {first} and {second} move on and which stay"
         )
     chosen = min(candidates, key=lambda s: (len(s), sorted(s)))
     path = TokenPath(places=tuple(p.name for p in net.places if p.name in chosen))
@@ -191,7 +190,7 @@ def _several_at_once(t: Transition, places: Places) -> str:
             "where tokens overtake one another"
         )
     return (
-        f"{t.name} takes several tokens of the way at once"
+        f"{t.name} consumes several tokens from the path at once"
         if sum(_counts(a, ArcKind.INPUT, places) for a in t.arcs) != 1
         else ""
     )
@@ -206,7 +205,10 @@ def _branching(net: Net, places: Places) -> str:
                 if any(a.kind is kind and a.place == p for a in t.arcs)
             ]
             if len(names) > 1:
-                return f"{', '.join(names)} {what} {p}, so that tokens go ways of different length"
+                return (
+                    f"{', '.join(names)} {what} {p}, so tokens can follow paths of different "
+                    "lengths"
+                )
     return ""
 
 

@@ -28,9 +28,7 @@ def test_a_table_of_what_is_reached(spn: Run) -> None:
     assert ["dead", "1", "broken", "fail,", "fail,", "lose,", "lose,", "scrap"] in lines
     assert ["up", "0", "2"] in lines and ["broken", "0", "2"] in lines
     assert ["1", "up", "+", "down"] in lines
-    assert (
-        "note: 1 home marking: reached from everywhere; the initial one is none of them" in done.out
-    )
+    assert "note: 1 home marking, not including the initial marking" in done.out
     assert "note: 2 markings of 7 listed" in done.out
 
 

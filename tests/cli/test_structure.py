@@ -30,7 +30,7 @@ def test_structure(spn: Run) -> None:
     lines = [line.strip() for line in done.out.splitlines()]
     assert lines[0].startswith("mm1k: 2 places, 2 transitions, incidence of rank 1; ordinary,")
     assert "queue + free = 2" in lines and "arrive + serve" in lines and "{queue, free}" in lines
-    assert "live (free choice: live exactly where the condition holds)" in lines
+    assert "live (free choice: live if and only if the condition holds)" in lines
     assert ["free", "2", "2"] in [line.split() for line in lines]
 
 

@@ -43,7 +43,7 @@ def test_a_replaced_distribution_leaves_no_warning_about_the_parameters_it_used(
         ({"work": 3}, r"work is a distribution, given 3"),
         (
             {"work": "exp(mean = 3 MB)"},
-            r"a distribution of a time is due, this is one of a size|time.*size|bytes",
+            r"expected a distribution of a time, got one of a size|time.*size|bytes",
         ),
         ({"work": "exp(mean = )"}, r"<work>:1:12"),
         ({"work": "expo(mean = 3 s)"}, r"there is no distribution expo"),

@@ -127,7 +127,7 @@ def test_columns_of_sizes_go_over_links() -> None:
         ),
         ("dist x = joint(a = []) timed t : p -> p ~ x.a", "E0410", "at least one row"),
         ("dist x = joint(a = [1 ms], a = [2 ms]) timed t : p -> p ~ x.a", "E0207", "each once"),
-        ("dist x = joint(a = [1 ms, 2 MB]) timed t : p -> p ~ x.a", "E0303", "a time is due"),
+        ("dist x = joint(a = [1 ms, 2 MB]) timed t : p -> p ~ x.a", "E0303", "expected a time"),
         ("dist x = joint(a = [1 MB]) timed t : p -> p ~ x.a", "E0303", "size"),
         ("dist x = joint(a = [1, 2]) timed t : p -> p ~ x.a", "E0303", "unit"),
         ("dist x = joint(a = [-1 ms]) timed t : p -> p ~ x.a", "E0410", "negative"),

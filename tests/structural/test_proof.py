@@ -87,7 +87,7 @@ def test_sums_that_only_fall_and_capacities() -> None:
 
 def test_an_invariant_that_is_wrong_from_the_start() -> None:
     holds, reason = verdicts(MUTEX + "property p : invariant #key + #busy1 + #busy2 == 2")["p"]
-    assert holds is False and "wrong from the start" in reason
+    assert holds is False and "false initially" in reason
 
 
 def test_freedom_from_deadlock_and_liveness_of_a_huge_net() -> None:
@@ -97,7 +97,7 @@ def test_freedom_from_deadlock_and_liveness_of_a_huge_net() -> None:
     found = verdicts(text + "property p : deadlock_free\nproperty q : live")
     assert found["p"] == (
         True,
-        "by the structure: the sums of tokens that are kept leave no dead marking",
+        "by the structure: the token invariants allow no dead marking",
     )
     assert found["q"] == (True, "by the structure: every siphon holds a marked trap")
 

@@ -224,5 +224,5 @@ def test_a_net_in_which_time_never_passes_is_said_to_be_one():
         "units none\nplace a = 1, b\nimmediate t : a -> b\nimmediate s : b -> a\ntimed u : a -> "
         "a ~ exp(mean = 1)\n"
     ).net
-    with pytest.raises(AnalysisError, match="no steady state to bound: in none can time pass"):
+    with pytest.raises(AnalysisError, match="no steady state to bound: time cannot advance"):
         throughput_bounds(net)

@@ -35,7 +35,7 @@ class Acyclic(Distribution):
         )
         if len(self.alpha) != len(self.rates):
             raise ValueError(
-                f"alpha and rates must be of one length, not {len(self.alpha)} and "
+                f"alpha and rates must have the same length, got {len(self.alpha)} and "
                 f"{len(self.rates)}"
             )
 

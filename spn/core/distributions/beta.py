@@ -44,7 +44,7 @@ class Beta(Distribution):
         alpha, beta = positive("alpha", self.alpha), positive("beta", self.beta)
         if min(alpha, beta) < LEAST:
             raise ValueError(
-                f"alpha and beta must be at least {LEAST:g}; a distribution on the two ends is "
+                f"alpha and beta must be at least {LEAST:g}; for a two-point distribution use "
                 "mix(p: det(low), q: det(high))"
             )
         low, high = not_negative("low", self.low), finite("high", self.high)

@@ -44,11 +44,12 @@ class Coxian(Markovian):
             completion += (1.0,)
         if len(completion) != len(rates):
             raise ValueError(
-                f"completion has one probability for each of the {len(rates)} rates (the last, "
+                f"completion must have one probability for each of the {len(rates)} rates (the "
+                "last, "
                 "1, may be left out)"
             )
         if any(c > 1 for c in completion) or completion[-1] != 1:
-            raise ValueError("completion probabilities lie in 0..1, and the last one is 1")
+            raise ValueError("completion probabilities must be in 0..1, and the last must be 1")
         assign(self, rates=rates, completion=completion)
 
     def draw(self, rng: Source) -> float:

@@ -77,7 +77,7 @@ class Erlang(Distribution):
 
 def stage_count(k: Exact | int) -> int:
     if not k >= 1 or k != int(k):
-        raise ValueError(f"the number of stages k must be an integer from 1, not {float(k):g}")
+        raise ValueError(f"the number of stages k must be a positive integer, got {float(k):g}")
     return int(k)
 
 

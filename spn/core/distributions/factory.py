@@ -55,17 +55,12 @@ def distribution(family: str, *positional: Any, **named: Any) -> Distribution:
     0.75
     """
     if not isinstance(family, str):
-        raise TypeError(
-            "the family of a distribution is given by its name, as in distribution('exp', "
-            f"mean=1), not by {family!r}"
-        )
+        raise TypeError(f"family must be a name, as in distribution('exp', mean=1), got {family!r}")
     definition = FAMILIES.get(family)
     if definition is None:
         near = closest_match(family, FAMILIES)
         hint = f"did you mean {near}?" if near else f"there are {', '.join(sorted(FAMILIES))}"
-        raise make_error(
-            ModelError, "E0203", f"no family of distributions is called {family}", help=hint
-        )
+        raise make_error(ModelError, "E0203", f"unknown distribution family {family}", help=hint)
     try:
         arguments = {
             name: _argument(v) for name, v in _bind_arguments(definition, positional, named).items()
@@ -131,12 +126,12 @@ def _bind_arguments(
         ):
             return {**dict(zip(names, positional, strict=True)), **named}
     arguments = [*(repr(v) for v in positional), *(f"{k}=" for k in named)]
-    raise ValueError(f"none of its forms takes ({', '.join(arguments)})")
+    raise ValueError(f"no parametrisation accepts ({', '.join(arguments)})")
 
 
 def _argument(value: Any) -> Argument:
     if isinstance(value, bool | int | float | Fraction):
         return exact(value)
     if isinstance(value, str) or not isinstance(value, Iterable):
-        raise TypeError(f"a parameter is a number or a list of numbers, not {value!r}")
+        raise TypeError(f"a parameter must be a number or a list of numbers, got {value!r}")
     return tuple(_argument(v) for v in value)  # type: ignore[return-value]  # lists of lists are matrices

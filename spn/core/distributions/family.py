@@ -105,21 +105,21 @@ def is_extreme(value: Exact) -> bool:
 def scalar(arguments: Arguments, name: str) -> Exact:
     value = arguments[name]
     if isinstance(value, tuple):
-        raise ValueError(f"{name} is one number, not a list")
+        raise ValueError(f"{name} must be a number, not a list")
     return value
 
 
 def vector(arguments: Arguments, name: str) -> tuple[Exact, ...]:
     value = arguments[name]
     if not isinstance(value, tuple) or any(isinstance(v, tuple) for v in value):
-        raise ValueError(f"{name} is a list of numbers")
+        raise ValueError(f"{name} must be a list of numbers")
     return tuple(v for v in value if not isinstance(v, tuple))
 
 
 def matrix(arguments: Arguments, name: str) -> tuple[tuple[Exact, ...], ...]:
     value = arguments[name]
     if not isinstance(value, tuple) or not all(isinstance(row, tuple) for row in value):
-        raise ValueError(f"{name} is a list of rows, each a list of numbers")
+        raise ValueError(f"{name} must be a list of rows, each a list of numbers")
     return tuple(row for row in value if isinstance(row, tuple))
 
 

@@ -45,7 +45,7 @@ class HyperExponential(Distribution):
         probs, rates = probabilities("probs", self.probs), positive_rates(self.rates)
         if len(probs) != len(rates):
             raise ValueError(
-                f"probs and rates must be of one length, not {len(probs)} and {len(rates)}"
+                f"probs and rates must have the same length, got {len(probs)} and {len(rates)}"
             )
         assign(self, probs=probs, rates=rates, sums=cumulative(probs))
 

@@ -40,7 +40,7 @@ class Lognormal(Distribution):
         mu, sigma = finite("mu", self.mu), spread("sigma", self.sigma)
         if abs(mu) > 600 or sigma > MAX_SIGMA:
             raise ValueError(
-                f"lognormal(mu={mu:g}, sigma={sigma:g}) leaves the range of numbers; mu is "
+                f"lognormal(mu={mu:g}, sigma={sigma:g}) overflows; mu is "
                 f"ln(median), sigma at most {MAX_SIGMA:g}"
             )
         assign(self, mu=mu, sigma=sigma)

@@ -58,7 +58,7 @@ def expected_maximum(distributions: Sequence[tuple[Distribution, int]]) -> tuple
     any mean is. Raises ValueError if there are no variables.
     """
     if not distributions or any(n < 1 for _, n in distributions):
-        raise ValueError("the largest of no variables")
+        raise ValueError("the maximum needs at least one variable")
     lower_bound = max(distribution.mean() for distribution, _ in distributions)
     if not math.isfinite(lower_bound):
         return math.inf, 0.0

@@ -37,9 +37,7 @@ class Pareto(Distribution):
     def __post_init__(self) -> None:
         alpha = positive("alpha", self.alpha)
         if alpha < 0.1:
-            raise ValueError(
-                f"alpha must be at least 0.1, not {alpha:g}: draws would leave the range of numbers"
-            )
+            raise ValueError(f"alpha must be at least 0.1, not {alpha:g}: samples would overflow")
         assign(self, alpha=alpha, scale=positive("scale", self.scale))
 
     def mean(self) -> float:

@@ -265,8 +265,8 @@ def _value_error(message: str, help: str = "") -> SpnError:
 def _name(kind: str, name: object) -> str:
     if not isinstance(name, str) or not name or "`" in name or "\n" in name:
         raise _value_error(
-            f"the name of a {kind} is {name!r}; it is a text that is not empty, on one line, "
-            "without a backquote"
+            f"the name of a {kind} must be a non-empty, single-line string without backquotes, "
+            f"got {name!r}"
         )
     return name
 
@@ -287,13 +287,15 @@ def _names(what: str, value: object) -> tuple[str, ...]:
 
 def _count(what: str, value: object) -> int:
     if isinstance(value, bool) or not isinstance(value, Integral):
-        raise _value_error(f"{what} is {value!r}; it is an integer")
+        raise _value_error(f"{what} must be an integer, got {value!r}")
     return int(value)
 
 
 def _amount(what: str, value: object) -> Exact:
     if isinstance(value, bool) or not isinstance(value, Real):
-        raise _value_error(f"{what} is {value!r}; it is a number in base units, seconds or bytes")
+        raise _value_error(
+            f"{what} must be a number in base units (seconds or bytes), got {value!r}"
+        )
     return exact(
         value
         if isinstance(value, Fraction)
@@ -315,9 +317,7 @@ def _servers(name: str, servers: object, default: Servers) -> Servers:
 
 def _memory(name: str, memory: str) -> Memory:
     if memory not in tuple(Memory):
-        raise _value_error(
-            f"the memory of {name} is {memory!r}", f"it is one of {', '.join(Memory)}"
-        )
+        raise _value_error(f"the memory of {name} is {memory!r}", f"use one of {', '.join(Memory)}")
     return Memory(memory)
 
 
@@ -355,7 +355,8 @@ def _deterministic(name: str, value: object) -> Distribution:
     work = _amount(f"the distribution of {name}", value)
     if not 0 <= work < math.inf:
         raise _value_error(
-            f"the distribution of {name} is {float(work):g}; a constant is finite and not negative"
+            f"the distribution of {name} is {float(work):g}; a constant must be finite and "
+            "non-negative"
         )
     return Deterministic(value=work)
 

@@ -111,13 +111,13 @@ def _check_joint_rows(net: Net) -> Iterator[Diagnostic]:
             or columns.setdefault((c.row, c.column), c.values) != c.values
         ):
             message = (
-                f"{t.name} draws {c.describe()} from another table than the transitions before it"
+                f"{t.name} draws {c.describe()} from a different table than earlier transitions"
             )
             yield _error(
                 "E0415",
                 message,
                 t.distribution_span or t.span,
-                "a row has one table: give the other one a row of another name",
+                "use a different row name for each table",
             )
 
 
@@ -223,7 +223,7 @@ def _check_arc(t: Transition, arc: Arc) -> Iterator[Diagnostic]:
             "E0404",
             message,
             node.span or arc.span or t.span,
-            "a constant multiplicity is an integer of at least 1",
+            "a constant multiplicity must be a positive integer",
         )
 
 

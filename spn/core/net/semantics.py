@@ -152,7 +152,7 @@ def value(r: Rules, node: Node, m: Marking) -> Exact:
         if isinstance(n, Tokens):
             return Fraction(m[r.places[n.place]])
         assert isinstance(n, Atom)
-        raise TypeError("a measure is no marking expression")
+        raise TypeError("a measure is not a marking expression")
 
     return arithmetic(node, leaf)
 

@@ -121,7 +121,7 @@ class _Folder:
             self._search()
         except SpnError as error:  # the offending local state may be unreachable
             raise NotFoldableError(
-                f"not every local state of {group.family} has a meaning: "
+                f"behaviour is undefined in a local state of {group.family}: "
                 f"{error.diagnostics[0].message}"
             ) from None
         self.first = 0

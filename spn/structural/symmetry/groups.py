@@ -111,7 +111,7 @@ def reasons(symmetries: Symmetry) -> list[str]:
     for family, own in families.items():
         lines += [_describe(b) for b in own[:MAX_REASONS]]
         if len(own) > MAX_REASONS:
-            lines.append(f"{len(own) - MAX_REASONS} more things tell members of {family} apart")
+            lines.append(f"{len(own) - MAX_REASONS} more differences between members of {family}")
     return lines
 
 

@@ -212,9 +212,9 @@ def test_ties_and_rare_values_of_a_discrete_distribution(n: int) -> None:
 
 
 def test_no_variable() -> None:
-    with pytest.raises(ValueError, match="no variables"):
+    with pytest.raises(ValueError, match="at least one variable"):
         expected_maximum([])
-    with pytest.raises(ValueError, match="no variables"):
+    with pytest.raises(ValueError, match="at least one variable"):
         expected_maximum([(Exponential(rate=1.0), 0)])
 
 

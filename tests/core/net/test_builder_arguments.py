@@ -1,5 +1,5 @@
 """Wrong arguments to the builder and to measures made in Python: errors that name the thing and
-what is due, at the call that is wrong.
+what is expected, at the call that is wrong.
 """
 
 from __future__ import annotations
@@ -21,20 +21,24 @@ from spn.core.net.model import Timed
 Build = Callable[[NetBuilder], Any]
 
 WRONG: list[tuple[str, Build, str]] = [
-    ("tokens text", lambda b: b.place("c", "3"), "initial marking of place c is '3'"),
-    ("tokens fraction", lambda b: b.place("c", 1.5), "initial marking of place c is 1.5"),
-    ("tokens bool", lambda b: b.place("c", True), "is True; it is an integer"),
-    ("capacity", lambda b: b.place("c", 1, capacity="x"), "capacity of place c is 'x'"),
-    ("capacity fraction", lambda b: b.place("c", 1, capacity=1.5), "capacity of place c is 1.5"),
-    ("name", lambda b: b.place(3), "name of a place is 3"),
-    ("empty name", lambda b: b.timed("", "a", "b", rate=1), "name of a transition is ''"),
-    ("backquote", lambda b: b.link("a`b", 1), "without a backquote"),
-    ("link capacity", lambda b: b.link("k", "1"), "capacity of link k is '1'"),
+    ("tokens text", lambda b: b.place("c", "3"), "initial marking of place c must .* got '3'"),
+    ("tokens fraction", lambda b: b.place("c", 1.5), "initial marking of place c must .* got 1.5"),
+    ("tokens bool", lambda b: b.place("c", True), "must be an integer, got True"),
+    ("capacity", lambda b: b.place("c", 1, capacity="x"), "capacity of place c must .* got 'x'"),
+    (
+        "capacity fraction",
+        lambda b: b.place("c", 1, capacity=1.5),
+        "capacity of place c must .* got 1.5",
+    ),
+    ("name", lambda b: b.place(3), "name of a place must .* got 3"),
+    ("empty name", lambda b: b.timed("", "a", "b", rate=1), "name of a transition must .* got ''"),
+    ("backquote", lambda b: b.link("a`b", 1), "without backquotes"),
+    ("link capacity", lambda b: b.link("k", "1"), "capacity of link k must .* got '1'"),
     ("rate inf", lambda b: b.timed("t", "a", "b", rate=math.inf), "rate\\) of t is inf"),
     (
         "distribution text",
         lambda b: b.timed("t", "a", "b", distribution="exp(1)"),
-        "distribution of t is 'exp\\(1\\)'",
+        "distribution of t must .* got 'exp\\(1\\)'",
     ),
     (
         "distribution negative",
@@ -61,16 +65,24 @@ WRONG: list[tuple[str, Build, str]] = [
     (
         "latency",
         lambda b: b.timed("t", "a", "b", distribution=1, over="l", latency="1 s"),
-        "latency of t is '1 s'",
+        "latency of t must .* got '1 s'",
     ),
-    ("cap", lambda b: b.timed("t", "a", "b", distribution=1, over="l", cap="x"), "cap of t is 'x'"),
+    (
+        "cap",
+        lambda b: b.timed("t", "a", "b", distribution=1, over="l", cap="x"),
+        "cap of t must .* got 'x'",
+    ),
     ("arcs", lambda b: b.timed("t", 3, "b", rate=1), "input arcs: 3"),
     ("arcs list", lambda b: b.timed("t", ["a", 3], "b", rate=1), "input arcs"),
-    ("priority", lambda b: b.immediate("t", "a", "b", priority="1"), "priority of t is '1'"),
+    (
+        "priority",
+        lambda b: b.immediate("t", "a", "b", priority="1"),
+        "priority of t must .* got '1'",
+    ),
     (
         "priority fraction",
         lambda b: b.immediate("t", "a", "b", priority=1.5),
-        "priority of t is 1.5",
+        "priority of t must .* got 1.5",
     ),
     ("resets", lambda b: b.immediate("t", "a", "b", resets=3), "resets of t"),
 ]
@@ -107,8 +119,8 @@ QUESTIONS: list[tuple[Any, str]] = [
     (Average(tokens("queue"), given="srve"), "transition srve"),
     (Utilisation("x"), "transition or link x"),
     (Sojourn("x"), "place x"),
-    (tokens("queue") + Throughput("serve"), "#queue stands outside"),
-    (Average(Throughput("serve")), "inside of E"),
+    (tokens("queue") + Throughput("serve"), "#queue must be inside"),
+    (Average(Throughput("serve")), "nested in E"),
 ]
 
 
@@ -138,5 +150,5 @@ def test_what_is_no_model(function: Callable[[Any], Any], wrong: object) -> None
 def test_what_is_no_text_and_no_family() -> None:
     with pytest.raises(TypeError, match=r"spn\.load"):
         spn.parse(3)  # type: ignore[arg-type]
-    with pytest.raises(TypeError, match="by its name"):
+    with pytest.raises(TypeError, match="must be a name"):
         spn.distribution(3)  # type: ignore[arg-type]

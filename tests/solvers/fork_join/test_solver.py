@@ -97,7 +97,7 @@ measure early  = E(#v)
         ),
         (
             "timed go : a -> b ~ det(1) servers inf\nimmediate meet : 3*b -> 3*c",
-            "come to rest in c",
+            "are absorbed in c",
         ),
         (
             "timed go : a -> b ~ det(1) servers inf\nimmediate meet : 3*b -> 3*a when #a == 0",

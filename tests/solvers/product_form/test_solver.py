@@ -275,7 +275,7 @@ def test_random_networks_against_their_chains(seed):
         ("timed x : a -> b ~ exp(rate = 1)\nimmediate w : a -> b", "timed and immediate"),
         (
             "timed x : a -> b ~ exp(rate = 1)\nplace c\ntimed w : b -> c ~ exp(rate = 1)",
-            "come to rest in c",
+            "are absorbed in c",
         ),
         ("timed x : a -> b ~ pareto(alpha = 1, scale = 1) servers inf", "mean of x is inf"),
         ("timed x : a -> b ~ exp(rate = 3 - #a)", "speed of x is 0 with 3 tokens"),

@@ -114,7 +114,7 @@ def test_all_different_leaves_nothing():
 
 def test_many_reasons_are_cut_short():
     _, why = found(WORKERS.replace("(free, up)", "(free, up, slow = i)"), n=9)
-    assert len(why) == 4 and why[-1] == "5 more things tell members of w apart"
+    assert len(why) == 4 and why[-1] == "5 more differences between members of w"
 
 
 RING = """units none
