@@ -1,4 +1,4 @@
-"""Types of expressions: names are looked up and dimensions computed, before any value is known."""
+"""Name resolution and dimension inference for expressions."""
 
 from __future__ import annotations
 
@@ -17,14 +17,12 @@ from spn.lang import ast
 from spn.lang.keywords import COMBINATORS, FUNCTIONS, MEASURES, REDUCTIONS, quoted
 from spn.lang.lower import Values, lower
 from spn.lang.scope import Kind, Report, Scope, Symbol
-from spn.lang.units import MAX_POWER, UNITS, proposed
+from spn.lang.units import MAX_POWER, UNITS, suggest_unit
 
 
 @dataclass(frozen=True, slots=True)
 class Type:
-    """What an expression is: its dimension, and whether it is a condition (which counts as 0 or 1
-    in arithmetic).
-    """
+    """The dimension of an expression and whether it is Boolean (0 or 1 in arithmetic)."""
 
     dimension: Dimension = NUMBER
     condition: bool = False
@@ -35,18 +33,17 @@ CONDITION = Type(NUMBER, True)
 
 @dataclass(frozen=True, slots=True)
 class Context:
-    """Where an expression stands: may it read markings, may it hold measures, does it go over
-    links? ``what`` and ``hint`` are for messages."""
+    """The constructs allowed at a position, with ``what`` and ``hint`` for messages."""
 
     what: str
     markings: bool = False
     measures: bool = False
     transfer: bool = False
-    hint: str = "only parameters and numbers can stand here"
+    hint: str = "only parameters and numbers are allowed here"
 
 
-def spell(dimension: Dimension) -> str:
-    """A dimension as people say it."""
+def describe_dimension(dimension: Dimension) -> str:
+    """Describe a dimension in words."""
     return {
         NUMBER: "a plain number",
         TIME: "a time",
@@ -57,10 +54,10 @@ def spell(dimension: Dimension) -> str:
 
 @dataclass(slots=True)
 class Inference:
-    """Infers the types of expressions against a scope.
+    """Type inference within a scope.
 
-    ``types`` are those of the parameters and measures checked so far, ``works`` the dimensions of
-    the work of distributions.
+    ``types`` holds the types of parameters and measures, and ``works`` the dimensions of
+    distributions.
     """
 
     scope: Scope
@@ -74,7 +71,7 @@ class Inference:
     # --- expressions
 
     def infer(self, node: ast.Expr, where: Context) -> Type | None:
-        """The type of an expression; None where it has an error, which is then reported."""
+        """Return the type of an expression, or report an error and return None."""
         match node:
             case ast.Number():
                 return Type()
@@ -110,78 +107,83 @@ class Inference:
             else "a text"
         )
         self.report.error(
-            "E0204", f"{what} cannot stand here: {where.what} is one value", node.span
+            "E0204", f"{what} is not allowed here: {where.what} must be a single value", node.span
         )
         return None
 
     def question(self, node: ast.Timed | ast.Until | ast.FromTo, where: Context) -> Type | None:
-        """The type of a measure at a time, and of ``time until`` and ``time from``:
-        :mod:`spn.lang.queries` knows them.
-        """
-        help = "it stands in `measure` and `expect` only"
+        """Reject a transient or passage-time query; :mod:`spn.lang.queries` overrides this."""
+        help = "it is allowed only in `measure` and `expect`"
         self.report.error(
             "E0220",
-            f"{short(node)} is a result; {where.what} cannot depend on it",
+            f"{excerpt(node)} is a result; {where.what} cannot depend on it",
             node.span,
             help=help,
         )
         return None
 
-    def quantity(self, node: ast.Expr, due: Dimension, where: Context) -> bool:
-        """Is this a value of the dimension that is due? Reports where it is not."""
-        due = self.dimension(due)
-        found = self.infer(node, where)
-        if found is None:
+    def quantity(self, node: ast.Expr, expected: Dimension, where: Context) -> bool:
+        """Return whether an expression has the expected dimension, reporting it if not."""
+        expected = self.dimension(expected)
+        actual = self.infer(node, where)
+        if actual is None:
             return False
-        if found.dimension == due:
+        if actual.dimension == expected:
             return True
-        self._mismatch(node, found.dimension, due, where)
+        self._mismatch(node, actual.dimension, expected, where)
         return False
 
     def condition(self, node: ast.Expr, where: Context) -> bool:
-        found = self.infer(node, where)
-        if found is None or found.condition:
-            return found is not None
-        help = f"compare it: {node.span.text} > 0" if found.dimension == NUMBER else ""
+        actual = self.infer(node, where)
+        if actual is None or actual.condition:
+            return actual is not None
+        help = f"compare it: {node.span.text} > 0" if actual.dimension == NUMBER else ""
         self.report.error(
             "E0305",
-            f"{where.what}: a condition is due, this is {spell(found.dimension)}",
+            f"{where.what}: expected a condition, got {describe_dimension(actual.dimension)}",
             node.span,
             help=help,
         )
         return False
 
     def dimension(self, dimension: Dimension) -> Dimension:
-        """The dimension as this file has it: with ``units none`` everything is a number."""
+        """Return ``dimension``, or the dimensionless one under ``units none``."""
         return NUMBER if self.scope.unitless else dimension
 
-    def _mismatch(self, node: ast.Expr, found: Dimension, due: Dimension, where: Context) -> None:
+    def _mismatch(
+        self, node: ast.Expr, actual: Dimension, expected: Dimension, where: Context
+    ) -> None:
         text = node.span.text
-        if found == NUMBER and not self.scope.unitless:
-            example = proposed(
-                due, text if isinstance(node, ast.Number | ast.Name) else f"({text})"
+        if actual == NUMBER and not self.scope.unitless:
+            example = suggest_unit(
+                expected, text if isinstance(node, ast.Number | ast.Name) else f"({text})"
             )
             self.report.error(
                 "E0301",
-                f"{where.what}: the unit is missing, {spell(due)} is due",
+                f"{where.what}: the unit is missing, expected {describe_dimension(expected)}",
                 node.span,
                 help=f"write {example}",
             )
             return
         help = ""
-        if isinstance(node, ast.Binary) and node.op is BinaryOp.DIV and found * TIME * TIME == due:
+        if (
+            isinstance(node, ast.Binary)
+            and node.op is BinaryOp.DIV
+            and actual * TIME * TIME == expected
+        ):
             help = (
                 "`/` binds to the left, so that a / 10 Gbit/s is (a / 10 Gbit) / s: write a / "
                 "(10 Gbit/s)"
             )
-        elif found == due * TIME and due != NUMBER and not isinstance(node, ast.Binary):
+        elif actual == expected * TIME and expected != NUMBER and not isinstance(node, ast.Binary):
             help = f"write {text}/s"
-        elif found * due == NUMBER:
+        elif actual * expected == NUMBER:
             help = f"write 1 / ({text})"
-        label = f"this is {spell(found)}"
+        label = f"this is {describe_dimension(actual)}"
         self.report.error(
             "E0303",
-            f"{where.what}: {spell(due)} is due, found {spell(found)}",
+            f"{where.what}: expected {describe_dimension(expected)}, got "
+            f"{describe_dimension(actual)}",
             node.span,
             label=label,
             help=help,
@@ -194,10 +196,10 @@ class Inference:
             help = (
                 f"did you mean {near}?"
                 if near
-                else "between a number and a name stands an operator, or a comma"
+                else "separate a number from a name with an operator, or a comma"
             )
             if after_number and (word.text in self.scope.values or word.text in self.scope.places):
-                help = "between a number and a name stands an operator, as in 2 * n, or a comma"
+                help = "separate a number from a name with an operator, as in 2 * n, or a comma"
             self.report.error("E0302", f"{quoted(word.text)} is not a unit", word.span, help=help)
             return None
         if self.scope.unitless and word.text != "%":
@@ -232,7 +234,7 @@ class Inference:
         return self.types.get(name.text)
 
     def _path(self, name: ast.Name, where: Context) -> None:
-        """The error for ``w[2].idle`` where a value is due."""
+        """Report a path such as ``w[2].idle`` that is used as a value."""
         help = "instances have places, transitions and links"
         for kind, how in (
             (Kind.PLACE, "#{0} is its marking"),
@@ -240,13 +242,11 @@ class Inference:
         ):
             if self.scope.leads_to(kind, name):
                 help = how.format(name.text)
-        self.report.error("E0204", f"{name.text} is no value", name.span, help=help)
+        self.report.error("E0204", f"{name.text} is not a value", name.span, help=help)
 
     @contextmanager
     def indexed(self, ranges: Sequence[ast.Range | ast.Expr]) -> Iterator[None]:
-        """Check ranges such as ``i in 1..n``; inside, their variables have values. Other indices
-        are numbers.
-        """
+        """Check indices, and keep their range variables in scope within the block."""
         names = [r.variable.text for r in ranges if isinstance(r, ast.Range)]
         before = {n: (self.scope.values.get(n), self.types.get(n)) for n in names}
         for r in ranges:
@@ -288,18 +288,20 @@ class Inference:
         name = node.function.text
         if name not in REDUCTIONS:
             near = closest_match(name, REDUCTIONS)
-            help = f"did you mean {near}?" if near else f"over an index go {', '.join(REDUCTIONS)}"
+            help = (
+                f"did you mean {near}?" if near else f"the reductions are {', '.join(REDUCTIONS)}"
+            )
             self.report.error(
                 "E0201",
-                f"{quoted(name)}(…) does not go over an index",
+                f"{quoted(name)}(…) is not a reduction",
                 node.function.span,
                 help=help,
             )
         with self.indexed(node.ranges):
             if name in ("all", "any"):
                 return CONDITION if self.condition(node.body, where) else None
-            found = self.infer(node.body, where)
-        return as_number(found) if name in REDUCTIONS else None
+            actual = self.infer(node.body, where)
+        return as_number(actual) if name in REDUCTIONS else None
 
     def _marking(self, node: ast.Marking, where: Context) -> Type | None:
         if where.markings:
@@ -337,7 +339,10 @@ class Inference:
         return Type() if node.op is BinaryOp.IDIV else CONDITION
 
     def two_sides(self, node: ast.Binary, left: Dimension, right: Dimension) -> None:
-        notes = [f"{short(node.left)} is {spell(left)}", f"{short(node.right)} is {spell(right)}"]
+        notes = [
+            f"{excerpt(node.left)} is {describe_dimension(left)}",
+            f"{excerpt(node.right)} is {describe_dimension(right)}",
+        ]
         bare = next(
             (
                 side
@@ -346,17 +351,21 @@ class Inference:
             ),
             None,
         )
-        due = right if bare is node.left else left
-        help = f"write {proposed(due, bare.span.text)}" if bare is not None else ""
+        expected = right if bare is node.left else left
+        help = f"write {suggest_unit(expected, bare.span.text)}" if bare is not None else ""
         self.report.error(
-            "E0302", f"`{node.op}` joins two dimensions", node.span, notes=notes, help=help
+            "E0302",
+            f"`{node.op}` has operands of different dimensions",
+            node.span,
+            notes=notes,
+            help=help,
         )
 
     def _power(self, node: ast.Binary, base: Type, exponent: Type, where: Context) -> Type | None:
         if exponent.dimension != NUMBER:
             self.report.error(
                 "E0303",
-                f"an exponent is a plain number, this is {spell(exponent.dimension)}",
+                f"an exponent must be a plain number, got {describe_dimension(exponent.dimension)}",
                 node.right.span,
             )
             return None
@@ -366,20 +375,21 @@ class Inference:
         if power is None or abs(power) > MAX_POWER:
             limits = f"a literal number from -{MAX_POWER} to {MAX_POWER}"
             message = (
-                f"{short(node.left)} is {spell(base.dimension)}; its exponent must be {limits}"
+                f"{excerpt(node.left)} is {describe_dimension(base.dimension)}; its exponent "
+                f"must be {limits}"
             )
             self.report.error("E0303", message, node.right.span)
             return None
         return Type(base.dimension**power)
 
     def _conditional(self, node: ast.Conditional, where: Context) -> Type | None:
-        good = self.condition(node.test, where)
+        valid = self.condition(node.test, where)
         then, otherwise = self.infer(node.then, where), self.infer(node.otherwise, where)
-        if then is None or otherwise is None or not good:
+        if then is None or otherwise is None or not valid:
             return None
         if then.dimension != otherwise.dimension:
             notes = [
-                f"{short(n)} is {spell(t.dimension)}"
+                f"{excerpt(n)} is {describe_dimension(t.dimension)}"
                 for n, t in ((node.then, then), (node.otherwise, otherwise))
             ]
             self.report.error(
@@ -399,24 +409,24 @@ class Inference:
             return None
         if any(a.name or a.weight or a.given for a in node.arguments):
             what = (
-                "the distribution exp(rate = …) stands after `~` and in `dist`; "
+                "the distribution exp(rate = …) is allowed only after `~` and in `dist`; "
                 "scale(distribution, factor) multiplies it"
                 if name == "exp"
                 else ""
             )
             self.report.error("E0207", f"{name}(…) takes plain values here", node.span, help=what)
             return None
-        found = [self.infer(a.value, where) for a in node.arguments]
-        most = len(found) if name in ("min", "max") else 1
-        if not 1 <= len(found) <= most:
+        actual = [self.infer(a.value, where) for a in node.arguments]
+        most = len(actual) if name in ("min", "max") else 1
+        if not 1 <= len(actual) <= most:
             self.report.error(
                 "E0207",
                 f"{name}(…) takes {'at least ' if name in ('min', 'max') else ''}one value",
                 node.span,
             )
             return None
-        types = [t for t in found if t is not None]
-        return self._function(node, types) if len(types) == len(found) else None
+        types = [t for t in actual if t is not None]
+        return self._function(node, types) if len(types) == len(actual) else None
 
     def _function(self, node: ast.Call, types: Sequence[Type]) -> Type | None:
         name, first = node.function.text, types[0].dimension
@@ -426,7 +436,7 @@ class Inference:
             if all(t.dimension == first for t in types):
                 return Type(first)
             notes = [
-                f"{short(a.value)} is {spell(t.dimension)}"
+                f"{excerpt(a.value)} is {describe_dimension(t.dimension)}"
                 for a, t in zip(node.arguments, types, strict=True)
             ]
             self.report.error(
@@ -435,10 +445,10 @@ class Inference:
             return None
         if first == NUMBER:
             return Type()
-        help = f"divide by a unit: {name}(x / {proposed(first, '1')})"
+        help = f"divide by a unit: {name}(x / {suggest_unit(first, '1')})"
         self.report.error(
             "E0303",
-            f"{name}(…) takes a plain number, this is {spell(first)}",
+            f"{name}(…) takes a plain number, got {describe_dimension(first)}",
             node.arguments[0].span,
             help=help,
         )
@@ -448,7 +458,8 @@ class Inference:
         name = node.function.text
         if name in FAMILIES or name in COMBINATORS:
             help = (
-                "distributions stand after `~` and in `dist`; scale(distribution, factor) "
+                "distributions are allowed only after `~` and in `dist`; scale(distribution, "
+                "factor) "
                 "multiplies one"
             )
             self.report.error(
@@ -465,7 +476,7 @@ class Inference:
             else f"functions are {', '.join(FUNCTIONS)}; measures are {', '.join(MEASURES)}"
         )
         if name in self.scope.places or self.scope.values.get(name):
-            help = f"{quoted(name)} is no function; multiply with *"
+            help = f"{quoted(name)} is not a function; multiply with *"
         if name in REDUCTIONS:
             help = f"{name} goes over an index: {name}({EXAMPLES[name]} for i in 1..n)"
         self.report.error(
@@ -475,7 +486,9 @@ class Inference:
     def _measure_call(self, node: ast.Call, where: Context) -> Type | None:
         name = node.function.text
         if not where.measures:
-            help = "results stand in `measure` and `expect` only, and P and E cannot be nested"
+            help = (
+                "results are allowed only in `measure` and `expect`, and P and E cannot be nested"
+            )
             self.report.error(
                 "E0204",
                 f"{name}(…) is a result; {where.what} cannot depend on it",
@@ -494,13 +507,13 @@ class Inference:
 
     def _average(self, node: ast.Call, argument: ast.Argument) -> Type | None:
         inside = Context(f"the inside of {node.function.text}(…)", markings=True)
-        known = argument.given is None or self.scope.use(
+        resolved = argument.given is None or self.scope.use(
             Kind.TRANSITION, argument.given, self.report
         )
         if node.function.text == "P":
-            return Type() if self.condition(argument.value, inside) and known else None
-        found = self.infer(argument.value, inside)
-        return as_number(found) if known else None
+            return Type() if self.condition(argument.value, inside) and resolved else None
+        actual = self.infer(argument.value, inside)
+        return as_number(actual) if resolved else None
 
     def _of_node(self, node: ast.Call, argument: ast.Argument) -> Type | None:
         name, target = node.function.text, argument.value
@@ -570,18 +583,18 @@ ALIASES = {
 }
 
 
-def as_number(found: Type | None) -> Type | None:
-    return None if found is None else Type(found.dimension)
+def as_number(actual: Type | None) -> Type | None:
+    return None if actual is None else Type(actual.dimension)
 
 
-def short(node: ast.Expr) -> str:
-    """The source text of an expression, cut where it is long."""
+def excerpt(node: ast.Expr) -> str:
+    """Return the source text of an expression, truncated if long."""
     text = " ".join(node.span.text.split())
     return text if len(text) <= 40 else text[:37] + "…"
 
 
 def _literal(node: ast.Expr) -> Fraction | None:
-    """The exact value of an expression of literal numbers, or None."""
+    """Return the exact value of an expression of literals, or None."""
     stack: list[ast.Expr] = [node]
     while stack:
         top = stack.pop()
@@ -589,7 +602,9 @@ def _literal(node: ast.Expr) -> Fraction | None:
             return None
         stack.extend(ast.children(top))
     try:
-        found = fold(lower(node, Values()))
+        folded = fold(lower(node, Values()))
     except ArithmeticError:
         return None
-    return found.value if isinstance(found, Number) and isinstance(found.value, Fraction) else None
+    return (
+        folded.value if isinstance(folded, Number) and isinstance(folded.value, Fraction) else None
+    )

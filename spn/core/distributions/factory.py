@@ -1,51 +1,122 @@
-"""Distributions by name, for Python users: the same families and parameters as in the model
-language.
-"""
+"""Construction of distributions by the names used in the model language."""
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable
 from fractions import Fraction
 from typing import Any
 
 from spn.core.distributions.base import Distribution
+from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.families import FAMILIES
-from spn.core.distributions.family import Argument, Family
+from spn.core.distributions.family import (
+    SUPPORTED_RANGE,
+    Argument,
+    Arguments,
+    Family,
+    Form,
+    Role,
+    Shape,
+    finite,
+    is_extreme,
+    not_negative,
+    scalar,
+)
 from spn.core.errors import ModelError, closest_match, make_error
-from spn.core.expr.nodes import exact
+from spn.core.expr.nodes import Exact, exact
 
 
 def distribution(family: str, *positional: Any, **named: Any) -> Distribution:
-    """A distribution of a family of the language, in base units: ``distribution("erlang", 4,
-    mean=0.012)``, ``distribution("lognormal", mean=0.18, cv=0.08)``, ``distribution("hyperexp",
-    probs=[0.3, 0.7], rates=[1, 5])``. A :class:`ModelError` says what is wrong and lists the
-    parameters.
+    """Create a distribution from a family name and parameters.
+
+    Parameters
+    ----------
+    family : str
+        Name in the model language, such as "exp", "det", "erlang" or "lognormal".
+    *positional, **named : number or sequence of numbers
+        Parameters as in the model language, in base units (seconds or bytes).
+
+    Returns
+    -------
+    Distribution
+        Degenerate parameters, such as ``cv=0``, give a deterministic distribution.
+
+    Raises
+    ------
+    ModelError
+        If the family is unknown or the parameters are invalid.
+
+    Examples
+    --------
+    >>> spn.distribution("erlang", 4, mean=2).variance()
+    1.0
+    >>> spn.distribution("hyperexp", probs=[0.5, 0.5], rates=[1, 2]).mean()
+    0.75
     """
     if not isinstance(family, str):
-        raise TypeError(
-            "the family of a distribution is given by its name, as in distribution('exp', "
-            f"mean=1), not by {family!r}"
-        )
-    known = FAMILIES.get(family)
-    if known is None:
+        raise TypeError(f"family must be a name, as in distribution('exp', mean=1), got {family!r}")
+    definition = FAMILIES.get(family)
+    if definition is None:
         near = closest_match(family, FAMILIES)
         hint = f"did you mean {near}?" if near else f"there are {', '.join(sorted(FAMILIES))}"
-        raise make_error(
-            ModelError, "E0203", f"no family of distributions is called {family}", help=hint
-        )
+        raise make_error(ModelError, "E0203", f"unknown distribution family {family}", help=hint)
     try:
-        given = {name: _argument(v) for name, v in _named(known, positional, named).items()}
-        return known.build(given)
+        arguments = {
+            name: _argument(v) for name, v in _bind_arguments(definition, positional, named).items()
+        }
+        return build_distribution(definition, arguments)
     except (TypeError, ValueError) as error:
         raise make_error(
-            ModelError, "E0401", f"{family}: {error}", help=f"write {known.signatures()}"
+            ModelError, "E0401", f"{family}: {error}", help=f"write {definition.signatures()}"
         ) from None
 
 
-def _named(family: Family, positional: tuple[Any, ...], named: dict[str, Any]) -> dict[str, Any]:
-    """All arguments by name: the positional ones take the names of the first form that has them and
-    the named ones.
-    """
+def build_distribution(family: Family, parameters: Arguments) -> Distribution:
+    """Build the distribution from parameters in base units; a degenerate one is a constant."""
+
+    form = family.form(tuple(parameters))
+    for p in form.parameters:
+        if p.name in parameters and (p.role is not Role.NUMBER or p.shape is Shape.SCALAR):
+            _check_magnitude(p.name, parameters[p.name])
+    value = _constant_limit(form, parameters)
+    return form.build(parameters) if value is None else Deterministic(value=value)
+
+
+def _check_magnitude(name: str, value: Argument) -> None:
+    if isinstance(value, tuple):
+        for item in value:
+            _check_magnitude(name, item)
+    elif is_extreme(value):
+        raise ValueError(f"{name} must be {SUPPORTED_RANGE}, got {finite(name, value):g}")
+
+
+def _constant_limit(form: Form, arguments: Arguments) -> Exact | None:
+    """Return the constant that a distribution without spread or with mean 0 is, else None."""
+    if arguments.get("cv") == 0 or arguments.get("sd") == 0:
+        not_negative("mean", scalar(arguments, "mean"))
+        return scalar(arguments, "mean")
+    # In the other cases, building a regular neighbour validates the remaining parameters.
+    if arguments.get("sigma") == 0:
+        form.build({**arguments, "sigma": Fraction(1)})
+        return exact(math.exp(scalar(arguments, "mu")))
+    if "high" in arguments and arguments["high"] == arguments.get("low", 0) == arguments.get(
+        "mode", arguments["high"]
+    ):
+        form.build({**arguments, "high": 2 * scalar(arguments, "high") + 1})
+        return scalar(arguments, "high")
+    for name in ("mean", "scale"):
+        # a truncated normal at 0 is half-normal
+        if arguments.get(name) == 0 and "sd" not in arguments:
+            form.build({**arguments, name: Fraction(1)})
+            return Fraction(0)
+    return None
+
+
+def _bind_arguments(
+    family: Family, positional: tuple[Any, ...], named: dict[str, Any]
+) -> dict[str, Any]:
+    """Name the positional arguments after the first parametrisation that matches."""
     for form in family.forms:
         names = [p.name for p in form.parameters if p.positional][: len(positional)]
         if (
@@ -54,13 +125,13 @@ def _named(family: Family, positional: tuple[Any, ...], named: dict[str, Any]) -
             and form.takes(frozenset([*names, *named]))
         ):
             return {**dict(zip(names, positional, strict=True)), **named}
-    given = [*(repr(v) for v in positional), *(f"{k}=" for k in named)]
-    raise ValueError(f"none of its forms takes ({', '.join(given)})")
+    arguments = [*(repr(v) for v in positional), *(f"{k}=" for k in named)]
+    raise ValueError(f"no parametrisation accepts ({', '.join(arguments)})")
 
 
 def _argument(value: Any) -> Argument:
     if isinstance(value, bool | int | float | Fraction):
         return exact(value)
     if isinstance(value, str) or not isinstance(value, Iterable):
-        raise TypeError(f"a parameter is a number or a list of numbers, not {value!r}")
+        raise TypeError(f"a parameter must be a number or a list of numbers, got {value!r}")
     return tuple(_argument(v) for v in value)  # type: ignore[return-value]  # lists of lists are matrices

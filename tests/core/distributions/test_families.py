@@ -17,6 +17,7 @@ import numpy as np
 import pytest
 
 from spn.core.distributions.base import Distribution
+from spn.core.distributions.factory import build_distribution
 from spn.core.distributions.families import (
     FAMILIES,
     Deterministic,
@@ -36,7 +37,7 @@ F = Fraction
 
 
 def build(name: str, **parameters: Any) -> Distribution:
-    return FAMILIES[name].build(parameters)
+    return build_distribution(FAMILIES[name], parameters)
 
 
 RIGHT_MEANS = [
@@ -126,15 +127,15 @@ REFUSED = [
         r"exp takes exp\(mean=\) or exp\(rate=\); given mean, rate",
     ),
     ("exp", {}, "given nothing"),
-    ("exp", {"rate": (F(1),)}, "one number, not a list"),
+    ("exp", {"rate": (F(1),)}, "a number, not a list"),
     ("det", {"value": F(-1)}, "must not be negative"),
     ("uniform", {"low": F(3), "high": F(1)}, "3 is not below 1"),
     ("uniform", {"low": F(-1), "high": F(1)}, "low must not be negative"),
-    ("erlang", {"k": F("2.5"), "mean": F(1)}, "integer from 1, not 2.5"),
-    ("erlang", {"k": F(0), "mean": F(1)}, "integer from 1, not 0"),
+    ("erlang", {"k": F("2.5"), "mean": F(1)}, "positive integer, got 2.5"),
+    ("erlang", {"k": F(0), "mean": F(1)}, "positive integer, got 0"),
     ("weibull", {"mean": F(1), "cv": F("0.00001")}, "takes cv from"),
     ("lognormal", {"mu": F(0), "sigma": F(-1)}, "sigma must be positive"),
-    ("lognormal", {"mu": F(180), "sigma": F(40)}, "leaves the range of numbers"),
+    ("lognormal", {"mu": F(180), "sigma": F(40)}, "overflows"),
     ("pareto", {"alpha": F("0.01"), "scale": F(1)}, "at least 0.1"),
     ("normal", {"mean": F(-4), "sd": F(1)}, "is negative with probability 0.99996"),
     ("triangular", {"low": F(1), "mode": F(3), "high": F(2)}, "low <= mode <= high"),
@@ -145,11 +146,11 @@ REFUSED = [
         {"probs": (F("0.3"), F("0.6")), "rates": (F(1), F(2))},
         "sum to 1, but sum to 0.9",
     ),
-    ("hyperexp", {"probs": (F(1),), "rates": (F(1), F(2))}, "one length, not 1 and 2"),
+    ("hyperexp", {"probs": (F(1),), "rates": (F(1), F(2))}, "same length, got 1 and 2"),
     ("hyperexp", {"mean": F(1), "cv": F("0.5")}, "at least 1, not 0.5"),
     ("hypoexp", {"rates": ()}, "rates is empty"),
     ("hypoexp", {"rates": F(1)}, "rates is a list"),
-    ("coxian", {"rates": (F(1), F(2)), "completion": (F("0.5"), F("0.5"))}, "the last one is 1"),
+    ("coxian", {"rates": (F(1), F(2)), "completion": (F("0.5"), F("0.5"))}, "the last must be 1"),
     (
         "coxian",
         {"rates": (F(1), F(2)), "completion": (F("0.5"), F("0.5"), F(1))},
@@ -241,7 +242,8 @@ def read_back(text: str) -> Distribution:
     family = FAMILIES[call.func.id]
     given = {k.arg: exact(k.value) for k in call.keywords}
     positional = [p.name for p in family.forms[0].parameters if p.positional]
-    return family.build({**dict(zip(positional, map(exact, call.args), strict=False)), **given})  # type: ignore[dict-item]
+    leading = dict(zip(positional, map(exact, call.args), strict=False))
+    return build_distribution(family, {**leading, **given})  # type: ignore[dict-item]
 
 
 def exact(node: ast.expr) -> Any:
