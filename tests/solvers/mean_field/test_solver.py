@@ -272,7 +272,7 @@ def test_a_blow_up():
 
 
 def test_options():
-    with pytest.raises(AnalysisError, match="E0617.*compare"):
+    with pytest.raises(AnalysisError, match=r"E0617.*compare"):
         fluid(ENGSET, compare=-1)
     with pytest.raises(
         AnalysisError, match="tolerance is no option of method meanfield, but of ctmc"

@@ -242,7 +242,7 @@ def test_an_error_beyond_reach_is_still_told():
 
 def test_options():
     model = parse(WORKERS)
-    with pytest.raises(SpnError, match="E0617.*lump"):
+    with pytest.raises(SpnError, match=r"E0617.*lump"):
         solve(model, method="ctmc", lump="on")
     assert "lumped" not in solve(model, method="ctmc", lump="off").details
 
