@@ -149,9 +149,9 @@ def test_columns_of_sizes_go_over_links() -> None:
             "E0416",
             "it has y",
         ),
-        ("dist x = joint(a = [1 ms]) measure m = x.a", "E0204", "no value"),
+        ("dist x = joint(a = [1 ms]) measure m = x.a", "E0204", "not a value"),
         ("dist x = joint(a = [1 ms]) timed t : p -> p ~ x.a.b", "E0416", "TABLE.COLUMN"),
-        ("timed t : p -> p ~ nothing.a", "E0204", "no value"),
+        ("timed t : p -> p ~ nothing.a", "E0204", "not a value"),
     ],
 )
 def test_mistakes(text: str, code: str, said: str) -> None:

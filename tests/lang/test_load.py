@@ -99,8 +99,8 @@ def test_numbers_of_numpy_can_be_given() -> None:
         ("zzz", 8, "E0212", "there are workers, nic, half, on, p"),
         ("workers", 65, "E0401", "parameter workers = 65 is outside its range 1..64"),
         ("workers", "65", "E0401", "outside its range"),
-        ("workers", -1, "E0401", "no count"),
-        ("workers", 2.5, "E0401", "no count"),
+        ("workers", -1, "E0401", "not a count"),
+        ("workers", 2.5, "E0401", "not a count"),
         ("workers", float("nan"), "E0401", "not finite"),
         ("workers", float("inf"), "E0401", "not finite"),
         ("workers", "4 s", "E0303", "expected a plain number, got a time"),
@@ -116,8 +116,8 @@ def test_numbers_of_numpy_can_be_given() -> None:
         ("nic", "10 MB", "E0303", "expected bytes/s, got a size"),
         ("nic", "1 kbit/s", "E0401", "outside its range 1 Mbit/s..100 Gbit/s"),
         ("on", "3", "E0305", "expected a condition"),
-        ("on", 3, "E0401", "no bool"),
-        ("p", 1.5, "E0401", "no probability"),
+        ("on", 3, "E0401", "not a bool"),
+        ("p", 1.5, "E0401", "not a probability"),
     ],
 )
 def test_wrong_values_are_refused(name: str, given: int, code: str, says: str) -> None:
@@ -312,5 +312,5 @@ def test_a_given_value_that_makes_an_expected_one_0_is_no_mistake() -> None:
         "within 1 %"
     )
     assert parse(text, p=0).expectations[0].tolerance == Fraction(1, 100)
-    with pytest.raises(ModelError, match="relative to 0"):
+    with pytest.raises(ModelError, match="expected value of 0"):
         parse(text.replace("= 1 place", "= 0 place"))
