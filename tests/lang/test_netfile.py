@@ -31,8 +31,8 @@ from spn.core.source import Source
 from spn.io.loading import load, parse
 from spn.lang.format import format_source
 from spn.lang.netfile import distribution_text, net_text
+from tests.core.distributions.samples import ALL, identify
 
-from ..dist.distributions import ALL, identify
 from .test_format import ROOT
 
 PLACES = ["a", "b", "größe", "w[2].idle", "worker 1", "in", "share", "s"]

@@ -24,8 +24,7 @@ from spn.core.distributions.families import (
     TruncatedNormal,
     Weibull,
 )
-
-from .distributions import ALL, CONTINUOUS, MADE, identify
+from tests.core.distributions.samples import ALL, CONTINUOUS, MADE, identify
 
 FALSE_ALARM = 1e-6  # of one test of draws; bound of Massart (1990), which holds for every n
 

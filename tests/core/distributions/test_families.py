@@ -30,8 +30,7 @@ from spn.core.distributions.families import (
     Shape,
     Shifted,
 )
-
-from .distributions import ALL, CONTINUOUS, DISCRETE, identify
+from tests.core.distributions.samples import ALL, CONTINUOUS, DISCRETE, identify
 
 F = Fraction
 

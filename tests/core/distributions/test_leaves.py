@@ -22,8 +22,7 @@ from spn.core.distributions.families import (
 )
 from spn.core.distributions.leaves import draw, encode, leaves
 from spn.core.distributions.random import Random, seeded
-
-from .distributions import ALL, MADE, identify
+from tests.core.distributions.samples import ALL, MADE, identify
 
 F = Fraction
 
