@@ -148,7 +148,7 @@ REFUSED = [
     ("hyperexp", {"probs": (F(1),), "rates": (F(1), F(2))}, "same length, got 1 and 2"),
     ("hyperexp", {"mean": F(1), "cv": F("0.5")}, "at least 1, not 0.5"),
     ("hypoexp", {"rates": ()}, "rates is empty"),
-    ("hypoexp", {"rates": F(1)}, "rates is a list"),
+    ("hypoexp", {"rates": F(1)}, "rates must be a list"),
     ("coxian", {"rates": (F(1), F(2)), "completion": (F("0.5"), F("0.5"))}, "the last must be 1"),
     (
         "coxian",
