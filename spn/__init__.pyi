@@ -77,3 +77,6 @@ from .viz.reporting import write_report as write_report
 from .viz.study_export import write_study as write_study
 
 __version__: str
+from .solvers import CTMCSolver as CTMCSolver
+from .solvers import PhaseTypeSolver as PhaseTypeSolver
+from .solvers import Simulation as Simulation

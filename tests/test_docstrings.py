@@ -6,6 +6,8 @@ from pathlib import Path
 
 import pytest
 
+import spn
+
 ROOT = Path(__file__).resolve().parents[1]
 MODULES = [
     ".".join(path.relative_to(ROOT).with_suffix("").parts).removesuffix(".__init__")
@@ -16,5 +18,7 @@ MODULES = [
 
 @pytest.mark.parametrize("name", MODULES)
 def test_examples(name: str) -> None:
-    failed, attempted = doctest.testmod(importlib.import_module(name))
+    failed, attempted = doctest.testmod(
+        importlib.import_module(name), globs={"spn": spn}, verbose=False
+    )
     assert attempted and not failed

@@ -10,11 +10,11 @@ import sys
 from collections.abc import Callable, Sequence
 from typing import Any, Final, NoReturn
 
-from spn import __version__
 from spn.cli.codes import Code
 from spn.cli.inputs import part, positive, seconds, share
 from spn.cli.terminal import complain
 from spn.core.errors import closest_match
+from spn.core.version import __version__
 
 THEMES: Final = ("light", "dark", "auto")
 METHODS: Final = (  # the keys of spn.solvers.methods.METHODS, which is not loaded for `--help`

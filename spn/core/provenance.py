@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import hashlib
 import platform
-import sys
 from collections.abc import Iterable, Mapping
 from dataclasses import fields, is_dataclass
 from enum import Enum
@@ -19,6 +18,7 @@ from typing import Any
 
 from spn.core.model import Model
 from spn.core.result import Provenance
+from spn.core.version import __version__
 
 LIBRARIES = ("numpy", "scipy", "numba")
 
@@ -26,7 +26,7 @@ LIBRARIES = ("numpy", "scipy", "numba")
 def provenance(model: Model, options: Mapping[str, Any], seed: int | None = None) -> Provenance:
     """Record the provenance of an analysis, including the seed of a simulation."""
     return Provenance(
-        version=str(getattr(sys.modules["spn"], "__version__", "unknown")),
+        version=__version__,
         model=model.name or model.net.name,
         digest=digest(model),
         parameters={p.name: float(p.value) for p in model.parameters},

@@ -26,6 +26,7 @@ FAILED: Final = "failed"  # in place of a value
 # after the name of a mechanism that was answered for another cluster than the others
 UNEVEN: Final = "*"
 ALTERNATIVES: Final = "alternatives"  # among the details: what other methods would cost
+_JSON_ONLY = (ALTERNATIVES, "halves", "n_jobs")  # details that the summary line omits
 
 
 class Point(Protocol):
@@ -234,7 +235,7 @@ def figures(result: Result) -> str:
     seed 1, 42 ms``, and what others would cost where the method was chosen for the reader.
     """
     parts = [
-        text for k, v in result.details.items() if k != ALTERNATIVES and (text := _figure(k, v))
+        text for k, v in result.details.items() if k not in _JSON_ONLY and (text := _figure(k, v))
     ]
     if result.residual is not None:
         parts.append(f"residual {number(result.residual, 2)}")
@@ -415,13 +416,11 @@ def saturation_lines(comparison: Comparison) -> tuple[str, ...]:
     gaining, one line a mechanism; then which is ahead.
     """
     mechanisms = tuple(dict.fromkeys(r.mechanism for r in comparison.rows))
-    return (*(f"{m}: {_saturates(m, comparison)}" for m in mechanisms), *leaders(comparison))
+    return (*(_describe_curve(m, comparison) for m in mechanisms), *leaders(comparison))
 
 
 def leaders(comparison: Comparison) -> tuple[str, ...]:
-    """Which mechanism has most of the measure at which values, of a cost or a time the least; "or"
-    where intervals do not tell. Those that were answered for another cluster are left out.
-    """
+    """Say which mechanism is best in each range. Overlapping intervals count as a tie."""
     rows = [r for r in comparison.rows if r.mechanism not in comparison.uneven]
     if len({r.mechanism for r in rows}) < 2:
         return ()
@@ -430,15 +429,19 @@ def leaders(comparison: Comparison) -> tuple[str, ...]:
         (at, _ahead([r for r in rows if r.at == at], least=least))
         for at in sorted({r.at for r in rows})
     ]
-    told = []
+    sentences = []
     for names, group in groupby(ahead, key=lambda a: a[1]):
-        ats = [at for at, _ in group]
-        ends = dict.fromkeys(_at(at, comparison) for at in (ats[0], ats[-1]))
-        told.append(f"{' or '.join(names)} at {with_unit(' to '.join(ends), comparison.over_unit)}")
-    return (
-        f"{'least' if least else 'most'} {comparison.measure} over {comparison.over}: "
-        f"{'; '.join(told)}",
-    )
+        values = [at for at, _ in group]
+        ends = dict.fromkeys(_at(at, comparison) for at in (values[0], values[-1]))
+        where = f"{comparison.over} = {with_unit(' to '.join(ends), comparison.over_unit)}"
+        best = f"the {'lowest' if least else 'highest'} value of {comparison.measure}"
+        if len(names) == 1:
+            sentences.append(f"For {where}, {names[0]} has {best}.")
+        elif names:
+            sentences.append(
+                f"For {where}, {', '.join(names[:-1])} and {names[-1]} tie for {best}."
+            )
+    return tuple(sentences)
 
 
 def _ahead(rows: Sequence[Point], *, least: bool) -> tuple[str, ...]:
@@ -452,18 +455,14 @@ def _ahead(rows: Sequence[Point], *, least: bool) -> tuple[str, ...]:
     return tuple(r.mechanism for r in rows if abs(best.value - r.value) <= unsure(r))
 
 
-def _saturates(mechanism: str, comparison: Comparison) -> str:
+def _describe_curve(mechanism: str, comparison: Comparison) -> str:
     rows = [r for r in comparison.rows if r.mechanism == mechanism]
     best = max(rows, key=lambda r: r.value if math.isfinite(r.value) else -math.inf)
-    peak = f"most at {_where(best.at, comparison)}: {_shown_value(best)}"
-    if not comparison.scaling:
-        return peak
-    at = comparison.saturation.get(mechanism)
-    return (
-        f"saturates at {_where(at, comparison)}; {peak}"
-        if at is not None
-        else f"does not saturate in this range; {peak}"
-    )
+    peak = f"{mechanism} reaches its highest value, {_shown_value(best)}, at {_where(best.at, comparison)}"
+    knee = comparison.saturation.get(mechanism)
+    if not comparison.scaling or knee is None:
+        return f"{peak}."
+    return f"{peak}; returns diminish beyond {_where(knee, comparison)}."
 
 
 def _where(at: float, comparison: Comparison) -> str:

@@ -8,7 +8,6 @@ a model of one's own takes part as soon as it has a measure of the name asked fo
 from __future__ import annotations
 
 import math
-import sys
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -28,6 +27,7 @@ from spn.core.model import Model, Parameter, Property
 from spn.core.provenance import canonical
 from spn.core.result import Estimate, PropertyResult
 from spn.core.result_format import UNEVEN
+from spn.core.version import __version__
 from spn.experiments.compare import (
     CLUSTER,
     Job,
@@ -195,7 +195,7 @@ def study(
         confidence=confidence,
         complete=complete,
         notes=tuple(notes),
-        version=str(getattr(sys.modules["spn"], "__version__", "unknown")),
+        version=__version__,
         seconds=time.perf_counter() - started,
     )
 

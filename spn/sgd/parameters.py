@@ -7,11 +7,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from spn import __version__
 from spn.core.distributions.base import Distribution
 from spn.core.errors import DataError, make_error
 from spn.core.model import RECORDED_STEPS
 from spn.core.source import Source
+from spn.core.version import __version__
 from spn.lang import ast
 from spn.lang.elaborate import declarations
 from spn.lang.parse import parse

@@ -9,7 +9,6 @@ from __future__ import annotations
 import io
 import json
 import os
-import sys
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import asdict, dataclass, field
@@ -23,6 +22,7 @@ from numpy.typing import NDArray
 from spn.core.errors import DataError, SpnError, make_error
 from spn.core.model import Model
 from spn.core.provenance import digest
+from spn.core.version import __version__
 from spn.simulation.engines.snapshot import Snapshot
 from spn.simulation.record import BatchBoundary, FinalState, Record, Replication, RunLog
 
@@ -45,7 +45,7 @@ class Identity:
 
 def identity(model: Model, seed: int, options: Mapping[str, Any]) -> Identity:
     return Identity(
-        version=str(getattr(sys.modules["spn"], "__version__", "unknown")),
+        version=__version__,
         numpy=np.__version__,
         model=model.name or model.net.name,
         digest=digest(model),

@@ -31,7 +31,7 @@ def test_a_table_of_both_over_the_range(spn: Run, pair: list[str]) -> None:
     assert lines[0] == "rate [/s] over room"
     assert lines[1].split() == ["room", "mm1k", "eff.", "loaded", "eff."]
     assert lines[3].split()[:3] == ["1", "0.333333", "exact"]
-    assert any(line.startswith("mm1k: saturates at room = 2") for line in lines)
+    assert any(line.endswith("returns diminish beyond room = 2.") for line in lines)
 
 
 def test_the_figures_as_csv(spn: Run, pair: list[str]) -> None:

@@ -82,7 +82,7 @@ def test_a_study_of_the_cost_names_the_cheapest(spn: Run, pair: list[str]) -> No
         "--measure",
         "cost",
     )
-    assert "least cost over room: fast at 1 to 3" in done.out
+    assert "For room = 1 to 3, fast has the lowest value of cost" in done.out
     (head,) = [
         line for line in done.out.splitlines() if line.startswith("mechanism") and "cost" in line
     ]
@@ -164,7 +164,7 @@ def test_who_is_ahead_and_what_was_set_in_some_only(
         STUDIED.replace("param rho  : number = 0.5 in 0..10\n", "").replace("rho *", "2 / 3 *")
     )
     done = spn("compare", pair[0], "fixed.spn", "--over", "room=1..3", "-p", "rho=0.5", *study)
-    assert "most steps over room: fixed at 1 to 3" in done.out
+    assert "For room = 1 to 3, fixed has the highest value of steps" in done.out
     assert "note: fixed has no parameter rho, so it is answered without" in done.out
 
 

@@ -230,9 +230,10 @@ def test_the_same_comparison_as_a_list() -> None:
 
 def test_saturation_is_told_with_the_best_point() -> None:
     assert saturation_lines(COMPARISON) == (
-        "ring: does not saturate in this range; most at workers = 2: 4.75/s",
-        "async: saturates at workers = 1; most at workers = 2: 2.900 ± 0.029/s",
-        "most steps over workers: ring or async at 1; ring at 2",
+        "ring reaches its highest value, 4.75/s, at workers = 2.",
+        "async reaches its highest value, 2.900 ± 0.029/s, at workers = 2; returns diminish beyond workers = 1.",
+        "For workers = 1, ring and async tie for the highest value of steps.",
+        "For workers = 2, ring has the highest value of steps.",
     )
 
 

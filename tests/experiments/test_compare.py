@@ -270,7 +270,7 @@ def test_a_parameter_with_a_unit_is_shown_in_it_and_has_no_efficiency(tmp_path: 
     lines = repr(found).splitlines()
     assert lines[1].split() == ["pause", "[min]", "repair"]
     assert [line.split()[0] for line in lines[3:6]] == ["1", "1.5", "10"]
-    assert any(line.startswith("repair: most at pause = 1 min: ") for line in lines)
+    assert any(line.startswith("repair reaches") and "at pause = 1 min" in line for line in lines)
     assert "W0303" in found.notes[-1]
 
 

@@ -22,6 +22,7 @@ CASES = (
     "mixture",
     "draining credit",
     "async_ps",
+    "stale_sync",
 )
 
 
@@ -30,6 +31,16 @@ def count_covering_intervals(case: str, seeds: int) -> int:
         model = spn.load("sgd/async_ps.spn", params={"spread": 0.01})
         model = replace(model, measures=model.measures[:1], properties=())
         expected, precision = 8.0892134341, 0.01  # mean value analysis
+    elif case == "stale_sync":
+        params = {"workers": 2, "bound": 100, "slowest": 1.2}
+        model = spn.load("sgd/stale_sync.spn", params=params)
+        model = replace(model, measures=model.measures[:1], properties=())
+        # Any large bound gives the same throughput, and this one is reached within the warm-up.
+        settled = spn.load("sgd/stale_sync.spn", params={**params, "bound": 20})
+        expected = spn.simulate(
+            settled, seed=seeds, precision=5e-5, precise_for=["steps"], warmup=2000.0
+        )["steps"]
+        precision = 0.01
     else:
         text, expected, _ = SLOW_NETS[case]
         model, precision = parse(text, 10_000 if case == "mixture" else 1000), 0.15

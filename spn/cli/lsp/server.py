@@ -20,12 +20,12 @@ from lsprotocol import types as lsp
 from pygls.exceptions import JsonRpcInvalidParams
 from pygls.lsp.server import LanguageServer
 
-from spn import __version__
 from spn.cli.lsp import completion, hover, outline, rename
 from spn.cli.lsp.analysis import Analysis, analyse
 from spn.cli.lsp.text import Lines, lines
 from spn.core.errors import Diagnostic, Severity, SpnError
 from spn.core.source import Source, Span
+from spn.core.version import __version__
 from spn.lang.format import format_source
 
 PAUSE = 0.05  # seconds without a key before diagnostics

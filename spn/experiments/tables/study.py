@@ -54,7 +54,7 @@ def curves_grid(study: Study) -> Table:
         *(Column(a.name, Align.RIGHT) for a in others),
         Column(study.measure, Align.POINT),
         Column("efficiency", Align.RIGHT),
-        Column("saturates at", Align.RIGHT),
+        Column("knee at", Align.RIGHT),
         Column("bottleneck"),
         Column("busiest link", Align.RIGHT),
         Column("server", Align.RIGHT),
@@ -138,7 +138,7 @@ def at_text(parameters: Mapping[str, float], axes: Iterable[Axis]) -> str:
 def answer_lines(study: Study) -> Iterator[str]:
     """Who is ahead, in every environment, and where curves cross."""
     for s in study.slices():
-        yield from (f"{line} ({s.title})" if s.title else line for line in leaders(s))
+        yield from (f"{s.title}: {line}" if s.title else line for line in leaders(s))
     yield from crossing_lines(study)
 
 
