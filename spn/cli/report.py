@@ -25,7 +25,7 @@ def run(arguments: argparse.Namespace) -> int:
     """Answer the models and write the page."""
     from spn.io.loading import load
     from spn.simulation.streams import fresh_seed
-    from spn.viz.reporting import answered, check_page, put
+    from spn.viz.reporting import check_page, solve_for_report, write_page
     from spn.viz.sections import of_models
 
     paths = [model_file(f) for f in arguments.files]
@@ -44,8 +44,10 @@ def run(arguments: argparse.Namespace) -> int:
         answers = []
         for k, model in enumerate(models):
             with budget.share(1 / (len(models) - k)):
-                answers.append(answered(model, arguments.method, watch=progress.show, **sampling))
-    put(with_fits(of_models(answers, repeated(arguments), calibration), arguments), out)
+                answers.append(
+                    solve_for_report(model, arguments.method, watch=progress.show, **sampling)
+                )
+    write_page(with_fits(of_models(answers, repeated(arguments), calibration), arguments), out)
     say(f"wrote {out}")
     found = [result for a in answers for result in a.results]
     if any(r.details.get("interrupted") for r in found):
@@ -88,14 +90,14 @@ def page_of(
     """Write the report of a comparison or study, with the models as their files have them."""
     from spn.experiments.compare import distinct
     from spn.io.loading import load
-    from spn.viz.reporting import put
+    from spn.viz.reporting import write_page
 
     arguments.seed = found.seed
     models = {
         n: load(path, params=own)
         for n, path, own in zip(distinct(list(paths)), paths, shared(paths, given), strict=True)
     }
-    put(
+    write_page(
         with_fits(account(found, models, repeated(arguments), calibration), arguments),
         arguments.html,
     )

@@ -432,6 +432,8 @@ def children(node: Expr) -> tuple[Expr, ...]:
             return (body, *(e for r in ranges for e in (r.low, r.high)))
         case Timed(measure=measure, start=start, end=end):
             return tuple(e for e in (measure, start, end) if e is not None)
+        case FromTo(first=first, second=second, bound=bound):
+            return (*children(first), *children(second), *(() if bound is None else (bound,)))
         case Until(condition=condition, bound=bound):
             return (condition,) if bound is None else (condition, bound)
         case _:

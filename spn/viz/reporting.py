@@ -27,7 +27,7 @@ from spn.viz.sections import Answered, of_comparison, of_models, of_study
 
 MAX_SENSITIVITY_STATES: Final = 5_000
 # Default simulation time limit in seconds. Measures near 0 may never reach a relative precision.
-LONGEST: Final = 30.0
+SECONDS_PER_POINT: Final = 30.0
 
 
 def write_report(
@@ -78,11 +78,13 @@ def write_report(
                 "pass at least one model as the subject; models= is for comparisons and studies",
             )
         subjects = [subject] if isinstance(subject, Model) else list(subject)
-        put(of_models([answered(m, method, **options) for m in subjects], commands), path)
+        write_page(
+            of_models([solve_for_report(m, method, **options) for m in subjects], commands), path
+        )
     elif isinstance(subject, Study):
-        put(of_study(subject, models or {}, commands), path)
+        write_page(of_study(subject, models or {}, commands), path)
     else:
-        put(of_comparison(subject, models or {}, commands), path)
+        write_page(of_comparison(subject, models or {}, commands), path)
 
 
 def check_page(path: str | os.PathLike[str]) -> None:
@@ -97,12 +99,12 @@ def check_page(path: str | os.PathLike[str]) -> None:
     writable(path)
 
 
-def put(document: Document, path: str | os.PathLike[str]) -> None:
+def write_page(document: Document, path: str | os.PathLike[str]) -> None:
     """Write a document as HTML."""
     write(page(document).encode(), path)
 
 
-def answered(
+def solve_for_report(
     model: Model,
     method: str = "auto",
     *,
@@ -112,13 +114,13 @@ def answered(
     """Solve a model for a report, adding sensitivities if they are cheap to compute.
 
     ``watch`` receives sweep progress. If simulation may be used, ``max_seconds`` defaults to
-    :data:`LONGEST` per point.
+    :data:`SECONDS_PER_POINT` per point.
     """
     validate_model(model)
     points = sum(len(s.points) for s in open_sweeps(model))
     with budget.limit(options.pop("max_seconds", None)):
         default = (
-            LONGEST * max(1, points)
+            SECONDS_PER_POINT * max(1, points)
             if method in (AUTO, simulation.NAME) and math.isinf(budget.remaining())
             else None
         )
@@ -128,14 +130,12 @@ def answered(
                 sweeps=sweep(model, method, watch=watch, max_seconds=default, **options),
             )
         result = solve(model, method, max_seconds=default, **options)
+        sensitivities = drawing = None
+        # These are optional: running out of time ends this block, not the report.
         with suppress(budget.TimeLimitError), budget.share(1):
-            return Answered(
-                model=model,
-                result=result,
-                sensitivities=_sensitivities(model, result),
-                drawing=_drawing(model, method, options),
-            )
-        return Answered(model=model, result=result)
+            sensitivities = _sensitivities(model, result)
+            drawing = _drawing(model, method, options)
+        return Answered(model=model, result=result, sensitivities=sensitivities, drawing=drawing)
 
 
 def _drawing(model: Model, method: str, options: Mapping[str, Any]) -> Drawing | None:

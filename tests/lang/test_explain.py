@@ -45,7 +45,7 @@ def found(how: str, text: str) -> set[str]:
         model = parse(text.rstrip("\n"))
         match how:
             case "spn solve":
-                solve(model, seed=1, max_seconds=0.5)
+                solve(model, seed=1, max_firings=1e5)
             case "spn splitting":
                 splitting(model, seed=1, max_seconds=60, engine="python", precision=0.9)
             case "spn simulate":

@@ -260,7 +260,7 @@ def test_of_another_run(kept: Path) -> None:
 
 
 def test_of_another_version(kept: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(spn, "__version__", "99")
+    monkeypatch.setattr("spn.simulation.checkpoint.__version__", "99")
     assert "version of spn is" in refused(MODEL, kept, seed=1, precision=0.2)
 
 

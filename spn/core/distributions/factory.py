@@ -7,6 +7,8 @@ from collections.abc import Iterable
 from fractions import Fraction
 from typing import Any
 
+import numpy as np
+
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.families import FAMILIES
@@ -130,6 +132,8 @@ def _bind_arguments(
 
 
 def _argument(value: Any) -> Argument:
+    if isinstance(value, np.generic):
+        value = value.item()
     if isinstance(value, bool | int | float | Fraction):
         return exact(value)
     if isinstance(value, str) or not isinstance(value, Iterable):

@@ -65,7 +65,7 @@ class Gamma(Distribution):
         return rng.standard_gamma(self.shape) * self.scale
 
     def phase_type(self) -> PhaseType | None:
-        """Return the Erlang representation if the shape is an integer, else None."""
+        """Return the Erlang representation if the shape is an integer up to MAX_PHASES, else None."""
         return (
             stages(int(self.shape), 1 / self.scale)
             if self.shape == int(self.shape) and self.shape <= MAX_PHASES

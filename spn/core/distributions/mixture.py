@@ -49,10 +49,14 @@ class Mixture(Distribution):
         )
 
     def cdf(self, x: Floats | float) -> Floats:
-        return np.asarray(sum(p * distribution.cdf(x) for p, distribution in self.parts))
+        return np.asarray(
+            np.minimum(1.0, sum(p * distribution.cdf(x) for p, distribution in self.parts))
+        )
 
     def survival(self, x: Floats | float) -> Floats:
-        return np.asarray(sum(p * distribution.survival(x) for p, distribution in self.parts))
+        return np.asarray(
+            np.minimum(1.0, sum(p * distribution.survival(x) for p, distribution in self.parts))
+        )
 
     def quantile(self, p: Floats | float) -> Floats:
         """Find quantiles by bisection between the extreme quantiles of the components."""

@@ -7,6 +7,7 @@ is 0. Constants are stored as fractions where possible.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from enum import StrEnum
@@ -197,7 +198,7 @@ def as_node(value: Operand) -> Node:
 def exact(value: float | int | Fraction) -> Exact:
     """Convert a number to the decimal fraction it prints as; inf and NaN stay floats."""
     if isinstance(value, float):
-        return Fraction(repr(value)) if value - value == 0 else value
+        return Fraction(repr(float(value))) if math.isfinite(value) else value
     return Fraction(value)
 
 

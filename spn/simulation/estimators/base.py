@@ -266,7 +266,8 @@ class Estimation:
         """Follow some replications until they pass the convergence checks, and return the firings
         that each needs.
 
-        Sets ``settling_problems`` unless ``length`` is enough.
+        Sets ``settling_problems`` unless ``length`` is enough. Returns ``length`` if the checks
+        never pass, since longer replications would not help.
         """
         streams = [Stream(self.simulator, k, FIRST_BATCH) for k in numbers]
         too_short = Problem(
@@ -305,13 +306,13 @@ class Estimation:
 
         Its replications are identical, so they would hide the error of ending in mid-period.
         """
-        previous_reason = self.reason
+        previous = self.reason, self.settled
         try:
             long_run = self._one_long_run()
         except NotErgodicError:
             long_run = None
         if long_run is None:
-            self.reason = previous_reason
+            self.reason, self.settled = previous
             return sample
         self.reason += "; nothing is drawn, so that replications are all the same"
         return long_run
@@ -452,7 +453,7 @@ class Estimation:
         return self._needs(min_growth)
 
     def _check_ergodicity(self, sample: Outcome) -> None:
-        """Raise Irregular if runs may end in different recurrent classes, which a few long runs
+        """Raise NotErgodicError if runs may end in different recurrent classes, which a few long runs
         cannot weight.
         """
         if (
@@ -634,7 +635,11 @@ class Estimation:
             worst=self._worst() * (self.options.precision or 1.0),
             precision=self.options.precision or 1.0,
             relative=self.options.precision is not None,
-            measure=max(self._relevant(), key=self._excess, default=""),
+            measure=max(
+                (name for name in self._relevant() if name not in self.unseen),
+                key=self._excess,
+                default="",
+            ),
         )
 
     # --- the result -------------------------------------------------------------------------------

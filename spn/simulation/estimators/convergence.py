@@ -431,11 +431,12 @@ class ConvergenceChecker:
         """Report distributions whose tails were not sampled, and clocks that were hardly
         renewed.
         """
+        active = self._active_time(counters)
         for i, transition in self._timed.items():
             draws, clocks = counters[Counter.STARTS, i], counters[Counter.CLOCK_TIME, i] / duration
             if (
                 not draws
-                or not clocks
+                or not active[i]
                 or memoryless_rate(transition)
                 or math.isinf(self._moments[id(transition.distribution)][1])
             ):
