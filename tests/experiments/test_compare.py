@@ -95,7 +95,7 @@ def test_files_of_one_name_are_told_apart():
         ({"measure": "rat"}, "did you mean rate"),
         ({"parameters": {"customer": 1}}, "did you mean customers"),
         ({"over": ("customers", [])}, "no value"),
-        ({"over": ("customers", [0.5])}, "whole"),
+        ({"over": ("customers", [0.5])}, "integer"),
     ],
 )
 def test_wrong_requests_say_what_is_wrong(arguments, message):

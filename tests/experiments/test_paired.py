@@ -141,14 +141,14 @@ def test_what_is_refused(
 def test_an_interruption_keeps_what_was_done(monkeypatch: pytest.MonkeyPatch) -> None:
     """The fifth replication is interrupted: the answer is that of four."""
     whole = spn.difference([queue(1.0), queue(1.1)], "n", horizon=HORIZON, seed=1, replications=4)
-    made = PairedRuns._made
+    made = PairedRuns._simulate
 
     def interrupted(self: PairedRuns, key: Key) -> Floats:
         if key[1] == 4:
             raise KeyboardInterrupt
         return made(self, key)
 
-    monkeypatch.setattr(PairedRuns, "_made", interrupted)
+    monkeypatch.setattr(PairedRuns, "_simulate", interrupted)
     monkeypatch.setattr(Simulator, "use_kernel", lambda self, firings: False)
     found = spn.difference([queue(1.0), queue(1.1)], "n", horizon=HORIZON, seed=1, replications=8)
     assert (

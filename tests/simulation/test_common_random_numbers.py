@@ -117,14 +117,14 @@ def test_threads_make_the_same_runs_and_limits_end_them(monkeypatch: pytest.Monk
     two.simulator.control.n_jobs = 2
     assert run_replications([one], 40) == run_replications([two], 40) == 40
     assert one.rows(40).tolist() == two.rows(40).tolist()
-    broken, made = runs(model, 5, horizon=20.0), PairedRuns._made
+    broken, made = runs(model, 5, horizon=20.0), PairedRuns._simulate
 
     def interrupted(self: PairedRuns, key: Key) -> Floats:
         if key[1] == 7:
             raise KeyboardInterrupt
         return made(self, key)
 
-    monkeypatch.setattr(PairedRuns, "_made", interrupted)
+    monkeypatch.setattr(PairedRuns, "_simulate", interrupted)
     assert 1 <= run_replications([broken], 40) <= 7 and broken.simulator.control.interrupted
 
 

@@ -377,7 +377,7 @@ def test_a_zero_time_loop_is_told_in_replications_too(engine: Any) -> None:
 WRONG: list[tuple[str, dict[str, Any], str]] = [
     ("speed", {"speed": tokens("a") * 2 - 5}, "speed"),
     ("scale", {"scale": tokens("a") - 2}, "scale"),
-    ("multiplicity", {"arcs": (takes("a"), gives("b", tokens("a") / 2))}, "whole"),
+    ("multiplicity", {"arcs": (takes("a"), gives("b", tokens("a") / 2))}, "integer"),
     ("guard", {"guard": as_node(1) / (tokens("a") - 1) > 0}, "division by zero"),
 ]
 
