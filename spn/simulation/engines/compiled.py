@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any
@@ -206,10 +206,14 @@ class CompiledTrajectory:
             )
         return ENDINGS[status]
 
-    def _call(self, until: int, horizon: float) -> int:
+    @cached_property
+    def _kernel(self) -> Callable[..., int]:
         from spn.simulation.engines.kernels import run
 
-        return int(run(self.compiled.image, self.state, until, horizon))
+        return run
+
+    def _call(self, until: int, horizon: float) -> int:
+        return self._kernel(self.compiled.image, self.state, until, horizon)
 
     def _loop(self, until: int, horizon: float) -> Exception:
         """Continue a zero-time loop briefly to identify its transitions, and return the error."""

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from functools import cached_property
 
 import numpy as np
 
@@ -44,7 +45,11 @@ class CompiledDirect(CompiledTrajectory):
         )
         self.plan = plan
 
-    def _call(self, until: int, horizon: float) -> int:
+    @cached_property
+    def _kernel(self) -> Callable[..., int]:
         from spn.simulation.engines.direct.kernels import follow
 
-        return int(follow(self.compiled.image, self.plan.words, self.state, until, horizon))
+        return follow
+
+    def _call(self, until: int, horizon: float) -> int:
+        return self._kernel(self.compiled.image, self.plan.words, self.state, until, horizon)
