@@ -40,6 +40,7 @@ from spn.viz.diagram.replicas import (
 
 LINE_LENGTH: Final = 30  # characters of a note
 MAX_LINES: Final = 5  # per node, including the ellipsis
+MAX_FLUSHES: Final = 6  # arcs of one transition that are drawn
 
 
 class Look(StrEnum):
@@ -170,12 +171,31 @@ def diagram(
         if n.kind == "transition"
     ]
     lines = _lines(representatives, transitions, class_of, number)
-    return Diagram(
-        title or net.name or "net",
-        doc,
-        _drop_constant_indices(_drop_trivial_frames(nodes)),
-        tuple(lines),
-    )
+    labelled = _drop_constant_indices(_drop_trivial_frames(nodes))
+    return Diagram(title or net.name or "net", doc, *_list_flushes(labelled, tuple(lines)))
+
+
+def _list_flushes(
+    nodes: Sequence[Node], lines: Sequence[Line]
+) -> tuple[tuple[Node, ...], tuple[Line, ...]]:
+    """Replace a transition's flush arcs by a note if they are so many that they hide the net."""
+    flushed: dict[int, list[Line]] = defaultdict(list)
+    for line in lines:
+        if line.kind is ArcKind.FLUSH:
+            flushed[line.transition].append(line)
+    annotated, listed = list(nodes), set[Line]()
+    for n, arcs in flushed.items():
+        places = [nodes[line.place] for line in arcs]
+        # A label alone cannot say which replica is meant.
+        if len(arcs) > MAX_FLUSHES and not any(p.frames or p.members[1:] for p in places):
+            note = f"flushes {', '.join(p.label for p in places)}"
+            annotated[n] = replace(
+                nodes[n],
+                notes=(*nodes[n].notes, *wrap(note, LINE_LENGTH)),
+                details=f"{nodes[n].details}\n{note}".lstrip(),
+            )
+            listed.update(arcs)
+    return tuple(annotated), tuple(line for line in lines if line not in listed)
 
 
 def _drop_constant_indices(nodes: Sequence[Node]) -> tuple[Node, ...]:

@@ -124,9 +124,9 @@ def place_labels(scene: Scene) -> Scene:
     costs = np.array(
         [_COST[kind] for kind, _ in space.obstacles] + [_COST["text"]] * len(space.blocks)
     )
-    crowded = [n for n in range(len(space.blocks)) if _place_block(space, n, costs)]
+    crowded = [n for n in range(len(space.blocks)) if _place_block(space, n, costs, scene)]
     for n in crowded:  # second pass, after the other labels have moved
-        _place_block(space, n, costs)
+        _place_block(space, n, costs, scene)
     moved = {
         id(text): block.moved
         for block in space.blocks
@@ -156,7 +156,7 @@ def clashes(scene: Scene) -> list[Clash]:
 # --- finding places -------------------------------------------------------------------------------
 
 
-def _place_block(space: _Space, n: int, costs: Floats) -> bool:
+def _place_block(space: _Space, n: int, costs: Floats, scene: Scene) -> bool:
     """Move a block to its best position if it is obstructed, and return whether it was."""
     block = space.blocks[n]
     if not len(space.collisions(n, space.texts[:, n : n + 1])[0]):
@@ -168,7 +168,9 @@ def _place_block(space: _Space, n: int, costs: Floats) -> bool:
     cost = np.bincount(
         pairs // len(costs), costs[pairs % len(costs)], offsets.shape[1]
     ) + _DISTANCE * np.hypot(*offsets)
-    best = int(np.argmin(cost))
+    left, top, right, bottom = positions
+    clipped = (left < 0) | (top < 0) | (right > scene.width) | (bottom > scene.height)
+    best = int(np.argmin(np.where(clipped, np.inf, cost)))
     space.texts[:, n], block.moved = (
         positions[:, best],
         (float(offsets[0, best]), float(offsets[1, best])),

@@ -10,7 +10,7 @@ import pytest
 
 import spn
 from spn.viz.diagram.layout import ARC_SPACING, Box, compute_layout
-from spn.viz.diagram.placement import clashes, place_labels
+from spn.viz.diagram.placement import clashes, place_labels, text_box
 from spn.viz.diagram.scene import Circle, Group, Rectangle, Scene, Shape, Spline, Text
 from tests.models.shipped import FLAT
 
@@ -20,6 +20,18 @@ FLAT = [p for p in FLAT if p.parent.name == "basics" or p.stem in ("async_ps", "
 @pytest.mark.parametrize("path", FLAT, ids=lambda p: f"{p.parent.name}/{p.stem}")
 def test_no_arc_crosses_a_label(path: Path) -> None:
     assert clashes(spn.draw(spn.load(path)).scene) == []
+
+
+def test_a_moved_label_stays_inside_the_drawing() -> None:
+    node = Group(
+        "place", (Circle(180, 60, 18, css="shape"), Text(180, 38, "name", 10, css="label"))
+    )
+    arcs = [
+        Group("arc output", (Spline(((x, 0), (x, 30), (x, 60), (x, 99))),))
+        for x in range(120, 190, 5)
+    ]
+    label = place_labels(drawing(node, *arcs)).layers[0].items[0].items[1]
+    assert text_box(label).right <= 200
 
 
 def test_arcs_reach_a_transition_at_separate_points() -> None:

@@ -126,3 +126,10 @@ def test_long_sums_are_cut_short_however_they_are_grouped() -> None:
 def test_labels_omit_indices_that_never_vary() -> None:
     net = spn.parse("place a[1, i in 1..2] = i, b[j in 3..3]").net
     assert [n.label for n in diagram(net).nodes] == ["a[1]", "a[2]", "b"]
+
+
+def test_many_flush_arcs_become_a_note() -> None:
+    d = diagram(spn.load("sgd/backup_workers.spn", sharing="ideal").net)
+    cancel = next(n for n in d.nodes if n.name == "cancel")
+    assert "flushes idle, ready, computed" in " ".join(cancel.notes)
+    assert not any(line.kind == "flush" for line in d.lines)
