@@ -58,7 +58,12 @@ from spn.structural.bounds import place_bounds
 from spn.structural.exclusion import always, no_dead_marking
 from spn.structural.incidence import incidence
 from spn.structural.liveness import commoner, inapplicable
-from spn.structural.marked_graph import empty_circuit, is_live_marked_graph, precedence_graph
+from spn.structural.marked_graph import (
+    describe_circuit,
+    empty_circuit,
+    is_live_marked_graph,
+    precedence_graph,
+)
 from spn.structural.proof import is_conserved, prove
 from spn.structural.semiflows import Limits as SearchLimits
 from spn.structural.siphons import minimal_siphons
@@ -502,9 +507,7 @@ def _by_structure(net: Net, p: Property) -> Verdict | None:
         if is_live_marked_graph(net):
             return Verdict(holds=True, reason="by the structure: every circuit holds a token")
         if len(graph) > SMALL_GRAPH:
-            circuit = empty_circuit(graph)
-            names = ", ".join(circuit[:SHOWN]) + (", …" if len(circuit) > SHOWN else "")
-            return Verdict(holds=False, reason=f"these transitions wait for each other: {names}")
+            return Verdict(holds=False, reason=describe_circuit(empty_circuit(graph)))
     match p.claim:
         case "invariant":
             return _refute_invariant(net, p) or _always_by_structure(net, _condition(p))

@@ -26,11 +26,17 @@ from spn.core.net.model import (
     immediate_transitions,
     initial_marking,
     timed_transitions,
+    transition_index,
 )
 from spn.core.source import Span
 from spn.structural.bounds import Bounds, bounds, enabling_limit
 from spn.structural.incidence import constant
-from spn.structural.marked_graph import is_live_marked_graph
+from spn.structural.marked_graph import (
+    describe_circuit,
+    empty_circuit,
+    is_live_marked_graph,
+    precedence_graph,
+)
 
 NEEDS = (ArcKind.INPUT, ArcKind.TEST)
 MAX_STEPS = 20_000  # transitions examined per search
@@ -74,6 +80,19 @@ def _check_dead_nodes(net: Net, hints: SourceHints) -> Iterator[Diagnostic]:
         return
     marked = {p.name for p in net.places if p.initial > 0 or p.name in hints.varying}
     fireable = _fireable(net, marked)
+    if graph := precedence_graph(net):  # all dead transitions have a common cause
+        dead = {
+            t: [e for e in graph[t] if e[0] not in fireable] for t in graph if t not in fireable
+        }
+        if circuit := empty_circuit(dead):
+            yield _warning(
+                "W0302",
+                f"{circuit[0]} can never fire, so the net deadlocks",
+                net.transitions[transition_index(net)[circuit[0]]].span,
+                "put a token on this circuit, or change the order of its transitions",
+                describe_circuit(circuit),
+            )
+        return
     touched = {a.place for t in net.transitions for a in t.arcs}
     filled = {a.place for t in net.transitions for a in t.arcs if a.kind is ArcKind.OUTPUT}
     for p in net.places:

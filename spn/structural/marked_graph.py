@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Iterator
-from graphlib import CycleError, TopologicalSorter
 
 from spn.core import budget
 from spn.core.expr.nodes import ONE
@@ -18,6 +17,7 @@ from spn.core.expr.nodes import constant as constant_value
 from spn.core.net.model import ArcKind, Net, Timed, Transition, cached_by_net
 from spn.structural.incidence import constant
 
+MAX_SHOWN = 12  # transitions of a circuit
 # For each transition, its successors with the initial tokens of the places that lead to them.
 Precedence = dict[str, list[tuple[str, int]]]
 
@@ -25,42 +25,64 @@ Precedence = dict[str, list[tuple[str, int]]]
 @cached_by_net
 def precedence_graph(net: Net) -> Precedence | None:
     """Return the graph, or None unless the net is a strongly connected marked graph."""
-    ends: dict[ArcKind, dict[str, str]] = {ArcKind.INPUT: {}, ArcKind.OUTPUT: {}}
+    consumer: dict[str, str] = {}
+    producer: dict[str, str] = {}
+    ends = {ArcKind.INPUT: consumer, ArcKind.OUTPUT: producer}
     for t in net.transitions:
         factors = [t.weight, t.speed, t.scale] if isinstance(t, Timed) else [t.weight]
         if isinstance(t, Timed) and t.transfer:
             factors.append(t.transfer.share)
-        if (
-            t.guard is not None
-            or t.resets
-            or not all(f is ONE or constant_value(f) for f in factors)
-        ):
+        if t.guard is not None or t.resets:
             return None
+        for factor in factors:
+            if factor is not ONE and not constant_value(factor):
+                return None
         for a in t.arcs:
-            if (end := ends.get(a.kind)) is None or constant(a) != 1 or a.place in end:
+            if (end := ends.get(a.kind)) is None or a.place in end or constant(a) != 1:
                 return None
             end[a.place] = t.name
-    consumer, producer = ends.values()
     graph: Precedence = {t.name: [] for t in net.transitions}
-    reverse: Precedence = {name: [] for name in graph}
     for p in net.places:
-        if p.capacity is not None or p.name not in consumer or p.name not in producer:
+        source, target = producer.get(p.name), consumer.get(p.name)
+        if p.capacity is not None or source is None or target is None:
             return None
-        graph[producer[p.name]].append((consumer[p.name], p.initial))
-        reverse[consumer[p.name]].append((producer[p.name], p.initial))
-    return graph if net.places and _reaches_all(graph) and _reaches_all(reverse) else None
+        graph[source].append((target, p.initial))
+    successors = {t: [u for u, _ in out] for t, out in graph.items()}
+    return graph if net.places and _is_strongly_connected(successors) else None
 
 
-def _reaches_all(graph: Precedence) -> bool:
-    """Return whether a path leads from the first transition to every other."""
-    order = [next(iter(graph))]
-    seen = set(order)
+def _is_strongly_connected(successors: dict[str, list[str]]) -> bool:
+    """Return whether paths lead from the first transition to every other, and back."""
+    first = next(iter(successors))
+    order, predecessors = [first], {first: list[str]()}
     for t in order:
-        for u, _ in graph[t]:
-            if u not in seen:
-                seen.add(u)
+        for u in successors[t]:
+            if u in predecessors:
+                predecessors[u].append(t)
+            else:
+                predecessors[u] = [t]
                 order.append(u)
-    return len(order) == len(graph)
+    if len(order) < len(successors):
+        return False
+    pending = [first]
+    while pending:
+        pending += predecessors.pop(pending.pop(), ())
+    return not predecessors
+
+
+def regenerates_at(net: Net, barrier: str) -> bool:
+    """Return whether a marked graph starts anew whenever a transition becomes enabled.
+
+    This holds if it has one token in each input place, and every other transition lies on a path
+    without tokens that leads from it to one of these places. All of them then fire once between two
+    of its firings, which restores the initial marking and leaves no clock running.
+    """
+    graph = precedence_graph(net)
+    if graph is None or any(k != 1 for out in graph.values() for u, k in out if u == barrier):
+        return False
+    return _is_strongly_connected(
+        {t: [u for u, k in out if not k or u == barrier] for t, out in graph.items()}
+    )
 
 
 @cached_by_net
@@ -71,24 +93,43 @@ def is_live_marked_graph(net: Net) -> bool:
 
 
 def empty_circuit(graph: Precedence) -> list[str]:
-    """Return the transitions of a circuit without tokens; none if the net is live."""
-    try:
-        TopologicalSorter({t: [u for u, k in out if not k] for t, out in graph.items()}).prepare()
-    except CycleError as error:
-        return list(error.args[1][1:])
-    return []
+    """Return the transitions of a circuit without tokens, in order; none if the net is live."""
+    missing = dict.fromkeys(graph, 0)
+    for out in graph.values():
+        for u, tokens in out:
+            missing[u] += not tokens
+    fired = [t for t, count in missing.items() if not count]
+    for t in fired:
+        for u, tokens in graph[t]:
+            if not tokens:
+                missing[u] -= 1
+                if not missing[u]:
+                    fired.append(u)
+    # Every transition that cannot fire waits for another such transition.
+    waits_for = {u: t for t, out in graph.items() if missing[t] for u, tokens in out if not tokens}
+    path: dict[str, int] = {}
+    t = next(iter(waits_for), "")
+    while t and t not in path:
+        path[t], t = len(path), waits_for[t]
+    return [*path][path[t] :][::-1] if t else []
+
+
+def describe_circuit(circuit: list[str]) -> str:
+    """Describe a circuit without tokens, leaving out the end of a long one."""
+    names = ", ".join(circuit[:MAX_SHOWN]) + (", …" if circuit[MAX_SHOWN:] else "")
+    return f"these transitions wait for each other: {names}"
 
 
 def dominates(first: Net, second: Net) -> bool:
     """Return whether no operation can end later in ``first`` than in ``second``.
 
-    Both must be marked graphs over the same operations, and each precedence constraint of ``first``
+    Both must be live marked graphs over the same operations, and each precedence constraint of ``first``
     must follow from those of ``second``. The conclusion then holds for any distributions that both
     use. Shared links void it, because a transfer that starts earlier can delay another. False is
     inconclusive.
     """
     weak, strong = precedence_graph(first), precedence_graph(second)
-    if weak is None or strong is None:
+    if weak is None or strong is None or not is_live_marked_graph(second):
         return False
     if any(isinstance(t, Timed) and t.transfer for n in (first, second) for t in n.transitions):
         return False

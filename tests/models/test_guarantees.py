@@ -89,6 +89,13 @@ def test_a_schedule_that_deadlocks():
     assert result.holds is False and "forward[1,2,3]" in result.reason
 
 
+def test_a_deadlock_gives_one_warning_and_no_theorem():
+    model = load("1f1b", ahead=[2, 3, 2, 1])
+    (warning,) = model.warnings
+    assert warning.code == "W0302" and "forward[1,2,3], backward[1,2,1]" in warning.notes[0]
+    assert not dominates(model.net, model.net)
+
+
 @pytest.mark.parametrize(
     ("name", "params", "expected"),
     [
