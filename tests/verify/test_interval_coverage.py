@@ -16,6 +16,7 @@ from scipy.stats import binom
 
 import spn
 from spn.simulation import simulate
+from tests.simulation.estimators.test_rounds import FORK_JOIN, ROUND_TIME
 from tests.simulation.test_stopping import RACE
 
 SEEDS = 200
@@ -98,6 +99,7 @@ CASES = {
     "md1k10": Case(text=MD1K10, right=2.25558023687956),
     "parameter server": Case(text=FIXED, right=math.nan),
     "barrier": Case(text=BARRIER, right=barrier(16, 0.0, 1.0, 0.5), precision=0.02),
+    "independent rounds": Case(text=FORK_JOIN, right=ROUND_TIME, precision=0.04),
     "on/off": Case(text=ON_OFF, right=1 / 1001),
     "ratio": Case(text=RATIO, right=math.nan),
 }

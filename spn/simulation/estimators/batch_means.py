@@ -3,7 +3,8 @@
 For batch means, ``STREAMS`` independent long runs are divided into batches with equal numbers of
 firings. Batches are joined in pairs as the runs grow, so that each run has between ``BATCHES`` and
 twice as many. The warm-up is removed by MSER-5, and the rest of each run is summed into ``GROUPS``
-rows of the sample.
+rows of the sample. The rounds of a large marked graph that regenerates at a barrier need no warm-up
+and no grouping, so ``GROUPS`` of them per run can be enough.
 
 Replications start in the initial marking. They run to a horizon or, if the net has several
 recurrent classes, until they are in steady state. An absorbed replication contributes the values
@@ -19,7 +20,10 @@ from typing import Protocol
 
 import numpy as np
 
-from spn.core.net.model import Marking
+from spn.core.distributions.deterministic import Deterministic
+from spn.core.distributions.joint import Column
+from spn.core.distributions.leaves import leaves
+from spn.core.net.model import Marking, Net, timed_transitions
 from spn.simulation.control import Control, SimulationStoppedError
 from spn.simulation.engines.protocol import Engine, Floats, StopReason
 from spn.simulation.estimators.activity import Activity
@@ -46,6 +50,7 @@ from spn.simulation.streams import (
     check_distinct_streams,
     generator,
 )
+from spn.structural.marked_graph import regenerates_at
 
 STREAMS = 4
 BATCHES = 64
@@ -218,17 +223,19 @@ class Batches:
         # Each batch ends with an observation of the whole net, which must not dominate the cost.
         size = len(simulator.net.transitions)
         batch = max(FIRST_BATCH, size // GROUPS)
-        self._barrier = find_barrier(simulator.net) if streams is None else None
+        self._barrier = barrier = find_barrier(simulator.net) if streams is None else None
+        self.count = BATCHES
         # In a large net, a round is about one firing per transition. Finding it now saves runs.
         if batch > FIRST_BATCH and (aligned := self._whole_rounds(batch, PILOT_ROUNDS * size)):
             batch, self._barrier = aligned, None
+            if barrier is not None and _few_rounds_suffice(simulator.net, barrier):
+                self.count = GROUPS
         self.streams = (
             list(streams)
             if streams is not None
             else [Stream(simulator, k, batch) for k in range(STREAMS)]
         )
         check_distinct_streams([generator(simulator.seed, s.number) for s in self.streams])
-        self.count = BATCHES
         self._disagreed = 0
 
     def planned_firings(self) -> int:
@@ -241,6 +248,8 @@ class Batches:
         self.count = int(self.count * factor)
         if factor < 1.02:
             return False
+        if self.count < BATCHES:  # grouping would drop a large part
+            self.count += -self.count % GROUPS
         while self.count >= 2 * BATCHES:
             for s in self.streams:
                 s.merge()
@@ -279,7 +288,7 @@ class Batches:
     def sample(self) -> Sample | None:
         """Return the current sample, or None if there are too few batches."""
         n = min(len(s.rows) for s in self.streams)
-        if n < 2 * GROUPS:
+        if n < min(self.count, 2 * GROUPS):
             return None
         runs = [np.array(s.rows[:n]) for s in self.streams]
         cut = self._cut([self._watched(run) for run in runs])
@@ -328,6 +337,26 @@ class Batches:
     def summarise(self, warm_up: int) -> tuple[Activity, ...]:
         """Return the activity of each run after its first ``warm_up`` batches."""
         return tuple(s.log.summarise(warm_up, GROUPS) for s in self.streams)
+
+
+def _few_rounds_suffice(net: Net, barrier: int) -> bool:
+    """Return whether rounds are independent, and ``GROUPS`` of them draw each random delay at least
+    ``BATCHES`` times. With fewer draws, values that do not count as rare could be missed.
+    """
+    sources: dict[object, set[str]] = {}
+    for t in timed_transitions(net):
+        d = t.distribution
+        if isinstance(d, Deterministic):
+            continue
+        parts = leaves(d)
+        if len(parts) == 1 and isinstance(parts[0].distribution, Deterministic):
+            continue
+        kind, source = id(d), t.name  # replicas share their distribution
+        if len(parts) == 1 and isinstance(column := parts[0].distribution, Column):
+            kind, source = id(column.values), column.row  # the columns of a row are one draw
+        sources.setdefault((kind, float(parts[0].scale)), set()).add(source)
+    often = all(len(names) * GROUPS >= BATCHES for names in sources.values())
+    return often and regenerates_at(net, net.transitions[barrier].name)
 
 
 def _shifted_totals(runs: Sequence[Floats], cut: int) -> Floats:
