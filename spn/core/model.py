@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any
@@ -26,7 +25,7 @@ from spn.core.measure import (
     atoms,
     check_measures,
 )
-from spn.core.net.model import ArcKind, Net, timed_transitions
+from spn.core.net.model import INPUT, Net, cached_by_net, timed_transitions
 from spn.core.source import Source, Span
 
 RECORDED_STEPS = "recorded_steps"  # the parameter in which generated files state their sample size
@@ -255,14 +254,10 @@ def tabulation_notes(model: Model) -> list[str]:
             for a in atoms(m.body)
         )
     ]
-    timed = timed_transitions(model.net)
-    inputs = [{a.place for a in t.arcs if a.kind is ArcKind.INPUT} for t in timed]
-    consumers = Counter(place for places in inputs for place in places)
-    reset = {name for t in model.net.transitions for name in t.resets}
-    for t, places in zip(timed, inputs, strict=True):
+    racing = _racing_transitions(model.net)
+    for t in timed_transitions(model.net) if measures or racing else ():
         # The outcome of a race depends on the CDF too, and so does every measure.
-        races = t.name in reset or t.priority != 1 or any(consumers[p] > 1 for p in places)
-        if affected := [m.name for m in model.measures] if races else measures:
+        if affected := [m.name for m in model.measures] if t.name in racing else measures:
             tables = (leaf.distribution.atoms() for leaf in leaves(t.distribution))
             if any(table and isinstance(table[0][0], CellMean) for table in tables):
                 return [
@@ -270,3 +265,17 @@ def tabulation_notes(model: Model) -> list[str]:
                     "shared), so probabilities may be off by a few percent, and more in the tails"
                 ]
     return []
+
+
+@cached_by_net
+def _racing_transitions(net: Net) -> set[str]:
+    """Return the transitions that are reset, or whose clocks compete with others."""
+    racing = {name for t in net.transitions for name in t.resets}
+    consumers: dict[str, str] = {}
+    for t in timed_transitions(net):
+        if t.priority != 1:
+            racing.add(t.name)
+        for a in t.arcs:
+            if a.kind is INPUT and consumers.setdefault(a.place, t.name) != t.name:
+                racing.update((t.name, consumers[a.place]))
+    return racing

@@ -13,7 +13,8 @@ from dataclasses import fields, is_dataclass, replace
 from enum import Enum
 from fractions import Fraction
 from importlib import import_module
-from operator import attrgetter
+from itertools import repeat
+from operator import attrgetter, is_
 from typing import Any
 
 from spn.core.model import Model
@@ -79,7 +80,9 @@ def _serialise(value: object, known: dict[int, tuple[object, str]]) -> str:
         parts = [f"({name!r},{_serialise(getattr(value, name), known)},)," for name in names]
         text = f"{type(value).__name__}({''.join(parts)})"
     elif isinstance(value, tuple | list):
-        if set(map(type, value)) <= _PLAIN:
+        if value and all(map(is_, value, repeat(value[0]))):
+            parts = [_serialise(value[0], known)] * len(value)
+        elif set(map(type, value)) <= _PLAIN:
             parts = list(map(repr, value))
         else:
             distinct = dict(zip(map(id, value), value, strict=True))

@@ -9,8 +9,7 @@ from __future__ import annotations
 import operator
 from collections.abc import Callable, Mapping
 from fractions import Fraction
-from functools import lru_cache, partial
-from sys import intern
+from functools import partial
 from typing import Any
 
 from spn.core.expr.evaluate import binary, function
@@ -43,15 +42,9 @@ _OPERATORS: dict[BinaryOp, Callable[[Any, Any], Any]] = {
 }
 
 
-@lru_cache(maxsize=1 << 17)
 def format_index(index: tuple[int, ...]) -> str:
-    """Return a suffix such as ``[2,3]``. Raise ArithmeticError unless all are valid integers."""
-    if not index:
-        return ""
-    integers = tuple(map(int, index))
-    if integers != index or max(map(abs, integers)) > MAX_INTEGER:
-        raise ArithmeticError
-    return f"[{','.join(map(str, integers))}]"
+    """Return a suffix such as ``[2,3]``."""
+    return str([*index]).replace(" ", "") if index else ""
 
 
 class ConstantEvaluator:
@@ -70,25 +63,31 @@ class ConstantEvaluator:
             value = entry[1](variables)
         except (LookupError, ArithmeticError):
             return None
-        if isinstance(value, int) and value.bit_length() < MAX_BITS:
-            return int(value)
+        if isinstance(value, int) and -MAX_INTEGER < value < MAX_INTEGER:
+            return +value  # a bool becomes an int
         bits = max(value.numerator.bit_length(), value.denominator.bit_length())
         return _rational(value) if bits < MAX_BITS else None
 
-    def element(self, step: ast.Step, variables: Variables) -> str | None:
-        """Return a flat name such as ``w[2,3]``, or None if the general evaluator is needed."""
+    def index(self, step: ast.Step, variables: Variables) -> tuple[int, ...]:
+        """Return the indices of a step, or () if the general evaluator is needed."""
         if (entry := self._closures.get(id(step))) is None:
             entry = self._closures[id(step)] = step, self._compile_index(step, variables)
         try:
-            return intern(step.text + format_index(entry[1](variables)))
+            index: tuple[int, ...] = entry[1](variables)
         except (LookupError, ArithmeticError):
-            return None
+            return ()
+        return index
 
     def _compile_index(self, step: ast.Step, variables: Variables) -> Closure:
         names = [i.text if isinstance(i, ast.Name) and not i.path else "" for i in step.indices]
         if len(names) > 1 and all(n in variables and n not in UNITS for n in names):
             return operator.itemgetter(*names)
-        indices = [_memoise(self._compile(i, variables), i, variables) for i in step.indices]
+        indices = [
+            operator.itemgetter(name)
+            if name in variables and name not in UNITS
+            else _memoise(_integral(self._compile(i, variables)), i, variables)
+            for i, name in zip(step.indices, names, strict=True)
+        ]
         match indices:  # a comprehension would cost as much as the indices themselves
             case [a]:
                 return lambda v: (a(v),)
@@ -96,6 +95,10 @@ class ConstantEvaluator:
                 return lambda v: (a(v), b(v))
             case [a, b, c]:
                 return lambda v: (a(v), b(v), c(v))
+            case [a, b, c, d]:
+                return lambda v: (a(v), b(v), c(v), d(v))
+            case [a, b, c, d, e]:
+                return lambda v: (a(v), b(v), c(v), d(v), e(v))
         return lambda v: tuple([i(v) for i in indices])
 
     def _compile(self, node: ast.Expr, variables: Variables) -> Closure:
@@ -119,6 +122,9 @@ class ConstantEvaluator:
             case ast.Conditional():
                 test, then, otherwise = map(compile_, (node.test, node.then, node.otherwise))
                 return lambda v: then(v) if test(v) else otherwise(v)
+            case ast.Call(function=ast.Name(text="min" | "max" as name), arguments=[x, y]):
+                pick, a, b = min if name == "min" else max, compile_(x.value), compile_(y.value)
+                return lambda v: pick(a(v), b(v))
             case ast.Call(function=ast.Name(text="min" | "max" | "ceil" | "floor" as name)):
                 kind, arguments = Function(name), [compile_(a.value) for a in node.arguments]
                 return lambda v: function(kind, [a(v) for a in arguments])
@@ -130,7 +136,7 @@ class ConstantEvaluator:
         def lookup(variables: Variables) -> int | Fraction:
             index = indices(variables) if indices else ()
             if index not in known:
-                flat = f"{name}[{','.join(map(str, index))}]" if index else name
+                flat = name + format_index(index)
                 binding = self._values.constants.get(flat)
                 known[index] = _rational(binding[0] if binding else self._values.numbers[flat])
             return known[index]
@@ -141,9 +147,9 @@ class ConstantEvaluator:
 def _memoise(compute: Closure, node: ast.Expr, variables: Variables) -> Closure:
     """Evaluate an expression once for all replicas that agree on the variables in it."""
     used = variables.keys() & {n.text for n in ast.walk(node) if isinstance(n, ast.Name)}
-    if not 0 < len(used) < len(variables) or not ast.children(node):
+    if len(used) == len(variables):
         return compute
-    key, known = operator.itemgetter(*used), dict[object, object]()
+    key, known = operator.itemgetter(*used) if used else lambda _: (), dict[object, object]()
 
     def lookup(variables: Variables) -> object:
         if (value := known.get(key(variables))) is None:
@@ -151,6 +157,16 @@ def _memoise(compute: Closure, node: ast.Expr, variables: Variables) -> Closure:
         return value
 
     return lookup
+
+
+def _integral(compute: Closure) -> Closure:
+    def integer(variables: Variables) -> int:
+        value = compute(variables)
+        if value.denominator != 1 or abs(value) > MAX_INTEGER:
+            raise ArithmeticError
+        return int(value)
+
+    return integer
 
 
 def _rational(value: object) -> int | Fraction:

@@ -446,7 +446,7 @@ class Distributions:
     # Shared draws: tables with one column, all of the same values, for each use of the name.
     draws: dict[str, tuple[Column, Iterator[int]]] = field(default_factory=dict)
     _built: dict[int, tuple[ast.Expr, Distribution]] = field(default_factory=dict)
-    _scaled: dict[tuple[int, Exact], Distribution] = field(default_factory=dict)
+    _scaled: dict[tuple[int, tuple[int, int]], Distribution] = field(default_factory=dict)
     _read_tables: dict[int, tuple[ast.Call, Mapping[str, Column]]] = field(default_factory=dict)
 
     def build(self, node: ast.Expr, what: str) -> Distribution:
@@ -601,8 +601,9 @@ class Distributions:
                 # Scaling by 0 gives the constant 0, as in an all-reduce with one worker.
                 if by == 0:
                     return Deterministic(value=ZERO)
-                if (scaled := self._scaled.get((id(distribution), by))) is None:
-                    scaled = self._scaled[id(distribution), by] = self._try_build(
+                key = id(distribution), by.as_integer_ratio()  # a fraction hashes slowly
+                if (scaled := self._scaled.get(key)) is None:
+                    scaled = self._scaled[key] = self._try_build(
                         node, lambda: Scaled(distribution=distribution, by=by)
                     )
                 return scaled

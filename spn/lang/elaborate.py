@@ -211,8 +211,7 @@ class _Elaboration:
         statements = [s for s in self.file.statements if id(s) in valid]
         self.expansion.complete = not self.report.errors
         try:
-            for statement, note in self.expansion.statements(statements, self.home):
-                self.report.instance = note
+            for statement in self.expansion.statements(statements, self.home):
                 self.statement(statement)
         except ModelTooLargeError:
             self.expansion.complete = False
@@ -242,7 +241,12 @@ class _Elaboration:
     def statement(self, statement: ast.Statement) -> None:
         """Compute a statement that passed its checks."""
         try:
-            match statement:
+            match statement:  # the most frequent first
+                case ast.Places():
+                    for item in statement.items:
+                        self.place(item, statement.doc)
+                case ast.Transition():
+                    (self.immediate if statement.distribution is None else self.timed)(statement)
                 case ast.Param():
                     self.param(statement)
                 case ast.Dist(name=name, distribution=distribution):
@@ -253,13 +257,6 @@ class _Elaboration:
                     )
                 case ast.Link():
                     self.link(statement)
-                case ast.Places(items=items, doc=doc):
-                    for item in items:
-                        self.place(item, doc)
-                case ast.Transition(distribution=None):
-                    self.immediate(statement)
-                case ast.Transition():
-                    self.timed(statement)
                 case ast.Measure():
                     self.measure(statement)
                 case ast.Expect():
@@ -615,7 +612,7 @@ class _Elaboration:
             links=tuple(self.links),
             transitions=tuple(self.transitions),
             replicas=self.expansion.replicas() if self.expansion.complete else (),
-            instances=self.expansion.instances() if self.expansion.complete else (),
+            instances=tuple(self.expansion.instances) if self.expansion.complete else (),
         )
         self.report.errors.extend(
             deduplicate(d for d in check_net(net) if d.code.startswith("E04"))
@@ -696,7 +693,7 @@ class _Elaboration:
         if (
             not into
             and self.expansion.complete
-            and len(net.transitions) == len(self.expansion.transitions)
+            and len(net.transitions) == len(self.expansion.nodes[Kind.TRANSITION])
         ):
             self.report.error(
                 "E0412",

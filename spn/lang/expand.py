@@ -8,17 +8,16 @@ checked before a range is expanded.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, fields, is_dataclass, replace
 from fractions import Fraction
 from itertools import product
-from sys import intern
 from typing import Any, cast
 
 from spn.core import budget
 from spn.core.expr.dimensions import NUMBER, Dimension
 from spn.core.expr.nodes import BinaryOp, Exact
-from spn.core.net.model import ArcKind, Instance, Member, Replicas
+from spn.core.net.model import OUTPUT, Instance, Member, Replicas
 from spn.core.source import Span, position
 from spn.lang import ast, joint
 from spn.lang.check import kind_of
@@ -35,6 +34,8 @@ MAX_STATEMENTS = 500_000  # after expansion, counting empty loop iterations
 MAX_TERMS = 200_000  # total over all reductions
 
 Index = tuple[int, ...]
+PLACE, PARAM = Kind.PLACE, Kind.PARAM  # looking up a member is slow in Python 3.11
+NODES = {Kind.PLACE: "places", Kind.LINK: "links", Kind.TRANSITION: "transitions"}  # of a Member
 TARGETS = {
     "throughput": (Kind.TRANSITION,),
     "sojourn": (Kind.PLACE,),
@@ -54,25 +55,28 @@ class Frame:
     prefix: str = ""
     numbers: dict[str, tuple[Exact, Dimension] | None] = field(default_factory=dict)
     given: dict[tuple[Kind, str], str] = field(default_factory=dict)
-    note: str = ""
+    origin: str = ""  # describes the instance of a component
     variables: dict[str, int] = field(default_factory=dict)  # indices
 
-    def at(self, variable: str, value: int) -> Frame:
-        """Return a copy with an index variable bound to a value."""
-        note = f"{self.note}{', ' if self.note else ''}for {variable} = {value}"
-        variables = {**self.variables, variable: value}
-        return Frame(self.scope, self.prefix, self.numbers, self.given, note, variables)
+    def __str__(self) -> str:
+        """Identify the replica in an error message."""
+        indices = (f"for {variable} = {value}" for variable, value in self.variables.items())
+        return ", ".join(filter(None, (self.origin, *indices)))
+
+    def at(self, indices: Mapping[str, int]) -> Frame:
+        """Return a copy with more index variables bound."""
+        variables = {**self.variables, **indices}
+        return Frame(self.scope, self.prefix, self.numbers, self.given, self.origin, variables)
 
 
 @dataclass(slots=True)
 class Array:
-    """An array, with each element's start and end in the place, link and transition lists."""
+    """An array, with the flat name of each element and the nodes that it consists of."""
 
     name: str
     shifted: bool
-    members: dict[Index, tuple[tuple[int, int, int], tuple[int, int, int]]] = field(
-        default_factory=dict
-    )
+    members: dict[Index, str] = field(default_factory=dict)
+    nodes: list[Member] = field(default_factory=list)
     # Members by pattern, for each arrangement of wildcards in use.
     _lookup: dict[tuple[bool, ...], dict[tuple[int | None, ...], list[Index]]] = field(
         default_factory=dict
@@ -108,20 +112,15 @@ class Expander:
     too_large: bool = False
     left: int = MAX_STATEMENTS
     terms: int = MAX_TERMS
-    flat: list[tuple[ast.Statement | Deferred, str]] = field(default_factory=list)
-    places: list[str] = field(default_factory=list)
-    links: list[str] = field(default_factory=list)
-    transitions: list[str] = field(default_factory=list)
+    flat: list[tuple[ast.Statement | Deferred, Frame]] = field(default_factory=list)
+    nodes: dict[Kind, list[str]] = field(default_factory=lambda: {kind: [] for kind in NODES})
     # The value is true for an immediate transition.
     declared: dict[tuple[Kind, str], bool] = field(default_factory=dict)
     families: dict[tuple[Kind, str], Array] = field(default_factory=dict)
-    # Top-level instances.
-    used: list[tuple[str, str, tuple[int, int, int], tuple[int, int, int]]] = field(
-        default_factory=list
-    )
+    instances: list[Instance] = field(default_factory=list)  # at the top level
     pending_joins: list[tuple[ast.Join, Frame]] = field(default_factory=list)
     joins: dict[str, list[Deferred]] = field(default_factory=dict)
-    required: dict[tuple[Kind, Span, bool], tuple[str, str]] = field(default_factory=dict)
+    required: dict[tuple[Kind, Span, bool], tuple[str, Frame]] = field(default_factory=dict)
     distributions: dict[int, tuple[ast.Expr, str]] = field(default_factory=dict)
     min_sizes: dict[int, int] = field(default_factory=dict)
     constant_tests: dict[int, bool] = field(default_factory=dict)
@@ -135,8 +134,8 @@ class Expander:
 
     def statements(
         self, statements: Sequence[ast.Statement], home: Module
-    ) -> Iterator[tuple[ast.Statement, str]]:
-        """Yield each expanded statement with a note that identifies its replica."""
+    ) -> Iterator[ast.Statement]:
+        """Yield each expanded statement, while the report identifies its replica."""
         frame = Frame(scope=home.scope)
         self._walk(statements, frame)
         for join, inner in self.pending_joins:
@@ -145,10 +144,10 @@ class Expander:
                     self.joins.setdefault(name.text, []).append(Deferred(join, inner))
             except EvaluationError:
                 self.complete = False
-        for item, note in self.flat:
-            self.report.instance = note
+        for item, inner in self.flat:
+            self.report.instance = inner
             try:
-                yield (self._expand_deferred(item) if isinstance(item, Deferred) else item), note
+                yield self._expand_deferred(item) if isinstance(item, Deferred) else item
             except EvaluationError:
                 self.complete = False
         self.report.instance = ""
@@ -173,11 +172,11 @@ class Expander:
             value = self._number(node, frame, name.text)
             low = self._number(p.low, frame, name.text) if p.low else None
             high = self._number(p.high, frame, name.text) if p.high else None
-            if (value, low, high) not in checked:
+            if (key := (value.as_integer_ratio(), low, high)) not in checked:
                 check_value(
                     value, p, (low, high), report, node.span, f"{float(value):g}", self.values
                 )
-                checked.add((value, low, high))
+                checked.add(key)
             self.values.constants[name.text] = value, dimension
 
     def _definitions(
@@ -196,38 +195,18 @@ class Expander:
 
     def replicas(self) -> tuple[Replicas, ...]:
         """Return the arrays of the file, as candidates for symmetry."""
-        return tuple(self._replicas(f) for f in self.families.values() if len(f.members) > 1)
-
-    def instances(self) -> tuple[Instance, ...]:
-        """Return the top-level component instances."""
         return tuple(
-            Instance(
-                name=name,
-                component=component,
-                links=tuple(self.links[a[1] : b[1]]),
-                transitions=tuple(self.transitions[a[2] : b[2]]),
-            )
-            for name, component, a, b in self.used
+            Replicas(name=f.name, members=tuple(f.nodes), shifted=f.shifted)
+            for f in self.families.values()
+            if len(f.nodes) > 1
         )
-
-    def _replicas(self, family: Array) -> Replicas:
-        members = [
-            Member(
-                index=index,
-                places=tuple(self.places[start[0] : end[0]]),
-                links=tuple(self.links[start[1] : end[1]]),
-                transitions=tuple(self.transitions[start[2] : end[2]]),
-            )
-            for index, (start, end) in family.members.items()
-        ]
-        return Replicas(name=family.name, members=tuple(members), shifted=family.shifted)
 
     # --- first pass: declarations
 
     def _walk(self, statements: Iterable[ast.Statement], frame: Frame) -> None:
         budget.check()
         for statement in statements:
-            self.report.instance = frame.note
+            self.report.instance = frame
             try:
                 self._declare(statement, frame)
             except EvaluationError:
@@ -259,7 +238,7 @@ class Expander:
                 # The outermost loop has already estimated the size of those inside it.
                 least = 1 if frame.variables else self._min_block_size(body, frame)
                 for i in self._range(each, frame, least):
-                    self._walk(body, frame.at(each.variable.text, i))
+                    self._walk(body, frame.at({each.variable.text: i}))
             case ast.If(test=test, then=then, otherwise=otherwise):
                 self._walk(then if self._holds(test, frame) else otherwise, frame)
             case ast.Measure(index=index) if index:
@@ -272,11 +251,11 @@ class Expander:
                 self._put(Deferred(s, frame), frame)
 
     def _put(self, item: ast.Statement | Deferred, frame: Frame) -> None:
-        self.flat.append((item, frame.note))
+        self.flat.append((item, frame))
 
     def _places(self, s: ast.Places, items: Iterable[ast.Place], frame: Frame) -> None:
         for item in items:
-            for name, inner in self._elements(Kind.PLACE, item.name, item.index, item, frame):
+            for name, inner in self._elements(PLACE, item.name, item.index, item, frame):
                 initial = item.initial and self._shared_expr(item.initial, inner)
                 capacity = item.capacity and self._shared_expr(item.capacity, inner)
                 flat = ast.Place(name=name, initial=initial, capacity=capacity, span=item.span)
@@ -286,26 +265,21 @@ class Expander:
         """Return the flat name of a declaration in this frame."""
         if not frame.prefix and not index:
             return name
-        # Every analysis looks up names, which is faster if all uses are the same object.
-        return ast.Name(intern(f"{frame.prefix}{name.text}{format_index(index)}"), name.span)
+        return ast.Name(f"{frame.prefix}{name.text}{format_index(index)}", name.span)
 
     def _register(self, kind: Kind, name: ast.Name, frame: Frame, immediate: bool = False) -> None:
         """Register a flat name, reporting duplicates."""
         self._charge(1, name.span)
-        if (kind, name.text) in self.declared:
+        if (key := (kind, name.text)) in self.declared:
             if self.complete:  # otherwise this may result from an earlier error
                 message = f"{kind} {quoted(name.text)} is declared twice"
                 self.report.error(
                     "E0202", message, name.span, help="every one needs an index of its own"
                 )
             raise EvaluationError
-        self.declared[kind, name.text] = immediate
-        if kind is Kind.PLACE:
-            self.places.append(name.text)
-        elif kind is Kind.TRANSITION:
-            self.transitions.append(name.text)
-        elif kind is Kind.LINK:
-            self.links.append(name.text)
+        self.declared[key] = immediate
+        if kind in self.nodes:
+            self.nodes[kind].append(name.text)
 
     def _elements(
         self,
@@ -325,14 +299,11 @@ class Expander:
         family = None
         for place, inner in self._frames(index, frame, 1):
             flat = self._qualify(name, frame, place)
-            before = self._sizes()
             self._register(kind, flat, inner, immediate)
             family = family or self._family(kind, name, index, node, frame)
-            family.members[place] = (before, self._sizes())
+            family.members[place] = flat.text
+            family.nodes.append(Member(index=place, **{NODES[kind]: (flat.text,)}))
             yield flat, inner
-
-    def _sizes(self) -> tuple[int, int, int]:
-        return len(self.places), len(self.links), len(self.transitions)
 
     def _family(
         self, kind: Kind, name: ast.Name, index: ast.Index, node: Any, frame: Frame
@@ -360,16 +331,12 @@ class Expander:
             else (self._integer(slot, frame, "an index"),)
             for slot in index
         ]
-        variables = [slot.variable.text if isinstance(slot, ast.Range) else "" for slot in index]
-        count = math.prod(len(r) for r in ranges)
+        variables = [(s.variable.text, k) for k, s in enumerate(index) if isinstance(s, ast.Range)]
+        count = math.prod(map(len, ranges))
         if len(ranges) > 1 and count * max(1, each) > self.left:
             self._too_many(count, index[0].span)
         for place in product(*ranges):
-            inner = frame
-            for variable, value in zip(variables, place, strict=True):
-                if variable:
-                    inner = inner.at(variable, value)
-            yield place, inner
+            yield place, frame.at({variable: place[k] for variable, k in variables})
 
     # --- components
 
@@ -379,27 +346,22 @@ class Expander:
             raise EvaluationError
         bindings = arguments_of(use, component, self.report)
         line = position(use.span.source, use.span.start).line
-        if not use.index:
-            name = self._qualify(use.name, frame)
-            self._register(Kind.INSTANCE, name, frame)
-            before = self._sizes()
-            self._instance(component, name.text, bindings, frame, line)
-            self._record_instance(name, component, before, frame)
-            return
-        for place, inner in self._frames(use.index, frame, self._min_size(component)):
+        family = None
+        size = self._min_size(component) if use.index else 1
+        for place, inner in self._frames(use.index, frame, size):
             name = self._qualify(use.name, frame, place)
             self._register(Kind.INSTANCE, name, inner)
-            before = self._sizes()
-            family = self._family(Kind.INSTANCE, use.name, use.index, use, frame)
+            before = {kind: len(names) for kind, names in self.nodes.items()}
+            if use.index:
+                family = self._family(Kind.INSTANCE, use.name, use.index, use, frame)
             self._instance(component, name.text, bindings, inner, line)
-            self._record_instance(name, component, before, frame)
-            family.members[place] = (before, self._sizes())
-
-    def _record_instance(
-        self, name: ast.Name, component: Component, before: tuple[int, int, int], frame: Frame
-    ) -> None:
-        if not frame.prefix:
-            self.used.append((name.text, component.name, before, self._sizes()))
+            own = {NODES[kind]: tuple(self.nodes[kind][start:]) for kind, start in before.items()}
+            if family:
+                family.members[place] = name.text
+                family.nodes.append(Member(index=place, **own))
+            if not frame.prefix:
+                del own["places"]
+                self.instances.append(Instance(name=name.text, component=component.name, **own))
 
     def _instance(
         self,
@@ -413,10 +375,10 @@ class Expander:
             scope=component.scope,
             prefix=f"{name}.",
             numbers=dict(component.home.numbers),
-            note=f"in {quoted(name)}, used in line {line}",
+            origin=f"in {quoted(name)}, used in line {line}",
         )
         for formal, argument in bindings:
-            self.report.instance = inner.note
+            self.report.instance = inner
             node, where = (
                 (argument.value, caller) if argument is not None else (formal.default, inner)
             )
@@ -505,7 +467,7 @@ class Expander:
     def _range(self, each: ast.Range, frame: Frame, least: int) -> range:
         """Evaluate a range, checking the size limit at ``least`` statements per iteration."""
         what = f"the range of {quoted(each.variable.text)}"
-        low, high = (self._integer(end, frame, what) for end in (each.low, each.high))
+        low, high = self._integer(each.low, frame, what), self._integer(each.high, frame, what)
         count = max(0, high - low + 1)
         if count * max(1, least) > self.left:
             self._too_many(count * max(1, least), each.span)
@@ -583,7 +545,7 @@ class Expander:
 
     def _integer(self, node: ast.Expr, frame: Frame, what: str) -> int:
         quick = None if frame.prefix else self.evaluator.evaluate(node, frame.variables)
-        if type(quick) is int and abs(quick) <= MAX_INTEGER:
+        if type(quick) is int and -MAX_INTEGER <= quick <= MAX_INTEGER:
             return quick
         value = self._number(node, frame, what)
         if value != math.floor(value) or not -MAX_INTEGER <= value <= MAX_INTEGER:
@@ -598,8 +560,10 @@ class Expander:
         if not name.path:
             return [self._plain(kind, name, frame)]
         if len(name.path) == 1 and not frame.prefix:
-            text = self.evaluator.element(name.path[0], frame.variables)
-            if text and (kind, text) in self.declared:
+            (step,) = name.path
+            family = self.families.get((kind, step.text))
+            # Every analysis looks up names, which is faster if all uses are the same object.
+            if family and (text := family.members.get(self.evaluator.index(step, frame.variables))):
                 return [ast.Name(text, name.span)]
         paths = [""]
         scope: Scope | None = frame.scope
@@ -640,8 +604,8 @@ class Expander:
         """Evaluate the indices of a path step, expanding wildcards."""
         if not step.indices:
             return [step.text]
-        if not frame.prefix and (text := self.evaluator.element(step, frame.variables)):
-            return [text]
+        if not frame.prefix and (index := self.evaluator.index(step, frame.variables)):
+            return [step.text + format_index(index)]
         pattern = [
             None if isinstance(i, ast.Star) else self._integer(i, frame, "an index")
             for i in step.indices
@@ -656,11 +620,11 @@ class Expander:
         if (
             self.declared.get((kind, name.text), True) and (kind, name.text) not in self.declared
         ) or clock:
-            self.required.setdefault((kind, name.span, clock), (name.text, frame.note))
+            self.required.setdefault((kind, name.span, clock), (name.text, frame))
 
     def _verify(self) -> None:
-        for (kind, span, clock), (name, note) in self.required.items():
-            self.report.instance = note
+        for (kind, span, clock), (name, frame) in self.required.items():
+            self.report.instance = frame
             if (kind, name) not in self.declared:
                 self._missing(kind, name, span)
             elif clock and self.declared[kind, name]:
@@ -700,10 +664,10 @@ class Expander:
     def expr(self, node: ast.Expr, frame: Frame) -> ast.Expr:
         """Expand names, values and reductions; return the same object if nothing changes."""
         match node:
-            case ast.Number() | ast.Quantity() | ast.Truth() | ast.Text() | ast.Value():
-                return node
             case ast.Name():
                 return self._name(node, frame)
+            case ast.Number() | ast.Quantity() | ast.Truth() | ast.Text() | ast.Value():
+                return node
             case ast.Marking(place=place):
                 flat = self._refs(Kind.PLACE, place, frame)[0]
                 return node if flat is place else ast.Marking(flat, node.span)
@@ -784,7 +748,7 @@ class Expander:
         """Resolve an element of an array of parameters, distributions or measures."""
         step = name.path[0]
         kind = frame.scope.values[step.text].kind
-        if kind is not Kind.PARAM:
+        if kind is not PARAM:
             return self._refs(kind, name, frame)[0]
         (element,) = self._step(kind, step, frame, "")
         binding = (frame.numbers if frame.prefix else self.values.constants).get(element)
@@ -815,7 +779,7 @@ class Expander:
             kind = next((k for k in kinds if frame.scope.leads_to(k, target)), kinds[-1])
             value = self._refs(kind, target, frame)[0]
         else:
-            value = self.expr(value, frame)
+            value = self._shared_expr(value, frame)
         weight = None if argument.weight is None else self.expr(argument.weight, frame)
         transition = (
             None
@@ -867,7 +831,7 @@ class Expander:
                         help=help,
                     )
                     raise ModelTooLargeError
-                grown += [f.at(r.variable.text, i) for i in range(low, high + 1)]
+                grown += [f.at({r.variable.text: i}) for i in range(low, high + 1)]
             frames = grown
         return frames
 
@@ -894,13 +858,13 @@ class Expander:
         for later in self.joins.get(name.text, ()):
             join = later.statement
             assert isinstance(join, ast.Join)
-            note, self.report.instance = self.report.instance, later.frame.note
+            note, self.report.instance = self.report.instance, later.frame
             arcs += self._arcs(join.arcs, later.frame)
             if join.clauses:
                 clauses = _merge_clauses(clauses, self._clauses(join.clauses, later.frame))
             self.report.instance = note
         if name.text in self.joins:
-            arcs.sort(key=lambda a: a.kind is ArcKind.OUTPUT)  # inputs first, as they are written
+            arcs.sort(key=lambda a: a.kind is OUTPUT)  # inputs first, as they are written
         distribution = None if s.distribution is None else self._shared_expr(s.distribution, frame)
         over = s.over and tuple(n for link in s.over for n in self._refs(Kind.LINK, link, frame))
         return ast.Transition(
@@ -915,15 +879,14 @@ class Expander:
 
     def _arcs(self, arcs: Iterable[ast.ArcItem], frame: Frame) -> list[ast.ArcItem]:
         flat: list[ast.ArcItem] = []
-        kind = Kind.PLACE
         for arc in arcs:
             factors = arc.factors and tuple([self._shared_expr(f, frame) for f in arc.factors])
-            for place in self._refs(kind, arc.place, frame):
+            for place in self._refs(PLACE, arc.place, frame):
                 flat.append(ast.ArcItem(kind=arc.kind, factors=factors, place=place, span=arc.span))
         return flat
 
     def _clauses(self, clauses: Iterable[ast.Clause], frame: Frame) -> list[ast.Clause]:
-        return [self._clause(c, frame) for c in clauses]
+        return [c if type(c.value) is ast.Number else self._clause(c, frame) for c in clauses]
 
     def _clause(self, c: ast.Clause, frame: Frame) -> ast.Clause:
         if c.word == "resets":

@@ -43,8 +43,8 @@ class Report:
 
     errors: list[Diagnostic] = field(default_factory=list)
     patience: int = 200_000
-    # Identifies the current replica. Each error is reported for its first replica only.
-    instance: str = ""
+    # Its text identifies the current replica. Each error is reported for its first replica only.
+    instance: object = ""
     _seen: set[tuple[str, Span]] = field(default_factory=set)
 
     def nearest(self, name: str, candidates: Collection[str]) -> str | None:
@@ -63,8 +63,8 @@ class Report:
         notes: Iterable[str] = (),
     ) -> None:
         """Record an error. Repetitions in other instances of a component are dropped."""
-        if self.instance and span is not None:
-            notes = [*notes, self.instance]
+        if (replica := str(self.instance)) and span is not None:
+            notes = [*notes, replica]
             if (code, span) in self._seen:
                 return
             self._seen.add((code, span))

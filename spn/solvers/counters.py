@@ -27,7 +27,7 @@ from spn.core.measure import (
 from spn.core.model import Model
 from spn.core.net import semantics
 from spn.core.net.components import expressions
-from spn.core.net.model import ArcKind, Net, initial_marking
+from spn.core.net.model import OUTPUT, Net, cached_by_net, initial_marking
 from spn.core.provenance import provenance
 from spn.core.result import Estimate, Result
 from spn.solvers import simulation
@@ -39,12 +39,11 @@ from spn.structural.bounds import bounds
 SolveFunction = Callable[[Model, Mapping[str, Any]], Result]
 
 
-def find_counters(net: Net) -> set[str]:
+@cached_by_net
+def find_counters(net: Net) -> Set[str]:
     """Return the places that transitions only add to and that have no structural bound."""
     arcs = [arc for t in net.transitions for arc in t.arcs]
-    names = {arc.place for arc in arcs} - {
-        arc.place for arc in arcs if arc.kind is not ArcKind.OUTPUT
-    }
+    names = {arc.place for arc in arcs} - {arc.place for arc in arcs if arc.kind is not OUTPUT}
     if not names:
         return names
     names -= {

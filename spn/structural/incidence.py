@@ -79,15 +79,15 @@ def constant(arc: Arc) -> int | None:
 def incidence(net: Net) -> Incidence:
     """Build the incidence matrix of a validated net."""
     index = place_index(net)
-    parts = [_parts(t, index) for t in net.transitions]
-    first = [_column(k, None, part.get(None, {})) for k, part in enumerate(parts)]
-    varying = (
-        (k, amount, raw)
-        for k, part in enumerate(parts)
-        for amount, raw in part.items()
-        if amount is not None
-    )
-    rest = [_column(k, amount, raw) for k, amount, raw in varying if any(raw.values())]
+    first, rest = [], []
+    for k, t in enumerate(net.transitions):
+        plain = {index[a.place]: _SIGNS.get(a.kind, 0) for a in t.arcs if a.multiplicity is ONE}
+        if len(plain) == len(t.arcs) and all(plain.values()):
+            first.append(Column(k, None, plain))
+            continue
+        parts = _parts(t, index)
+        first.append(_column(k, None, parts.pop(None)))
+        rest += [_column(k, amount, raw) for amount, raw in parts.items() if any(raw.values())]
     return Incidence(
         places=tuple(p.name for p in net.places),
         transitions=tuple(t.name for t in net.transitions),
@@ -101,9 +101,6 @@ Parts = dict[Node | None, dict[int, Fraction | int]]
 
 def _parts(t: Transition, index: Mapping[str, int]) -> Parts:
     """Decompose the effect of a transition by amount and place."""
-    plain = {index[a.place]: _SIGNS.get(a.kind, 0) for a in t.arcs if a.multiplicity is ONE}
-    if len(plain) == len(t.arcs) and all(plain.values()):
-        return {None: {**plain}}
     parts: Parts = {None: {}}
     flushed = {a.place for a in t.arcs if a.kind is ArcKind.FLUSH}
     for place in flushed:

@@ -57,7 +57,7 @@ def _redundant_links(net: Net) -> set[str]:
     """Return the links whose transfers all cross a busier link that is no faster."""
     capacities = {link.name: link.capacity for link in net.links}
     routes: dict[str, list[set[str]]] = {}
-    for t in net.transitions:
+    for t in net.transitions if net.links else ():
         route = set(t.transfer.links if isinstance(t, Timed) and t.transfer else ())
         for link in route:
             routes.setdefault(link, []).append(route)
@@ -70,11 +70,15 @@ def _redundant_links(net: Net) -> set[str]:
 
 
 def _group_key(t: Timed, ignored_links: Set[str] = frozenset()) -> Group | None:
-    speed = fold(t.speed)
-    if t.transfer is not None:
-        links = tuple(sorted(set(t.transfer.links) - ignored_links))
-        return Group(speed=speed, share=fold(t.transfer.share), cap=t.transfer.cap, links=links)
-    return None if is_positive(constant(speed)) else Group(speed=speed)
+    if t.transfer is None:
+        return None if is_positive_constant(t.speed) else Group(speed=fold(t.speed))
+    links = tuple(sorted(set(t.transfer.links) - ignored_links))
+    return Group(speed=fold(t.speed), share=fold(t.transfer.share), cap=t.transfer.cap, links=links)
+
+
+def is_positive_constant(node: Node) -> bool:
+    """Return whether an expression is a positive, finite constant."""
+    return node is ONE or is_positive(constant(fold(node)))
 
 
 def is_positive(value: Exact | None) -> bool:
@@ -160,7 +164,7 @@ def clockwork(net: Net) -> Clockwork:
     return Clockwork(
         ticks=ticks,
         rows=rows,
-        factors={i: float(f) for i, f in factors.items()},
+        factors={i: 1.0 if f is ONE.value else float(f) for i, f in factors.items()},
         inexact=left_out,
         joint={
             name: i

@@ -6,11 +6,11 @@ from collections.abc import Container, Mapping
 from typing import NamedTuple
 
 from spn.core.expr.nodes import ONE, Node, Number, places_of
-from spn.core.net.model import Arc, ArcKind, Transition
+from spn.core.net.model import FLUSH, INPUT, OUTPUT, Arc, ArcKind, Net, Transition, cached_by_net
 
 UNLIMITED = 2**62  # as in spn/kernels/common.pxd
 MAX_TOKENS = 2**53  # expressions read token counts as doubles
-_SIGNS = {ArcKind.INPUT: -1, ArcKind.OUTPUT: 1}
+_SIGNS = {INPUT: -1, OUTPUT: 1}
 
 
 class Condition(NamedTuple):
@@ -24,16 +24,27 @@ class Condition(NamedTuple):
     per_clock: int = 0
 
 
+ONE_TOKEN = Condition(minimum=1, per_clock=1)
+
+
 def token_changes(t: Transition) -> dict[str, int | None]:
     """Return the non-zero changes of a firing by place; None where they depend on the marking."""
     changes: dict[str, int | None] = {}
     for arc in t.arcs:
-        if arc.kind is ArcKind.FLUSH:
+        if arc.kind is FLUSH:
             changes[arc.place] = None
         elif sign := _SIGNS.get(arc.kind):
             count, total = _constant_count(arc), changes.get(arc.place, 0)
             changes[arc.place] = None if count is None or total is None else total + sign * count
-    return {place: change for place, change in changes.items() if change != 0}
+    if 0 in changes.values():
+        return {place: change for place, change in changes.items() if change != 0}
+    return changes
+
+
+@cached_by_net
+def all_token_changes(net: Net) -> list[dict[str, int | None]]:
+    """Return :func:`token_changes` for each transition."""
+    return [token_changes(t) for t in net.transitions]
 
 
 def changed_places(t: Transition) -> frozenset[str]:
@@ -48,16 +59,19 @@ def constant_conditions(
     conditions: dict[str, Condition] = {}
     variable_effect = None in changes.values()
     for arc in t.arcs:
+        if arc.kind is FLUSH or (arc.kind is OUTPUT and arc.place not in capacities):
+            continue
+        if arc.kind is INPUT and arc.multiplicity is ONE and arc.place not in conditions:
+            conditions[arc.place] = ONE_TOKEN
+            continue
         minimum, maximum, per_clock = conditions.get(arc.place, (0, UNLIMITED, 0))
-        if arc.kind is ArcKind.OUTPUT and arc.place in capacities:
+        if arc.kind is OUTPUT:
             if variable_effect:
                 return None
             maximum = min(maximum, capacities[arc.place] - (changes.get(arc.place) or 0))
-        elif arc.kind in (ArcKind.OUTPUT, ArcKind.FLUSH):
-            continue
         elif (count := _constant_count(arc)) is None:
             return None
-        elif arc.kind is ArcKind.INPUT:
+        elif arc.kind is INPUT:
             per_clock += count
         elif arc.kind is ArcKind.TEST:
             minimum = max(minimum, count)
@@ -82,10 +96,10 @@ def _constant_count(arc: Arc) -> int | None:
 
 def enabling_reads(t: Transition, capped: Container[str]) -> frozenset[str]:
     """Return the places on which the enabling degree of a transition depends."""
-    bounded = any(a.kind is ArcKind.OUTPUT and a.place in capped for a in t.arcs)
+    bounded = bool(capped) and any(a.kind is OUTPUT and a.place in capped for a in t.arcs)
     read: set[str] = set() if t.guard is None else set(places_of(t.guard))
     for arc in t.arcs:
-        enabling = arc.kind not in (ArcKind.OUTPUT, ArcKind.FLUSH)
+        enabling = arc.kind not in (OUTPUT, FLUSH)
         if enabling or (bounded and arc.place in capped):
             read.add(arc.place)
         if (enabling or bounded) and not isinstance(arc.multiplicity, Number):

@@ -5,17 +5,25 @@ from __future__ import annotations
 import math
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
-from itertools import groupby
+from itertools import chain, groupby
 from typing import Any
 
 from spn.core import budget
-from spn.core.compiled.clocks import Clockwork, Group, LeafRow, components, is_positive, latency
+from spn.core.compiled.clocks import (
+    Clockwork,
+    Group,
+    LeafRow,
+    components,
+    is_positive_constant,
+    latency,
+)
 from spn.core.compiled.dependency import (
+    ONE_TOKEN,
     UNLIMITED,
+    all_token_changes,
     constant_conditions,
     enabling_reads,
     reads,
-    token_changes,
 )
 from spn.core.compiled.program import Programs
 from spn.core.distributions.joint import Column
@@ -56,7 +64,7 @@ def _append(table: list[Any], rows: Iterable[Any]) -> Record:
     """Extend a table and return the span of the new rows."""
     begin = len(table)
     table.extend(rows)
-    return {"begin": begin, "end": len(table)} if len(table) > begin else EMPTY
+    return {"begin": begin, "end": end} if (end := len(table)) > begin else EMPTY
 
 
 class Tables:
@@ -86,7 +94,7 @@ class Tables:
         self._programs = Programs(self._places)
         self._columns: dict[tuple[str, str], int] = {}
         self._samplers: dict[int, tuple[int, Record]] = {}  # by id of a distribution or a column
-        self._changes = [token_changes(t) for t in net.transitions]
+        self._changes = all_token_changes(net)
         self._conditions = [
             constant_conditions(t, changes, self._capacities)
             for t, changes in zip(net.transitions, self._changes, strict=True)
@@ -141,7 +149,7 @@ class Tables:
             "variable_enabling": self._conditions[i] is None,
             "variable_effect": None in changes.values(),
             "weight": weight,
-            "weighted": weight != UNIT,
+            "weighted": weight is not UNIT and weight != UNIT,
         }
         if record["variable_enabling"] or record["variable_effect"]:
             record["arcs"] = _append(self.arcs, self._merge_arcs(t))
@@ -149,17 +157,18 @@ class Tables:
             rows = [{"place": self._places[p], "tokens": k} for p, k in changes.items()]
             record["changes"] = _append(self.changes, rows)
         if isinstance(t, Timed):
+            keeps_work = t.memory is not Memory.RESTART
             record.update(
                 servers=UNLIMITED if t.servers == INFINITE else min(t.servers, UNLIMITED),
-                single_clock=t.servers == 1 and t.memory is Memory.RESTART,
-                keeps_work=t.memory is not Memory.RESTART,
-                repeats_work=t.memory is Memory.REPEAT,
+                single_clock=t.servers == 1 and not keeps_work,
+                keeps_work=keeps_work,
+                repeats_work=keeps_work and t.memory is Memory.REPEAT,
                 leaves=_append(self.leaves, map(self._leaf, self._clockwork.rows[i])),
                 factor=self._clockwork.factors[i],
                 latency=latency(t, self._clockwork),
                 speed=self._quantity(t.speed),
             )
-            if not is_positive(constant(fold(t.scale))):  # otherwise it is part of the factor
+            if not is_positive_constant(t.scale):  # otherwise it is part of the factor
                 record["scale"] = {"value": 0.0, "program": self._programs.add(t.scale)}
         return record
 
@@ -315,9 +324,10 @@ class Tables:
         for i, t in enumerate(transitions):
             if i not in simple:
                 self._add_reader(enabling_reads(t, self._capacities), fields[i], i)
-        load = Counter(place for conditions in simple.values() for place in conditions)
+        load = Counter(chain.from_iterable(simple.values()))
         load.update({place: len(readers) for place, readers in self._readers.items()})
-        shared = {p: k for k, p in enumerate(p for p in self._places if load[p] > MAX_DEPENDENTS)}
+        busy = [place for place, count in load.items() if count > MAX_DEPENDENTS]
+        shared = {p: k for k, p in enumerate(sorted(busy, key=self._places.__getitem__))}
 
         watchers: Counter[str] = Counter()
         waiting: dict[str, dict[tuple[int, int], list[int]]] = {
@@ -326,11 +336,19 @@ class Tables:
         for i, record in enumerate(self.transitions):
             conditions = self._conditions[i] or {}
             places = sorted(conditions, key=load.__getitem__)
-            private = [p for p in places if p not in shared or i not in simple]
-            rows = [
-                {"place": self._places[p], "shared": shared.get(p, -1), **conditions[p]._asdict()}
-                for p in places
-            ]
+            private = [p for p in places if p not in shared] if shared and i in simple else places
+            rows = []
+            for p in places:
+                minimum, maximum, per_clock = conditions[p]
+                rows.append(
+                    {
+                        "place": self._places[p],
+                        "shared": shared.get(p, -1),
+                        "minimum": minimum,
+                        "maximum": maximum,
+                        "per_clock": per_clock,
+                    }
+                )
             record.update(
                 conditions=_append(self.conditions, rows),
                 n_private=len(private),
@@ -339,7 +357,7 @@ class Tables:
             )
             if i in simple:
                 self._add_reader(private, fields[i], i)
-                if private and list(conditions.values()) == [(1, UNLIMITED, 1)]:
+                if len(private) == len(places) == 1 and conditions[places[0]] == ONE_TOKEN:
                     record["sole_input"] = self._places[private[0]]
             if len(private) < len(places):
                 watchers.update(places[len(private) :])
@@ -371,31 +389,38 @@ class Tables:
     def _add_dependents(self, shared: dict[str, int], immediates: Sequence[int]) -> None:
         on_increase, on_decrease = self._enabling_places(immediates)
         for i, (t, record) in enumerate(zip(self._net.transitions, self.transitions, strict=True)):
-            changes = self._changes[i]
             resets = [self._transitions[name] for name in t.resets]
-            readers = [reader for p in changes if p not in shared for reader in self._readers[p]]
+            readers: list[tuple[str, int]] = []
+            changed_shared, enables = [], False
+            for p, k in self._changes[i].items():
+                if p in shared:
+                    changed_shared.append(shared[p])
+                else:
+                    readers += self._readers.get(p, ())
+                if p in on_increase:
+                    enables |= k is None or k > 0
+                if p in on_decrease:
+                    enables |= k is None or k < 0
             readers += [("timed", k) for k in (i, *resets) if self.transitions[k]["ordinal"] >= 0]
-            changed_shared = [shared[p] for p in changes if p in shared]
+            dependents = self._dependents(readers)
             record.update(
-                dependents=self._dependents(readers),
+                dependents=dependents,
                 changed_shared=_append(self.indices, changed_shared),
                 resets=_append(self.indices, resets),
                 local=not (resets or changed_shared)
-                and all(field in ("timed", "averages") for field, _ in readers),
-                enables_immediate=any(
-                    (p in on_increase and (k is None or k > 0))
-                    or (p in on_decrease and (k is None or k < 0))
-                    for p, k in changes.items()
-                ),
+                and dependents["immediates"] is dependents["speeds"] is EMPTY
+                and dependents["subexpressions"] is EMPTY,
+                enables_immediate=enables,
             )
 
     def _dependents(self, readers: Iterable[tuple[str, int]]) -> Record:
         by_field: dict[str, set[int]] = defaultdict(set)
         for field, index in readers:
             by_field[field].add(index)
-        return NO_DEPENDENTS | {
-            field: _append(self.indices, sorted(items)) for field, items in by_field.items()
-        }
+        record = NO_DEPENDENTS.copy()
+        for field, items in by_field.items():
+            record[field] = _append(self.indices, sorted(items))
+        return record
 
     def _enabling_places(self, immediates: Sequence[int]) -> tuple[set[str], set[str]]:
         """Return the places where more tokens, or fewer, can enable an immediate transition."""

@@ -144,6 +144,6 @@ def _quote(name: str) -> str:
 
 def columns_of(distribution: Distribution) -> tuple[Column, ...]:
     """Return the joint columns in a possibly composite distribution, in source order."""
-    if isinstance(distribution, Column):
-        return (distribution,)
-    return tuple(c for _, _, _, inner in distribution.components() or () for c in columns_of(inner))
+    if (components := distribution.components()) is None:
+        return (distribution,) if isinstance(distribution, Column) else ()
+    return tuple([c for _, _, _, inner in components for c in columns_of(inner)])

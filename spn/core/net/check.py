@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections import defaultdict
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 
 from spn.core.distributions.family import SUPPORTED_RANGE, is_extreme
@@ -33,7 +33,8 @@ def check(net: Net) -> list[Diagnostic]:
         *_duplicates("transition", net.transitions),
     ]
     for place in net.places:
-        problems.extend(_check_place(place))
+        if place.initial or place.capacity is not None:
+            problems.extend(_check_place(place))
     for link in net.links:
         if not 0 < link.capacity < math.inf:
             problems.append(
@@ -53,39 +54,21 @@ def check(net: Net) -> list[Diagnostic]:
 
 def _check_ranges(net: Net) -> Iterator[Diagnostic]:
     """Report constants that would overflow the integer or floating-point arithmetic of solvers."""
-    counts: list[tuple[str, Place | Transition, Exact | int]] = []
     magnitudes: list[tuple[str, Link | Transition, Exact]] = [
         ("capacity", link, link.capacity) for link in net.links
     ]
-    for p in net.places:
-        counts += [("initial marking", p, p.initial), ("capacity", p, p.capacity or 0)]
     for t in net.transitions:
-        totals: dict[str, int] = defaultdict(int)  # parallel arcs add up
-        for a in t.arcs if any(a.multiplicity is not ONE for a in t.arcs) else ():
-            if isinstance(a.multiplicity, Number):
-                totals[f"multiplicity of the {a.kind} arc at {a.place}"] += int(
-                    a.multiplicity.value
-                )
-        counts += [(what, t, total) for what, total in totals.items()]
-        counts.append(("priority", t, t.priority))
-        magnitudes += [
-            (what, t, node.value)
-            for what, node, _ in _quantities(t)
-            if node is not ONE and isinstance(node, Number)
-        ]
-        if isinstance(t, Timed):
-            counts.append(("number of servers", t, 0 if t.servers == INFINITE else t.servers))
-            if t.transfer is not None:
-                magnitudes += [
-                    ("cap", t, t.transfer.cap or 0.0),
-                    ("latency", t, t.transfer.latency),
-                ]
+        for what, node, _ in _quantities(t):
+            if isinstance(node, Number):
+                magnitudes.append((what, t, node.value))
+        if isinstance(t, Timed) and t.transfer is not None:
+            magnitudes += [("cap", t, t.transfer.cap or 0.0), ("latency", t, t.transfer.latency)]
     # Replicas share their distribution, whose mean may be costly.
     magnitudes += [
         ("mean of the distribution", t, t.distribution.mean())
         for t in {id(t.distribution): t for t in timed_transitions(net)}.values()
     ]
-    for what, owner, count in counts:
+    for what, owner, count in _counts(net):
         if count > MAX_COUNT:
             yield _error(
                 "E0401",
@@ -101,6 +84,24 @@ def _check_ranges(net: Net) -> Iterator[Diagnostic]:
                 item.span,
                 "rescale the model",
             )
+
+
+def _counts(net: Net) -> Iterator[tuple[str, Place | Transition, int]]:
+    """Yield the integer constants that differ from their defaults."""
+    for p in net.places:
+        if p.initial or p.capacity:
+            yield from (("initial marking", p, p.initial), ("capacity", p, p.capacity or 0))
+    for t in net.transitions:
+        if any(a.multiplicity is not ONE for a in t.arcs):
+            totals: Counter[str] = Counter()  # parallel arcs add up
+            for a in t.arcs:
+                if isinstance(k := a.multiplicity, Number):
+                    totals[f"multiplicity of the {a.kind} arc at {a.place}"] += int(k.value)
+            yield from ((what, t, total) for what, total in totals.items())
+        if t.priority != 1:
+            yield "priority", t, t.priority
+        if isinstance(t, Timed) and t.servers not in (1, INFINITE):
+            yield "number of servers", t, int(t.servers)
 
 
 def _check_joint_rows(net: Net) -> Iterator[Diagnostic]:
@@ -193,8 +194,6 @@ def _check_transition(
                 "transition", name, f"`resets` of {t.name}", transitions, t.span
             )
     for what, node, test in _quantities(t):
-        if node is ONE:
-            continue
         for place in sorted(places_of(node) - places):
             yield _undeclared_error(
                 "place",
@@ -243,15 +242,19 @@ def _anything(value: Exact) -> bool:
 
 
 def _quantities(t: Transition) -> Iterator[tuple[str, Node, Callable[[Exact], bool]]]:
-    yield "weight", t.weight, lambda value: 0 <= value < math.inf
+    """Yield the expressions that differ from the default, each with a test for its value."""
+    if t.weight is not ONE:
+        yield "weight", t.weight, lambda value: 0 <= value < math.inf
     if t.guard is not None:
         yield "guard", t.guard, _anything
     for arc in t.arcs:
         if not isinstance(arc.multiplicity, Number):
             yield f"multiplicity of the {arc.kind} arc at {arc.place}", arc.multiplicity, _anything
     if isinstance(t, Timed):
-        yield "speed (or rate)", t.speed, _positive
-        yield "scale", t.scale, _positive
+        if t.speed is not ONE:
+            yield "speed (or rate)", t.speed, _positive
+        if t.scale is not ONE:
+            yield "scale", t.scale, _positive
         if t.transfer is not None:
             yield "share", t.transfer.share, _positive
 

@@ -36,6 +36,10 @@ class ArcKind(StrEnum):
     FLUSH = "flush"
 
 
+# For loops over all arcs: Python 3.11 takes as long for ``ArcKind.INPUT`` as for three calls.
+INPUT, OUTPUT, FLUSH = ArcKind.INPUT, ArcKind.OUTPUT, ArcKind.FLUSH
+
+
 class Memory(StrEnum):
     """Preemption policy of a clock: restart (prd), resume (prs) or repeat (pri)."""
 

@@ -166,6 +166,7 @@ class Estimation:
         self.problems: list[Problem] = []
         # why replications are too short for long-run averages
         self.settling_problems: list[Problem] = []
+        self._diagnosed: tuple[Outcome | None, float, list[Problem]] = None, 0.0, []
         self.min_replications = 0
         self.effort = 0  # firings, plus an allowance for setting up each replication
         self.settled = False
@@ -543,11 +544,15 @@ class Estimation:
         # Pilots and abandoned runs have used firings too.
         own = sum(run.total_firings for runs in sample.activity for run in runs)
         max_growth = 1 + max(0, self.control.max_firings - self.control.firings) / max(1, own)
-        return [
-            problem
-            for runs in sample.activity
-            for problem in self.checker.check_long_runs(runs, max_growth)
-        ]
+        # The last sample is assessed again for the result, and the checks visit the whole net.
+        if self._diagnosed[0] is not sample or self._diagnosed[1] != max_growth:
+            problems = [
+                problem
+                for runs in sample.activity
+                for problem in self.checker.check_long_runs(runs, max_growth)
+            ]
+            self._diagnosed = sample, max_growth, problems
+        return list(self._diagnosed[2])
 
     def _diagnose_replications(self, sample: Outcome) -> list[Problem]:
         missed_class = (

@@ -20,7 +20,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from spn.core.compiled import CompiledNet
-from spn.core.compiled.dependency import changed_places, token_changes
+from spn.core.compiled.dependency import all_token_changes, changed_places
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.joint import Column
 from spn.core.distributions.scaled import Scaled
@@ -60,6 +60,7 @@ IMPOSSIBLE = 1e-12  # probability below which a timeout is taken never to expire
 PATIENCE = 4_000_000  # firings spent on a suspicion before it is reported
 MAX_PILOTED = 16  # places, and periodic transitions, that pilot runs examine
 FAR = 10_000  # tokens by which a pilot displaces a place, beyond twice any threshold
+INDICES = re.compile(r"\[.*?\]")
 
 
 class Severity(IntEnum):
@@ -82,7 +83,7 @@ class Problem:
 
 def family_labels(names: Iterable[str]) -> NDArray[np.intp]:
     """Return one integer per name, equal for names that differ only in their indices."""
-    return np.unique([re.sub(r"\[.*?\]", "", name) for name in names], return_inverse=True)[1]
+    return np.unique([INDICES.sub("", name) for name in names], return_inverse=True)[1]
 
 
 def _drift(tokens: Floats) -> list[Floats]:
@@ -183,8 +184,8 @@ class ConvergenceChecker:
         """The places that change the behaviour of a transition and never lose a token."""
         consumed = {
             place
-            for t in self._net.transitions
-            for place, change in token_changes(t).items()
+            for changes in all_token_changes(self._net)
+            for place, change in changes.items()
             if change is None or change < 0
         }
         return [

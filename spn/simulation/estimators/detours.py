@@ -36,12 +36,19 @@ class DetourFinder:
     def __init__(self, net: Net, rare: Set[int]) -> None:
         self._net, self._rare = net, rare
         self._places = place_index(net)
-        self._effects = _effects(net)
-        self._consumers: dict[str, set[int]] = defaultdict(set)
-        for i, transition in enumerate(net.transitions):
+
+    @cached_property
+    def _effects(self) -> list[Counter[str] | None]:
+        return _effects(self._net)
+
+    @cached_property
+    def _consumers(self) -> dict[str, set[int]]:
+        consumers: dict[str, set[int]] = defaultdict(set)
+        for i, transition in enumerate(self._net.transitions):
             for arc in transition.arcs:
                 if arc.kind is ArcKind.INPUT:
-                    self._consumers[arc.place].add(i)
+                    consumers[arc.place].add(i)
+        return consumers
 
     def competitors(self, i: int) -> set[int]:
         """Return the other transitions that take tokens from an input place of transition ``i``."""

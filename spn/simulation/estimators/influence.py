@@ -4,12 +4,13 @@ fire.
 
 from __future__ import annotations
 
+import math
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from typing import Literal
 
-from spn.core.compiled.dependency import changed_places, enabling_reads, reads
-from spn.core.expr.nodes import Node, constant, walk
+from spn.core.compiled.dependency import all_token_changes, changed_places, enabling_reads, reads
+from spn.core.expr.nodes import ONE, Node, constant, walk
 from spn.core.measure import (
     Delay,
     FiringRate,
@@ -22,11 +23,21 @@ from spn.core.measure import (
     TimeAverage,
     measure_rewards,
 )
-from spn.core.net.model import INFINITE, ArcKind, Net, Timed, Transition, initial_marking
+from spn.core.net.model import (
+    INFINITE,
+    INPUT,
+    OUTPUT,
+    ArcKind,
+    Net,
+    Timed,
+    Transition,
+    initial_marking,
+)
 from spn.structural.marked_graph import precedence_graph
 from spn.structural.token_path import find_token_path
 
 Element = tuple[Literal["place", "transition", "link"], str]
+NEEDS = (INPUT, ArcKind.TEST)
 
 
 def measured_elements(terms: Iterable[Reward], net: Net) -> Iterator[Element]:
@@ -72,57 +83,60 @@ class InfluenceGraph:
 
     def __init__(self, net: Net) -> None:
         self._net = net
-        self._sources: dict[Element, set[Element]] = defaultdict(set)
+        self._sources: dict[Element, list[Element]] = defaultdict(list)
         capped = frozenset(p.name for p in net.places if p.capacity is not None)
         self.saturation = {p.name: float("inf") if p.name in capped else 0.0 for p in net.places}
         self.thresholds: dict[str, float] = {}
         # For potentially_firable: who needs tokens in each place, and what each transition fills.
         self._needing: dict[str, list[int]] = defaultdict(list)
         self._needs: list[int] = []
-        self._outputs = [
-            [arc.place for arc in t.arcs if arc.kind is ArcKind.OUTPUT] for t in net.transitions
-        ]
+        self._outputs: list[list[str]] = []
+        changes = all_token_changes(net)
         for index, transition in enumerate(net.transitions):
-            self._add(transition, capped)
-            needed = {
-                arc.place
-                for arc in transition.arcs
-                if arc.kind in (ArcKind.INPUT, ArcKind.TEST) and constant(arc.multiplicity)
-            }
-            self._needs.append(len(needed))
-            for place in needed:
-                self._needing[place].append(index)
+            self._add_arcs(index, transition)
+            self._add_sources(transition, changes[index], capped)
 
-    def _add(self, transition: Transition, capped: frozenset[str]) -> None:
-        node: Element = ("transition", transition.name)
-        in_expressions = reads(*_expressions(transition))
-        self._sources[node].update(
-            ("place", name) for name in enabling_reads(transition, capped) | in_expressions
-        )
-        for name in changed_places(transition):
-            self._sources["place", name].add(node)
-        for name in transition.resets:
-            self._sources["transition", name].add(node)
+    def _add_arcs(self, index: int, transition: Transition) -> None:
         servers = 1.0
         if isinstance(transition, Timed):
-            servers = float("inf") if transition.servers == INFINITE else transition.servers
-            for name in transition.transfer.links if transition.transfer else ():
-                self._sources["link", name].add(node)
-                self._sources[node].add(("link", name))
-        self.saturation.update(dict.fromkeys(in_expressions, float("inf")))
-        for expression in _expressions(transition) if in_expressions else ():
-            largest = max(abs(float(constant(x) or 0)) for x in walk(expression))
-            for name in reads(expression):
-                self.thresholds[name] = max(self.thresholds.get(name, 0), largest)
+            servers = math.inf if transition.servers == INFINITE else transition.servers
+        needed, outputs = set(), []
         for arc in transition.arcs:
-            if (
-                arc.kind in (ArcKind.TEST, ArcKind.INHIBITOR)
-                and (k := constant(arc.multiplicity) or 0) > 1
-            ):
-                self.thresholds[arc.place] = max(self.thresholds.get(arc.place, 0), float(k))
-            if arc.kind is not ArcKind.OUTPUT:
-                tokens = float(constant(arc.multiplicity) or "inf") * servers
-                self.saturation[arc.place] = max(self.saturation[arc.place], tokens)
+            if arc.kind is OUTPUT:
+                outputs.append(arc.place)
+                continue
+            k = 1.0 if arc.multiplicity is ONE else float(constant(arc.multiplicity) or 0)
+            self.saturation[arc.place] = max(self.saturation[arc.place], (k or math.inf) * servers)
+            if k and arc.kind in NEEDS:
+                needed.add(arc.place)
+            if k > 1 and arc.kind in (ArcKind.TEST, ArcKind.INHIBITOR):
+                self.thresholds[arc.place] = max(self.thresholds.get(arc.place, 0), k)
+        self._outputs.append(outputs)
+        self._needs.append(len(needed))
+        for place in needed:
+            self._needing[place].append(index)
+
+    def _add_sources(
+        self, transition: Transition, changes: Iterable[str], capped: frozenset[str]
+    ) -> None:
+        node: Element = ("transition", transition.name)
+        sources = self._sources[node]
+        sources += [("place", name) for name in enabling_reads(transition, capped)]
+        for name in changes:
+            self._sources["place", name].append(node)
+        for name in transition.resets:
+            self._sources["transition", name].append(node)
+        if isinstance(transition, Timed) and transition.transfer:
+            for name in transition.transfer.links:
+                self._sources["link", name].append(node)
+                sources.append(("link", name))
+        for expression in _expressions(transition):
+            if expression is not ONE and (places := reads(expression)):
+                largest = max(abs(float(constant(x) or 0)) for x in walk(expression))
+                for name in places:
+                    sources.append(("place", name))
+                    self.saturation[name] = math.inf
+                    self.thresholds[name] = max(self.thresholds.get(name, 0), largest)
 
     def writers(self, place: str) -> set[str]:
         """Return the names of the transitions that change the token count of a place."""
@@ -149,7 +163,7 @@ class InfluenceGraph:
         for index in self.potentially_firable(initial_marking(self._net)):
             transition = self._net.transitions[index]
             for place in changed_places(transition) & {
-                arc.place for arc in transition.arcs if arc.kind is ArcKind.INPUT
+                arc.place for arc in transition.arcs if arc.kind is INPUT
             }:
                 consumers[place].add(index)
         return {index for group in consumers.values() if len(group) > 1 for index in group}
@@ -167,12 +181,11 @@ class InfluenceGraph:
         return {index for index, count in enumerate(missing) if not count}
 
 
-def _expressions(transition: Transition) -> Iterator[Node]:
-    yield transition.weight
-    yield from (arc.multiplicity for arc in transition.arcs)
-    if transition.guard is not None:
-        yield transition.guard
+def _expressions(transition: Transition) -> list[Node]:
+    nodes = [arc.multiplicity for arc in transition.arcs]
+    nodes += transition.weight, ONE if transition.guard is None else transition.guard
     if isinstance(transition, Timed):
-        yield from (transition.speed, transition.scale)
+        nodes += transition.speed, transition.scale
         if transition.transfer is not None:
-            yield transition.transfer.share
+            nodes.append(transition.transfer.share)
+    return nodes

@@ -16,6 +16,7 @@ from spn.core.net import semantics
 from spn.core.net.model import Marking, Net, Timed, Transition, cached_by_net, initial_marking
 from spn.core.net.semantics import Rules
 from spn.statespace.components import strong_components
+from spn.structural.marked_graph import is_live_marked_graph
 
 BUDGET = 20_000  # markings times transitions
 
@@ -66,7 +67,9 @@ class MarkingGraph:
 @cached_by_net
 def marking_graph(net: Net) -> MarkingGraph | None:
     """Build the graph, or return None if it is too large or contains an invalid marking."""
-    if len(net.transitions) > BUDGET:
+    size = len(net.transitions)
+    # A live marked graph fires every transition before a marking repeats.
+    if size > BUDGET or (size**2 > BUDGET and is_live_marked_graph(net)):
         return None
     r = semantics.rules(net)
     try:

@@ -15,7 +15,7 @@ from spn.core.errors import (
     Diagnostic,
     make_error,
 )
-from spn.core.expr.nodes import Node, Number
+from spn.core.expr.nodes import ONE, Node, Number
 from spn.core.formatting import count
 from spn.core.measure import (
     Delay,
@@ -184,7 +184,8 @@ def check_clock(t: Timed) -> Iterator[Diagnostic]:
             help="leave the latency out, model it as a transition of its own with a phase-type "
             "distribution, or simulate",
         )
-    yield from _check_scale(t)
+    if t.scale is not ONE:
+        yield from _check_scale(t)
 
 
 def _check_scale(t: Timed) -> Iterator[Diagnostic]:

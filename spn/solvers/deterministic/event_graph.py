@@ -25,13 +25,14 @@ from spn.core.errors import MAX_REASONS, Diagnostic
 from spn.core.expr.nodes import ONE, Number, constant, exact
 from spn.core.net.model import (
     INFINITE,
+    INPUT,
+    OUTPUT,
     ArcKind,
     Immediate,
     Net,
     Timed,
     Transition,
     cached_by_net,
-    timed_transitions,
 )
 from spn.core.source import Span
 from spn.solvers.deterministic.howard import Cycle, Edge, maximum_cycle_ratio, tokenless_cycle
@@ -60,17 +61,16 @@ def check_event_graph(net: Net) -> tuple[Diagnostic, ...]:
 
 def _net_violations(net: Net) -> Iterator[Diagnostic]:
     if precedence_graph(net):  # only the delays remain to be checked
-        for clock in timed_transitions(net):
-            yield from (
-                _diagnostic(what, at or clock.span) for what, at in _clock_violations(clock)
-            )
+        for t, value in zip(net.transitions, _delays(net), strict=True):
+            if isinstance(t, Timed) and (value is None or t.transfer):
+                yield from (_diagnostic(what, at or t.span) for what, at in _clock_violations(t))
         return
     for t in net.transitions:
         yield from (_diagnostic(what, span or t.span) for what, span in _transition_violations(t))
     for p in net.places:
         if p.capacity is not None:
             yield _diagnostic(f"place {p.name} has a capacity", p.span)
-    for kind, role in ((ArcKind.OUTPUT, "put tokens into"), (ArcKind.INPUT, "take tokens from")):
+    for kind, role in ((OUTPUT, "put tokens into"), (INPUT, "take tokens from")):
         users: dict[str, dict[str, None]] = {}
         for t in net.transitions:
             for a in t.arcs:
@@ -99,20 +99,20 @@ def _transition_violations(t: Transition) -> Iterator[tuple[str, Span | None]]:
     if t.resets:
         yield f"{t.name} resets clocks", t.span
     for a in t.arcs:
-        if a.kind not in (ArcKind.INPUT, ArcKind.OUTPUT):
+        if a.kind not in (INPUT, OUTPUT):
             yield (
                 f"{t.name} has {'an' if a.kind is ArcKind.INHIBITOR else 'a'} {a.kind} arc",
                 a.span,
             )
         elif a.multiplicity is not ONE and a.multiplicity != ONE:
             yield f"an arc of {t.name} has a multiplicity other than 1", a.span
-    for kind in (ArcKind.INPUT, ArcKind.OUTPUT):
+    for kind in (INPUT, OUTPUT):
         places = [a.place for a in t.arcs if a.kind is kind]
         if len(set(places)) < len(places):
             yield f"{t.name} has two {kind} arcs at one place", t.span
     if isinstance(t, Timed):
         yield from _clock_violations(t)
-    elif not t.arcs or not any(a.kind is ArcKind.INPUT for a in t.arcs):
+    elif not t.arcs or not any(a.kind is INPUT for a in t.arcs):
         yield f"{t.name}, an immediate transition, has no input", t.span
 
 
@@ -153,11 +153,19 @@ def delay(t: Transition) -> Fraction | None:
     return work if t.scale is t.speed else work * scale / speed
 
 
+def _delays(net: Net) -> Iterator[Fraction | None]:
+    """Yield the delay of each transition, computed once for all its replicas."""
+    known: dict[tuple[int, ...], Fraction | None] = {}
+    for t in net.transitions:
+        key = (id(t.distribution), id(t.speed), id(t.scale)) if isinstance(t, Timed) else ()
+        yield known[key] if key in known else known.setdefault(key, delay(t))
+
+
 def build_edges(net: Net) -> tuple[list[Edge], dict[int, str]]:
     """Return the edges, and the transitions with an input place that is never refilled."""
-    before, after = _ends(net.transitions, ArcKind.OUTPUT), _ends(net.transitions, ArcKind.INPUT)
+    before, after = _ends(net.transitions, OUTPUT), _ends(net.transitions, INPUT)
     edges, starved = [], {}
-    delays = [delay(t) or Fraction(0) for t in net.transitions]
+    delays = [Fraction(0) if value is None else value for value in _delays(net)]
     for p in net.places:
         if p.name in after:
             if p.name not in before:
@@ -173,9 +181,10 @@ def build_edges(net: Net) -> tuple[list[Edge], dict[int, str]]:
                         p.name,
                     )
                 )
+    consumers = set(after.values())
     for k, t in enumerate(net.transitions):
         if isinstance(t, Timed):
-            inputs = any(a.kind is ArcKind.INPUT for a in t.arcs)
+            inputs = k in consumers
             # without inputs its degree is 1
             servers = t.servers if t.servers != INFINITE else 0 if inputs else 1
             if servers:

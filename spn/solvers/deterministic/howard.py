@@ -80,13 +80,15 @@ def _search_tokenless(n: int, edges: Sequence[Edge]) -> tuple[list[int], tuple[E
 
 def maximum_cycle_ratio(n: int, edges: Sequence[Edge]) -> Cycle:
     """Return a critical cycle of a strongly connected graph whose cycles all have tokens."""
-    unit = lcm(*{e.weight.denominator for e in edges})
+    distinct = {id(e.weight): e.weight for e in edges}  # fractions are slow, even to hash
+    unit = lcm(*{w.denominator for w in distinct.values()})
+    scaled = {key: int(w * unit) for key, w in distinct.items()}
     out: list[list[int]] = [[] for _ in range(n)]
     into: list[list[int]] = [[] for _ in range(n)]
     for k, e in enumerate(edges):
         out[e.tail].append(k)
         into[e.head].append(k)
-    weight = [e.weight.numerator * (unit // e.weight.denominator) for e in edges]
+    weight = [scaled[id(e.weight)] for e in edges]
     policy = [max(out[v], key=weight.__getitem__) for v in range(n)]
     order = _search_tokenless(n, edges)[0]
     best: list[int] = []
