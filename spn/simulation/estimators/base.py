@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
 from functools import cached_property, partial
 from typing import Any
 
@@ -21,6 +21,7 @@ from spn.core.measure import (
     Measure,
     Passage,
     Reward,
+    TimeAverage,
     Utilisation,
     atoms,
     measure_rewards,
@@ -636,8 +637,35 @@ class Estimation:
                     self.intervals[m.name] = i.with_width(
                         self._unseen_width(sample, m.name, unobserved)
                     )
+            elif (
+                sample.random
+                and sample.exposure
+                and (missing := self._missing_rewards(m, constants))
+            ):
+                self.intervals[m.name] = i.with_width(
+                    i.half_width + self._missing_weight(sample, m.name, missing)
+                )
             if math.isnan(i.value) and m.name not in self.unseen:
                 self.intervals[m.name] = i.with_width(0.0)
+
+    def _missing_rewards(self, measure: Measure, constants: Mapping[Reward, float]) -> set[Reward]:
+        """Return the rewards of a measure that were never earned, though they may be."""
+        zero = (
+            (p for p in measure_rewards(measure.body, self.model.net) if constants.get(p) == 0)
+            if constants
+            else ()
+        )
+        return {p for p in zero if isinstance(p, FiringRate | TimeAverage) and self._may_vary(p, 0)}
+
+    def _missing_weight(self, sample: Outcome, name: str, missing: Set[Reward]) -> float:
+        """Return how much a few brief occurrences of the missing rewards would change a measure."""
+        bounds = {
+            FiringRate: RULE_OF_THREE / sample.exposure,
+            TimeAverage: RULE_OF_THREE / max(1, self.effort),
+        }
+        means, function = sample.averages(), self.functions[name]
+        shift = [bounds[type(p)] / len(missing) if p in missing else 0.0 for p in self.rewards]
+        return float(np.nan_to_num(abs(function(means + shift) - function(means)), posinf=math.inf))
 
     def _unseen_width(self, sample: Outcome, name: str, unobserved: Sequence[Reward]) -> float:
         """Bound the error due to firings that were never observed; infinite if there is no

@@ -14,7 +14,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from enum import IntEnum
 from functools import cache, cached_property
-from itertools import islice
+from itertools import chain, islice
 
 import numpy as np
 from numpy.typing import NDArray
@@ -27,8 +27,19 @@ from spn.core.distributions.scaled import Scaled
 from spn.core.errors import SpnError
 from spn.core.expr.evaluate import evaluate
 from spn.core.expr.linear import linear_form
-from spn.core.expr.nodes import COMPARISONS, ONE, Binary, Number, places_of, walk
-from spn.core.measure import Measure, TimeAverage, measure_rewards
+from spn.core.expr.nodes import (
+    COMPARISONS,
+    ONE,
+    Binary,
+    Node,
+    Number,
+    Unary,
+    UnaryOp,
+    places_of,
+    walk,
+)
+from spn.core.expr.text import to_text
+from spn.core.measure import FiringRate, Measure, TimeAverage, measure_rewards
 from spn.core.net import semantics
 from spn.core.net.model import (
     ArcKind,
@@ -45,7 +56,15 @@ from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.detours import DetourFinder
 from spn.simulation.estimators.influence import Element, InfluenceGraph, measured_elements
 from spn.simulation.estimators.pilots import MAX_PERIOD, Excursion, find_beats
+from spn.simulation.estimators.rare_events import (
+    RareEvent,
+    RareEventPilot,
+    estimate_timeout_rate,
+    find_conditions,
+)
+from spn.simulation.estimators.recurrent_classes import marking_graph
 from spn.simulation.estimators.tails import Tail
+from spn.simulation.estimators.value_ranges import ValueRanges
 from spn.structural.bounds import bounds
 from spn.structural.incidence import constant
 
@@ -83,6 +102,16 @@ class Problem:
 def family_labels(names: Iterable[str]) -> NDArray[np.intp]:
     """Return one integer per name, equal for names that differ only in their indices."""
     return np.unique([re.sub(r"\[.*?\]", "", name) for name in names], return_inverse=True)[1]
+
+
+def _describe_firings(count: float) -> str:
+    return (
+        f"fired only {count:.0f} times"
+        if count > 1
+        else "fired only once"
+        if count
+        else "never fired"
+    )
 
 
 def _drift(tokens: Floats) -> list[Floats]:
@@ -146,8 +175,10 @@ class ConvergenceChecker:
         self._tails: dict[int, Tail] = {}
         self._build_tail = cache(Tail)
         self._time_scales: dict[int, float] = {}
-        families = family_labels(t.name for t in net.transitions)
-        self._replicas = np.bincount(families)[families]
+        self._families = family_labels(t.name for t in net.transitions)
+        self._replicas = np.bincount(self._families)[self._families]
+        self._rare_events: dict[int | Node, RareEvent | None] = {}
+        self._timeout_rates: dict[int, float] = {}
         self._place_families = family_labels(p.name for p in net.places)
 
     def check_long_runs(self, runs: Sequence[Activity], max_growth: float) -> list[Problem]:
@@ -171,9 +202,10 @@ class ConvergenceChecker:
         blocked = (p.measures for p in problems if p.severity >= Severity.UNSAMPLED)
         if set(self._cones).difference(*blocked):
             try:
+                problems += self._check_rare_events(runs, counters, duration, max_growth)
                 problems += self._check_traps(runs, counters[Counter.FIRINGS])
             except SimulationStoppedError:
-                message = "the check for metastable states did not finish"
+                message = "the check for rare and metastable states did not finish"
                 problems.append(Problem(Severity.SUSPICION, message, frozenset(self._cones)))
             problems += self._check_beats(runs, max_growth)
         return [problem for problem in problems if problem.measures]
@@ -218,7 +250,7 @@ class ConvergenceChecker:
         index, firings = place_index(self._net), sum(run.total_firings for run in runs)
         highest = np.max([run.extremes[1][1] for run in runs], axis=0)
         for name, rewards in self._terms.items():
-            for value in (r.value for r in rewards if isinstance(r, TimeAverage)):
+            for value in (r.value for r in rewards if isinstance(r, TimeAverage | FiringRate)):
                 seen = {p: max(1, int(highest[index[p]])) for p in sorted(places_of(value))}
                 if len(seen) > MAX_PILOTED or linear_form(value):
                     continue
@@ -246,6 +278,102 @@ class ConvergenceChecker:
     def _check_time(self) -> None:
         if self._control.interrupted or self._control.seconds() > self._control.max_seconds:
             raise SimulationStoppedError
+
+    def _check_rare_events(
+        self, runs: Sequence[Activity], counters: Floats, duration: float, max_growth: float
+    ) -> Iterator[Problem]:
+        """Report firings and conditions that the net hardly ever reaches, but that last long."""
+        firings = counters[Counter.FIRINGS]
+        pooled = np.bincount(self._families, firings)[self._families]
+        rare = np.flatnonzero(pooled < min(MIN_FIRINGS, RARE * firings.max())).tolist()
+        events = chain(
+            self._find_rarely_enabled(runs, rare, counters),
+            self._find_rare_conditions(runs, counters),
+        )
+        for i, event in events:
+            if event not in self._rare_events and len(self._rare_events) < MAX_PILOTED:
+                pilot = RareEventPilot(
+                    self._net, event, self._pilot_length(counters), self._check_time
+                )
+                self._rare_events[event] = pilot.estimate(rare, self._graph.saturation)
+            if (outcome := self._rare_events.get(event)) is None:
+                continue
+            expected, seconds = outcome.rate * firings.sum() * self._replicas[i], outcome.recovery
+            if outcome.waiting is not None and all(
+                self._mean_delay(j) < seconds for j in outcome.waiting
+            ):
+                seconds = math.inf
+            name = self._net.transitions[i].name
+            if isinstance(event, int):
+                subject, expected = f"{name} {_describe_firings(firings[i])}", pooled[i] or expected
+                # A pilot may miss the branch that leads on to a long delay.
+                followers = self._graph.followers(i, set(rare)).intersection(self._timed)
+                seconds = max([seconds, *map(self._mean_delay, followers)])
+            else:
+                subject = f"the condition {to_text(event)} in {name} is hardly ever met"
+            error = min(expected, math.sqrt(expected) + RULE_OF_THREE)  # of the number of events
+            if expected < MIN_FIRINGS and error * seconds > self._precision / 10 * duration:
+                effect = (
+                    f"lasts about {seconds:.2g} s" if seconds < math.inf else "may be permanent"
+                )
+                hopeless = expected * max_growth < MIN_RENEWALS * len(runs)
+                yield self._problem(
+                    i,
+                    Severity.HOPELESS if hopeless else Severity.UNSAMPLED,
+                    f"{subject}, but its effect {effect}; set a horizon, or use an exact method",
+                )
+
+    def _find_rare_conditions(
+        self, runs: Sequence[Activity], counters: Floats
+    ) -> Iterator[tuple[int, Node]]:
+        """Yield transitions with the conditions in their delays that no recorded marking meets."""
+        varying = {
+            self._families[i]: i
+            for i, t in reversed(self._timed.items())
+            if not (isinstance(t.speed, Number) and isinstance(t.scale, Number))
+        }
+        if not varying:
+            return
+        low, high = np.max([run.extremes[1] for run in runs], axis=0) * [[-1], [1]]
+        names = [place.name for place in self._net.places]
+        markings = [
+            dict(zip(names, map(int, m), strict=True))
+            for m in (high, low, *(run.marking for run in runs))
+        ]
+        for i in sorted(varying.values()):
+            t = self._timed[i]
+            if counters[Counter.CLOCK_TIME, i] and self._affected(("transition", t.name)):
+                for condition in find_conditions(t.speed * t.scale, markings[0]):
+                    with suppress(SpnError, ArithmeticError):  # The extremes need not be reachable.
+                        if len(values := {evaluate(condition, m) for m in markings}) == 1:
+                            yield i, Unary(UnaryOp.NOT, condition) if any(values) else condition
+
+    def _find_rarely_enabled(
+        self, runs: Sequence[Activity], rare: Sequence[int], counters: Floats
+    ) -> list[tuple[int, int | Node]]:
+        """Return one of each family of rare transitions that need no other rare one, as events."""
+        if not rare:
+            return []
+        reachable = self._graph.potentially_firable(
+            np.max([run.marking for run in runs], axis=0), without=frozenset(rare)
+        )
+        proofs = ValueRanges(marking_graph(self._net), closed=False)
+        candidates = {
+            self._families[i]: i
+            for i in sorted(reachable.intersection(rare), reverse=True)
+            # The other checks judge a transition that has had many opportunities to fire.
+            if counters[[Counter.STARTS, Counter.OFFERS], i].sum() < MIN_FIRINGS
+            and counters[Counter.CLOCK_TIME, i] < RARE * runs[0].duration
+        }
+        return [
+            (i, i)
+            for i in sorted(candidates.values())
+            if self._affected(("transition", name := self._net.transitions[i].name))
+            and proofs.range(FiringRate(name)) != (0, 0)
+        ]
+
+    def _pilot_length(self, counters: Floats) -> int:
+        return int(np.clip(counters[Counter.FIRINGS].sum() / 4, PATIENCE // 16, PATIENCE))
 
     def _check_traps(self, runs: Sequence[Activity], firings: Floats) -> Iterator[Problem]:
         """Report metastability: token counts that no run has reached and that do not return."""
@@ -283,6 +411,8 @@ class ConvergenceChecker:
             ):
                 continue
             bound = bounds(self._net).most.get(name)
+            if threshold is None and not dies_out and any(map(self._rare_events.get, writers)):
+                continue  # The pilot for a rare firing has already passed the only threshold.
             sensitive = dies_out or threshold is not None
             if not sensitive and (bound is not None or not bounds(self._net).complete):
                 continue
@@ -616,19 +746,15 @@ class ConvergenceChecker:
         # causes before their consequences
         for i in sorted(scarce, key=lambda i: not (active[i] or offers[i])):
             name = self._net.transitions[i].name
-            fired = (
-                f"fired only {firings[i]:.0f} times"
-                if firings[i] > 1
-                else "fired only once"
-                if firings[i]
-                else "never fired"
-            )
+            fired = _describe_firings(firings[i])
             expected, evident = self._expected_firings(i, counters), True
             slow = active[i] and self._mean_delay(i) * RARE > cycle
             if offers[i] > significant * busiest or (offers[i] and long_delays):
                 message = f"the unlikely branch {name} {fired} in {offers[i]:,.0f} choices"
             elif i in timeouts:
                 probability = self._timeout_probability(i, detours.competitors(i), counters)
+                if probability is None and not firings[i]:
+                    probability = self._extrapolate_timeout(i, timeouts, counters, duration)
                 if probability is not None and probability < IMPOSSIBLE and not firings[i]:
                     on_harmless_detour.update(detours.find(i) or ())
                     continue
@@ -642,7 +768,9 @@ class ConvergenceChecker:
                     f"the slow transition {name} {fired} although it was enabled for "
                     f"{active[i]:.3g} s"
                 )
-            elif i in long_delays and i not in on_harmless_detour:
+            elif (
+                i in long_delays and i not in on_harmless_detour and not self._is_piloted(i, scarce)
+            ):
                 message, evident = (
                     f"{name} {fired}, and its delay of about {self._mean_delay(i):.3g} s is "
                     "assumed not to matter",
@@ -674,6 +802,13 @@ class ConvergenceChecker:
                 else Severity.UNSAMPLED,
                 message,
             )
+
+    def _is_piloted(self, i: int, rare: Iterable[int]) -> bool:
+        """Return whether pilots have judged a rare firing that leads to this transition."""
+        return any(
+            outcome is not None and isinstance(j, int) and i in self._graph.followers(j, set(rare))
+            for j, outcome in self._rare_events.items()
+        )
 
     def _lost_time(self, detour: Iterable[int], cycle: float) -> float:
         """Estimate the seconds that a detour costs, given the seconds between frequent firings."""
@@ -709,6 +844,23 @@ class ConvergenceChecker:
             ),
             default=None,
         )
+
+    def _extrapolate_timeout(
+        self, i: int, timeouts: Iterable[int], counters: Floats, duration: float
+    ) -> float | None:
+        """Estimate the probability that a timeout expires by pilot runs; None if time is up."""
+        family = [j for j in timeouts if self._families[j] == self._families[i]]
+        starts = counters[Counter.STARTS, family].sum()
+        if (label := int(self._families[i])) not in self._timeout_rates:
+            mean_age = counters[Counter.CLOCK_TIME, family].sum() / starts
+            shortest = max(mean_age / self._mean_delay(i), IMPOSSIBLE)
+            try:
+                self._timeout_rates[label] = estimate_timeout_rate(
+                    self._net, family, shortest, self._pilot_length(counters), self._check_time
+                )
+            except SimulationStoppedError:
+                return None
+        return float(min(self._timeout_rates[label] * duration, RULE_OF_THREE) / starts)
 
     def _check_draws(
         self, counters: Floats, duration: float, runs: int, max_growth: float

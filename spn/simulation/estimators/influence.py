@@ -5,7 +5,7 @@ fire.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Set
 from typing import Literal
 
 from spn.core.compiled.dependency import changed_places, enabling_reads, reads
@@ -139,6 +139,14 @@ class InfluenceGraph:
                     pending.append(source)
         return cone
 
+    def followers(self, first: int, among: Set[int]) -> set[int]:
+        """Return `first` and the transitions that its tokens reach through those in `among`."""
+        reached = [first]
+        for index in reached:  # grows during the loop
+            takers = {j for place in self._outputs[index] for j in self._needing.get(place, ())}
+            reached += (takers & among).difference(reached)
+        return set(reached)
+
     def conflicting(self) -> set[int]:
         """Return the indices of the potentially firable transitions that compete with another for
         tokens.
@@ -154,15 +162,25 @@ class InfluenceGraph:
                 consumers[place].add(index)
         return {index for group in consumers.values() if len(group) > 1 for index in group}
 
-    def potentially_firable(self, marking: Iterable[float]) -> set[int]:
-        """Return the indices of the transitions that no empty siphon disables in ``marking``."""
+    def potentially_firable(
+        self, marking: Iterable[float], without: Set[int] = frozenset()
+    ) -> set[int]:
+        """Return the indices of the transitions that no empty siphon disables in ``marking``.
+
+        The transitions in `without` are taken to produce no tokens.
+        """
         missing, waiting = self._needs.copy(), dict(self._needing)
         marked = [p.name for p, tokens in zip(self._net.places, marking, strict=True) if tokens > 0]
-        marked += [p for i, count in enumerate(missing) if not count for p in self._outputs[i]]
+        marked += [
+            p
+            for i, count in enumerate(missing)
+            if not count and i not in without
+            for p in self._outputs[i]
+        ]
         for place in marked:  # grows during the loop
             for index in waiting.pop(place, ()):
                 missing[index] -= 1
-                if not missing[index]:
+                if not missing[index] and index not in without:
                     marked += self._outputs[index]
         return {index for index, count in enumerate(missing) if not count}
 

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import spn
+from spn.core.expr.deficit import deficit
 from spn.core.expr.evaluate import evaluate, fold
 from spn.core.net import semantics
 from spn.core.net.enabling import clock_count_expression, enabling_condition
 from spn.core.net.model import Timed
-from spn.simulation.splitting.importance import deficit
 
 EVERYTHING = """
 units none

@@ -8,9 +8,10 @@ import pytest
 
 import spn
 from spn.core.errors import AnalysisError
+from spn.core.expr.deficit import deficit
 from spn.core.expr.evaluate import evaluate
 from spn.core.expr.nodes import Node, tokens
-from spn.simulation.splitting.importance import deficit, derive_importance
+from spn.simulation.splitting.importance import derive_importance
 
 NET = """
 units none

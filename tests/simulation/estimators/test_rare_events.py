@@ -1,0 +1,122 @@
+"""An event that a run has not seen either prevents convergence or is shown to be negligible."""
+
+from __future__ import annotations
+
+import math
+
+import pytest
+
+import spn
+from spn.core.net.model import transition_index
+from spn.simulation.estimators.influence import InfluenceGraph
+from spn.simulation.estimators.rare_events import RareEventPilot, estimate_timeout_rate
+from tests.simulation.estimators.test_convergence import assert_covers, parse
+
+# A step takes 1 and fails with probability 0.1, so n failures in a row take about 10^n steps.
+STEP = """place a = 1, b, failed, down  measure x = throughput(step)
+    immediate pass : b, flush failed -> a weight 9  immediate fail : b -> a, failed weight 1
+    timed step : a -> b ~ gamma(mean = 1, cv = 0.1) """
+TRIP = "immediate trip : n*failed, a -> down priority 2  timed repair : down -> a ~ det(1e7)"
+# At load 0.5, an M/M/1 queue overflows about 2^-n times per unit of time.
+QUEUE = """place q, up = 1, down  measure x = throughput(serve)
+    timed arrive : -> q ~ exp(rate = 0.5)  timed serve : q, ?up -> ~ """
+OVERFLOW = " immediate trip : n*q, up -> down  timed repair : down, flush q -> up ~ det(1e8)"
+WATCHDOG = """place a = 1, b, up = 1, down  measure x = throughput(first)
+    timed first : a, ?up -> b ~ {0}  timed second : b -> a ~ {0} resets trip
+    timed trip : up -> down ~ det(n / 10) """
+RESTART = "timed repair : down -> up ~ det(1e8)"
+TRANSFER = """link wire(capacity = 1)  place a = 1, down  measure x = throughput(send)
+    timed send : a -> a ~ exp(mean = 1) over wire resets trip
+    timed trip : a -> down ~ det(n)  timed repair : down -> a ~ det(1e8)"""
+
+
+@pytest.mark.parametrize(
+    ("text", "n", "cause"),
+    [
+        pytest.param(STEP + TRIP, 8, "trip never fired", id="failures in a row"),
+        pytest.param(
+            STEP + "immediate trip : n*failed -> 1e8*down priority 2  "
+            "timed rebuild : down -> ~ det(0.5) resets step",
+            8,
+            "trip never fired",
+            id="many short delays",
+        ),
+        pytest.param(STEP + "scaled if(#failed >= n, 1e8, 1)", 8, "#failed >= 8", id="condition"),
+        pytest.param(STEP + "scaled n^#failed", 9, "the condition", id="exponential backoff"),
+        pytest.param(QUEUE + "exp(mean = 1)" + OVERFLOW, 25, "trip never fired", id="overflow"),
+        pytest.param(
+            QUEUE + "lognormal(mean = 1, cv = 1.5)" + OVERFLOW,
+            400,
+            "trip never fired",
+            id="overflow during one long service",
+        ),
+        pytest.param(
+            WATCHDOG.format("exp(mean = 1)") + RESTART, 200, "timeout trip", id="watchdog"
+        ),
+        pytest.param(TRANSFER, 18, "timeout trip", id="timeout of a transfer"),
+    ],
+)
+def test_lasting_effect_prevents_convergence(text: str, n: int, cause: str) -> None:
+    """By the renewal-reward theorem, each of these events lowers x by more than 5 %."""
+    result = spn.simulate(parse(text, n), seed=1, max_firings=3e5, precision=0.03, n_jobs=1)
+    assert not result.converged
+    assert cause in " ".join(result.notes)
+
+
+@pytest.mark.parametrize(
+    ("text", "n", "expected"),
+    [
+        (STEP + TRIP, 15, 1),
+        (STEP + TRIP.replace("1e7", "10"), 7, 1),
+        (STEP + "scaled if(#failed >= n, 1e8, 1)", 16, 1),
+        (STEP + "scaled n^#failed", 2, 0.8 / 0.9),
+        (QUEUE + "exp(mean = 1)" + OVERFLOW, 60, 0.5),
+        (QUEUE + "det(1)" + OVERFLOW, 60, 0.5),
+        (WATCHDOG.format("uniform(0.9, 1.1)"), 23, 0.5),
+        (TRANSFER.replace("1e8", "1e4"), 300, 1),
+    ],
+)
+def test_negligible_event_is_ignored(text: str, n: int, expected: float) -> None:
+    result = spn.simulate(parse(text, n), seed=1, max_firings=3e6, precision=0.03, n_jobs=1)
+    assert_covers(result, expected)
+
+
+@pytest.mark.parametrize("n", [20, 50])
+def test_splitting_estimates_the_rate_and_the_recovery(n: int) -> None:
+    """A busy period reaches n with probability 1 / (2^n - 1), and one begins every 4 firings.
+
+    Forty stages that half of 100 trials pass have a standard error of 0.6 in the logarithm. With
+    the mean of eight exponential recoveries, the false-alarm probability is about 1e-3.
+    """
+    text = QUEUE + "exp(mean = 1)" + OVERFLOW.replace("det(1e8)", "exp(mean = 1000)")
+    net = parse(text, n).net
+    trip, repair = (transition_index(net)[name] for name in ("trip", "repair"))
+    pilot = RareEventPilot(net, trip, 250_000, lambda: None)
+    event = pilot.estimate([trip, repair], InfluenceGraph(net).saturation)
+    assert event is not None and event.waiting is None
+    assert abs(math.log(event.rate * 4 * 2**n)) < 3
+    assert 200 < event.recovery < 3000
+
+
+def test_extrapolation_overestimates_an_exponential_tail() -> None:
+    net = parse(TRANSFER, 20).net
+    rate = estimate_timeout_rate(net, [transition_index(net)["trip"]], 0.05, 100_000, lambda: None)
+    assert math.exp(-20) < rate < 1e-5
+
+
+@pytest.mark.parametrize(
+    "measure",
+    ["throughput(serve) - 1e8 * throughput(drop)", "throughput(serve) - 1e8 * P(#q > 27)"],
+)
+def test_interval_allows_for_a_term_that_was_never_observed(measure: str) -> None:
+    """The rare terms are about 1e8 / 2^30 and 1e8 / 2^29, so x is below 0.45."""
+    text = f"""place q  timed arrive : -> q ~ exp(rate = 0.5)  timed serve : q -> ~ exp(rate = 1)
+        immediate drop : 29*q -> 28*q  measure x = {measure}"""
+    result = spn.simulate(parse(text), seed=1, max_firings=3e5, n_jobs=1)
+    assert not result.converged and result.measures["x"].half_width > 0.2
+
+
+def test_large_impulse_in_an_unseen_marking_is_reported() -> None:
+    text = QUEUE.replace("throughput(serve)", "E(if(#q > 21, 1e7, 1) | arrive)") + "exp(mean = 1)"
+    result = spn.simulate(parse(text), seed=1, max_firings=3e5, n_jobs=1)
+    assert not result.converged and "large weight" in " ".join(result.notes)
