@@ -7,7 +7,7 @@ states. Neither has a diagonal.
 
 from typing import Any
 
-from cython import address, bint, cast, double, gil, nogil, pointer, sizeof
+from cython import address, bint, cast, cfunc, double, exceptval, gil, nogil, pointer, sizeof
 from cython.cimports.libc.math import fabs
 from cython.cimports.spn.kernels.common import (
     CHECK_INTERVAL,
@@ -115,6 +115,17 @@ def power_step(
     return change
 
 
+@cfunc
+@nogil
+@exceptval(check=False)
+def is_settled(x: pointer[double], y: pointer[double], n: Index, steps: Index) -> bint:
+    """Return whether ``steps`` more steps like that from x to y leave six digits of all entries."""
+    for i in range(n):
+        if fabs(y[i] - x[i]) * steps > 1e-6 * fabs(y[i]) + 1e-100:
+            return False
+    return True
+
+
 def uniformise(
     starts: Int64Vector,
     sources: Int32Vector,
@@ -133,7 +144,7 @@ def uniformise(
 
     P consists of the transposed ``jumps`` and the ``diagonal``. Both series start at k = ``first``
     and are 0 and 1 before. ``initial`` holds x and is overwritten. Steps never grow, so the iteration
-    ends when the remaining ones cannot add up to ``tolerance``. Calls ``check`` regularly and
+    ends when the remaining ones cannot add up to ``tolerance`` and small entries have settled too. Calls ``check`` regularly and
     returns the number of products.
     """
     n, arena = len(initial), Arena()
@@ -158,7 +169,7 @@ def uniformise(
                     inflow += jumps[p] * x[sources[p]]
                 y[i] = inflow
                 change += fabs(inflow - x[i])
-            if k < last and change * (last - k) <= tolerance:
+            if k < last and change * (last - k) <= tolerance and is_settled(x, y, n, last - k):
                 weight, tail = 0.0, max(0, first - (k + 1))
                 for j in range(max(0, k + 1 - first), len(weights)):
                     weight += weights[j]

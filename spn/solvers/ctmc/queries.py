@@ -32,12 +32,15 @@ from spn.core.measure import (
 )
 from spn.core.model import Model
 from spn.core.net.model import Immediate, Net
+from spn.core.result import DIGITS
 from spn.solvers.markov.passage import Passage as Chain
 from spn.solvers.markov.transient import StiffnessError, transient_solution
 from spn.statespace import StateSpace
 from spn.statespace.space import Floats
 from spn.structural.token_delay import check_token_delays as untold
 
+ROUNDING = 2e-15  # relative error of a computed term, which a subtraction can expose
+MAX_PERTURBATIONS = 16  # further terms of a measure are perturbed together
 SLACK = 1e-12  # keeps quantiles independent of rounding in cumulative probabilities
 
 
@@ -92,6 +95,7 @@ class QueryResults:
     """Accumulated query values, with the worst residual, notes and algorithms used."""
 
     values: dict[Reward, float] = field(default_factory=dict)
+    bounds: dict[Reward, float] = field(default_factory=dict)  # of absolute errors
     residual: float = 0.0
     converged: bool = True
     notes: list[str] = field(default_factory=list)
@@ -118,6 +122,9 @@ def solve_transient(
     for q in queries:
         (reward,) = (rewards[p] for p in ratio(q.measure, net).numerators)
         last = times.index(float(q.end))
+        results.bounds[q] = bound_error(reward, solution.absolute_error) * (
+            float(q.end) if q.total else 1
+        )
         if q.start is None:
             results.values[q] = _mean(reward, solution.at[last])
             continue
@@ -166,13 +173,34 @@ def quantile_of(values: Floats, weights: Floats, level: float) -> float:
 
 
 def propagate_error(
-    m: Measure, net: Net, values: Mapping[Reward, float], errors: Mapping[Reward, float]
+    m: Measure,
+    net: Net,
+    values: Mapping[Reward, float],
+    errors: Mapping[Reward, float],
+    bounds: Mapping[Reward, float],
 ) -> float | None:
-    """Return the first-order error of a measure, or None if none of its terms has one."""
-    uncertain = [p for p in measure_rewards(m.body, net) if p in errors]
-    nominal = value(m.body, net, values)
-    perturbed = [value(m.body, net, {**values, p: values[p] + errors[p]}) for p in uncertain]
-    return math.fsum(abs(v - nominal) for v in perturbed if v != nominal) if uncertain else None
+    """Return the first-order error of a measure, given the absolute errors of its terms.
+
+    The result is None if no term is in `errors`, and `bounds` and rounding leave all displayed
+    digits intact.
+    """
+    terms, nominal = measure_rewards(m.body, net), value(m.body, net, values)
+    shifted = {
+        p: values[p] * (1 + ROUNDING)
+        + math.copysign(errors.get(p, 0.0) + bounds.get(p, 0.0), values[p])
+        for p in terms
+    }
+    groups = (terms[k::MAX_PERTURBATIONS] for k in range(min(len(terms), MAX_PERTURBATIONS)))
+    perturbed = (
+        value(m.body, net, {**values, **{p: shifted[p] for p in group}}) for group in groups
+    )
+    error = math.fsum(abs(v - nominal) for v in perturbed if v != nominal)
+    return error if error > abs(nominal) * 10**-DIGITS or errors.keys() & terms else None
+
+
+def bound_error(reward: Floats, error: float) -> float:
+    """Bound the error of a mean reward, given the L1 error of the probabilities."""
+    return error and error * float(np.abs(reward[np.isfinite(reward)]).max(initial=0.0))
 
 
 # --- first passage --------------------------------------------------------------------------------
@@ -215,6 +243,13 @@ def passages(
             )
         except StiffnessError as stiff:
             raise stiffness_error(q, stiff) from None
+        if q.within is not None:
+            results.bounds[q] = chain.absolute_error
+    if not chain.converged:
+        results.notes.append(
+            f"not converged: {_text(queries[0])} is too rare for an iterative solver; make the "
+            "model smaller, or use the splitting method"
+        )
     if chain.probability < 1:
         results.notes.append(unreachable_note(queries[0], chain.probability))
     results.methods.extend(chain.methods)

@@ -33,12 +33,13 @@ from spn.core.measure import (
 from spn.core.model import Model
 from spn.core.net.absorbing import make_absorbing
 from spn.core.net.model import Memory, Net, Timed, timed_transitions
-from spn.core.result import Estimate, RecurrentClass, Result
+from spn.core.result import DIGITS, Estimate, RecurrentClass, Result
 from spn.solvers import bounds_check, recurrent_classes
 from spn.solvers.base import Solver, check_choice
 from spn.solvers.ctmc import queries, token_delay
 from spn.solvers.ctmc.chain import Explored, linear_in, state_space
 from spn.solvers.markov import METHODS, ClosedClass, LongRun, long_run
+from spn.solvers.markov.stationary import SHORT_ELIMINATION, STIFF_SPARSE
 from spn.statespace import Limits
 from spn.statespace.space import LARGE, Floats
 from spn.statespace.states import states
@@ -140,7 +141,10 @@ class CTMCSolver(ChainSolver):
             reason="all distributions are exponential or phase-type",
             measures={
                 m.name: Estimate(
-                    value=solution.value(m), unit=m.unit, unit_factor=float(m.unit_factor)
+                    value=solution.value(m),
+                    error=solution.error(m),
+                    unit=m.unit,
+                    unit_factor=float(m.unit_factor),
                 )
                 for m in model.measures
             },
@@ -240,7 +244,7 @@ class _Solution:
 
     def _solve_chain(self, special: Sequence[Special]) -> None:
         """Compute the steady-state and transient values of the unmodified net."""
-        net, options = self.model.net, self.options
+        net = self.model.net
         steady = [q for q in special if isinstance(q, Quantile)]
         explored = self._explore(net, (*self.long_run, *queries.required_rewards(special, net)))
         self.first, self.rewards = explored, explored.rewards
@@ -248,12 +252,31 @@ class _Solution:
         timed = [q for q in special if isinstance(q, Horizon)]
         queries.solve_transient(timed, net, space, rewards, self.others)
         if self.long_run or steady or not special:
-            self.steady_state = long_run(
-                space.rates, space.initial, options.tolerance, solver=options.solver
-            )
-            self.values = averages(rewards, self.long_run, self.steady_state.pi, explored.alike)
+            self.steady_state = self._solve_steady_state(explored)
             queries.quantiles(steady, rewards, self.steady_state.pi, self.others)
             self.solvers.append(self.steady_state.method)
+
+    def _solve_steady_state(self, explored: Explored) -> LongRun:
+        """Set the long-run averages, by elimination if iteration cannot resolve a tiny one."""
+        space, options, rewards = explored.space, self.options, explored.rewards
+        solution = long_run(space.rates, space.initial, options.tolerance, solver=options.solver)
+        self.values = averages(rewards, self.long_run, solution.pi, explored.alike)
+        bounds = {
+            p: queries.bound_error(rewards[p], solution.absolute_error) for p in self.long_run
+        }
+        if (
+            options.solver == "auto"
+            and space.n <= STIFF_SPARSE
+            and any(bounds[p] > abs(v) * 10**-DIGITS for p, v in self.values.items())
+        ):
+            retry = long_run(
+                space.rates, space.initial, options.tolerance, solver=SHORT_ELIMINATION
+            )
+            if retry.converged:
+                self.values = averages(rewards, self.long_run, retry.pi, explored.alike)
+                return retry
+        self.others.bounds.update(bounds)
+        return solution
 
     def _passages(self, condition: Node, passages: Sequence[Passage]) -> None:
         values = dict.fromkeys(TimeAverage(x) for q in passages for x in expressions_in(q))
@@ -274,6 +297,9 @@ class _Solution:
 
     def value(self, m: Measure) -> float:
         return value(m.body, self.model.net, self.values)
+
+    def error(self, m: Measure) -> float | None:
+        return queries.propagate_error(m, self.model.net, self.values, {}, self.others.bounds)
 
     def residual(self) -> float:
         return max(

@@ -12,6 +12,7 @@ from spn.solvers.markov.jumps import build_jump_chain, is_irreducible
 from spn.solvers.markov.stationary import (
     ELIMINATIONS,
     QUICK,
+    SHORT_ELIMINATION,
     TOLERANCE,
     Stationary,
     fits_in_memory,
@@ -47,6 +48,12 @@ class LongRun:
     balance: float = 0.0
     reasons: tuple[str, ...] = ()
     tried: tuple[str, ...] = ()
+
+    @property
+    def absolute_error(self) -> float:
+        """The error of any probability, however small; 0 if all have a small relative error."""
+        relative = ELIMINATIONS.union([ABSORBED.method]).issuperset(self.method.split(", "))
+        return 0.0 if relative else self.error
 
 
 MAX_SPREAD = 1e-12  # smallest ratio of the restart rate to the fastest rate
@@ -197,6 +204,10 @@ def solve_with_restart(
         retry = stationary(chain(slower), tolerance)
         if retry.converged or not solution.converged:
             solution, restart_rate, weight = retry, slower, float(retry.pi[ends].sum())
+    if solution.method not in ELIMINATIONS and not solution.error <= tolerance * weight:
+        retry = stationary(chain(restart_rate), tolerance, solver=SHORT_ELIMINATION)
+        if retry.converged:
+            solution, weight = retry, float(retry.pi[ends].sum())
     error = solution.error / weight if weight > 0 else math.inf
     accurate = solution.method in ELIMINATIONS or error <= tolerance
     return replace(solution, error=error, converged=solution.converged and accurate), restart_rate

@@ -37,6 +37,7 @@ class Passage:
         self.initial = np.bincount(number, initial, self.hub + 1).astype(np.float64)
         self.tolerance, self.residual, self.converged = tolerance, 0.0, True
         self.methods: list[str] = []
+        self.absolute_error = 0.0  # of the probabilities within a time
         self.probability = self._hitting_probability() if target.any() else 0.0
 
     def _hitting_probability(self) -> float:
@@ -91,6 +92,7 @@ class Passage:
 
     def _record(self, propagator: Propagator) -> None:
         self.residual = max(self.residual, propagator.error)
+        self.absolute_error = max(self.absolute_error, propagator.error)
         self.methods.append(propagator.method())
 
     def quantile(self, level: float) -> float:

@@ -36,6 +36,7 @@ SHARE = 0.8  # of the available memory that a method may take
 ROUNDING = 2.3e-16
 
 METHODS = ("gth", "lu", "sparse-gth", "aggregation", "idr", "sor", "power")
+SHORT_ELIMINATION = "short sparse-gth"  # for tiny probabilities; gives up after SHORT_WORK
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -275,6 +276,7 @@ def _requested_step(rates: Rates, tolerance: float, solver: str, jumps: JumpChai
         "gth": (GTH, lambda: _with_rounding_bound(rates.n, gth(rates))),
         "lu": (LU, lambda: solve_lu(rates)),
         "sparse-gth": (SPARSE_GTH, lambda: _sparse_gth(rates, math.inf)),
+        SHORT_ELIMINATION: (SPARSE_GTH, lambda: _sparse_gth(rates, SHORT_WORK)),
         "aggregation": (AGGREGATION, solve_by_groups),
         "idr": (IDR, lambda: solve_idr(jumps or build_jump_chain(rates), tolerance)),
         "sor": (SOR, lambda: solve_sor(jumps or build_jump_chain(rates), tolerance)),

@@ -29,7 +29,7 @@ from spn.solvers.markov.rational_krylov import KrylovError, advance, elimination
 from spn.solvers.markov.reduction import EliminationPlan
 from spn.statespace.space import Floats, Ints, Rates
 
-TAIL = 1e-16  # Poisson mass truncated on each side
+TAIL = 1e-100  # Poisson mass truncated on each side; larger probabilities stay accurate
 # relative change of every transition probability below which squaring has converged
 SQUARING_TOLERANCE = 1e-14
 STEADY_TOLERANCE = 1e-13  # stop once the remaining products change the distribution less
@@ -45,7 +45,7 @@ DENSE_SPEEDUP = 20  # of a multiplication inside a product of dense matrices
 NEGLIGIBLE_WORK = 1e7
 # keep products of probabilities out of the slow subnormal range
 UNDERFLOW, RESCALE = 1e-300, 2.0**505
-SERIES_TERMS = 20  # of the Poisson series with mean 1
+SERIES_TERMS = 70  # of the Poisson series with mean 1
 
 
 class StiffnessError(Exception):
@@ -68,6 +68,8 @@ class TransientSolution:
         Expected time in each state since the previous time, or since 0.
     residual : float
         The largest normalisation error or estimated error.
+    absolute_error : float
+        The error of any probability, however small; 0 if all have a small relative error.
     method : str
         The algorithms used.
     """
@@ -75,6 +77,7 @@ class TransientSolution:
     at: Floats
     spent: Floats
     residual: float
+    absolute_error: float
     method: str = "uniformisation"
 
 
@@ -93,7 +96,11 @@ def transient_solution(rates: Rates, initial: Floats, times: Sequence[float]) ->
         )
         before = time
     return TransientSolution(
-        at=at, spent=spent, residual=max(worst, propagator.error), method=propagator.method()
+        at=at,
+        spent=spent,
+        residual=max(worst, propagator.error),
+        absolute_error=propagator.error,
+        method=propagator.method(),
     )
 
 
@@ -243,7 +250,7 @@ class Propagator:
 def poisson(mean: float) -> tuple[int, Floats]:
     """Return the first index and the Poisson probabilities, truncated at :data:`TAIL`."""
     mode = int(mean)
-    width = int(10 * math.sqrt(mean) + 40)
+    width = int(22 * math.sqrt(mean) + 80)
     low = max(0, mode - width)
     # of mode - 1, mode - 2, … relative to the mode
     below = np.cumprod(np.arange(mode, low, -1) / mean)

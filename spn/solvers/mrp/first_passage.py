@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 import numpy as np
 
 from spn.solvers.markov.stationary import TOLERANCE
+from spn.solvers.markov.transient import TAIL
 from spn.solvers.mrp.renewal import Clock, Renewal, concatenate_moves
 from spn.solvers.mrp.state_space import Regenerative, Triplets
 from spn.solvers.mrp.steady_state import SteadyState, solve_steady_state
@@ -21,6 +22,7 @@ class MeanPassage:
     probability: float
     mean: float
     solved: SteadyState
+    error: float = 0.0  # of the mean
 
 
 def mean_passage(
@@ -48,7 +50,12 @@ def mean_passage(
         share = math.fsum(solution.pi[target].tolist())
         waiting = math.fsum(solution.pi[~target].tolist()) / (share * rate)
         rate = 1.0 / waiting
-    return MeanPassage(probability=1.0, mean=(1.0 - at_once) * waiting, solved=solution)
+    # The flow into the target is all that matters, however small it is among the other flows.
+    flow = float(solution.expiries.sum() + solution.pi @ Renewal(process, clocks).exits)
+    error = waiting * (solution.absolute_error + 1e3 * TAIL) * flow * waiting
+    return MeanPassage(
+        probability=1.0, mean=(1.0 - at_once) * waiting, solved=solution, error=error
+    )
 
 
 def _with_restart(process: Regenerative, target: Bools, rate: float) -> Regenerative:

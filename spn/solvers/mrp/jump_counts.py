@@ -31,6 +31,7 @@ NODES = 16
 TAIL = 1e-15  # probability beyond the last panel
 # Tolerance of a panel's integral and first moment, relative to the mean.
 RESOLVED = 1e-15
+SMALL = 1e-6  # probability below which a difference of survival probabilities is too coarse
 MAX_PANELS = 20_000
 # jumps after which a distribution is cut off, unless its mean is of that order
 MAX_COUNTS = 100_000.0
@@ -56,12 +57,14 @@ def counts(distribution: Distribution, q: float, scale: float = 1.0) -> JumpCoun
     mean = q * scale * distribution.mean()
     if mean == 0:
         return JumpCounts(exactly=np.ones(1), beyond=np.zeros(1), rest=0.0, later=0.0)
-    parts = [(leaf.prob, *_beyond(leaf, q * scale)) for leaf in leaves(distribution)]
-    beyond = np.zeros(max(len(b) for _, b, _ in parts))
-    for prob, b, _ in parts:
-        beyond[: len(b)] += prob * b
+    parts = [(leaf.prob, *_tails(leaf, q * scale)) for leaf in leaves(distribution)]
+    beyond, below = _mix([tails for _, tails, _ in parts], [prob for prob, _, _ in parts])
     beyond = np.minimum.accumulate(np.clip(beyond, 0.0, 1.0))
-    exactly = np.maximum(-np.diff(np.concatenate([[1.0], beyond])), 0.0)
+    # Differences of the smaller tail keep tiny probabilities accurate.
+    left = np.maximum.accumulate(below) < SMALL
+    exactly = np.maximum(
+        np.where(left, np.diff(below, prepend=0.0), -np.diff(beyond, prepend=1.0)), 0.0
+    )
     later = mean - math.fsum(beyond.tolist())
     rest = math.fsum(prob * lost for prob, _, lost in parts)
     return JumpCounts(
@@ -69,35 +72,40 @@ def counts(distribution: Distribution, q: float, scale: float = 1.0) -> JumpCoun
     )
 
 
-def _beyond(leaf: Leaf, q: float) -> tuple[Floats, float]:
-    """Return P(N > k) for one mixture component, and the truncated probability."""
+def _tails(leaf: Leaf, q: float) -> tuple[Floats, float]:
+    """Return the tails for one mixture component, and the truncated probability.
+
+    The tails have shape (2, counts). They hold P(N > k), and P(N <= k) where that is small.
+    """
     atoms = leaf.distribution.atoms()
     if atoms is not None:
         points = [(float(leaf.shift) + float(leaf.scale) * float(v), p) for v, p in atoms]
-        return _mix([_poisson_beyond(q * x) for x, _ in points], [p for _, p in points]), 0.0
+        return _mix([_poisson_tails(q * x) for x, _ in points], [p for _, p in points]), 0.0
     return _continuous(leaf, q)
 
 
 def _mix(parts: list[Floats], weights: list[float]) -> Floats:
-    total = np.zeros(max(map(len, parts)))
+    total = np.zeros((2, max(part.shape[1] for part in parts)))
     for part, w in zip(parts, weights, strict=True):
-        total[: len(part)] += w * part
+        total[:, : part.shape[1]] += w * part
+        total[1, part.shape[1] :] += w * part[1, -1]
     return total
 
 
-def _poisson_beyond(mean: float) -> Floats:
+def _poisson_tails(mean: float) -> Floats:
     if mean == 0:
-        return np.zeros(1)
+        return np.array([[0.0], [1.0]])
     first, weights = poisson(mean)
-    return np.concatenate([np.ones(first), np.cumsum(weights[::-1])[::-1][1:], [0.0]])
+    exactly = np.concatenate([np.zeros(first), weights])
+    return np.array([np.append(np.cumsum(exactly[:0:-1])[::-1], 0.0), np.cumsum(exactly)])
 
 
 def _continuous(leaf: Leaf, q: float) -> tuple[Floats, float]:
-    """Integrate Poisson(k; y) S(y) over y, measured in mean times between jumps."""
+    """Integrate Poisson(k; y) S(y) and Poisson(k; y) F(y) over y, measured in mean times between jumps."""
     shift, unit = float(leaf.shift) * q, float(leaf.scale) * q
 
     def survival(y: Floats) -> Floats:
-        return 1.0 - leaf.distribution.cdf(np.maximum(y - shift, 0.0) / unit)
+        return leaf.distribution.survival(np.maximum(y - shift, 0.0) / unit)
 
     low = shift + unit * float(leaf.distribution.quantile(0.0))
     cutoff = max(MAX_COUNTS, MEANS * (shift + unit * leaf.distribution.mean()))
@@ -108,18 +116,19 @@ def _continuous(leaf: Leaf, q: float) -> tuple[Floats, float]:
         else []
     )
     edges = [low, *(e for e in inner if low < e < high), high]
-    before = _poisson_beyond(low)
+    before = _poisson_tails(low)
     if high <= low:
         return before, 0.0
     points, weights = _rule(survival, edges)
     lost = float(survival(np.array([high]))[0])
-    return _mix(
-        [before, _poisson_sums(points, weights)], [1.0, 1.0]
-    ), lost if lost > 2 * TAIL else 0.0
+    cdf = leaf.distribution.cdf(np.maximum(points - shift, 0.0) / unit)
+    inside = _poisson_sums(points, weights * np.array([survival(points), cdf]))
+    outside = [before * [[1], [0]], _poisson_tails(high) * [[0], [1]]]
+    return _mix([inside, *outside], [1.0] * 3), lost if lost > 2 * TAIL else 0.0
 
 
 def _rule(survival: Callable[[Floats], Floats], edges: list[float]) -> tuple[Floats, Floats]:
-    """Return nodes y and weights w S(y) by adaptive bisection.
+    """Return the nodes and weights of a rule for S(y), by adaptive bisection.
 
     Poisson probabilities vary on the scale sqrt(y), which limits the width of a panel.
     """
@@ -146,7 +155,7 @@ def _rule(survival: Callable[[Floats], Floats], edges: list[float]) -> tuple[Flo
         if panels > MAX_PANELS:
             fine[:] = True
         points.append(nodes[fine].ravel())
-        weights.append((half[:, None] * values)[fine].ravel())
+        weights.append((half[:, None] * w)[fine].ravel())
         a, b = (np.concatenate([lo[~fine], hi[~fine]]) for lo, hi in ((a, middle), (middle, b)))
     return np.concatenate(points), np.concatenate(weights)
 
@@ -163,19 +172,19 @@ def _panels(edges: list[float]) -> tuple[Floats, Floats]:
 
 
 def _poisson_sums(points: Floats, weights: Floats) -> Floats:
-    """Return the weighted sum of Poisson(k; y) over the nodes, for each k."""
+    """Return the sum of Poisson(k; y) over the nodes, for each row of weights and each k."""
     order = np.argsort(points)
-    points, weights = points[order], weights[order]
+    points, weights = points[order], weights[:, order]
     top = float(points[-1])
-    total = np.zeros(int(top + 10 * math.sqrt(top) + 60))
+    total = np.zeros((len(weights), int(top + 22 * math.sqrt(top) + 80)))
     at = 0
     while at < len(points):
         y = float(points[at])
         end = max(at + 1, int(np.searchsorted(points, y + 0.25 * math.sqrt(y) + 0.25)))
         last = float(points[end - 1])
-        low = max(0, int(y - 8.5 * math.sqrt(y) - 40))
-        high = min(len(total), int(last + 8.5 * math.sqrt(last) + 60))
-        total[low:high] += weights[at:end] @ _poisson_table(points[at:end], low, high)
+        low = max(0, int(y - 22 * math.sqrt(y)))
+        high = int(last + 22 * math.sqrt(last) + 80)
+        total[:, low:high] += weights[:, at:end] @ _poisson_table(points[at:end], low, high)
         at = end
     return total
 

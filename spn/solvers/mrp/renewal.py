@@ -34,6 +34,7 @@ from spn.core.errors import (
     make_error,
 )
 from spn.solvers.markov.jumps import Int32s
+from spn.solvers.markov.transient import TAIL
 from spn.solvers.mrp.jump_counts import JumpCounts, counts
 from spn.solvers.mrp.preemptive_repeat import ROUNDING, RepeatingClock
 from spn.solvers.mrp.random_work import Rule, WorkAverage, average_over_work
@@ -267,11 +268,17 @@ class _Subordinated:
         self.cut = average.error if average.error > ROUNDING else 0.0
         return average
 
-    def _weights(self) -> tuple[Floats, Floats]:
-        """Return the uniformisation weights, with the truncated time added to the last."""
+    def _weights(self, x: Floats) -> tuple[Floats, Floats]:
+        """Return the uniformisation weights for `x`, with the truncated time added to the last."""
         beyond = self.counts.beyond.copy()
         beyond[-1] += self.counts.later
-        return self.counts.exactly, beyond
+        # Signed vectors come from GMRES, which cannot resolve tiny probabilities anyway.
+        end = (
+            np.count_nonzero(beyond > 1e-18 * beyond[0]) + 1
+            if x.min() < 0 and not self.counts.later
+            else None
+        )
+        return self.counts.exactly[:end], beyond[:end]
 
     @cached_property
     def _matrix(self) -> Floats:
@@ -281,7 +288,7 @@ class _Subordinated:
         return matrix
 
     def _by_matrix(self, x: Floats) -> tuple[Floats, Floats]:
-        exactly, beyond = self._weights()
+        exactly, beyond = self._weights(x)
         ends, work = np.zeros_like(x), np.zeros_like(x)
         size, last = float(np.abs(x).sum(axis=1).max(initial=0.0)), len(exactly) - 1
         for k in range(last + 1):
@@ -292,9 +299,10 @@ class _Subordinated:
             left = float(exactly[k + 1 :].sum()) if k % 16 == 15 else math.inf
             if left < math.inf and k < last:
                 later = float(beyond[k + 1 :].sum())
-                if (
-                    float(np.abs(y - x).sum(axis=1).max(initial=0.0)) * (last - k)
-                    <= STEADY_TOLERANCE * size
+                if float(np.abs(y - x).sum(axis=1).max(initial=0.0)) * (
+                    last - k
+                ) <= STEADY_TOLERANCE * size and np.allclose(
+                    x, y, rtol=1e-6 / (last - k), atol=TAIL
                 ):
                     return ends + left * y, (work + later * y) / self.q
             x = y
@@ -323,7 +331,7 @@ class _Subordinated:
     def _by_kernel(self, x: Floats, ends: Floats, work: Floats) -> None:
         size = float(np.abs(x).sum())
         if size > 0:
-            exactly, beyond = self._weights()
+            exactly, beyond = self._weights(x)
             done = kernels.uniformise(
                 *self._transposed,
                 self.stay,

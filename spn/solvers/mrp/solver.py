@@ -12,6 +12,8 @@ from dataclasses import dataclass, replace
 from fractions import Fraction
 from itertools import chain
 
+import numpy as np
+
 from spn.core.errors import (
     AnalysisError,
     Diagnostic,
@@ -293,6 +295,15 @@ class _Solution:
         self.values.update(
             (p, _mean(process, p, steady_state.pi, steady_state.expiries)) for p in plain
         )
+        for p in plain:
+            expiring = (
+                np.abs(process.completing[p]) * steady_state.expiries.sum()
+                if p in process.completing
+                else 0.0
+            )
+            self.others.bounds[p] = queries.bound_error(
+                np.abs(process.flowing[p]) + expiring, steady_state.absolute_error
+            )
         self.values.update((q, _quantile(process, steady_state, q)) for q in steady)
         self.others.residual = max(self.others.residual, steady_state.residual)
         self.others.converged = steady_state.converged
@@ -364,6 +375,7 @@ class _Solution:
             results.residual = max(results.residual, mean.solved.residual)
             results.converged = results.converged and mean.solved.converged
             results.methods.append("first passage")
+            results.bounds.update((q, mean.error) for q in group if q.within is None)
             steady_state = mean.solved
             if mean.probability < 1:
                 results.notes.append(queries.unreachable_note(group[0], mean.probability))
@@ -374,8 +386,10 @@ class _Solution:
         return value(body, self.model.net, self.values)
 
     def error(self, m: Measure) -> float | None:
-        """Return the estimated error of a transient measure, or None for other measures."""
-        return queries.propagate_error(m, self.model.net, self.values, self.errors)
+        """Return the estimated error of a transient or tiny measure, and None for others."""
+        return queries.propagate_error(
+            m, self.model.net, self.values, self.errors, self.others.bounds
+        )
 
     def classes(self) -> tuple[RecurrentClass, ...]:
         if (

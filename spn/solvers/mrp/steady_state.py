@@ -54,6 +54,7 @@ class SteadyState:
     classes: tuple[RegenerativeClass, ...]
     residual: float
     error: float
+    absolute_error: float  # of any probability; 0 if all have a small relative error
     cut: float
     converged: bool
     method: str
@@ -203,6 +204,7 @@ def _combine(
         classes=tuple(classes),
         residual=residual,
         error=solution.error + r.cut,
+        absolute_error=solution.absolute_error + r.cut,
         cut=r.cut,
         converged=solution.converged and residual <= tolerance and r.cut <= tolerance,
         method=f"embedded chain, {solution.method}",
@@ -273,6 +275,7 @@ def _solve_implicit(r: Renewal, tolerance: float) -> SteadyState:
         classes=tuple(classes),
         residual=residual,
         error=error + r.cut,
+        absolute_error=error + r.cut,
         cut=r.cut,
         converged=bool(residual <= tolerance and error <= tolerance and r.cut <= tolerance),
         method=f"embedded chain applied {products} times, GMRES preconditioned by exponential "

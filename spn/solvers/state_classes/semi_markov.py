@@ -225,7 +225,7 @@ class _Solution:
 
     def error_of(self, m: Measure) -> float | None:
         """Return the estimated error of a transient measure, or None for other measures."""
-        return queries.propagate_error(m, self.model.net, self.values, self.errors)
+        return queries.propagate_error(m, self.model.net, self.values, self.errors, {})
 
     def classes(self) -> tuple[RecurrentClass, ...]:
         if self.steady_state is None or self.process is None:

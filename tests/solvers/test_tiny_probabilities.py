@@ -1,0 +1,88 @@
+"""An exact method gets a tiny probability right to its displayed digits, or states its error."""
+
+from __future__ import annotations
+
+import math
+
+import pytest
+
+import spn
+
+TIMEOUT = """units none  place s = 1, ok, bad  measure mttf = E(time until #bad == 1)
+    timed work : s -> ok ~ exp(mean = 1)  timed again : ok -> s ~ exp(mean = 1)
+    timed timeout : s -> bad ~ """
+DECAY = "units none  place a = 1, b  timed t : a -> b ~ exp(rate = 1)  measure x = "
+
+
+@pytest.mark.parametrize("n", [3, 5, 7])
+@pytest.mark.parametrize("rebuild", ["det(1)", "uniform(0, 2)"])
+def test_mean_time_to_data_loss(n: int, rebuild: str) -> None:
+    """All other disks must fail within one rebuild X, which has probability E[(rate X)^(n-1)]."""
+    text = f"""units none  place up = {n}, down  measure mttdl = E(time until #down == {n})
+        timed fail : up -> down ~ exp(rate = 1e-8) servers inf
+        timed rebuild : down -> up ~ {rebuild}"""
+    moment = 1 if rebuild == "det(1)" else 2 ** (n - 1) / n
+    result = spn.solve(spn.parse(text), method="mrp")
+    assert result["mttdl"] == pytest.approx(1e8**n / (n * moment), rel=1e-5)
+
+
+@pytest.mark.parametrize(
+    ("timeout", "probability"),
+    [
+        ("det(40)", math.exp(-40)),
+        ("det(200)", math.exp(-200)),
+        ("uniform(40, 41)", math.exp(-40) - math.exp(-41)),
+        ("gamma(mean = 50, cv = 0.07)", (1 + 50 * 0.07**2) ** (-1 / 0.07**2)),
+    ],
+)
+def test_mean_time_to_an_improbable_timeout(timeout: str, probability: float) -> None:
+    """The probability is the Laplace transform of the timeout, and each attempt takes 2."""
+    mttf = spn.solve(spn.parse(TIMEOUT + timeout), method="mrp").measures["mttf"]
+    assert mttf.value == pytest.approx(2 / probability, rel=1e-6) and mttf.error is None
+
+
+def test_probability_beyond_the_truncation_has_an_error() -> None:
+    mttf = spn.solve(spn.parse(TIMEOUT + "det(300)"), method="mrp").measures["mttf"]
+    assert mttf.low < 2 * math.exp(300) < mttf.high
+
+
+@pytest.mark.parametrize(
+    ("measure", "expected"),
+    [
+        ("P(#a == 1) at 40", math.exp(-40)),
+        ("P(#a == 1) at 200", math.exp(-200)),
+        ("P(#b == 1) at 1e-30", 1e-30),
+    ],
+)
+def test_transient_probability(measure: str, expected: float) -> None:
+    result = spn.solve(spn.parse(DECAY + measure), method="ctmc")
+    assert result["x"] == pytest.approx(expected, rel=1e-9, abs=0)
+
+
+@pytest.mark.parametrize("time", [30, 40])
+def test_cancellation_is_shown_as_an_error(time: int) -> None:
+    x = spn.solve(spn.parse(DECAY + f"P(time until #b == 1 > {time})")).measures["x"]
+    assert x.low < math.exp(-time) < x.high and "±" in str(x) and not str(x).startswith("-")
+
+
+@pytest.mark.parametrize("solver", ["auto", "idr"])
+def test_corner_of_a_large_chain(solver: str) -> None:
+    """Three independent M/M/1/12 queues at load 0.1 are all full."""
+    text = """units none  measure x = P(sum(#free[i] for i in 1..3) == 0)
+        for i in 1..3 {
+            place q[i], free[i] = 12
+            timed arrive[i] : free[i] -> q[i] ~ exp(rate = i / 10)
+            timed serve[i] : q[i] -> free[i] ~ exp(rate = i)
+        }"""
+    x = spn.solve(spn.parse(text), method="ctmc", solver=solver).measures["x"]
+    assert x.low * (1 - 1e-9) <= 0.9e-12**3 <= x.high * (1 + 1e-9)
+    assert (x.error is None) == (solver == "auto")
+
+
+def test_mean_time_to_an_overflow_of_a_long_queue() -> None:
+    """From k, the next level takes (r^(k+1) - 1) / (0.9 (r - 1)) on average, where r = 1 / 0.9."""
+    text = """units none  place q  measure x = E(time until #q == 700)
+        timed arrive : -> q ~ exp(rate = 0.9)  timed serve : q -> ~ exp(rate = 1)"""
+    result = spn.solve(spn.parse(text), method="ctmc")
+    assert result.converged
+    assert result["x"] == pytest.approx(sum(10 * (0.9 ** -(k + 1) - 1) for k in range(700)))
