@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from spn.core.display import NotebookDisplay
-from spn.core.distributions.arithmetic import CellMean
+from spn.core.distributions.last_arrivals import CellMean
 from spn.core.distributions.leaves import leaves
 from spn.core.errors import AnalysisError, Diagnostic, ModelError, make_error
 from spn.core.expr.dimensions import NUMBER, RATE, Dimension, base_unit
@@ -266,7 +266,7 @@ def tabulation_notes(model: Model) -> list[str]:
             tables = (leaf.distribution.atoms() for leaf in leaves(t.distribution))
             if any(table and isinstance(table[0][0], CellMean) for table in tables):
                 return [
-                    f"{', '.join(affected)}: the delay of {t.name} is tabulated (total, maximum or "
-                    "shared), so probabilities may be off by a few percent, and more in the tails"
+                    f"{', '.join(affected)}: the delay of {t.name} is tabulated (a maximum of "
+                    "staggered work), so probabilities may be off by a few percent, and more in the tails"
                 ]
     return []

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any, TextIO
 
 from spn.core import resources
+from spn.core.distributions.arithmetic import Combination
 from spn.core.distributions.base import SAMPLES_PER_MEMBER, Distribution, largest_supported_group
 from spn.core.distributions.empirical import Empirical
 from spn.core.distributions.joint import Column
@@ -324,9 +325,13 @@ def _count_measured_clocks(model: Model) -> int:
     from spn.statespace.bounded_search import max_concurrent_clocks
 
     def is_measured(distribution: Distribution) -> bool:
+        if isinstance(distribution, Column):
+            return is_measured(distribution.marginal)
+        if isinstance(distribution, Combination):
+            return any(is_measured(part) for _, part in distribution.terms)
         return (
             distribution.sample_size > 0
-            or isinstance(distribution, Empirical | Column)
+            or isinstance(distribution, Empirical)
             or any(is_measured(part) for *_, part in distribution.components() or ())
         )
 

@@ -75,8 +75,12 @@ def draw_work(sim: pointer[Simulation], t: Index) -> double:
             index += 1
     leaf = sim.net.leaves + index
     parameters = sim.net.parameters + leaf.parameters.begin
-    if leaf.sampler == Sampler.COLUMN:
-        value = parameters[current_row(sim, leaf)]
+    if leaf.joint >= 0:
+        leaf = update_joint(sim, leaf)
+        joint = sim.joints + leaf.joint
+        value = joint.value
+        if leaf.sampler == Sampler.COLUMN:
+            value = parameters[cast(Index, joint.level * span_size(leaf.parameters))]
     elif sim.tapes != NULL and leaf.sampler != Sampler.DETERMINISTIC:
         value = read_tape(sim, t, index)
     else:
@@ -93,15 +97,31 @@ def draw_work(sim: pointer[Simulation], t: Index) -> double:
 @cfunc
 @nogil
 @exceptval(check=False)
-def current_row(sim: pointer[Simulation], leaf: pointer[Leaf]) -> Index:
-    """Return the row of a joint distribution, drawing a new one if this column has used it."""
+def update_joint(sim: pointer[Simulation], leaf: pointer[Leaf]) -> pointer[Leaf]:
+    """Draw a new row if this column has used the current one, and return the leaf that applies.
+
+    The components of a shared draw are adjacent leaves. Their parameters begin with the interval of
+    levels that selects them.
+    """
     joint = sim.joints + leaf.joint
-    if sim.column_draws[leaf.column] == joint.draws:
-        stream = select_stream(sim, 2 * sim.net.size.transitions + leaf.joint)
-        joint.row = random_index(stream, span_size(leaf.parameters))
+    stream = select_stream(sim, 2 * sim.net.size.transitions + leaf.joint)
+    used: bint = sim.column_draws[leaf.column] == joint.draws
+    if used:
+        joint.level = random_uniform(stream)
         joint.draws += 1
     sim.column_draws[leaf.column] = joint.draws
-    return joint.row
+    if leaf.sampler == Sampler.COLUMN:
+        return leaf
+    while joint.level < sim.net.parameters[leaf.parameters.begin]:
+        leaf -= 1
+    while joint.level >= sim.net.parameters[leaf.parameters.begin + 1]:
+        leaf += 1
+    if used:
+        parameters = sim.net.parameters + leaf.parameters.begin + 2
+        joint.value = random_variate(
+            stream, leaf.sampler, parameters, span_size(leaf.parameters) - 2
+        )
+    return leaf
 
 
 @cfunc

@@ -192,6 +192,11 @@ def random_general(
         return random_phase_type(stream, cast(Index, p[0]), p + 1)
     elif sampler == Sampler.EMPIRICAL:
         return p[half + bisect_right(p, half, random_uniform(stream))]
+    elif sampler == Sampler.HISTOGRAM:
+        u = random_uniform(stream)
+        level: pointer[double] = p + bisect_right(p, half, u) - 1
+        fraction = (u - level[0]) / (level[1] - level[0])
+        return level[half] + (level[half + 1] - level[half]) * fraction
     elif sampler == Sampler.HYPEREXPONENTIAL:
         branch = bisect_right(p, half, random_uniform(stream))
         return random_exponential(stream) / p[half + branch]

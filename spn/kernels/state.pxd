@@ -73,7 +73,8 @@ cdef struct GroupState:
     Instant tied_at  # their attained work
 
 cdef struct JointState:
-    Index row
+    double level  # the uniform variate that selects a row, or a component of a shared draw
+    double value  # of a shared draw
     int64_t draws
 
 cdef struct Watcher:

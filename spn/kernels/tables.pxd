@@ -16,6 +16,7 @@ cpdef enum Op:
 cpdef enum Sampler:
     DETERMINISTIC, EXPONENTIAL, UNIFORM, GAMMA, HYPEREXPONENTIAL, HYPOEXPONENTIAL, COXIAN
     PHASE_TYPE, WEIBULL, LOGNORMAL, PARETO, NORMAL, TRIANGULAR, BETA, EMPIRICAL, ERLANG, COLUMN
+    HISTOGRAM
 
 cpdef enum ArcType:  # in the order of evaluation
     INPUT, TEST, INHIBITOR, FLUSH, OUTPUT
@@ -61,7 +62,7 @@ cdef struct Leaf:  # the mixture component shift + scale * X
     int sampler
     bint discrete  # its values are whole ticks
     Span parameters
-    int joint  # for Sampler.COLUMN: the joint distribution, and a net-wide column number
+    int joint  # the joint distribution or shared draw, if any, and a net-wide column number
     int column
     double scale
     double shift

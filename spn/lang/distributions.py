@@ -25,8 +25,9 @@ from spn.core.distributions.families import (
     Shifted,
 )
 from spn.core.distributions.family import Argument, Family, Form, Parameter, Role, Shape
-from spn.core.distributions.joint import Column, columns_of
+from spn.core.distributions.joint import Column, SharedDraw, columns_of
 from spn.core.distributions.joint import joint as joint_distributions
+from spn.core.distributions.last_arrivals import last_arrivals
 from spn.core.errors import Diagnostic, Severity, SpnError, closest_match
 from spn.core.expr.dimensions import DATA, NUMBER, TIME, Dimension
 from spn.core.expr.nodes import Exact, Node, Number
@@ -43,7 +44,7 @@ T = TypeVar("T")
 DISTRIBUTIONS = (*FAMILIES, *COMBINATORS)
 MAX_PARTS = 10_000  # components of a flattened mixture
 MAX_NESTING = 40
-MAX_DRAWS = 10**7  # in a sum or maximum; tails are resolved down to 1e-9
+MAX_DRAWS = 10**7  # in a sum or maximum
 _USAGE = {
     "mix": "probabilities and distributions: mix(0.9: d1, 0.1: d2)",
     "total": "counts and distributions: total(4: d1, 1: d2)",
@@ -425,11 +426,6 @@ def _build_cached(family: str, /, **arguments: Argument) -> Distribution:
     return build_distribution(FAMILIES[family], arguments)
 
 
-@lru_cache(maxsize=16)
-def _shared_column(distribution: Distribution) -> Column:
-    return Column(row="", column="", values=arithmetic.equally_likely_values(distribution))
-
-
 @dataclass(slots=True)
 class Distributions:
     """Builder of checked distributions, which records declarations, fits and warnings."""
@@ -443,8 +439,8 @@ class Distributions:
     warnings: list[Diagnostic] = field(default_factory=list)
     # Joint tables by row name.
     tables: dict[str, Mapping[str, Column]] = field(default_factory=dict)
-    # Shared draws: tables with one column, all of the same values, for each use of the name.
-    draws: dict[str, tuple[Column, Iterator[int]]] = field(default_factory=dict)
+    # Shared draws, and the numbers that tell their uses apart.
+    draws: dict[str, tuple[Distribution, Iterator[int]]] = field(default_factory=dict)
     _built: dict[int, tuple[ast.Expr, Distribution]] = field(default_factory=dict)
     _scaled: dict[tuple[int, Exact], Distribution] = field(default_factory=dict)
     _read_tables: dict[int, tuple[ast.Call, Mapping[str, Column]]] = field(default_factory=dict)
@@ -470,8 +466,8 @@ class Distributions:
         if isinstance(node, ast.Name) and node.path:
             return self._column(node, what)
         if isinstance(node, ast.Name) and node.text in self.draws:
-            column, uses = self.draws[node.text]
-            return column.of(node.text, f"use{next(uses)}")
+            marginal, uses = self.draws[node.text]
+            return SharedDraw(row=node.text, column=f"use{next(uses)}", marginal=marginal)
         if isinstance(node, ast.Name) and node.text in self.declared:
             return self.declared[node.text]
         if not isinstance(node, ast.Call) or node.function.text not in DISTRIBUTIONS:
@@ -495,12 +491,10 @@ class Distributions:
             }
         elif override is None and isinstance(node, ast.Call) and node.function.text == "shared":
             distribution = self._independent(node.arguments[0].value, quoted(name))
-            column = self._try_build(node, lambda: _shared_column(distribution))
-            self._note_lost_tail(node, distribution)
-            if len(column.values) == 1:
+            if arithmetic.constant_value(distribution) is not None:
                 self.declared[name] = distribution
             else:
-                self.draws[name] = column, itertools.count(1)
+                self.draws[name] = distribution, itertools.count(1)
         else:
             self.sizes[name] = self.size(node)
             self.declared[name] = override or self.build(node, quoted(name))
@@ -611,7 +605,6 @@ class Distributions:
                     self._independent(arguments[0].value, what),
                     self._count(arguments[1].value),
                 )
-                self._note_lost_tail(node, *([part] if n > 1 or arguments[2:] else []))
                 if arguments[2:]:
                     return self._try_build(node, lambda: self._last_arrival(part, n, node, what))
                 return self._try_build(node, lambda: arithmetic.maximum(part, n))
@@ -621,9 +614,7 @@ class Distributions:
                     for a in arguments
                     if a.weight
                 )
-                result = self._try_build(node, lambda: arithmetic.total(terms))
-                self._note_lost_tail(node, *(d for n, d in terms if n and d != result))
-                return result
+                return self._try_build(node, lambda: arithmetic.total(terms))
             case "shared":
                 message = "shared(…) needs a name of its own"
                 self.report.error("E0416", message, node.span, help="write dist x = shared(…)")
@@ -638,17 +629,15 @@ class Distributions:
         """Build ``maximum(work, n, start, draw, f[, g])``, a column in the row of a shared draw."""
         start, name, *ends = (a.value for a in node.arguments[2:])
         draw = self.build(name, what)
-        if (
-            not isinstance(draw, Column)
-            or draw.row not in self.draws
-            or len(draw.values) != arithmetic.EQUAL_CELLS
-        ):
-            raise ValueError("the fourth argument of maximum must name a continuous shared(…) draw")
+        if not isinstance(draw, SharedDraw):
+            raise ValueError("the fourth argument of maximum must name a random shared(…) draw")
         fractions = tuple(self._number(end, "a fraction of maximum(…)") for end in ends)
-        values = arithmetic.last_arrivals(work, n, self._independent(start, what), fractions)
+        offset = self._independent(start, what)
+        values = last_arrivals(work, n, offset, fractions)
+        self._note_lost_tail(node, work, offset)
         if len(set(values)) == 1:
             return build_distribution(FAMILIES["det"], {"value": values[0]})
-        return Column(row=draw.row, column=draw.column, values=values)
+        return Column(row=f"{draw.row}.maximum", column=draw.column, values=values)
 
     def _independent(self, node: ast.Expr, what: str) -> Distribution:
         """Build a distribution that must not be correlated with any other."""
@@ -681,7 +670,7 @@ class Distributions:
         self.warnings += [
             Diagnostic(
                 code="W0404",
-                message=f"{part.describe()} has an infinite variance, but {node.function.text}(…) "
+                message=f"{part.describe()} has an infinite variance, but this form of maximum(…) "
                 "cuts off its tail: waiting times and confidence intervals may be far too small",
                 span=node.span,
                 severity=Severity.WARNING,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from functools import singledispatch
 
+from spn.core.distributions.arithmetic import Maximum, Total
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.families import (
     Deterministic,
@@ -14,6 +15,7 @@ from spn.core.distributions.families import (
     Scaled,
     Shifted,
 )
+from spn.core.distributions.joint import SharedDraw
 from spn.core.expr import nodes
 from spn.core.expr.dimensions import NUMBER
 from spn.core.expr.nodes import ONE, Exact
@@ -35,7 +37,7 @@ def net_text(net: Net) -> str:
     Loading the text gives an equal net if every transition lists its output arcs last.
     """
     statements: list[ast.Statement] = [ast.UnitsNone(span=_SPAN)]
-    statements += [_table(row) for row in rows(net)]
+    statements += [statement for row in rows(net) for statement in _declare_row(row)]
     statements += [_link(link) for link in net.links]
     statements += [_place(p) for p in net.places]
     statements += [_transition(t) for t in net.transitions]
@@ -48,6 +50,18 @@ def _name(text: str) -> ast.Name:
 
 def _value(value: Exact) -> ast.Expr:
     return ast.Value(value, NUMBER, _SPAN)
+
+
+def _declare_row(row: JointDraw) -> list[ast.Dist]:
+    """Declare a joint table, or a shared draw and a name for each of its uses."""
+    if not isinstance(draw := row.columns[0], SharedDraw):
+        return [_table(row)]
+    shared = parse_constant(Source("distribution", f"shared({distribution_text(draw.marginal)})"))
+    uses = [(distribution_text(c).strip("`"), _name(row.name)) for c in row.columns]
+    return [
+        ast.Dist(name=_name(name), distribution=value, span=_SPAN)
+        for name, value in [(row.name, shared), *uses]
+    ]
 
 
 def _table(row: JointDraw) -> ast.Dist:
@@ -231,3 +245,19 @@ def _(distribution: Scaled) -> str:
 @distribution_text.register
 def _(distribution: Shifted) -> str:
     return f"shift({distribution_text(distribution.distribution)}, {decimal(distribution.by)})"
+
+
+@distribution_text.register
+def _(distribution: Maximum) -> str:
+    ((n, part),) = distribution.terms
+    return f"maximum({distribution_text(part)}, {n})"
+
+
+@distribution_text.register
+def _(distribution: Total) -> str:
+    return f"total({', '.join(f'{n}: {distribution_text(d)}' for n, d in distribution.terms)})"
+
+
+@distribution_text.register
+def _(distribution: SharedDraw) -> str:
+    return f"`{distribution.row} {distribution.column}`"

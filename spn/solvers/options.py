@@ -11,6 +11,7 @@ from spn.core.errors import AnalysisError, make_error
 from spn.core.model import Model, tabulation_notes
 from spn.core.result import Result
 from spn.solvers.methods import CHAIN_OPTIONS, METHODS
+from spn.solvers.simulation import Simulation
 
 # These prescribe how to compute. The others are targets and limits, which any method can meet.
 _PRESCRIPTIVE = (
@@ -78,5 +79,6 @@ def with_notes(result: Result, model: Model, options: Mapping[str, Any]) -> Resu
     ]
     if model.extrapolation is not None:
         notes.append(model.extrapolation.message)
-    notes += tabulation_notes(model)
+    if result.method != Simulation.name:  # the simulator adds them itself
+        notes += tabulation_notes(model)
     return replace(result, notes=tuple(dict.fromkeys((*result.notes, *notes)))) if notes else result

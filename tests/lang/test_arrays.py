@@ -133,7 +133,6 @@ def test_constants_equal_parameters(text):
         "total(det(1 s))",
         "shared(det(1 s))",
         "if(#p > 0, det(1 s), det(2 s))",
-        "maximum(pareto(alpha = 1, scale = 1 s), 2)",
         *(
             f"det(1 s) {more}"
             for more in (

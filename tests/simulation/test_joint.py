@@ -22,6 +22,7 @@ from spn.core.net.check import check
 from spn.core.net.model import Net, Place, Timed
 from spn.core.result import Estimate
 from spn.io.loading import parse
+from spn.lang.netfile import net_text
 from spn.simulation import simulate
 from spn.simulation.common_random_numbers import (
     choice_words,
@@ -276,3 +277,30 @@ def test_rows_of_two_tables_under_one_name_are_an_error() -> None:
         joint("w", {"x": [1], "y": [1, 2]})
     with pytest.raises(ValueError, match="at least one column"):
         joint("w", {})
+
+
+SHARED = """units none  dist x = shared({})  place a0 = 1, b0, c0
+    timed f0 : a0 -> b0 ~ x
+    timed g0 : b0 -> c0 ~ mix(0.5: scale(x, 2), 0.5: shift(x, 1))
+    timed h0 : c0 -> a0 ~ x"""
+
+
+@pytest.mark.parametrize(
+    "delay",
+    [
+        "lognormal(mean = 1, cv = 2)",
+        "empirical([1, 2, 5], weights = [5, 2, 1])",
+        "maximum(total(2: uniform(0, 1)), 3)",
+        "mix(0.3: det(0.1), 0.3: scale(exp(mean = 1), 2), 0.4: shift(weibull(mean = 1, cv = 2), 1))",
+    ],
+)
+def test_uses_of_a_shared_draw_get_one_sample(delay: str) -> None:
+    net = parse(SHARED.format(delay)).net
+    fast, slow = (firing_times(engine, 3000) for engine in engines(net, 3))
+    assert fast.tolist() == slow.tolist()
+    first, second, third = np.diff(fast, prepend=0.0).reshape(-1, 3).T
+    assert third == pytest.approx(first, abs=1e-9)
+    assert (np.isclose(second, 2 * first) | np.isclose(second, first + 1)).all()
+    marginal = net.transitions[0].distribution
+    assert abs(first.mean() - marginal.mean()) < FAR * math.sqrt(marginal.variance() / len(first))
+    assert parse(net_text(net)).net == net

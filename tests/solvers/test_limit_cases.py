@@ -165,43 +165,61 @@ def test_state_classes_reject_distant_time_scales() -> None:
         spn.solve(model, "state-classes")
 
 
-@pytest.mark.parametrize(
-    ("delay", "alpha", "warns"),
-    [
-        ("shared({})", 1.9, True),
-        ("maximum({}, 4)", 1.9, True),
-        ("total(2: {})", 1.9, True),
-        ("maximum({}, 1)", 1.9, False),
-        ("total(1: {})", 1.9, False),
-        ("shared({})", 2.5, False),
-    ],
-)
-def test_tabulating_an_infinite_variance_warns(delay: str, alpha: float, warns: bool) -> None:
-    work = delay.format(f"pareto(alpha = {alpha}, scale = 1 s)")
-    model = spn.parse(f"dist work = {work} place a = 1 timed t : a -> a ~ work")
-    assert any(w.code == "W0404" for w in model.warnings) == warns
+RACE = """units none  place a = 1  dist delay = {}
+    timed work : a -> a ~ delay resets timeout
+    timed timeout : a -> a ~ det({}) resets work
+    measure late = throughput(timeout) / (throughput(timeout) + throughput(work))"""
 
 
 @pytest.mark.parametrize(
-    ("measure", "expected", "tolerance", "noted"),
+    ("delay", "timeout", "expected"),
     [
-        ("P(time until #b == 1 <= 2.5 s)", (1 - math.exp(-2.5)) ** 8, 0.03, True),
-        ("E(time until #b == 1)", sum(1 / k for k in range(1, 9)), 1e-4, False),
+        ("maximum(exp(mean = 1), 8)", 15, 1 - (1 - math.exp(-15)) ** 8),
+        ("total(3: uniform(0, 1))", 2.98, 0.02**3 / 6),
+        ("shared(exp(mean = 1))", 13, math.exp(-13)),
     ],
 )
-def test_probabilities_of_a_tabulated_delay_get_a_note(
-    measure: str, expected: float, tolerance: float, noted: bool
+def test_timeout_in_the_far_tail(delay: str, timeout: float, expected: float) -> None:
+    result = spn.solve(spn.parse(RACE.format(delay, timeout)), "state-classes")
+    assert result["late"] == pytest.approx(expected, rel=1e-4)
+    assert not result.notes
+
+
+@pytest.mark.parametrize(
+    ("delay", "timeout", "expected"),
+    [
+        ("maximum(exp(mean = 1), 8)", 3, 1 - (1 - math.exp(-3)) ** 8),
+        # The atom ties with the timeout, and wins half of the ties.
+        ("shared(mix(0.5: det(0.3), 0.5: exp(mean = 1)))", 0.3, 0.25 + 0.5 * math.exp(-0.3)),
+        ("total(3: mix(0.5: det(0.1), 0.5: uniform(1, 2)))", 0.3, 15 / 16),
+    ],
+)
+def test_simulated_timeout(delay: str, timeout: float, expected: float) -> None:
+    """The tolerance is two 95 % half-widths, so the false-alarm probability is 1e-4."""
+    model = spn.parse(RACE.format(delay, timeout))
+    result = spn.solve(model, "simulate", seed=1, precision=0.005, n_jobs=1)
+    assert result["late"] == pytest.approx(expected, rel=0.01)
+
+
+@pytest.mark.parametrize("delay", ["shared({})", "maximum({}, 2)", "total(2: {})"])
+def test_infinite_variance_of_a_combined_delay_is_reported(delay: str) -> None:
+    model = spn.parse(f"""units none  dist work = {delay.format("pareto(alpha = 1.9, scale = 1)")}
+        place queue  measure length = E(#queue)
+        timed arrive : -> queue ~ exp(rate = 0.1)
+        timed serve : queue -> ~ work servers 1""")
+    result = spn.solve(model, seed=1, n_jobs=1)
+    assert not result.converged
+    assert any("infinite variance" in note for note in result.notes)
+
+
+@pytest.mark.parametrize(
+    ("method", "alpha", "codes"), [("simulate", 1.9, ["W0404"]), ("state-classes", 2.5, [])]
+)
+def test_staggered_maximum_is_reported_as_a_table(
+    method: str, alpha: float, codes: list[str]
 ) -> None:
-    text = "place a = 1, b timed t : a -> b ~ maximum(exp(mean = 1 s), 8) measure x = "
-    result = spn.solve(spn.parse(text + measure))
-    assert result["x"] == pytest.approx(expected, rel=tolerance)
-    assert any("is tabulated" in note for note in result.notes) == noted
-
-
-@pytest.mark.parametrize("method", ["auto", "simulate"])
-def test_a_race_with_a_tabulated_delay_is_reported(method: str) -> None:
-    model = spn.parse("""units none  place a = 1  measure timeouts = throughput(timeout)
-        timed work : a -> a ~ maximum(exp(mean = 1), 8) resets timeout
-        timed timeout : a -> a ~ det(3) resets work""")
-    notes = spn.solve(model, method, seed=1, precision=0.1).notes
+    delay = f"maximum(pareto(alpha = {alpha}, scale = 1), 8, exp(mean = 1), row, 0.5)"
+    model = spn.parse("dist row = shared(uniform(0, 1)) " + RACE.format(delay, 3))
+    assert [w.code for w in model.warnings] == codes
+    notes = spn.solve(model, method, **({"seed": 1} if method == "simulate" else {})).notes
     assert sum("work is tabulated" in note for note in notes) == 1

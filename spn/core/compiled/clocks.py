@@ -7,11 +7,11 @@ from collections.abc import Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass
 from fractions import Fraction
 
-from spn.core.distributions.arithmetic import CellMean
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.family import cumulative
 from spn.core.distributions.joint import Column
+from spn.core.distributions.last_arrivals import CellMean
 from spn.core.distributions.leaves import Leaf, leaves
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import ONE, Exact, Node, constant, exact
@@ -248,7 +248,7 @@ def _leaf_denominator(
     if (atoms := leaf.distribution.atoms()) and isinstance(atoms[0][0], CellMean):
         return None
     key = (
-        (id(leaf.distribution.values), leaf.scale, leaf.shift, factor)
+        (id(leaf.distribution.marginal), leaf.scale, leaf.shift, factor)
         if isinstance(leaf.distribution, Column)
         else None
     )

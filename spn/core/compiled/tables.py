@@ -18,9 +18,10 @@ from spn.core.compiled.dependency import (
     token_changes,
 )
 from spn.core.compiled.program import Programs
-from spn.core.distributions.joint import Column
+from spn.core.distributions.base import Distribution
+from spn.core.distributions.joint import Column, SharedDraw
 from spn.core.expr.evaluate import fold
-from spn.core.expr.nodes import ONE, Node, constant
+from spn.core.expr.nodes import ONE, Exact, Node, constant
 from spn.core.measure import FiringRate, LinkRate, Reward, RunningClocks, TimeAverage
 from spn.core.net.model import (
     INFINITE,
@@ -59,6 +60,16 @@ def _append(table: list[Any], rows: Iterable[Any]) -> Record:
     return {"begin": begin, "end": len(table)} if len(table) > begin else EMPTY
 
 
+def _encode(distribution: Distribution) -> tuple[int, Sequence[Exact]]:
+    """Return the sampler of a leaf and its parameters."""
+    if isinstance(distribution, SharedDraw):
+        sampler, parameters = distribution.encoded()
+        return sampler, distribution.interval + parameters
+    if isinstance(distribution, Column):
+        return Sampler.COLUMN, distribution.values
+    return distribution.encoded()
+
+
 class Tables:
     """The public attributes are the fields of the C struct ``Net``, as lists and dicts."""
 
@@ -85,7 +96,7 @@ class Tables:
         self._capacities = {p.name: p.capacity for p in net.places if p.capacity is not None}
         self._programs = Programs(self._places)
         self._columns: dict[tuple[str, str], int] = {}
-        self._samplers: dict[int, tuple[int, Record]] = {}  # by id of a distribution or a column
+        self._samplers: dict[object, tuple[int, Record]] = {}  # by id of a distribution or a column
         self._changes = [token_changes(t) for t in net.transitions]
         self._conditions = [
             constant_conditions(t, changes, self._capacities)
@@ -179,18 +190,17 @@ class Tables:
 
     def _leaf(self, row: LeafRow) -> Record:
         distribution = row.leaf.distribution
-        key, joint, column = id(distribution), -1, -1
+        key: object = id(distribution)
+        joint = column = -1
         if isinstance(distribution, Column):
             key, joint = id(distribution.values), self._clockwork.joint[distribution.row]
+            if isinstance(distribution, SharedDraw):
+                key = id(distribution.marginal), distribution.interval
             column = self._columns.setdefault(
                 (distribution.row, distribution.column), len(self._columns)
             )
         if key not in self._samplers:
-            sampler, values = (
-                (Sampler.COLUMN, distribution.values)
-                if isinstance(distribution, Column)
-                else distribution.encoded()
-            )
+            sampler, values = _encode(distribution)
             self._samplers[key] = sampler, _append(self.parameters, map(float, values))
         return {
             "sampler": self._samplers[key][0],

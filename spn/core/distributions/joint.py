@@ -7,18 +7,21 @@ joint distribution (Efron, Annals of Statistics 7, 1979, doi:10.1214/aos/1176344
 A named *row*, typically one per worker, is a cursor into the table. Sampling a column returns its
 value at the cursor. The cursor moves to a uniformly chosen row on first use and whenever a column
 is requested again. :mod:`spn.simulation` implements this rule. The methods of :class:`Column`
-describe the marginal distribution only.
+describe the marginal distribution only. A :class:`SharedDraw` follows the same rule, but its row is
+one sample from any distribution.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from itertools import pairwise
 from typing import ClassVar
 
 from spn.core.distributions.base import Distribution, Floats, Style
 from spn.core.distributions.empirical import Empirical
-from spn.core.distributions.family import assign, not_negative
+from spn.core.distributions.family import assign, cumulative, not_negative
+from spn.core.distributions.leaves import leaves
 from spn.core.distributions.random import Source
 from spn.core.expr.nodes import Exact
 
@@ -34,7 +37,7 @@ class Column(Distribution):
     row: str
     column: str
     values: tuple[Exact, ...] = field(hash=False)
-    marginal: Empirical = field(init=False, repr=False, compare=False)
+    marginal: Distribution = field(init=False, repr=False, compare=False)
     family: ClassVar[str] = "joint"
 
     def __post_init__(self) -> None:
@@ -58,7 +61,7 @@ class Column(Distribution):
     def draw(self, rng: Source) -> float:
         return self.marginal.draw(rng)
 
-    def atoms(self) -> tuple[tuple[Exact, float], ...]:
+    def atoms(self) -> tuple[tuple[Exact, float], ...] | None:
         return self.marginal.atoms()
 
     def encoded(self) -> tuple[int, tuple[float, ...]]:
@@ -71,6 +74,36 @@ class Column(Distribution):
     def of(self, row: str, column: str = "") -> Column:
         """Return the same values bound to another cursor, optionally under another name."""
         return _rebind(self, row, column or self.column)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SharedDraw(Column):
+    """One use of a sample from ``marginal`` that all columns of ``row`` have in common.
+
+    A mixture has one leaf per component. The row then also holds a uniform variate, which selects
+    the leaf whose half-open ``interval`` contains it.
+    """
+
+    marginal: Distribution = field(hash=False)
+    interval: tuple[float, float] = (0.0, 1.0)
+    values: tuple[Exact, ...] = field(default=(), hash=False)
+    family: ClassVar[str] = "shared"
+
+    def __post_init__(self) -> None:
+        assign(self, sample_size=self.marginal.sample_size)
+
+    def components(self) -> tuple[tuple[float, Exact, Exact, Distribution], ...] | None:
+        if self.marginal.components() is None:
+            return None
+        parts = leaves(self.marginal)
+        intervals = pairwise((0.0, *cumulative([x.prob for x in parts])))
+        return tuple(
+            (x.prob, x.scale, x.shift, replace(self, marginal=x.distribution, interval=interval))
+            for x, interval in zip(parts, intervals, strict=True)
+        )
+
+    def spelling(self, style: Style) -> str:
+        return f"shared({self.marginal.spelling(style)})"
 
 
 def joint(row: str, columns: Mapping[str, Sequence[Exact]]) -> dict[str, Column]:

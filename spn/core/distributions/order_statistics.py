@@ -90,7 +90,7 @@ def expected_maximum(distributions: Sequence[tuple[Distribution, int]]) -> tuple
 
 
 def mean_of(
-    survival: Callable[[Floats], Floats], points: Floats, size: float
+    survival: Callable[[Floats], Floats], points: Floats, size: float, tolerance: float = TOLERANCE
 ) -> tuple[float, float]:
     """Integrate a survival function; return the mean and its estimated absolute error.
 
@@ -98,7 +98,7 @@ def mean_of(
     ``size`` is a rough lower bound on the mean. A heavy tail can make the result infinite.
     """
     points = np.append(points, doublings(survival, float(points[-1]), size))
-    total, error = integrate(lambda t: survival(t)[None, :], points)
+    total, error = integrate(lambda t: survival(t)[None, :], points, tolerance)
     rest, deviation = _power_tail(survival, float(points[-1]))
     mean = float(total[0]) + rest
     return mean, float(error[0]) + deviation + ROUNDING * mean if math.isfinite(mean) else 0.0

@@ -22,15 +22,15 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import astuple, dataclass, field
-from typing import TypeVar
+from typing import TypeVar, cast
 
 import numpy as np
 from numpy.typing import NDArray
 
 from spn.core.compiled import CompiledNet
-from spn.core.compiled.clocks import latency
-from spn.core.distributions.joint import Column
-from spn.core.distributions.leaves import Leaf, draw_leaf
+from spn.core.compiled.clocks import LeafRow, latency
+from spn.core.distributions.joint import Column, SharedDraw
+from spn.core.distributions.leaves import draw_leaf
 from spn.core.distributions.random import Random, Source, seeds_of
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import constant
@@ -92,7 +92,8 @@ class TransitionClocks:
 class CurrentRow:
     """The current row of a joint distribution and the columns already used from it."""
 
-    at: int | None = None
+    level: float = 0.0  # the uniform variate that selects the row
+    value: float = 0.0  # of a shared draw
     given: set[str] = field(default_factory=set)
 
 
@@ -227,7 +228,7 @@ class Trajectory:
             "running": [[astuple(c) for c in s.running] for s in self.stations.values()],
             "suspended": [[astuple(c) for c in s.suspended] for s in self.stations.values()],
             "paces": [{name: getattr(p, name) for name in PROGRESS} for p in self.speed_groups],
-            "rows": [(row.at, list(row.given)) for row in self.current.values()],
+            "rows": [(row.level, row.value, list(row.given)) for row in self.current.values()],
             "meter": self.meter.get_state(),
         }
         return Snapshot(kind(self), self.firings, {}, rest)
@@ -263,8 +264,8 @@ class Trajectory:
                     name,
                     _instant(saved[name]) if isinstance(saved[name], Sequence) else saved[name],
                 )
-        for row, (at, used) in zip(self.current.values(), rest["rows"], strict=True):
-            row.at, row.given = at, set(used)
+        for row, (level, value, used) in zip(self.current.values(), rest["rows"], strict=True):
+            row.level, row.value, row.given = level, value, set(used)
         self.meter.set_state(rest["meter"])
 
     def _sources(self) -> list[Source]:
@@ -546,32 +547,40 @@ class Trajectory:
         if len(rows) > 1:
             u = source.random()
             row = next(r for r in rows if u < r.upto)
-        return self._to_ticks(s, self._draw_leaf(row.leaf, source), discrete=row.discrete)
+        leaf = row.leaf
+        if not isinstance(leaf.distribution, Column):
+            return self._to_ticks(s, draw_leaf(leaf, source), discrete=row.discrete)
+        row, value = self._draw_column(leaf.distribution, row, rows)
+        work = float(row.leaf.shift) + float(row.leaf.scale) * value
+        return self._to_ticks(s, work, discrete=row.discrete)
 
     def _to_ticks(self, s: TransitionClocks, work: float, *, discrete: bool) -> float:
         ticks = work * s.factor * self.ticks
         scale = float(semantics.scale(self.rules, s.index, self.marking)) if s.scaled else 1.0
         return snap(round(ticks, 0) * scale) if discrete else ticks * scale
 
-    def _draw_leaf(self, leaf: Leaf, source: Source) -> float:
-        return (
-            self._draw_column(leaf, leaf.distribution)
-            if isinstance(leaf.distribution, Column)
-            else draw_leaf(leaf, source)
-        )
+    def _draw_column(
+        self, column: Column, leaf: LeafRow, leaves: Sequence[LeafRow]
+    ) -> tuple[LeafRow, float]:
+        """Read a column of the current row, drawing a new row first if that column was used.
 
-    def _draw_column(self, leaf: Leaf, column: Column) -> float:
-        """Read a column of the current row, drawing a new row first if that column was used."""
-        row, size = self.current[column.row], len(column.values)
-        if row.at is None or column.column in row.given:
-            row.at = (
-                int(self.row_streams.get(column.row, self.random).random() * size)
-                if size > 1
-                else 0
-            )
+        Return the leaf that applies, which a shared mixture selects among the adjacent ones, and
+        its value.
+        """
+        row, source = self.current[column.row], self.row_streams.get(column.row, self.random)
+        if used := not row.given or column.column in row.given:
+            row.level = source.random()
             row.given.clear()
         row.given.add(column.column)
-        return float(leaf.shift) + float(leaf.scale) * float(column.values[row.at])
+        if not isinstance(column, SharedDraw):
+            return leaf, float(column.values[int(row.level * len(column.values))])
+        index = leaves.index(leaf)
+        while not column.interval[0] <= row.level < column.interval[1]:
+            index += 1 if row.level >= column.interval[1] else -1
+            column = cast(SharedDraw, leaves[index].leaf.distribution)
+        if used:
+            row.value = column.draw(source)
+        return leaves[index], row.value
 
     # --- groups -----------------------------------------------------------------------------------
 

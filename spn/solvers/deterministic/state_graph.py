@@ -26,6 +26,7 @@ from spn.solvers.markov.longrun import long_run
 from spn.statespace.components import closed, members, strong_components
 from spn.statespace.space import compressed
 
+BRANCHES_PER_STATE = 20  # that cost as much; delays with many values give few but dense states
 GROWTH_CHECK_STATES = 2_000  # states explored before testing for unbounded growth
 MAX_WORK = 100_000  # products of an elimination in rational numbers
 
@@ -88,6 +89,7 @@ class _Search:
         self.steps, self.places = steps, places
         self.states = [first]
         self.number = {first: 0}
+        self.branches = 0
         self.after: list[Step] = []
         self.targets: list[tuple[int, ...]] = []
         self.gains: list[tuple[Mapping[int, int], ...]] = []
@@ -96,11 +98,12 @@ class _Search:
         """Continue the search up to a state limit. Return whether it is complete."""
         while len(self.after) < len(self.states):
             budget.check()
-            if len(self.states) > max_states:
+            if max(len(self.states), self.branches // BRANCHES_PER_STATE) > max_states:
                 return False
             at = len(self.after)
             step = self.steps.after(self.states[at])
             self.after.append(step)
+            self.branches += len(step.branches)
             self.targets.append(tuple(self._index(b.state) for b in step.branches))
             held = self.states[at].marking
             self.gains.append(

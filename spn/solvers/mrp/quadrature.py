@@ -9,6 +9,7 @@ from itertools import pairwise
 import numpy as np
 
 from spn.core import budget
+from spn.core.distributions.arithmetic import Combination
 from spn.core.distributions.base import Distribution, Floats
 from spn.core.distributions.families import (
     Beta,
@@ -25,6 +26,7 @@ from spn.core.distributions.families import (
     Uniform,
     Weibull,
 )
+from spn.core.distributions.joint import Column
 from spn.core.distributions.leaves import Leaf, leaves
 
 POINTS = (6, 9, 14, 20, 30)  # Gauss points of a panel, of coarser and finer rules
@@ -154,6 +156,10 @@ def _tail(distribution: Distribution) -> float:
             return math.inf if shape > 1 else 1 / scale if shape == 1 else 0.0
         case Gamma(scale=scale):
             return 1 / scale
+        case Combination(terms=terms):
+            return min(tail_decay_rate(part) for _, part in terms)
+        case Column(marginal=marginal):
+            return tail_decay_rate(marginal)
         case Lognormal() | Pareto():
             return 0.0
     chain = distribution.phase_type()
