@@ -11,11 +11,15 @@ from spn.cli.codes import exit_code
 from spn.cli.command import AnalysisCommand, Checkpoint, Horizon, ModelFile, PreciseFor, option
 from spn.cli.terminal import print_blocks, print_json, print_note, status
 from spn.core import budget
+from spn.core.errors import AnalysisError, make_error
 from spn.core.formatting import count, number
+from spn.core.keywords import UnknownOptionError
 from spn.core.table import Align, Column, Table
 
 if TYPE_CHECKING:
     from spn.core.model import Model
+
+SPLITTING_OPTIONS = {"splitting", "levels"}
 
 
 @dataclass(kw_only=True)
@@ -56,6 +60,21 @@ class Simulate(AnalysisCommand):
         """Never end the process by force, because a file may be half written."""
 
     def analyse(self, options: dict[str, Any]) -> int:
+        given = set(options)
+        try:
+            return self._simulate(options)
+        except UnknownOptionError as error:  # each kind of simulation has options of its own
+            if self.trajectory or self.histogram:
+                kind = "with --path" if self.trajectory else "with --histogram"
+            elif given & SPLITTING_OPTIONS:
+                kind = "with rare-event splitting"
+            else:
+                kind = "in an ordinary simulation"
+            flag = self.typed.get(error.option, f"-O {error.option}")
+            message = f"{flag} has no effect {kind}"
+            raise make_error(AnalysisError, "E0616", message, help="leave it out") from None
+
+    def _simulate(self, options: dict[str, Any]) -> int:
         from spn.simulation import simulate
 
         model = self.load(self.file)
@@ -68,7 +87,7 @@ class Simulate(AnalysisCommand):
             if self.histogram:
                 return self._histogram(model, self.histogram, options)
             self.check_formats(plottable=False)
-            if options.keys() & {"splitting", "levels"}:
+            if options.keys() & SPLITTING_OPTIONS:
                 return self._split(model, options)
             if model.properties or model.sweeps:
                 print_note(f"properties and sweeps are evaluated by `spn solve {self.file}`")

@@ -7,10 +7,16 @@ from collections.abc import Callable, Collection, Iterable
 from functools import wraps
 from typing import ParamSpec, TypeVar
 
-from spn.core.errors import AnalysisError, closest_match, make_error
+from spn.core.errors import AnalysisError, Diagnostic, closest_match
 
 P = ParamSpec("P")
 T = TypeVar("T")
+
+
+class UnknownOptionError(AnalysisError):
+    """A function has no keyword of the name ``option``."""
+
+    option = ""
 
 
 def check_keywords(keywords: Iterable[str], allowed: Collection[str], owner: str) -> None:
@@ -27,13 +33,12 @@ def check_keywords(keywords: Iterable[str], allowed: Collection[str], owner: str
                 f"did you mean {near}? " if near else ""
             ) + f"to set a model parameter, {how} in Python, or use -p on the command line"
             options = f"the options are: {', '.join(sorted(allowed)) or 'none'}"
-            raise make_error(
-                AnalysisError,
-                "E0616",
-                f"unknown option of {owner}: {name}",
-                help=help,
-                notes=[options],
+            message = f"unknown option of {owner}: {name}"
+            error = UnknownOptionError(
+                Diagnostic(code="E0616", message=message, help=help, notes=(options,))
             )
+            error.option = name
+            raise error
 
 
 def strict_keywords(function: Callable[P, T]) -> Callable[P, T]:

@@ -19,10 +19,11 @@ import numpy as np
 from spn.core.errors import AnalysisError, make_error
 from spn.core.model import Model
 from spn.core.result import Estimate
-from spn.core.result_table import MODEL, ResultTable
+from spn.core.result_table import MODEL, ResultTable, Row
 from spn.experiments.runner import Context, Point, run
 from spn.solvers import Solver
 from spn.solvers.base import check_integer
+from spn.solvers.options import unused_option_note
 
 MIN_REPLICATES = 20
 REPLICATE = "bootstrap replicate"
@@ -92,7 +93,7 @@ def add_input_uncertainty(
             )
             for name, e in row.measures.items()
         }
-        rows.append(row.with_measures(widened))
+        rows.append(_drop_confidence_note(row.with_measures(widened)))
     return replace(
         table,
         rows=tuple(rows),
@@ -100,6 +101,15 @@ def add_input_uncertainty(
         complete=len(notes) == 1,
         seconds=table.seconds + bootstrap.seconds,
     )
+
+
+def _drop_confidence_note(row: Row) -> Row:
+    """Remove the note that an exact method ignores ``confidence``, since the bootstrap uses it."""
+    if row.result is None:
+        return row
+    unused = unused_option_note("confidence", row.result.method)
+    notes = tuple(note for note in row.result.notes if note != unused)
+    return replace(row, result=replace(row.result, notes=notes))
 
 
 def widen(

@@ -124,12 +124,13 @@ def load(
             f"{file} is a text of the model language, which holds one model",
             help=f"leave out #{net}",
         )
-    return _build_model(
+    model = _build_model(
         parse_text(_source(_display_name(file), _decode(data, _display_name(file)))),
         file.stem,
         file.parent,
         settings,
     )
+    return _warn_lossy(model) if lossy else model
 
 
 def parse(
@@ -189,12 +190,24 @@ def parse(
             _title(name),
             Choice(values={**(params or {}), **overrides}, lossy=lossy),
         )
-    return _build_model(
+    model = _build_model(
         parse_text(_source(name, text)),
         _title(name),
         Path(base or "."),
         {**(params or {}), **overrides},
     )
+    return _warn_lossy(model) if lossy else model
+
+
+def _warn_lossy(model: Model) -> Model:
+    """Warn that a lossy import was requested for a model that is not imported."""
+    warning = Diagnostic(
+        code="W0202",
+        severity=Severity.WARNING,
+        message=f"lossy has no effect on {model.name}, which is written in the model language",
+        help="it applies only to the files of other tools",
+    )
+    return replace(model, warnings=(*model.warnings, warning))
 
 
 def _import_model(

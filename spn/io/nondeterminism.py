@@ -19,7 +19,9 @@ from spn.statespace.space import Graph, Limits
 
 MAX_MARKINGS = 200_000
 MAX_SWEEPS = 1000
-TOLERANCE = 1e-11
+TOLERANCE = 1e-11  # relative
+TRIALS = 24  # each lets one random outcome of a choice dominate the comparison
+DECADES = 200
 
 
 def reachability_graph(net: Net) -> Graph | None:
@@ -38,27 +40,34 @@ def find_relevant_choice(
     ``choices`` gives the edge that each transition is a destination of, and ``rewards`` its impulse
     rewards. A choice is irrelevant if all alternatives lead to the same distribution of the next
     tangible marking and to the same expected rewards. Markings and rewards get random values, so
-    that one expectation stands for all of them (Freivalds' technique).
+    that one expectation stands for all of them (Freivalds' technique). Further trials spread the
+    values over many orders of magnitude, so that a rare outcome is not lost beside a likely one.
     """
     random, n = np.random.default_rng(0), len(graph.vanishing)
-    prices = {reward: random.random() for earned in rewards for reward in earned}
+    distinct_rewards = dict.fromkeys(reward for earned in rewards for reward in earned)
     immediate = graph.vanishing[graph.source]
     source, target, fired, weight = (
         column[immediate] for column in (graph.source, graph.target, graph.transition, graph.weight)
     )
-    gain = np.array([sum(prices[reward] for reward in earned) for earned in rewards])[fired]
     keys = source.astype(np.int64) * (max(choices) + 1) + np.asarray(choices)[fired]
     _, first, option = np.unique(keys, return_index=True, return_inverse=True)
-    state, mass, values = source[first], np.bincount(option, weight), random.random(n)
-    n_options = np.bincount(state, minlength=n)
-    for _ in range(MAX_SWEEPS):
-        outcomes = np.bincount(option, weight * (gain + values[target])) / mass
-        means = (np.bincount(state, outcomes, n) / np.maximum(n_options, 1))[graph.vanishing]
-        if np.allclose(means, values[graph.vanishing], rtol=0, atol=TOLERANCE / 1000):
-            break
-        values[graph.vanishing] = means
-    different = np.flatnonzero((np.diff(state) == 0) & (np.abs(np.diff(outcomes)) > TOLERANCE))
-    return next(((int(fired[first[i]]), int(fired[first[i + 1]])) for i in different), None)
+    state, mass = source[first], np.bincount(option, weight)
+    n_options, rivals = np.bincount(state, minlength=n), np.diff(state) == 0
+    has_rare_outcomes = rivals.any() and len(first) < len(option)
+    for decades in [1] + [DECADES] * TRIALS * bool(has_rare_outcomes):
+        prices = {reward: 10 ** (decades * random.random()) for reward in distinct_rewards}
+        gain = np.array([sum(prices[reward] for reward in earned) for earned in rewards])[fired]
+        values = np.where(graph.vanishing, 0.0, 10 ** (decades * random.random(n)))
+        for _ in range(MAX_SWEEPS):
+            outcomes = np.bincount(option, weight * (gain + values[target])) / mass
+            means = (np.bincount(state, outcomes, n) / np.maximum(n_options, 1))[graph.vanishing]
+            if np.allclose(means, values[graph.vanishing], rtol=TOLERANCE / 1000, atol=0):
+                break
+            values[graph.vanishing] = means
+        equal = np.isclose(outcomes[1:], outcomes[:-1], rtol=TOLERANCE, atol=0)
+        for i in np.flatnonzero(rivals & ~equal):
+            return int(fired[first[i]]), int(fired[first[i + 1]])
+    return None
 
 
 def ends_without_delay(net: Net, graph: Graph, condition: Node) -> bool:

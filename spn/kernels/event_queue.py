@@ -61,7 +61,7 @@ def coincide(a: Instant, b: Instant) -> bint:
 @exceptval(check=False)
 def snap(ticks: double) -> double:
     """Return the nearest integer if it differs from ``ticks`` only by rounding."""
-    if not is_nearly_whole(ticks) or ticks >= 2.0**52:
+    if not is_nearly_integer(ticks) or ticks >= 2.0**52:
         return ticks
     return cast(double, cast(int64_t, ticks + 0.5))
 
@@ -70,7 +70,7 @@ def snap(ticks: double) -> double:
 @inline
 @nogil
 @exceptval(check=False)
-def is_nearly_whole(ticks: double) -> bint:
+def is_nearly_integer(ticks: double) -> bint:
     """Return whether ``ticks`` is within a relative 2^-44 of an integer."""
     nearest = (ticks + 2.0**52) - 2.0**52  # the addition rounds to an integer
     return fabs(ticks - nearest) <= 2.0**-44 * nearest

@@ -18,7 +18,7 @@ from spn.kernels.event_queue import (
     heap_discard,
     heap_set,
     is_due,
-    is_nearly_whole,
+    is_nearly_integer,
     snap,
 )
 from spn.kernels.links import equal_share, share_links
@@ -186,6 +186,6 @@ def next_expiry(sim: pointer[Simulation], g: Index) -> Instant:
     # Every change of rate rounds. If the clock's lifetime is an integer up to that rounding, make
     # it exact, so that it ties with discrete delays that started with it.
     lifetime = elapsed(clock.started, due)
-    if is_nearly_whole(lifetime) and snap(lifetime) > elapsed(clock.started, now):
+    if is_nearly_integer(lifetime) and snap(lifetime) > elapsed(clock.started, now):
         return add_ticks(clock.started, snap(lifetime))
     return due

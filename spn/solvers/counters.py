@@ -128,7 +128,15 @@ def solve_reduced(model: Model, options: Mapping[str, Any], solver: SolveFunctio
             limit = evaluate_measure(m.body, lambda _: math.inf)
             if len(atoms(m.body)) > 1 and math.isfinite(limit):
                 limit = math.nan  # a comparison of two infinite means
-            values[m.name] = Estimate(value=limit, unit=m.unit, unit_factor=float(m.unit_factor))
+            # That the counter grows is only as certain as the estimate of its rate.
+            rate = growing[min(_places_read(m.body) & growing.keys())]
+            values[m.name] = Estimate(
+                value=limit,
+                kind=rate.kind,
+                confidence=rate.confidence,
+                unit=m.unit,
+                unit_factor=float(m.unit_factor),
+            )
     result = replace(
         result,
         measures={name: values[name] for name in names if name in values},

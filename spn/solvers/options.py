@@ -13,10 +13,11 @@ from spn.core.result import Result
 from spn.solvers.methods import CHAIN_OPTIONS, METHODS
 from spn.solvers.simulation import Simulation
 
-# These prescribe how to compute. The others are targets and limits, which any method can meet.
+# These prescribe how to compute or report. The others are targets and limits, which any method can meet.
 _PRESCRIPTIVE = (
     "solver",
     "lump",
+    "confidence",
     "replications",
     "warmup",
     "estimator",
@@ -66,6 +67,11 @@ def check_targets(options: Mapping[str, Any]) -> None:
             )
 
 
+def unused_option_note(name: str, method: str) -> str:
+    """Return the note that a method ignores an option."""
+    return f"the option {name} has no effect on the chosen method, {method}"
+
+
 def with_notes(result: Result, model: Model, options: Mapping[str, Any]) -> Result:
     """Add notes on options that the method did not use, and on approximated distributions."""
     used = METHODS[result.method].option_names() if result.method in METHODS else CHAIN_OPTIONS
@@ -74,9 +80,7 @@ def with_notes(result: Result, model: Model, options: Mapping[str, Any]) -> Resu
         for name in _PRESCRIPTIVE
         if options.get(name) not in (None, "auto") and name not in used
     ]
-    notes = [
-        f"the option {name} has no effect on the chosen method, {result.method}" for name in unused
-    ]
+    notes = [unused_option_note(name, result.method) for name in unused]
     if model.extrapolation is not None:
         notes.append(model.extrapolation.message)
     if result.method != Simulation.name:  # the simulator adds them itself

@@ -22,11 +22,14 @@ def merge_equivalent(
     """Merge indistinguishable classes. Return () if only one, non-absorbing class remains.
 
     A clock that is suspended for ever creates one class per phase. Classes with equal
-    ``markings(k)`` and equal measures are therefore merged, and their probabilities added.
+    ``markings(k)`` and equal measures are therefore merged, and their probabilities added. Classes
+    that the delays make unreachable are dropped.
     """
     kinds = Counter(c.kind for c in candidates)
     groups: dict[Hashable, list[RecurrentClass]] = {}
     for k, c in enumerate(candidates):
+        if c.probability == 0:
+            continue
         group = groups.setdefault((c.kind, markings(k) if kinds[c.kind] > 1 else None), [])
         same = next(
             (i for i, other in enumerate(group) if _same_values(c.measures, other.measures)), None

@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import IO
 
+from spn.core import budget
 from spn.core.errors import DataError, SpnError, make_error
 
 GZIP = b"\x1f\x8b"
@@ -169,6 +170,7 @@ def _read_chunks(path: Path, display_path: str, digest: hashlib._Hash) -> Iterat
     try:
         with path.open("rb") as file:
             while chunk := file.read(CHUNK):
+                budget.check()
                 digest.update(chunk)
                 yield chunk
     except FileNotFoundError:

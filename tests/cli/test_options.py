@@ -13,6 +13,7 @@ from spn.cli.app import COMMANDS, build_app
 from spn.cli.command import Command
 from spn.cli.inputs import OPTION_TYPES
 from spn.solvers.methods import METHODS
+from tests.cli.conftest import Run
 
 PACKAGE = Path(__file__).parents[2] / "spn"
 SOLVING = "solve compare sensitivity test"
@@ -177,3 +178,17 @@ def test_every_option_is_read_or_rejected(spn, files, monkeypatch, line):
 def test_options_without_effect_are_errors(spn, files, line, message):
     done = spn(*shlex.split(line))
     assert done.code in (2, 3) and message in done.err
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        ("solve mm1k.spn --lossy", "lossy has no effect on mm1k"),
+        ("solve mm1k.spn -O confidence=0.9", "confidence has no effect on the chosen method"),
+        ("simulate mm1k.spn -O levels=1,2 -O n_jobs=1", "-O n_jobs has no effect with rare-event"),
+        ("simulate mm1k.spn -O bins=3", "-O bins has no effect in an ordinary simulation"),
+    ],
+)
+def test_option_without_effect_is_named(spn: Run, arguments: str, message: str) -> None:
+    done = spn(*arguments.split())
+    assert message in done.out + done.err

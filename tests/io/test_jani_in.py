@@ -324,3 +324,14 @@ def test_invalid_jani_is_rejected(text: str, code: str, says: str) -> None:
         parse(text)
     first = caught.value.diagnostics[0]
     assert first.code == code and says in first.message
+
+
+@pytest.mark.parametrize(("other", "relevant"), [(1e-13, False), (2e-13, True)])
+def test_choice_between_rare_outcomes_is_relevant(other: float, relevant: bool) -> None:
+    def risky(p: float) -> dict[str, Any]:
+        outcomes = [{"location": x, "probability": {"exp": q}} for x, q in (("b", 1 - p), ("c", p))]
+        return {"location": "a", "destinations": outcomes}
+
+    edges = [risky(1e-13), risky(other), edge("b", "a", 1)]
+    model = parse(jani(automaton("m", "abc", *edges), type="ma"), lossy=True)
+    assert any("nondeterministic" in w.message for w in model.warnings) == relevant

@@ -56,7 +56,7 @@ def runs(model: Model, seed: int, horizon: float = 60.0) -> PairedRuns:
     )
 
 
-def test_kernel_matches_inversion_in_the_reference_engine() -> None:
+def test_kernel_matches_inversion_in_the_reference_engine(monkeypatch: pytest.MonkeyPatch) -> None:
     compiled, key = runs(spn.parse(MANY), 1).simulator.compiled, (1, 2)
     slow = Trajectory(compiled, compiled.rewards, np.random.default_rng(0))
     slow.random, sources = Random(choice_words(key, "")), {}
@@ -65,7 +65,10 @@ def test_kernel_matches_inversion_in_the_reference_engine() -> None:
         slow.choice_streams[t] = Random(choice_words(key, f"choice {name}"))
         for k, row in enumerate(compiled.clockwork.rows.get(t, ())):
             sources[id(row.leaf)] = uniform_source(key, f"work {name} {k}" if k else f"work {name}")
-    slow._draw_leaf = lambda leaf, _: float(leaf.distribution.quantile(sources[id(leaf)](1))[0])
+    monkeypatch.setattr(
+        "spn.simulation.engines.reference.draw_leaf",
+        lambda leaf, _: float(leaf.distribution.quantile(sources[id(leaf)](1))[0]),
+    )
     fast = synchronised_trajectory(compiled, key)
     for engine in (slow, fast):
         engine.run(2000, math.inf)

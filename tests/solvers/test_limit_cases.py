@@ -223,3 +223,28 @@ def test_staggered_maximum_is_reported_as_a_table(
     assert [w.code for w in model.warnings] == codes
     notes = spn.solve(model, method, **({"seed": 1} if method == "simulate" else {})).notes
     assert sum("work is tabulated" in note for note in notes) == 1
+
+
+def test_class_behind_a_race_that_cannot_be_won_is_not_reported() -> None:
+    model = spn.parse("""units none  place p = 1, won, lost  measure x = throughput(fast)
+        timed fast : p -> won ~ det(2) speed 4
+        timed slow : p -> lost ~ det(1)
+        timed back : won -> p ~ exp(mean = 1)""")
+    result = spn.solve(model)
+    assert result["x"] == pytest.approx(2 / 3)
+    assert not result.classes and not result.notes
+
+
+def test_simulated_growth_of_a_counter_is_not_called_exact() -> None:
+    text = "units none place p = 1, n timed t : p -> p, n ~ exp(mean = 1) measure x = E(#n)"
+    result = spn.solve(spn.parse(text), "simulate", seed=1, precision=0.1, n_jobs=1)
+    assert result["x"] == math.inf
+    assert "95 % intervals (simulate)" in str(result)
+
+
+def test_message_for_a_rate_of_zero_gives_working_text() -> None:
+    text = "param r : 1/s = 0/s  place p = 1  measure x = E(#p)  timed t : p -> "
+    with pytest.raises(spn.ModelError) as error:
+        spn.parse(text + "~ exp(rate = r)")
+    advice = error.value.diagnostics[0].message.split("`")[1]
+    assert spn.solve(spn.parse(text + advice))["x"] == 1

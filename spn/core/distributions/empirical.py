@@ -11,6 +11,7 @@ from typing import ClassVar
 
 import numpy as np
 
+from spn.core import budget
 from spn.core.distributions.base import FULL, Distribution, Floats, Style
 from spn.core.distributions.family import (
     Arguments,
@@ -125,6 +126,7 @@ def _merge_duplicates(values: Sequence[Exact], weights: Sequence[float]) -> dict
     for value, weight in sorted(
         zip(values, weights or repeat(1.0), strict=False), key=lambda pair: float(pair[0])
     ):
+        budget.check()
         not_negative("a value of empirical", value)
         merged[value] = merged.get(value, 0.0) + not_negative("a weight", weight)
     return merged

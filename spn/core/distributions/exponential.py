@@ -9,6 +9,7 @@ import numpy as np
 
 from spn.core.distributions.base import Distribution, Floats, PhaseType, Style
 from spn.core.distributions.family import (
+    Arguments,
     Family,
     Form,
     Parameter,
@@ -61,6 +62,15 @@ class Exponential(Distribution):
         return format_call("exp", style, ("rate", self.rate, Role.RATE))
 
 
+def _from_rate(arguments: Arguments) -> Exponential:
+    if (rate := scalar(arguments, "rate")) == 0:
+        raise ValueError(
+            "rate must be positive, not 0; to switch a transition off, give it a positive rate "
+            "and a guard, as in `~ exp(rate = if(r > 0/s, r, 1/s)) when r > 0/s`"
+        )
+    return Exponential(rate=positive("rate", rate))
+
+
 FAMILY = Family(
     name="exp",
     distribution=Exponential,
@@ -72,7 +82,7 @@ FAMILY = Family(
         ),
         Form(
             parameters=(Parameter(name="rate", role=Role.RATE),),
-            build=lambda given: Exponential(rate=positive("rate", scalar(given, "rate"))),
+            build=_from_rate,
         ),
     ),
 )

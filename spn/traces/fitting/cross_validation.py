@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 import numpy as np
 
+from spn.core import budget
 from spn.core.distributions.base import Distribution, Floats
 from spn.traces.fitting.density import log_density
 
@@ -31,6 +32,7 @@ def cross_validate(
     order = rng.permutation(len(x))[:MAX_SAMPLE_SIZE]
     total, folds = 0.0, min(folds, len(order))
     for i in range(folds):
+        budget.check()
         test, train = x[order[i::folds]], x[np.delete(order, np.s_[i::folds])]
         try:
             total += float(log_density(estimate(train), test).sum())

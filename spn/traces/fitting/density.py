@@ -7,6 +7,7 @@ from collections.abc import Callable
 
 import numpy as np
 
+from spn.core import budget
 from spn.core.distributions.base import Distribution, Floats, PhaseType
 from spn.core.distributions.beta import Beta
 from spn.core.distributions.erlang import Erlang
@@ -39,6 +40,7 @@ def log_density(distribution: Distribution, x: Floats) -> Floats:
 
     Raises TypeError for unsupported families.
     """
+    budget.check()
     match distribution:
         case Exponential(rate=rate):
             return np.asarray(math.log(rate) - rate * x)
@@ -121,6 +123,7 @@ def _bounded_log_density(distribution: Distribution, x: Floats) -> Floats:
 
 def log_survival(distribution: Distribution, x: Floats) -> Floats:
     """Evaluate ln P(X > x) for x > 0, clipped at ln 1e-16 for families without a formula."""
+    budget.check()
     match distribution:
         case Exponential(rate=rate):
             return np.asarray(-rate * x)
@@ -227,6 +230,7 @@ def evaluate_cdf(distribution: Distribution, x: Floats, survival: Floats | None 
     Phase-type distributions use the log-survival function, which may be passed as ``survival``, to
     avoid one matrix exponential per point.
     """
+    budget.check()
     if isinstance(distribution, Markovian | HypoExponential):
         return np.asarray(
             -np.expm1(log_survival(distribution, x) if survival is None else survival)

@@ -11,6 +11,7 @@ from collections.abc import Callable
 
 import numpy as np
 
+from spn.core import budget
 from spn.core.distributions.base import Floats
 
 CYCLES = 300
@@ -29,6 +30,7 @@ def ascend(step: Step, theta: Floats, cycles: int = CYCLES, tolerance: float = T
     """
     best = -math.inf
     for _ in range(cycles):
+        budget.check()
         once, likelihood = step(theta)
         if not likelihood >= best - abs(best) * tolerance or not np.all(np.isfinite(once)):
             break

@@ -12,6 +12,7 @@ from collections.abc import Callable
 
 import numpy as np
 
+from spn.core import budget
 from spn.core.distributions.base import Distribution, Floats
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.empirical import Empirical
@@ -206,6 +207,7 @@ def _squarem(
     """Iterate with squared extrapolation, using plain steps when ``gain`` would decrease."""
     best = gain(theta)
     for _ in range(EM_CYCLES):
+        budget.check()
         once = step(theta)
         twice = step(once)
         change, curvature = once - theta, (twice - once) - (once - theta)

@@ -14,6 +14,7 @@ from dataclasses import dataclass, replace
 
 import numpy as np
 
+from spn.core import budget
 from spn.core.distributions.base import Distribution, Floats
 from spn.core.distributions.coxian import Coxian
 from spn.core.distributions.deterministic import Deterministic
@@ -141,6 +142,7 @@ def assess(
     threshold = ks * _stephens(n) / _stephens(m)
     ks_count, ad_count, tried = _ExceedanceCounter(), _ExceedanceCounter(), 0
     for _ in range(samples):
+        budget.check()
         replicate = round_to_grid(draws(distribution, m, rng), grid)
         try:
             other_ks, other_ad = statistics(refit(replicate), steps_of(replicate))

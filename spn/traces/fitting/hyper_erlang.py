@@ -17,6 +17,7 @@ from itertools import product
 
 import numpy as np
 
+from spn.core import budget
 from spn.core.distributions.base import Distribution, Floats
 from spn.core.distributions.erlang import Erlang
 from spn.core.distributions.mixture import Mixture
@@ -123,6 +124,7 @@ def _screen_partitions(groups: Groups, orders: Floats) -> tuple[Floats, Floats, 
     log_x, constant = np.log(x), gammaln(orders)
     score = np.full(len(orders), -np.inf)
     for _ in range(FIRST_STEPS):
+        budget.check()
         log_f = (
             (log_p + orders * np.log(rates) - constant)[..., None]
             + (orders - 1)[..., None] * log_x

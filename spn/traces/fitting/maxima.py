@@ -12,6 +12,7 @@ from typing import Any
 
 import numpy as np
 
+from spn.core import budget
 from spn.core.distributions.base import Distribution, Floats, largest_supported_group
 from spn.core.distributions.lognormal import Lognormal
 from spn.core.distributions.mixture import Mixture
@@ -60,6 +61,7 @@ def find_mismatch(distribution: Distribution, x: Floats) -> str | None:
     if (upper := float(distribution.quantile(1.0))) < x[-1] * (1 - NEGLIGIBLE):
         return f"it ends at {upper:.4g} s, before the longest duration, {x[-1]:.4g} s"
     for k in sorted({largest, *(2**i for i in range(largest.bit_length()))} - {1}):
+        budget.check()
         estimate, error = estimate_maximum(x, k)
         expected = expected_maximum([(distribution, k)])[0]
         # One straggler inflates the sample's error enough to excuse a distribution that could never

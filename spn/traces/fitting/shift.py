@@ -17,6 +17,7 @@ from collections.abc import Callable
 
 import numpy as np
 
+from spn.core import budget
 from spn.core.distributions.base import Distribution, Floats
 from spn.core.distributions.exponential import Exponential
 from spn.core.distributions.shifted import Shifted
@@ -79,6 +80,7 @@ def _consistent_gap(x: Floats, tail: Tail, gap: float) -> float:
     """Shrink ``gap`` until it agrees with the 1 / (n + 1) quantile of the fitted tail."""
     minimum = float(x.min())
     for _ in range(ROUNDS):
+        budget.check()
         new_gap = min(
             gap,
             max(float(tail(x - (minimum - gap), None).quantile(1 / (len(x) + 1))), minimum * 1e-12),

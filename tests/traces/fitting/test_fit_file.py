@@ -8,6 +8,8 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+import spn
+from spn.core import budget
 from spn.core.errors import DataError
 from spn.traces.fitting import fit_file
 from tests.datasets import find_trace
@@ -151,3 +153,10 @@ def test_fit_recovers_injected_compute_times() -> None:
             )
             assert fit_result.distribution.mean() == pytest.approx(mean, rel=0.16)
             assert fit_result.distribution.cv() == pytest.approx(0.25, rel=0.46)
+
+
+@pytest.mark.parametrize("family", ["auto", "ph", "hyper_erlang", "triangular"])
+def test_fit_stops_at_the_time_limit(family: str) -> None:
+    durations = np.random.default_rng(0).lognormal(size=500)
+    with pytest.raises(budget.TimeLimitError), budget.limit(0):
+        spn.fit(durations, family=family)
