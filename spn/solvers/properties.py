@@ -67,8 +67,21 @@ def _check_schedule(
         True for _ in correlated_rows(net)
     ):
         return
-    steps = Steps(net)
-    states, graph, complete = _explore_schedule(steps, limits)
+    steps, pending = Steps(net), dict(properties)
+    # A short prefix often shows the counterexample, so that it is in time under a short limit.
+    for work in (SCHEDULE_WORK // 50, SCHEDULE_WORK):
+        if not pending:
+            return
+        for i, verdict in _check_prefix(steps, dict(pending), limits, work):
+            yield i, verdict
+            del pending[i]
+
+
+def _check_prefix(
+    steps: Steps, properties: dict[int, Property], limits: Limits, max_work: int
+) -> Iterator[tuple[int, Verdict]]:
+    """Yield the verdicts that follow from as much of the schedule as ``max_work`` allows."""
+    states, graph, complete = _explore_schedule(steps, limits, max_work)
     if steps.rounded:  # Rounding may create or break ties.
         return
     checker = GraphChecker(steps.rules, graph, "timed states")
@@ -92,7 +105,9 @@ def _check_schedule(
             yield i, verdict
 
 
-def _explore_schedule(steps: Steps, limits: Limits) -> tuple[list[State], Graph, bool]:
+def _explore_schedule(
+    steps: Steps, limits: Limits, max_work: int
+) -> tuple[list[State], Graph, bool]:
     """Return the timed states in breadth-first order, their graph, and whether it is complete."""
     states = [steps.first()._replace(kind=SETTLING)]  # This kind reports the initial firings too.
     index = {states[0]: 0}
@@ -102,7 +117,7 @@ def _explore_schedule(steps: Steps, limits: Limits) -> tuple[list[State], Graph,
     for source, state in enumerate(states):
         budget.check()
         work += _step_cost(steps, state)
-        if work > SCHEDULE_WORK or len(states) > limits.states:
+        if work > max_work or len(states) > limits.states:
             complete = False
             break
         for branch in steps.after(state).branches:

@@ -10,6 +10,7 @@ import pytest
 import spn
 from spn.core.errors import AnalysisError, ModelError, SemanticsError
 from spn.core.model import Model
+from spn.solvers.deterministic.steps import Steps
 from spn.solvers.state_limit import state_limit
 from spn.statespace import space
 
@@ -248,3 +249,13 @@ def test_message_for_a_rate_of_zero_gives_working_text() -> None:
         spn.parse(text + "~ exp(rate = r)")
     advice = error.value.diagnostics[0].message.split("`")[1]
     assert spn.solve(spn.parse(text + advice))["x"] == 1
+
+
+def test_overload_is_proved_from_a_short_schedule(monkeypatch: pytest.MonkeyPatch) -> None:
+    states, after = [], Steps.after
+    monkeypatch.setattr(Steps, "after", lambda steps, s: states.append(s) or after(steps, s))
+    model = spn.parse("""units none  place queue  property finite : bounded
+        timed arrive : -> queue ~ det(1)
+        timed serve : queue -> ~ det(1.1) servers 1""")
+    assert spn.solve(model, max_states=5000).properties["finite"].holds is False
+    assert len(states) < 2000

@@ -84,7 +84,7 @@ def _equal_cell_means(distribution: Distribution) -> Floats:
     # Accumulating from the top keeps the precision of small tail probabilities.
     above = np.append(0.0, np.cumsum(weights[::-1]))
     integral = np.append(0.0, np.cumsum((values * weights)[::-1]))
-    return -np.diff(np.interp(np.linspace(1, 0, ROWS + 1), above, integral)) * ROWS
+    return np.diff(np.interp(np.linspace(1, 0, ROWS + 1), above, -ROWS * integral))
 
 
 def _decimals(values: Floats) -> tuple[Exact, ...]:
