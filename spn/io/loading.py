@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any, TextIO
 
 from spn.core import resources
+from spn.core.distributions.arithmetic import Combination
 from spn.core.distributions.base import SAMPLES_PER_MEMBER, Distribution, largest_supported_group
 from spn.core.distributions.empirical import Empirical
 from spn.core.distributions.joint import Column
@@ -123,12 +124,13 @@ def load(
             f"{file} is a text of the model language, which holds one model",
             help=f"leave out #{net}",
         )
-    return _build_model(
+    model = _build_model(
         parse_text(_source(_display_name(file), _decode(data, _display_name(file)))),
         file.stem,
         file.parent,
         settings,
     )
+    return _warn_lossy(model) if lossy else model
 
 
 def parse(
@@ -188,12 +190,24 @@ def parse(
             _title(name),
             Choice(values={**(params or {}), **overrides}, lossy=lossy),
         )
-    return _build_model(
+    model = _build_model(
         parse_text(_source(name, text)),
         _title(name),
         Path(base or "."),
         {**(params or {}), **overrides},
     )
+    return _warn_lossy(model) if lossy else model
+
+
+def _warn_lossy(model: Model) -> Model:
+    """Warn that a lossy import was requested for a model that is not imported."""
+    warning = Diagnostic(
+        code="W0202",
+        severity=Severity.WARNING,
+        message=f"lossy has no effect on {model.name}, which is written in the model language",
+        help="it applies only to the files of other tools",
+    )
+    return replace(model, warnings=(*model.warnings, warning))
 
 
 def _import_model(
@@ -324,9 +338,13 @@ def _count_measured_clocks(model: Model) -> int:
     from spn.statespace.bounded_search import max_concurrent_clocks
 
     def is_measured(distribution: Distribution) -> bool:
+        if isinstance(distribution, Column):
+            return is_measured(distribution.marginal)
+        if isinstance(distribution, Combination):
+            return any(is_measured(part) for _, part in distribution.terms)
         return (
             distribution.sample_size > 0
-            or isinstance(distribution, Empirical | Column)
+            or isinstance(distribution, Empirical)
             or any(is_measured(part) for *_, part in distribution.components() or ())
         )
 
