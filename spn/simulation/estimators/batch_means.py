@@ -353,7 +353,7 @@ def _few_rounds_suffice(net: Net, barrier: int) -> bool:
             continue
         kind, source = id(d), t.name  # replicas share their distribution
         if len(parts) == 1 and isinstance(column := parts[0].distribution, Column):
-            kind, source = id(column.values), column.row  # the columns of a row are one draw
+            kind, source = id(column.marginal), column.row  # the columns of a row are one draw
         sources.setdefault((kind, float(parts[0].scale)), set()).add(source)
     often = all(len(names) * GROUPS >= BATCHES for names in sources.values())
     return often and regenerates_at(net, net.transitions[barrier].name)
