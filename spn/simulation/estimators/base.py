@@ -544,10 +544,12 @@ class Estimation:
         # Pilots and abandoned runs have used firings too.
         own = sum(run.total_firings for runs in sample.activity for run in runs)
         max_growth = 1 + max(0, self.control.max_firings - self.control.firings) / max(1, own)
+        # With several recurrent classes, no single run should agree with the estimates.
+        estimates = {k: i.value for k, i in self.intervals.items() if len(sample.activity) == 1}
         return [
             problem
             for runs in sample.activity
-            for problem in self.checker.check_long_runs(runs, max_growth)
+            for problem in self.checker.check_long_runs(runs, max_growth, estimates)
         ]
 
     def _diagnose_replications(self, sample: Outcome) -> list[Problem]:

@@ -9,7 +9,8 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from enum import IntEnum
@@ -23,6 +24,7 @@ from spn.core.compiled import CompiledNet
 from spn.core.compiled.dependency import changed_places, token_changes
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.joint import Column
+from spn.core.distributions.leaves import leaves
 from spn.core.distributions.scaled import Scaled
 from spn.core.errors import SpnError
 from spn.core.expr.evaluate import evaluate
@@ -39,9 +41,10 @@ from spn.core.expr.nodes import (
     walk,
 )
 from spn.core.expr.text import to_text
-from spn.core.measure import FiringRate, Measure, TimeAverage, measure_rewards
+from spn.core.measure import FiringRate, Measure, Special, TimeAverage, measure_rewards, value
 from spn.core.net import semantics
 from spn.core.net.model import (
+    INFINITE,
     ArcKind,
     Memory,
     Timed,
@@ -55,7 +58,15 @@ from spn.simulation.estimators.absorption import memoryless_rate
 from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.detours import DetourFinder
 from spn.simulation.estimators.influence import Element, InfluenceGraph, measured_elements
-from spn.simulation.estimators.pilots import MAX_PERIOD, Excursion, find_beats
+from spn.simulation.estimators.pilots import (
+    MAX_PERIOD,
+    NOISE,
+    Excursion,
+    add_jitter,
+    average_rewards,
+    find_beats,
+    find_spikes,
+)
 from spn.simulation.estimators.rare_events import (
     RareEvent,
     RareEventPilot,
@@ -78,6 +89,7 @@ RULE_OF_THREE = 3.0  # 95 % upper bound on the expected number of events if none
 IMPOSSIBLE = 1e-12  # probability below which a timeout is taken never to expire
 PATIENCE = 4_000_000  # firings spent on a suspicion before it is reported
 MAX_PILOTED = 16  # places, and periodic transitions, that pilot runs examine
+SENSITIVE = 0.05  # relative change of a measure that jitter alone does not explain
 FAR = 10_000  # tokens by which a pilot displaces a place, beyond twice any threshold
 
 
@@ -102,6 +114,22 @@ class Problem:
 def family_labels(names: Iterable[str]) -> NDArray[np.intp]:
     """Return one integer per name, equal for names that differ only in their indices."""
     return np.unique([re.sub(r"\[.*?\]", "", name) for name in names], return_inverse=True)[1]
+
+
+def _noise(distribution: Distribution) -> float:
+    """Return 1 unless a distribution is almost constant, and then its squared coefficient of
+    variation.
+    """
+    if not (variance := distribution.variance()):
+        return 0.0
+    squared_cv = variance / distribution.mean() ** 2
+    constant_share = max(
+        (x.prob * p for x in leaves(distribution) for _, p in x.distribution.atoms() or ()),
+        default=0.0,
+    )
+    if squared_cv < RARE**2 or constant_share > 1 - RARE:
+        return min(squared_cv, 1 - constant_share)
+    return 1.0
 
 
 def _describe_firings(count: float) -> str:
@@ -151,6 +179,8 @@ class ConvergenceChecker:
         self._compiled, self._control = compiled, control
         self._terms = {m.name: measure_rewards(m.body, net) for m in measures}
         self._measured = {name: set(measured_elements(p, net)) for name, p in self._terms.items()}
+        self._measures = measures
+        self._jittered: dict[str, list[float]] | None = None
         self._traps: dict[int, int] | None = None
         self._beats: list[tuple[float, Problem]] | None = None
         cone = cache(self._graph.cone)  # several measures are often functions of the same rewards
@@ -170,9 +200,10 @@ class ConvergenceChecker:
         self._kinds = {
             i: numbers[id(marginals[id(t.distribution)])] for i, t in self._timed.items()
         }
+        self._distributions = list(distinct)
         self._moments = [(d.mean(), d.variance()) for d in distinct]
         self._memoryless = {i for i, t in self._timed.items() if memoryless_rate(t)}
-        self._tails: dict[int, Tail] = {}
+        self._tails: dict[tuple[int, float], Tail] = {}
         self._build_tail = cache(Tail)
         self._time_scales: dict[int, float] = {}
         self._families = family_labels(t.name for t in net.transitions)
@@ -181,9 +212,11 @@ class ConvergenceChecker:
         self._timeout_rates: dict[int, float] = {}
         self._place_families = family_labels(p.name for p in net.places)
 
-    def check_long_runs(self, runs: Sequence[Activity], max_growth: float) -> list[Problem]:
+    def check_long_runs(
+        self, runs: Sequence[Activity], max_growth: float, estimates: Mapping[str, float]
+    ) -> list[Problem]:
         """Return the problems of independent long runs that can grow by at most the factor
-        ``max_growth``.
+        ``max_growth``, given the current ``estimates`` by measure.
         """
         counters = np.sum([run.counters for run in runs], axis=0)
         duration = sum(run.duration for run in runs)
@@ -208,6 +241,7 @@ class ConvergenceChecker:
                 message = "the check for rare and metastable states did not finish"
                 problems.append(Problem(Severity.SUSPICION, message, frozenset(self._cones)))
             problems += self._check_beats(runs, max_growth)
+            problems += self._check_lockstep(runs, counters, max_growth, estimates)
         return [problem for problem in problems if problem.measures]
 
     @cached_property
@@ -250,23 +284,26 @@ class ConvergenceChecker:
         index, firings = place_index(self._net), sum(run.total_firings for run in runs)
         highest = np.max([run.extremes[1][1] for run in runs], axis=0)
         for name, rewards in self._terms.items():
-            for value in (r.value for r in rewards if isinstance(r, TimeAverage | FiringRate)):
-                seen = {p: max(1, int(highest[index[p]])) for p in sorted(places_of(value))}
-                if len(seen) > MAX_PILOTED or linear_form(value):
+            for weight in (r.value for r in rewards if isinstance(r, TimeAverage | FiringRate)):
+                seen = {p: max(1, int(highest[index[p]])) for p in sorted(places_of(weight))}
+                if len(seen) > MAX_PILOTED or linear_form(weight):
                     continue
-                tests = (x for x in walk(value) if isinstance(x, Binary) and x.op in COMPARISONS)
+                tests = (x for x in walk(weight) if isinstance(x, Binary) and x.op in COMPARISONS)
                 limits = (y for x in tests for y in (x.left, x.right) if isinstance(y, Number))
                 threshold = max((int(min(math.fabs(y.value), FAR)) for y in limits), default=0)
                 with suppress(SpnError, ArithmeticError):  # These markings need not be reachable.
                     tolerance = (
-                        self._precision * math.fabs(evaluate(value, seen)) * firings / RULE_OF_THREE
+                        self._precision
+                        * math.fabs(evaluate(weight, seen))
+                        * firings
+                        / RULE_OF_THREE
                     )
                     for p, k in seen.items() if tolerance else ():
                         tokens = min(
                             4 * (max(k, threshold) + 1), bounds(self._net).most.get(p, 2**53)
                         )
                         if (
-                            growth := math.fabs(evaluate(value, seen | {p: tokens})) / tolerance
+                            growth := math.fabs(evaluate(weight, seen | {p: tokens})) / tolerance
                         ) > 1:
                             yield Problem(
                                 Severity.UNSAMPLED if growth < max_growth else Severity.HOPELESS,
@@ -440,6 +477,65 @@ class ConvergenceChecker:
                         ),
                     )
 
+    def _check_lockstep(
+        self,
+        runs: Sequence[Activity],
+        counters: Floats,
+        max_growth: float,
+        estimates: Mapping[str, float],
+    ) -> Iterator[Problem]:
+        """Report estimates of an almost deterministic net that a little more noise would change.
+
+        Tiny or rare random delays move the phases of concurrent activities very slowly. On a shared
+        link they may not move them at all, because small offsets shrink until rounding removes them.
+        """
+        firings = counters[Counter.FIRINGS]
+        noise = np.array([_noise(d) for d in self._distributions] + [0.0])
+        noise = noise[[self._kinds.get(i, -1) for i in range(len(firings))]]
+        if (firings @ (noise == 1)) > RARE * firings.sum() or not noise.any():
+            return
+        transfers = [i for i, t in self._timed.items() if t.transfer]
+        quiet = np.flatnonzero((noise > 0) & (noise < 1) & (firings > 0)).tolist()
+        # The phases have mixed once the variance of each clock's delays adds up to a period.
+        clocks = np.maximum(1, counters[Counter.CLOCK_TIME] / runs[0].duration)
+        if not transfers and all((firings * noise)[quiet] > MIN_RENEWALS * clocks[quiet]):
+            return
+        if self._jittered is None:
+            self._jittered = self._measure_with_jitter(
+                {*quiet, *transfers}, self._pilot_length(counters)
+            )
+        for name, values in self._jittered.items():
+            mean = float(np.mean(values))
+            if mean and abs(estimates.get(name, mean) - mean) > max(
+                SENSITIVE * abs(mean), 5 * np.std(values)
+            ):
+                yield Problem(
+                    Severity.UNSAMPLED
+                    if firings.sum() < 2 * PATIENCE and max_growth > 1
+                    else Severity.HOPELESS,
+                    "the runs stay in lockstep, which small or rare random delays break very slowly: "
+                    f"with {100 * NOISE:g} % jitter, {name} is {mean:.3g} instead of {estimates[name]:.3g}; "
+                    "give the delays more variance, or set a horizon",
+                    frozenset([name]),
+                )
+
+    def _measure_with_jitter(self, indices: Iterable[int], firings: int) -> dict[str, list[float]]:
+        """Return the long-run averages in four parts of a pilot run with some delays jittered."""
+        plain = [
+            m
+            for m in self._measures
+            if not any(isinstance(p, Special) for p in self._terms[m.name])
+        ]
+        rewards = list(dict.fromkeys(p for m in plain for p in self._terms[m.name]))
+        try:
+            parts = average_rewards(add_jitter(self._net, indices), rewards, firings, 5)[
+                1:
+            ].tolist()
+        except SpnError:  # With jitter, the net may reach markings that are not defined.
+            return {}
+        averages = [dict(zip(rewards, part, strict=True)) for part in parts]
+        return {m.name: [value(m.body, self._net, x) for x in averages] for m in plain}
+
     def _check_beats(self, runs: Sequence[Activity], max_growth: float) -> Iterator[Problem]:
         """Report periodic transitions whose relative phase changes slowly compared with the run."""
         if self._beats is None:
@@ -519,7 +615,18 @@ class ConvergenceChecker:
             )
         problems = list(self._check_moments(counters, np.zeros_like(active))) if open_ended else []
         for i, transition in enumerate(self._net.transitions):
-            events = [(self._expected_firings(i, counters), leverage, "fires")]
+            batch = max(
+                [1, *(constant(a) or 1 for a in transition.arcs if a.kind is ArcKind.OUTPUT)]
+            )
+            events = [(self._expected_firings(i, counters), leverage * batch, "fires")]
+            if i in self._spikes:
+                events.append(
+                    (
+                        counters[Counter.FIRINGS, i] * self._spikes[i],
+                        math.inf if open_ended else 1.0,
+                        "has a very long delay or large batch",
+                    )
+                )
             if (
                 counters[Counter.STARTS, i]
                 and (probability := self._tail_probability(i, 1.0)) < RARE
@@ -742,6 +849,9 @@ class ConvergenceChecker:
             if (firings[i] + RULE_OF_THREE) * self._mean_delay(i) > significant * duration
         }
         detours, cycle = DetourFinder(self._net, set(scarce)), duration / max(1.0, busiest)
+        # A timer is beside the usual behaviour if all of that would not fit into its pauses.
+        usual = active[(firings >= required) & (active > 0)]
+        idle_limit = usual.min(initial=duration) / 10
         on_harmless_detour: set[int] = set()
         # causes before their consequences
         for i in sorted(scarce, key=lambda i: not (active[i] or offers[i])):
@@ -781,6 +891,8 @@ class ConvergenceChecker:
             # Only a transition that runs beside the usual behaviour can be ignored, not one that
             # holds it up.
             beside = offers[i] or i in timeouts or (slow and not firings[i] and expected)
+            if slow and duration - active[i] < idle_limit:
+                beside, expected = True, max(expected, active[i] / self._mean_delay(i))
             rate = (expected or RULE_OF_THREE) / duration
             if (
                 beside
@@ -884,20 +996,74 @@ class ConvergenceChecker:
                     Severity.UNSAMPLED,
                     f"the delays of {transition.name} are long compared with the run",
                 )
-            probability = self._tail_probability(i, min(1.0, clocks * self._replicas[i]))
-            expected = draws * self._replicas[i] * probability
-            if probability < RARE and expected < MIN_RARE_EVENTS:
-                message = (
-                    f"{transition.name} has rare long delays (probability {probability:.2g}) "
-                    f"that {draws:,.0f} draws do not sample"
+            share = min(1.0, clocks * self._replicas[i])
+            cause = f"{transition.name} has rare long delays"
+            probability = self._tail_probability(i, share)
+            yield from self._check_sample(i, cause, probability, draws, max_growth)
+            for place, measures in self._queues(transition):
+                tokens = bounds(self._net).most.get(place, math.inf)
+                probability = self._tail_probability(
+                    i, share, 2 ** np.ceil(np.log2(max(1, tokens) / share))
                 )
-                yield self._problem(
-                    i,
-                    Severity.HOPELESS
-                    if expected * max_growth < MIN_RARE_EVENTS
-                    else Severity.UNSAMPLED,
-                    message,
-                )
+                for problem in self._check_sample(
+                    i, f"{cause} that fill {place}", probability, draws, max_growth
+                ):
+                    yield replace(problem, measures=measures)
+        for i, probability in self._spikes.items():
+            cause = f"the marking gives {self._timed[i].name} rare long delays or large batches"
+            if draws := counters[Counter.FIRINGS, i]:
+                yield from self._check_sample(i, cause, probability, draws, max_growth)
+
+    def _check_sample(
+        self, i: int, cause: str, probability: float, draws: float, max_growth: float
+    ) -> Iterator[Problem]:
+        """Report a rare outcome of a transition of which too few are expected among its draws."""
+        expected = draws * self._replicas[i] * probability
+        if probability < RARE and expected < MIN_RARE_EVENTS:
+            yield self._problem(
+                i,
+                Severity.HOPELESS
+                if expected * max_growth < MIN_RARE_EVENTS
+                else Severity.UNSAMPLED,
+                f"{cause} (probability {probability:.2g}), which {draws:,.0f} draws do not sample",
+            )
+
+    def _queues(self, transition: Timed) -> Iterator[tuple[str, frozenset[str]]]:
+        """Yield the places in which tokens wait for a transition, with the measures of their mean."""
+        for arc in transition.arcs if transition.servers != INFINITE else ():
+            if (
+                arc.kind is ArcKind.INPUT
+                and arc.place in self._averaged
+                and bounds(self._net).most.get(arc.place, math.inf) > transition.servers
+            ):
+                yield arc.place, frozenset(self._averaged[arc.place])
+
+    @cached_property
+    def _averaged(self) -> dict[str, set[str]]:
+        """The measures that contain the mean token count of each place."""
+        measures = defaultdict(set)
+        for name, terms in self._terms.items():
+            for term in (p for p in terms if isinstance(p, TimeAverage | FiringRate)):
+                for place in (linear_form(term.value) or ({}, 0))[0]:
+                    measures[place].add(name)
+        return dict(measures)
+
+    @cached_property
+    def _spikes(self) -> dict[int, float]:
+        """The probability of rare large values in the scale or the outputs of transitions."""
+        factors: dict[int, tuple[int, Node]] = {}
+        for i, t in self._timed.items():
+            for factor in (t.scale, *(a.multiplicity for a in t.arcs if a.kind is ArcKind.OUTPUT)):
+                if not isinstance(factor, Number) and self._families[i] not in factors:
+                    # Its own inputs have other values when it fires than at an arbitrary time.
+                    own = {arc.place for arc in t.arcs if arc.kind is not ArcKind.OUTPUT}
+                    if own.isdisjoint(places_of(factor)):
+                        factors[self._families[i]] = i, factor
+        if not factors:
+            return {}
+        indices, nodes = zip(*factors.values(), strict=True)
+        spikes = zip(indices, find_spikes(self._net, nodes, PATIENCE // 16), strict=True)
+        return {i: p for i, (p, share) in spikes if p < RARE and share > self._precision / 10}
 
     def _problem(self, i: int, severity: Severity, message: str) -> Problem:
         return Problem(
@@ -949,18 +1115,18 @@ class ConvergenceChecker:
         # The margin keeps a constant delay that loses every tie on the right side of its jump.
         return bool(self._timed[i].distribution.cdf(0.999 * mean_age) < IMPOSSIBLE)
 
-    def _tail_probability(self, i: int, time_share: float) -> float:
+    def _tail_probability(self, i: int, time_share: float, backlog: float = 0.0) -> float:
         distribution = self._timed[i].distribution
         if not self._moments[self._kinds[i]][1]:
             return 1.0
-        if self._kinds[i] not in self._tails:
+        if (key := (self._kinds[i], backlog)) not in self._tails:
             # The probability is independent of scale, so all uses of a shared draw have one tail.
             while isinstance(distribution, Scaled):
                 distribution = distribution.distribution
             if isinstance(distribution, Column):
                 distribution = distribution.marginal
-            self._tails[self._kinds[i]] = self._build_tail(distribution)
-        return self._tails[self._kinds[i]].critical_probability(self._precision / 100 / time_share)
+            self._tails[key] = self._build_tail(distribution, backlog)
+        return self._tails[key].critical_probability(self._precision / 100 / time_share)
 
     def _mean_delay(self, i: int) -> float:
         transition = self._timed[i]

@@ -6,7 +6,7 @@ Pilots have a fixed seed and take no part in the estimates.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from fractions import Fraction
@@ -15,8 +15,11 @@ from itertools import combinations
 import numpy as np
 
 from spn.core.compiled import CompiledNet, compile_net
+from spn.core.distributions.uniform import Uniform
 from spn.core.errors import SpnError
-from spn.core.net.model import ArcKind, Marking, Net, with_marking
+from spn.core.expr.nodes import Binary, BinaryOp, Node, as_node
+from spn.core.measure import Reward, TimeAverage
+from spn.core.net.model import ArcKind, Marking, Net, Timed, with_marking
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.protocol import Counter, Floats
 from spn.structural.bounds import bounds
@@ -30,6 +33,7 @@ CYCLES = 4000  # over which a phase is observed
 MAX_LOG = 500_000  # firings
 JITTER = 0.003  # relative, over STRIDE cycles; a larger one mixes phases within 10,000 cycles
 MAX_HARMONIC = 32  # largest denominator of a ratio of periods
+NOISE = 0.02  # relative half-width of the delays of a net with jitter
 STRIDE = 12  # cycles between observations of a phase, which hides patterns of 2, 3, 4 or 6 firings
 
 
@@ -145,6 +149,46 @@ class Excursion:
                 return True
         parts = np.array_split(levels, 8)
         return all(parts[k + 2].max() < parts[k].min() for k in (3, 4, 5))
+
+
+def average_rewards(net: Net, rewards: Sequence[Reward], firings: int, parts: int = 1) -> Floats:
+    """Return the averages of rewards in consecutive parts of a run, shape (parts, rewards)."""
+    engine, observations = _start(compile_net(net, rewards), 0), [[0.0] * (1 + len(rewards))]
+    for _ in range(parts):
+        engine.run(firings // parts, math.inf)
+        observations.append([engine.time, *engine.totals()])
+    steps = np.diff(observations, axis=0)
+    with np.errstate(all="ignore"):  # The net may have stopped.
+        return np.asarray(steps[:, 1:] / steps[:, :1])
+
+
+def add_jitter(net: Net, indices: Iterable[int]) -> Net:
+    """Give some timed transitions uniform delays that vary slightly around their means."""
+    transitions = list(net.transitions)
+    for i in indices:
+        t = transitions[i]
+        assert isinstance(t, Timed)
+        if mean := t.distribution.mean():
+            jittered = Uniform(low=mean * (1 - NOISE), high=mean * (1 + NOISE))
+            transitions[i] = replace(t, distribution=jittered)
+    return replace(net, transitions=tuple(transitions))
+
+
+def find_spikes(net: Net, factors: Sequence[Node], firings: int) -> list[tuple[float, float]]:
+    """Return the probability and the share of the mean of each expression's unusually large values.
+
+    They are those of the two-point distribution with the same central moments over time.
+    """
+    rewards = [TimeAverage(Binary(BinaryOp.POW, x, as_node(k))) for x in factors for k in (1, 2, 3)]
+    try:
+        mean, square, cube = average_rewards(net, rewards, firings).reshape(-1, 3).T
+    except SpnError:  # An expression need only be defined where its transition is enabled.
+        return [(1.0, 0.0)] * len(factors)
+    with np.errstate(all="ignore"):
+        variance = square - mean**2
+        height = (cube - 3 * mean * variance - mean**3) / variance
+        spikes = zip(variance / height**2, variance / height / mean, height > mean, strict=True)
+    return [(float(p), float(share)) if high else (1.0, 0.0) for p, share, high in spikes]
 
 
 def find_barrier(net: Net) -> int | None:

@@ -12,9 +12,13 @@ CELL_EDGES = np.concatenate([np.linspace(1.0, 0.2, 9), np.geomspace(0.1, 1e-14, 
 
 
 class Tail:
-    """The upper tail of a distribution, discretised from the largest value downwards."""
+    """The upper tail of a distribution, discretised from the largest value downwards.
 
-    def __init__(self, distribution: Distribution) -> None:
+    With a positive `backlog`, each value x is weighted by min(x / mean, backlog), as is the waiting
+    time of the tokens that queue up during it.
+    """
+
+    def __init__(self, distribution: Distribution, backlog: float = 0.0) -> None:
         cells = []
         for leaf in leaves(distribution):
             atoms = leaf.distribution.atoms()
@@ -30,6 +34,8 @@ class Tail:
         values, probabilities = table[:, np.argsort(-table[0])]
         # a mean of 0 or an overflow gives nan, which selects no cell
         with np.errstate(all="ignore"):
+            if backlog:
+                values = values * np.minimum(values / (probabilities @ values), backlog)
             excess = values / (probabilities @ values) - 1
             variance = np.cumsum(probabilities * excess**2)
             self._mean_share = np.cumsum(probabilities * excess)

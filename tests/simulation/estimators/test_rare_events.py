@@ -120,3 +120,64 @@ def test_large_impulse_in_an_unseen_marking_is_reported() -> None:
     text = QUEUE.replace("throughput(serve)", "E(if(#q > 21, 1e7, 1) | arrive)") + "exp(mean = 1)"
     result = spn.simulate(parse(text), seed=1, max_firings=3e5, n_jobs=1)
     assert not result.converged and "large weight" in " ".join(result.notes)
+
+
+MG1 = "place q  measure x = E(#q)  timed arrive : -> q ~ exp(rate = 0.2)  timed serve : q -> ~ "
+GLITCH = "place ok = 1, y  timed on : ok -> y ~ exp(mean = 10)  timed off : y -> ok ~ det(1e-5)  "
+
+
+@pytest.mark.parametrize(
+    ("text", "cause"),
+    [
+        # By Pollaczek-Khinchine, the rare branch adds 3 % to x but only 0.08 % to the load.
+        (MG1 + "mix(0.999998: exp(mean = 1), 0.000002: det(400))", "that fill q"),
+        (MG1 + "pareto(alpha = 2.5, scale = 1)", "that fill q"),
+        # One draw in a million is a million times longer, which halves x.
+        (
+            GLITCH + "timed t : -> ~ uniform(0, 2) scaled 1 + 1e6 * #y  measure x = throughput(t)",
+            "the marking gives t",
+        ),
+        (
+            GLITCH + "place q  timed t : -> (1 + 1e6 * #y)*q ~ exp(mean = 1)  "
+            "timed clear : flush q -> ~ det(1)  measure x = E(#q)",
+            "the marking gives t",
+        ),
+        (
+            GLITCH + "place a = 1, b, c  timed wait : a -> b ~ uniform(50, 60)  "
+            "timed t : b -> c ~ det(1) scaled 1 + 1e8 * #y  measure x = E(time until #c > 0)",
+            "t has a very long delay",
+        ),
+        # Mean value analysis gives 0.577, and lockstep 0.4.
+        (
+            """link wire(capacity = 1)  place a = 8, b  measure x = throughput(send)
+            timed think : a -> b ~ mix(1 - 1e-7: det(12), 1e-7: uniform(4, 20)) servers inf
+            timed send : b -> a ~ 1 over wire""",
+            "lockstep",
+        ),
+        # The tokens are independent, so x is 0.25, but they start in phase.
+        (
+            """place a = 2, b  measure x = P(#a == 2)  timed u : b -> a ~ det(1) servers inf
+            timed t : a -> b ~ normal(mean = 1, sd = 0.00001) servers inf""",
+            "lockstep",
+        ),
+        # The batch adds 1 to a mean of 10.
+        (
+            """place q  timed t : -> q ~ det(0.1)  timed batch : -> 100000*q ~ exp(mean = 1e5)
+            timed serve : q -> ~ uniform(0, 2) servers inf  measure x = E(#q) at 5.05""",
+            "batch fires only",
+        ),
+    ],
+)
+def test_rare_draws_with_a_large_effect_prevent_convergence(text: str, cause: str) -> None:
+    result = spn.simulate(parse(text), seed=1, max_firings=3e5, precision=0.02, n_jobs=1)
+    assert not result.converged
+    assert cause in " ".join(result.notes)
+
+
+def test_short_daily_pause_does_not_prolong_a_run() -> None:
+    text = """place up = 1, down  measure x = throughput(step)
+        timed step : ?up -> ~ lognormal(mean = 0.2, cv = 0.1)
+        timed pause : up -> down ~ det(86400)  timed resume : down -> up ~ det(1)"""
+    result = spn.simulate(parse(text), seed=1, n_jobs=1)
+    assert_covers(result, 5)
+    assert result.details["firings"] < 1e5
