@@ -507,7 +507,7 @@ class ConvergenceChecker:
         for name, values in self._jittered.items():
             mean = float(np.mean(values))
             if mean and abs(estimates.get(name, mean) - mean) > max(
-                SENSITIVE * abs(mean), 5 * np.std(values)
+                SENSITIVE * abs(mean), 5 * float(np.std(values))
             ):
                 yield Problem(
                     Severity.UNSAMPLED
@@ -1034,7 +1034,7 @@ class ConvergenceChecker:
             if (
                 arc.kind is ArcKind.INPUT
                 and arc.place in self._averaged
-                and bounds(self._net).most.get(arc.place, math.inf) > transition.servers
+                and bounds(self._net).most.get(arc.place, math.inf) > float(transition.servers)
             ):
                 yield arc.place, frozenset(self._averaged[arc.place])
 

@@ -15,6 +15,7 @@ from spn.core.errors import (
     make_error,
 )
 from spn.core.expr.nodes import ONE, Node
+from spn.core.formatting import DIGITS
 from spn.core.measure import (
     Delay,
     FiringRate,
@@ -32,7 +33,6 @@ from spn.core.measure import (
 )
 from spn.core.model import Model
 from spn.core.net.model import Immediate, Net
-from spn.core.result import DIGITS
 from spn.solvers.markov.passage import Passage as Chain
 from spn.solvers.markov.transient import StiffnessError, transient_solution
 from spn.statespace import StateSpace

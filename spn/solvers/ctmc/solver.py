@@ -16,7 +16,7 @@ from spn.core.errors import (
     make_error,
 )
 from spn.core.expr.nodes import Node, Number
-from spn.core.formatting import count
+from spn.core.formatting import DIGITS, count
 from spn.core.measure import (
     Delay,
     Horizon,
@@ -33,7 +33,7 @@ from spn.core.measure import (
 from spn.core.model import Model
 from spn.core.net.absorbing import make_absorbing
 from spn.core.net.model import Memory, Net, Timed, timed_transitions
-from spn.core.result import DIGITS, Estimate, RecurrentClass, Result
+from spn.core.result import Estimate, RecurrentClass, Result
 from spn.solvers import bounds_check, recurrent_classes
 from spn.solvers.base import Solver, check_choice
 from spn.solvers.ctmc import queries, token_delay
@@ -261,7 +261,7 @@ class _Solution:
         space, options, rewards = explored.space, self.options, explored.rewards
         solution = long_run(space.rates, space.initial, options.tolerance, solver=options.solver)
         self.values = averages(rewards, self.long_run, solution.pi, explored.alike)
-        bounds = {
+        bounds: dict[Reward, float] = {
             p: queries.bound_error(rewards[p], solution.absolute_error) for p in self.long_run
         }
         if (
