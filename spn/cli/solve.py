@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 from spn.cli.check import diagnostic_record
 from spn.cli.codes import Code
 from spn.cli.command import AnalysisCommand, Lossy, Method, ModelFile, PreciseFor, flag, option
-from spn.cli.terminal import echo, print_blocks, print_json, status
+from spn.cli.terminal import echo, print_blocks, print_json, print_note, status
 from spn.core import budget
 from spn.core.source import position
 from spn.core.table import Column, Table
@@ -69,13 +69,16 @@ class Solve(AnalysisCommand):
                 "output",
             )
             return self._explain(model)
+        fixed = {p.name for p in model.parameters if p.given}
+        is_swept = any(set(s.names) - fixed for s in model.sweeps)
         if self.cdf:
             from spn.experiments.cdf import cdf
 
             self.reject("with --cdf", "verify", "precise_for")
+            if is_swept or model.properties:
+                print_note("properties and sweeps are not evaluated with --cdf; set values with -p")
             return self.present(cdf(model, self.cdf, method=self.method, **options), [model])
-        fixed = {p.name for p in model.parameters if p.given}
-        if "uncertainty" in options or any(set(s.names) - fixed for s in model.sweeps):
+        if "uncertainty" in options or is_swept:
             self.reject("on a sweep or bootstrap; select one point with -p", "verify")
             return self._sweep(model, options)
         return self._solve_point(

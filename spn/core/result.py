@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import asdict, dataclass, field, replace
+from dataclasses import dataclass, field, fields, is_dataclass, replace
 from numbers import Real
 from typing import Any, Literal
 
@@ -403,9 +403,7 @@ def describe_accuracy(estimates: Iterable[Estimate], seed: int | None) -> str:
 
 def record_to_json(record: Any) -> dict[str, Any]:
     """Convert a dataclass to JSON-compatible data; non-finite numbers become strings."""
-    data = value_to_json(asdict(record))
-    assert isinstance(data, dict)
-    return data
+    return {f.name: value_to_json(getattr(record, f.name)) for f in fields(record)}
 
 
 def value_to_json(data: object) -> Any:
@@ -414,10 +412,11 @@ def value_to_json(data: object) -> Any:
         case Mapping():
             return {str(k): value_to_json(v) for k, v in data.items()}
         case list() | tuple():
-            return [value_to_json(v) for v in data]
+            # A counterexample can list millions of names.
+            return [v if type(v) is str else value_to_json(v) for v in data]
         case bool() | int() | str() | None:
             return data
         case Real():
             number = float(data)
             return number if math.isfinite(number) else repr(number)
-    return str(data)
+    return record_to_json(data) if is_dataclass(data) and not isinstance(data, type) else str(data)

@@ -63,6 +63,17 @@ __all__ = [
 ]
 
 
+def _merge_overrides(
+    params: Mapping[str, Setting] | None, overrides: Mapping[str, Setting]
+) -> dict[str, Setting]:
+    for name in overrides:
+        if name in (params or {}):
+            raise make_error(
+                ModelError, "E0201", f"{name} is set twice, in params and as a keyword"
+            )
+    return {**(params or {}), **overrides}
+
+
 def load(
     path: str | os.PathLike[str],
     /,
@@ -107,7 +118,7 @@ def load(
     8.089
     """
     file, net = split_net_name(path)
-    data, settings = _read_bytes(file), {**(params or {}), **overrides}
+    data, settings = _read_bytes(file), _merge_overrides(params, overrides)
     file_format = format_of(data, file.name)
     if file_format is not None:
         return _import_model(
@@ -188,13 +199,13 @@ def parse(
             as_bytes(text),
             name,
             _title(name),
-            Choice(values={**(params or {}), **overrides}, lossy=lossy),
+            Choice(values=_merge_overrides(params, overrides), lossy=lossy),
         )
     model = _build_model(
         parse_text(_source(name, text)),
         _title(name),
         Path(base or "."),
-        {**(params or {}), **overrides},
+        _merge_overrides(params, overrides),
     )
     return _warn_lossy(model) if lossy else model
 

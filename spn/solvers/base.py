@@ -122,6 +122,11 @@ class Solver(ABC):
         """Compute the measures of a model that passes :meth:`check`."""
 
 
+def unused_option_note(name: str, method: str) -> str:
+    """Return the note that a method ignores an option."""
+    return f"the option {name} has no effect on the chosen method, {method}"
+
+
 def check_choice(name: str, value: object, choices: Sequence[str]) -> None:
     """Raise AnalysisError E0616, with the closest match, unless `value` is a choice."""
     if value not in choices:

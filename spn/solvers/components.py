@@ -29,8 +29,9 @@ from spn.core.measure import (
 from spn.core.model import Model
 from spn.core.net.components import independent_components
 from spn.core.net.model import Net, Timed
-from spn.core.result import Estimate, Result
+from spn.core.result import DIGITS, Estimate, Result
 from spn.core.source import Span
+from spn.solvers.ctmc.queries import ROUNDING
 from spn.structural.marked_graph import precedence_graph
 
 NAME = "parts"
@@ -91,11 +92,12 @@ def solve_each(model: Model, solve: Callable[[Model], Result | Sequence[Diagnost
     summary = "; ".join(
         f"{_name(part.net)} by {r.method}" for part, r in zip(split.models, results, strict=True)
     )
+    residual = max((r.residual or 0.0 for r in results), default=0.0)
     return Result(
         method=NAME,
         reason=f"independent parts, solved separately: {summary}",
-        measures={m.name: _combine(m, split.spread.get(m.name), values) for m in model.measures},
-        residual=max((r.residual or 0.0 for r in results), default=0.0),
+        measures={m.name: _combine(m, split.spread.get(m.name), values, residual) for m in model.measures},
+        residual=residual,
         converged=all(r.converged for r in results),
         details={
             "parts": [
@@ -110,23 +112,26 @@ def solve_each(model: Model, solve: Callable[[Model], Result | Sequence[Diagnost
 
 
 def _combine(
-    m: Measure, names: Mapping[Atom, str] | None, values: Mapping[str, Estimate]
+    m: Measure, names: Mapping[Atom, str] | None, values: Mapping[str, Estimate], residual: float
 ) -> Estimate:
     """Evaluate a measure from the component results, propagating errors to first order."""
     if names is None:
         return values[m.name]
     means: dict[Node, float] = {atom: values[name].value for atom, name in names.items()}
     errors = {
-        atom: width for atom, name in names.items() if (width := values[name].error) is not None
+        atom: (values[name].error or 0.0) + (ROUNDING + residual) * abs(means[atom])
+        for atom, name in names.items()
     }
     best = evaluate_measure(m.body, means.__getitem__)
-    error = math.fsum(
-        abs(evaluate_measure(m.body, {**means, atom: means[atom] + width}.__getitem__) - best)
+    perturbed = (
+        evaluate_measure(m.body, {**means, atom: means[atom] + width}.__getitem__)
         for atom, width in errors.items()
     )
+    error = math.fsum(abs(v - best) for v in perturbed if v != best)
+    has_errors = any(values[name].error is not None for name in names.values())
     return Estimate(
         value=best,
-        error=error if errors else None,
+        error=error if has_errors or error > abs(best) * 10**-DIGITS else None,
         unit=m.unit,
         unit_factor=float(m.unit_factor),
     )

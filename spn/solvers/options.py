@@ -8,8 +8,11 @@ from numbers import Integral, Real
 from typing import Any
 
 from spn.core.errors import AnalysisError, make_error
+from spn.core.measure import Horizon, Passage, measure_rewards
 from spn.core.model import Model, tabulation_notes
 from spn.core.result import Result
+from spn.solvers.base import unused_option_note
+from spn.solvers.ctmc.solver import CTMCSolver
 from spn.solvers.methods import CHAIN_OPTIONS, METHODS
 from spn.solvers.simulation import Simulation
 
@@ -67,19 +70,31 @@ def check_targets(options: Mapping[str, Any]) -> None:
             )
 
 
-def unused_option_note(name: str, method: str) -> str:
-    """Return the note that a method ignores an option."""
-    return f"the option {name} has no effect on the chosen method, {method}"
+def _used_options(result: Result, model: Model) -> frozenset[str]:
+    if result.method not in METHODS:
+        return CHAIN_OPTIONS
+    used = METHODS[result.method].option_names()
+    if result.method != CTMCSolver.name:
+        used -= {"lump"}
+    # `solver` selects the algorithm for the stationary distribution.
+    rewards = (p for m in model.measures for p in measure_rewards(m.body, model.net))
+    if "solver" in used and all(isinstance(p, Horizon | Passage) for p in rewards):
+        used -= {"solver"}
+    return used
 
 
 def with_notes(result: Result, model: Model, options: Mapping[str, Any]) -> Result:
     """Add notes on options that the method did not use, and on approximated distributions."""
-    used = METHODS[result.method].option_names() if result.method in METHODS else CHAIN_OPTIONS
+    used = _used_options(result, model)
     unused = [
         name
         for name in _PRESCRIPTIVE
         if options.get(name) not in (None, "auto") and name not in used
     ]
+    tolerance = options.get("tolerance")
+    if tolerance and "tolerance" not in used:
+        is_simulated = any(e.confidence for e in result.measures.values())
+        unused += ["tolerance"] * (is_simulated or (result.residual or 0.0) > tolerance)
     notes = [unused_option_note(name, result.method) for name in unused]
     if model.extrapolation is not None:
         notes.append(model.extrapolation.message)

@@ -9,15 +9,18 @@ from __future__ import annotations
 
 import math
 import time
+from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from fractions import Fraction
 from functools import lru_cache, partial
 
 import numpy as np
 
 from spn.core import budget
 from spn.core.compiled import CompiledNet, compile_net
+from spn.core.compiled.clocks import clockwork
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.families import Deterministic, Mixture, Uniform
 from spn.core.distributions.joint import Column
@@ -49,6 +52,9 @@ LONG_RUN_WORK = 200_000_000  # firings times (places + transitions)
 LONGEST_RUN = 10_000_000  # firings, all of which a counterexample lists
 SEGMENT = 1_000_000  # token counts that are examined at a time
 MAX_COMPILED = 64  # nets that differ in their first tangible marking
+PERTURBATION = Fraction(1, 10**9)  # of delays that are not multiples of the simulator's tick
+
+Segment = tuple[Ints, Ints, bool]
 
 
 def check_properties(
@@ -170,9 +176,12 @@ def _check_runs(
     }
     if not monitors:
         return
+    inexact = frozenset(clockwork(net).inexact)
     variants = lru_cache(lambda k: net if k == UNCHANGED else _favour_extremes(net, k))
     build = lru_cache(maxsize=MAX_COMPILED)(
-        lambda variant, marking: compile_net(with_marking(variants(variant), marking))
+        lambda variant, sign, marking: compile_net(
+            with_marking(_perturb(variants(variant), inexact, sign), marking)
+        )
     )
     size = max(1, len(net.transitions))
     short = SHORTEST_RUN * size
@@ -189,9 +198,11 @@ def _check_runs(
         firings: list[Ints] = []
         waiting = dict.fromkeys(monitors, False)
         with suppress(AnalysisError):  # The run has outgrown the simulator.
-            for fired, markings, final in _simulate_run(
-                partial(build, variant), rules, seed, length
-            ):
+            run, *other = (
+                _simulate_run(partial(build, variant, sign), rules, seed, length)
+                for sign in ((1, -1) if inexact else (0,))
+            )
+            for fired, markings, final in _common_prefix(run, other[0]) if other else run:
                 budget.check()
                 for i, monitor in list(monitors.items()):
                     k, reason, waiting[i] = monitor.scan(markings, final=final, waiting=waiting[i])
@@ -209,6 +220,41 @@ def _check_runs(
                 if not monitors:
                     return
                 firings.append(fired)
+
+
+def _perturb(net: Net, names: frozenset[str], sign: int) -> Net:
+    """Change the delays of some transitions by slightly more than the simulator's rounding.
+
+    Firing times are linear in the delays as long as the order of firings stays the same. A run that
+    occurs for both signs therefore occurs for the true delays. Equal delays stay equal.
+    """
+    if not names:
+        return net
+    rng = np.random.default_rng(0)
+    factors: dict[object, Fraction] = defaultdict(
+        lambda: 1 + sign * PERTURBATION * Fraction(1 + rng.random())
+    )
+
+    def change(t: Timed) -> Timed:
+        if t.transfer is None:
+            return replace(t, scale=fold(t.scale * factors[t.distribution, t.scale, t.speed]))
+        latency = t.transfer.latency
+        return replace(t, transfer=replace(t.transfer, latency=latency * factors[latency]))
+
+    transitions = (
+        change(t) if isinstance(t, Timed) and t.name in names else t for t in net.transitions
+    )
+    return replace(net, transitions=tuple(transitions))
+
+
+def _common_prefix(first: Iterator[Segment], second: Iterator[Segment]) -> Iterator[Segment]:
+    """Yield the segments of a run as far as another run has the same firings."""
+    for (fired, markings, final), (other, _, _) in zip(first, second, strict=False):
+        n = min(len(fired), len(other))
+        n = int(np.append(np.flatnonzero(fired[:n] != other[:n]), n)[0])
+        yield fired[:n], markings[: n + 1], final and n == len(fired)
+        if n < max(len(fired), len(other)):
+            return
 
 
 def _extremes(distribution: Distribution, *, atoms_only: bool) -> list[Distribution]:
@@ -258,7 +304,7 @@ def _favour_extremes(net: Net, corner: int) -> Net:
 
 def _simulate_run(
     build: Callable[[Marking], CompiledNet], rules: semantics.Rules, seed: int, length: int
-) -> Iterator[tuple[Ints, Ints, bool]]:
+) -> Iterator[Segment]:
     """Yield the segments of a timed run of ``length`` firings.
 
     Each has its n firings, its n + 1 markings, and whether nothing can fire in the last one.

@@ -82,31 +82,32 @@ def _table(chain: PhaseType, x: Floats) -> tuple[Floats, float]:
     )
 
 
-def _poisson_sum(
-    absorption: Floats, mean: Floats, weight: Callable[[Floats, Floats], Floats]
-) -> Floats:
-    """Sum ``absorption[k] * weight(k, mean)`` over k, for each mean."""
-    k, probabilities = np.arange(float(len(absorption))), np.empty(len(mean))
-    step = max(1, BLOCK // len(absorption))
-    for start in range(0, len(mean), step):
-        probabilities[start : start + step] = (
-            weight(k, mean[start : start + step, None]) @ absorption
-        )
-    return probabilities
+def _uniformise(chain: PhaseType, x: Floats) -> Floats:
+    """Return the distribution function and the survival function, one per row."""
+    from scipy.special import gammaln
+
+    absorption, left = _table(chain, x)
+    # The probabilities of being absorbed and not absorbed after k jumps.
+    outcomes = np.array(
+        [np.append(0.0, np.cumsum(absorption[:-1])), np.cumsum(absorption[::-1])[::-1] + left]
+    )
+    k = np.arange(len(absorption))
+    log_factorials = gammaln(k + 1.0)[:, None]
+    with np.errstate(divide="ignore"):
+        log_mean = np.maximum(np.log(_max_rate(chain) * x), -1e300)
+    sums, step = np.empty((2, len(x))), max(1, BLOCK // len(k))
+    for start in range(0, len(x), step):
+        logs = k[:, None] * log_mean[start : start + step] - log_factorials
+        sums[:, start : start + step] = outcomes @ np.exp(logs - logs.max(axis=0))
+    return np.asarray(sums / sums.sum(axis=0))
 
 
 def _cdf_uniformisation(chain: PhaseType, x: Floats) -> Floats:
-    from scipy.special import pdtrc
-
-    return _poisson_sum(_table(chain, x)[0], _max_rate(chain) * x, pdtrc)  # more than k jumps
+    return np.asarray(_uniformise(chain, x)[0])
 
 
 def _survival_uniformisation(chain: PhaseType, x: Floats) -> Floats:
-    from scipy.special import pdtr
-
-    absorption, left = _table(chain, x)
-    # Survival means at most k jumps. More jumps than the table holds are negligible.
-    return _poisson_sum(absorption, _max_rate(chain) * x, pdtr) + left
+    return np.asarray(_uniformise(chain, x)[1])
 
 
 # --- by the matrix exponential --------------------------------------------------------------------

@@ -185,15 +185,18 @@ def propagate_error(
     digits intact.
     """
     terms, nominal = measure_rewards(m.body, net), value(m.body, net, values)
-    shifted = {
-        p: values[p] * (1 + ROUNDING)
-        + math.copysign(errors.get(p, 0.0) + bounds.get(p, 0.0), values[p])
-        for p in terms
-    }
+
+    def perturb(group: Sequence[Reward], sign: int) -> float:
+        shifted = {
+            p: values[p] * (1 + sign * ROUNDING)
+            + sign * math.copysign(errors.get(p, 0.0) + bounds.get(p, 0.0), values[p])
+            for p in group
+        }
+        return value(m.body, net, {**values, **shifted})
+
     groups = (terms[k::MAX_PERTURBATIONS] for k in range(min(len(terms), MAX_PERTURBATIONS)))
-    perturbed = (
-        value(m.body, net, {**values, **{p: shifted[p] for p in group}}) for group in groups
-    )
+    # One direction can leave the domain of a function, as in sqrt(1 - p).
+    perturbed = (perturb(g, -1) if math.isnan(v := perturb(g, 1)) else v for g in groups)
     error = math.fsum(abs(v - nominal) for v in perturbed if v != nominal)
     return error if error > abs(nominal) * 10**-DIGITS or errors.keys() & terms else None
 

@@ -70,6 +70,7 @@ from spn.solvers.deterministic.transient import (
     TooManyVisitsError,
     accumulated_reward,
     first_passage,
+    mean_passage,
     reward_at,
 )
 from spn.solvers.deterministic.unboundedness import Growth
@@ -231,7 +232,7 @@ class _Solution:
         self.values: dict[Reward, Weight] = {
             p: self._mix([own[p] for own in self.inside]) for p in self.steady
         }
-        self.truncated = False
+        self.bounds: dict[Reward, float] = {}  # of absolute errors
         for q in requested:
             if isinstance(q, Special):
                 self.values[q] = self._special(q)
@@ -323,11 +324,13 @@ class _Solution:
         holds = [
             s.kind == TANGIBLE and self._expression(q.condition, s.marking) != 0 for s in g.states
         ]
-        met = first_passage(g, holds, None if q.within is None else rational(q.within))
-        self.truncated = self.truncated or not met.complete
         if q.within is not None:
+            met = first_passage(g, holds, rational(q.within))
+            self.bounds[q] = float(met.truncated)
             return met.within(rational(q.within))
-        time = met.mean() if q.quantile is None else met.quantile(rational(q.quantile))
+        if q.quantile is None:
+            return mean_passage(g, holds)
+        time = first_passage(g, holds).quantile(rational(q.quantile))
         return math.inf if time is None else time
 
     def _quantile(self, q: Quantile) -> Weight:
@@ -366,16 +369,16 @@ class _Solution:
 
     def estimate(self, m: Measure) -> Estimate:
         fraction = exact_value(m.body, self.model.net, self.values)
-        value = (
-            value_of(m.body, self.model.net, {p: float(v) for p, v in self.values.items()})
-            if fraction is None
-            else float(fraction)
-        )
+        floats = {p: float(v) for p, v in self.values.items()}
+        value = value_of(m.body, self.model.net, floats) if fraction is None else float(fraction)
+        error = None
+        if fraction is None or any(map(self.bounds.get, measure_rewards(m.body, self.model.net))):
+            error = queries.propagate_error(m, self.model.net, floats, {}, self.bounds)
         factor = m.unit_factor
         note = (
-            "" if not isinstance(fraction, Fraction) else fraction_text(fraction / rational(factor))
+            "" if fraction is None or error else fraction_text(fraction / rational(factor))
         )
-        return Estimate(value=value, unit=m.unit, unit_factor=float(factor), note=note)
+        return Estimate(value=value, error=error, unit=m.unit, unit_factor=float(factor), note=note)
 
     def recurrent_classes(self) -> tuple[RecurrentClass, ...]:
         kinds = [self._kind(c) for c in self.classes]
@@ -465,8 +468,6 @@ class _Solution:
             )
         if g.steps.rounded:
             yield "a quantity is irrational (a root, a logarithm): it was rounded to 17 digits"
-        if self.truncated:
-            yield "a first passage was followed up to a probability of 1e-18"
         undefined = [m.name for m in self.model.measures if math.isnan(self.estimate(m).value)]
         if undefined:
             yield f"{', '.join(undefined)}: undefined (for example, division by zero)"

@@ -194,7 +194,7 @@ def _visits(g: Graph, c: Sequence[int]) -> tuple[Weight, ...]:
     if not forks:
         return (ONE,) * len(c)
     flow: dict[int, Weight] = dict(
-        zip(forks, _stationary(_fork_chain(g, forks), len(forks)), strict=True)
+        zip(forks, stationary_visits(_fork_chain(g, forks), len(forks)), strict=True)
     )
     return _spread(g, c, flow)
 
@@ -230,7 +230,7 @@ def _next_stop(g: Graph, i: int, stops: Mapping[int, object], cache: dict[int, i
     return end
 
 
-def _stationary(rows: Sequence[Mapping[int, Fraction]], n: int) -> list[Weight]:
+def stationary_visits(rows: Sequence[Mapping[int, Fraction]], n: int) -> list[Weight]:
     """Return an unnormalised stationary vector, in fractions if that is cheap."""
     exact = _rational_gth(rows)
     if exact is not None:
@@ -255,6 +255,7 @@ def _rational_gth(rows: Sequence[Mapping[int, Fraction]]) -> list[Fraction] | No
             before[j].add(i)
     work = 0
     for k in range(len(p) - 1, 0, -1):
+        budget.check()
         on = {j: x for j, x in p[k].items() if j < k}
         out = sum(on.values(), ZERO)
         for i in [i for i in before[k] if i < k]:

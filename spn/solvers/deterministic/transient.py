@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import heapq
+import math
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from fractions import Fraction
 
 from spn.core import budget
-from spn.solvers.deterministic.state_graph import Graph
+from spn.solvers.deterministic.state_graph import Graph, Weight, stationary_visits
 from spn.solvers.deterministic.steps import ONE, TANGIBLE, ZERO
 
 MAX_VISITS = 1_000_000  # of states along the way
@@ -96,15 +97,10 @@ def accumulated_reward(
 
 @dataclass(frozen=True, slots=True)
 class PassageTime:
-    """A discrete distribution: ascending (time, probability) pairs and the mass at infinity."""
+    """A discrete distribution: ascending (time, probability) pairs and the mass left out."""
 
     times: tuple[tuple[Fraction, Fraction], ...]
-    never: Fraction
-    complete: bool
-
-    def mean(self) -> Fraction | None:
-        """Return the mean, or None if it is infinite."""
-        return None if self.never else sum((t * p for t, p in self.times), ZERO)
+    truncated: Fraction
 
     def within(self, time: Fraction) -> Fraction:
         """Return P(T <= time)."""
@@ -123,24 +119,44 @@ class PassageTime:
 def first_passage(g: Graph, holds: Sequence[bool], until: Fraction | None = None) -> PassageTime:
     """Compute the first-passage distribution, at least up to `until`.
 
-    ``complete`` is False if a probability below 1e-18 was truncated. May raise TooManyVisitsError.
+    A remaining probability below 1e-18 is truncated. May raise TooManyVisitsError.
     """
     can_reach = _leading_to(g, holds)
     masses: dict[Fraction, Fraction] = {}
-    never, settled = ZERO, ZERO
+    settled, truncated = ZERO, ZERO
     for v in visits(g, lambda i: not holds[i] and can_reach[i]):
         if until is not None and v.time > until:
             break
+        if ONE - settled < NEGLIGIBLE:
+            truncated = ONE - settled
+            break
         if holds[v.state]:
             masses[v.time] = masses.get(v.time, ZERO) + v.probability
-        elif not can_reach[v.state]:
-            never += v.probability
-        else:
+        elif can_reach[v.state]:
             continue
         settled += v.probability
-        if ONE - settled < NEGLIGIBLE:
-            break
-    return PassageTime(tuple(sorted(masses.items())), never, settled == ONE or until is not None)
+    return PassageTime(tuple(sorted(masses.items())), truncated)
+
+
+def mean_passage(g: Graph, holds: Sequence[bool]) -> Weight:
+    """Return the mean first-passage time, as the mean cycle of a chain that then starts again."""
+    can_reach = _leading_to(g, holds)
+    states, index = [0], {0: 0}
+    rows: list[dict[int, Fraction]] = []
+    for i in states:
+        budget.check()
+        if not can_reach[i]:
+            return math.inf
+        row = {0: ONE} if holds[i] else {}
+        for b, j in () if holds[i] else zip(g.after[i].branches, g.targets[i], strict=True):
+            if (k := index.setdefault(j, len(states))) == len(states):
+                states.append(j)
+            row[k] = row.get(k, ZERO) + b.probability
+        rows.append(row)
+    visited = list(zip(states, stationary_visits(rows, len(rows)), strict=True))
+    time: Weight = sum((v * (g.after[i].wait or ZERO) for i, v in visited if not holds[i]), ZERO)
+    cycles: Weight = sum((v for i, v in visited if holds[i]), ZERO)
+    return time / cycles if cycles else math.inf
 
 
 def _leading_to(g: Graph, holds: Sequence[bool]) -> list[bool]:

@@ -10,7 +10,7 @@ times of the joins, so no state space is needed. Maxima of single distributions 
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from spn.core.errors import (
@@ -35,6 +35,7 @@ from spn.core.model import Model
 from spn.core.net.model import Net, Timed
 from spn.core.result import Estimate, Result
 from spn.solvers.base import Solver
+from spn.solvers.ctmc.queries import ROUNDING, propagate_error
 from spn.solvers.fork_join.contention import Contention, find_contention, unsupported_transfers
 from spn.solvers.fork_join.round_times import Times, Timing, work_factor
 from spn.statespace.space import Limits
@@ -176,12 +177,33 @@ def evaluate_measures(model: Model, totals: Round, phases: Sequence[Phase]) -> d
         for m in model.measures
         for p in measure_rewards(m.body, model.net)
     }
+    bounds = _cancellation(rewards, totals, phases)
     return {
         m.name: Estimate(
-            value=value(m.body, model.net, rewards), unit=m.unit, unit_factor=float(m.unit_factor)
+            value=value(m.body, model.net, rewards),
+            error=propagate_error(m, model.net, rewards, {}, bounds),
+            unit=m.unit,
+            unit_factor=float(m.unit_factor),
         )
         for m in model.measures
     }
+
+
+def _cancellation(
+    rewards: Mapping[Reward, float], totals: Round, phases: Sequence[Phase]
+) -> dict[Reward, float]:
+    """Bound the absolute errors of rewards, which a difference of similar times can expose."""
+    accuracy = totals.error / totals.seconds + ROUNDING
+    # The wait at a join is a difference of times that are as large as the round.
+    sizes = {q: abs(x) / totals.seconds for q, x in totals.tokens.items()}
+    for b in (b for p in phases for b in p.branches):
+        sizes[b.end] = sizes.get(b.end, 0.0) + b.tokens
+    bounds = {}
+    for p, size in rewards.items():
+        form = linear_form(p.value) if isinstance(p, TimeAverage) else None
+        parts = [abs(c) * sizes.get(q, 0.0) for q, c in form[0].items()] if form else [abs(size)]
+        bounds[p] = accuracy * math.fsum(parts)
+    return bounds
 
 
 def max_tokens(phases: Sequence[Phase]) -> int:

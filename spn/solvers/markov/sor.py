@@ -29,6 +29,7 @@ PATIENCE = 40  # blocks without progress
 # Gives every state a self-loop, which makes the power method aperiodic.
 DAMPING = 1.05
 GOAL = 0.1  # target error as a fraction of the tolerance
+ROUNDING = 2e-15  # smaller steps are rounding errors, which do not shrink
 MEMORY = 8  # blocks of history
 
 
@@ -46,13 +47,14 @@ class ErrorEstimator:
         self.residuals = [*self.residuals[1 - MEMORY :], before]
         if len(self.steps) > 3:
             q = max(
-                b / a if a > 0 else 0.0
+                b / a if min(a, b) > ROUNDING else 0.0 if b <= ROUNDING else math.inf
                 for a, b in zip(self.steps[-4:], self.steps[-3:], strict=False)
             )
             to_come = step * q / (1.0 - q) if q < 1 else math.inf
             distance = np.cumsum(self.steps[::-1])[::-1]
             per_unit = max(
-                float(m) / r for m, r in zip(distance, self.residuals, strict=True) if r > 0
+                (float(m) / r for m, r in zip(distance, self.residuals, strict=True) if r > 0),
+                default=1.0,
             )
             self.error = max(to_come, per_unit * after)
         return self.error

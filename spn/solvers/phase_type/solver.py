@@ -11,6 +11,7 @@ import math
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import cache
 from itertools import chain
 
 from spn.core import budget
@@ -22,7 +23,10 @@ from spn.core.errors import (
     NotApplicableError,
     make_error,
 )
+from spn.core.expr.nodes import Node
 from spn.core.formatting import number
+from spn.core.measure import Horizon, Passage, measure_rewards
+from spn.core.net.absorbing import make_absorbing
 from spn.core.model import Model
 from spn.core.net.model import Timed, timed_transitions
 from spn.core.result import Estimate, RecurrentClass, Result
@@ -41,6 +45,7 @@ from spn.solvers.phase_type.approximation import (
     two_moments,
 )
 from spn.solvers.phase_type.extrapolation import Limit, limit
+from spn.solvers.phase_type.leaks import find_leak
 from spn.statespace.bounded_search import max_concurrent_clocks
 from spn.statespace.space import Limits
 from spn.structural.classes import classes
@@ -125,16 +130,49 @@ class PhaseTypeSolver(Solver):
                 exact, reason="all distributions are phase-type: nothing is approximated"
             )
         sequence = _OrderSequence(model, general, self)
+        measures = sequence.measures()
+        doubts = dict(_find_doubts(model, measures, Limits(states=self.max_states)))
         return Result(
             method=NAME,
             reason=f"{sequence.names()} by phases",
-            measures=sequence.measures(),
+            measures=measures | {n: replace(measures[n], error=math.inf) for n in doubts},
             residual=sequence.results[-1].residual,
-            converged=sequence.converged(),
+            converged=sequence.converged() and not doubts,
             classes=sequence.classes(),
             details=sequence.details(),
-            notes=tuple(sequence.notes()),
+            notes=(*dict.fromkeys(doubts.values()), *sequence.notes()),
         )
+
+
+def _find_doubts(
+    model: Model, measures: Mapping[str, Estimate], limits: Limits
+) -> Iterator[tuple[str, str]]:
+    """Yield each measure that may be wrong at every order, with a note that says why."""
+
+    @cache
+    def explain(target: Node | None, infinite_mean: bool) -> str:
+        net = model.net if target is None else make_absorbing(model.net, target)
+        try:
+            racing = find_leak(net, limits, infinite_mean=infinite_mean)
+        except LimitExceededError:  # Only the lumped chain is within the limit.
+            return ""
+        return ", ".join(racing[:4])
+
+    for m in model.measures:
+        for p in measure_rewards(m.body, model.net):
+            if isinstance(p, Passage):
+                is_mean = p.within is None and p.quantile is None
+                finite = math.isfinite(measures[m.name].value) and measures[m.name].value != 0
+                names = explain(p.condition, not finite) if is_mean else ""
+            else:
+                names = "" if isinstance(p, Horizon) else explain(None, False)
+            if names:
+                yield (
+                    m.name,
+                    f"not converged: with phases any of {names} can fire first, but their delays "
+                    "may exclude that, so long-run values may be wrong at every order; use "
+                    "another method",
+                )
 
 
 def _check_ties(model: Model) -> Iterator[Diagnostic]:

@@ -20,6 +20,7 @@ from numpy.typing import NDArray
 from spn.core import budget
 
 Floats = NDArray[np.float64]
+BLOCK = 512  # entries convolved between checks of the time limit
 MAX_WORK = 2e10  # multiplications of the convolutions
 
 
@@ -137,7 +138,7 @@ class Convolution:
     def convolve(self, a: Floats, b: Floats) -> Floats:
         """Convolve two arrays, truncate to the lattice and scale the maximum to 1."""
         if a.ndim == 1:
-            product = np.convolve(a, b)[: len(a)]
+            product = _convolve_vectors(a, b)
         else:
             product = np.zeros(self.shape)
             for at in zip(*np.nonzero(a), strict=True):
@@ -151,6 +152,20 @@ class Convolution:
         for c in less:
             at[c] -= 1
         return tuple(at)
+
+
+def _convolve_vectors(a: Floats, b: Floats) -> Floats:
+    """Return the first len(a) terms of a convolution, skipping terms that have underflowed."""
+    product = np.zeros(len(a))
+    nonzero = np.flatnonzero(b)
+    first, end = int(nonzero[0]), int(nonzero[-1]) + 1
+    for start in range(0, len(a) - first, BLOCK):
+        budget.check()
+        if (block := a[start : start + BLOCK]).any():
+            rest = product[start + first :]
+            part = np.convolve(block, b[first : min(end, len(a) - start)])[: len(rest)]
+            rest[: len(part)] += part
+    return product
 
 
 def work(populations: Sequence[int], queues: int) -> float:

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
+from spn.core import budget
 from spn.core.errors import Diagnostic
 from spn.core.expr.evaluate import evaluate
 from spn.core.expr.nodes import Binary, BinaryOp, Node, Number, Tokens, Unary, UnaryOp, places_of
@@ -32,6 +33,7 @@ from spn.core.model import Model
 from spn.core.net.model import Timed
 from spn.core.result import Estimate, Result
 from spn.solvers.base import Solver
+from spn.solvers.ctmc.queries import ROUNDING, propagate_error
 from spn.solvers.markov.gth import gth
 from spn.solvers.product_form.convolution import MAX_WORK, Convolution, Floats, Queue, work
 from spn.statespace.space import Limits, Rates
@@ -152,12 +154,21 @@ def _check_measure(m: Measure, model: Model, network: Network) -> Iterator[Diagn
 def evaluate_measures(model: Model, network: Network) -> tuple[dict[str, Estimate], float]:
     """Return the measures and the relative error in the conservation of tokens."""
     solution = _Solution(model, network)
-    values = {m.name: value(m.body, model.net, solution.rewards([m])) for m in model.measures}
-    estimates = {
-        m.name: Estimate(value=values[m.name], unit=m.unit, unit_factor=float(m.unit_factor))
-        for m in model.measures
-    }
-    return estimates, solution.residual()
+    residual = solution.residual()
+    # Terms are computed from logarithms up to log(n!), whose rounding errors become relative ones.
+    accuracy = residual + ROUNDING * (1 + float(solution.constants.factorials[-1]))
+    estimates = {}
+    for m in model.measures:
+        parts = {p: solution.summands(p) for p in measure_rewards(m.body, model.net)}
+        values = {p: math.fsum(own) for p, own in parts.items()}
+        bounds = {p: accuracy * math.fsum(map(abs, own)) for p, own in parts.items()}
+        estimates[m.name] = Estimate(
+            value=value(m.body, model.net, values),
+            error=propagate_error(m, model.net, values, {}, bounds),
+            unit=m.unit,
+            unit_factor=float(m.unit_factor),
+        )
+    return estimates, residual
 
 
 # --- merging of identical chains
@@ -348,13 +359,6 @@ class _Solution:
         self.transitions = {t.name: t for t in model.net.transitions}
         self.hops = {h.transition: h for chain in network.chains for h in chain.hops}
 
-    def rewards(self, measures: Sequence[Measure]) -> dict[Reward, float]:
-        values: dict[Reward, float] = {}
-        for m in measures:
-            for p in measure_rewards(m.body, self.model.net):
-                values[p] = self.average(p)
-        return values
-
     def residual(self) -> float:
         """Return the largest relative error in the population of a chain."""
         return max(
@@ -366,20 +370,20 @@ class _Solution:
             for chain in self.network.chains
         )
 
-    def average(self, p: Reward) -> float:
-        """Return the long-run average of a reward."""
+    def summands(self, p: Reward) -> list[float]:
+        """Return terms whose sum is the long-run average of a reward. They may cancel."""
         match p:
             case TimeAverage(value=v):
                 return self._average(v, None)
             case FiringRate(transition=t, value=v):
                 rate = self.throughput(t)
-                return rate * self._average(v, t) if rate else 0.0
+                return [rate * x for x in self._average(v, t)] if rate else []
             case RunningClocks(transition=t):
-                return self._running(t)
+                return [self._running(t)]
             case LinkRate(link=name):
-                return sum(
+                return [
                     self.flow(s.place) * s.work for s in self.network.stages if self._at(s) == name
-                )
+                ]
         raise TypeError(f"no long-run average: {p!r}")
 
     def _at(self, s: Stage) -> str:
@@ -442,51 +446,61 @@ class _Solution:
         stages = self.expressions.stages[place]
         c = stages[0].chain
         if self.network.chains[c].tokens == 1:
+            others = (self.mean(p, less) for p in self.network.chains[c].places if p != place)
+            # The token is absent from the network that it sees on arrival.
+            absent = self.merged.group[c] in less
             mean = self.mean(place, less)
-            return np.array([1.0 - mean, mean])
+            return np.array([1.0 - mean if absent else math.fsum(others), mean])
         (s,) = stages
         g = self.merged.group[c]
+        siblings = [x for x in self.network.stages if x.chain == c and x is not s]
         if self.merged.seconds(s) is not None:
             rest = np.array(self.merged.delays)
-            rest[g] = max(0.0, rest[g] - self.merged.demand(s))
+            rest[g] = math.fsum(
+                self.merged.demand(x) for x in siblings if self.merged.seconds(x) is not None
+            )
             return self.constants.delayed_marginal(g, self.merged.demand(s), rest, less)
         assert s.station is not None
         queue = self.merged.queues.index(s.station)
         joint = self.constants.marginal(queue, less)
         held = np.moveaxis(joint, g, 0).reshape(joint.shape[g], -1).sum(axis=1)
-        return _thin(held, self.merged.demand(s) / self.merged.demands[g][queue])
+        other = math.fsum(self.merged.demand(x) for x in siblings if x.station == s.station)
+        return _thin(held, self.merged.demand(s), other)
 
-    def _average(self, e: Node, transition: str | None) -> float:
-        """Average an expression over time, or just before the firings of `transition`."""
+    def _average(self, e: Node, transition: str | None) -> list[float]:
+        """Average the summands of an expression over time, or just before the firings of `transition`."""
         source = self.hops[transition].source if transition else ""
         less = (self.merged.group[self.expressions.chain[source]],) if transition else ()
-        parts = [factor * self._term(part, source, less) for factor, part in terms(e)]
-        return math.fsum(parts)
+        return [factor * x for factor, part in terms(e) for x in self._term(part, source, less)]
 
-    def _term(self, part: Node, source: str, less: Sequence[int]) -> float:
+    def _term(self, part: Node, source: str, less: Sequence[int]) -> Iterator[float]:
         places = self.expressions.varying(part)
         # the token is on its way through a vanishing place
         passing = source not in self.expressions.stages
         rest = {q: int(passing and q == source) for q in places_of(part)}
         if not places:
-            return float(evaluate(part, rest))
+            yield float(evaluate(part, rest))
+            return
         (place,) = places
         more = int(place == source)
         if is_tokens(part):
-            return self.mean(place, less) + more
-        probabilities = enumerate(self.distribution(place, less).tolist())
-        return math.fsum(
-            p * float(evaluate(part, {**rest, place: n + more})) for n, p in probabilities if p > 0
-        )
+            yield self.mean(place, less) + more
+            return
+        for n, p in enumerate(self.distribution(place, less).tolist()):
+            if p > 0:
+                budget.check()
+                yield p * float(evaluate(part, {**rest, place: n + more}))
 
 
-def _thin(held: Floats, share: float) -> Floats:
-    """Apply binomial thinning with probability `share` to a distribution of counts."""
-    if share >= 1.0 - 1e-15:
+def _thin(held: Floats, kept: float, dropped: float) -> Floats:
+    """Apply binomial thinning with the odds `kept` : `dropped` to a distribution of counts."""
+    if not dropped:
         return held
+    step = np.array([dropped, kept]) / (kept + dropped)
     thinned = np.zeros(len(held))
     row = np.array([1.0])  # of a binomial distribution
     for n, p in enumerate(held.tolist()):
+        budget.check()
         thinned[: n + 1] += p * row
-        row = np.convolve(row, [1.0 - share, share])
+        row = np.convolve(row, step)
     return thinned

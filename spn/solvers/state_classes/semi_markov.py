@@ -192,7 +192,11 @@ class _Solution:
     def _record(self, q: Reward, reward: Floats, weights: Floats, errors: Floats) -> None:
         support = weights > errors  # what is undefined where there is no weight does not matter
         self.results.values[q] = math.fsum((reward[support] * weights[support]).tolist())
-        self.errors[q] = math.fsum((np.abs(reward[support]) * errors[support]).tolist())
+        # The weights are differences of distribution functions, so their rounding is absolute.
+        errors = np.where(support, errors, errors + np.abs(weights))
+        errors += queries.ROUNDING * float(weights.sum())
+        defined = support | np.isfinite(reward)
+        self.errors[q] = math.fsum((np.abs(reward[defined]) * errors[defined]).tolist())
 
     def _snapshots(
         self, q: Horizon | Passage, process: SemiMarkov, times: Sequence[Fraction]

@@ -34,7 +34,7 @@ from spn.core.model import Model
 from spn.core.net.model import Immediate, timed_transitions
 from spn.core.result import Estimate, RecurrentClass, Result
 from spn.solvers import recurrent_classes as ends
-from spn.solvers.base import check_choice, check_integer
+from spn.solvers.base import check_choice, check_integer, unused_option_note
 from spn.solvers.ctmc import queries
 from spn.solvers.ctmc import solver as ctmc
 from spn.solvers.markov.collocation import rule
@@ -55,6 +55,7 @@ from spn.statespace.space import Floats, Limits
 NAME = semi_markov.NAME
 COARSE, FINE = 8, 12  # points of a panel
 RESOLUTION = 1e-9  # seconds; the grid of clock ages identifies times closer than a tenth of this
+FLOOR = 1e-14  # absolute error of a probability
 ACCURACY = 1e-6  # relative, beyond which a value has not converged
 
 
@@ -175,17 +176,14 @@ def _solve_clock_ages(model: Model, options: StateClassSolver) -> Result:
         for points in (FINE, COARSE)
     )
     coarse_values, values = (_reward_values(classes, run, plain, steady) for run in (coarse, fine))
-    measures = {m.name: _value(m, model, values, coarse_values) for m in model.measures}
+    bounds = {p: _rounding(classes, p, fine.expiries()) for p in plain}
+    measures = {m.name: _value(m, model, values, coarse_values, bounds) for m in model.measures}
     worst = max(
         (v.error / max(abs(v.value), 1e-3) for v in measures.values() if v.error is not None),
         default=0.0,
     )
     recurrent = _classes(model, classes, fine)
-    unused = [
-        f"the option {name} has no effect on the chosen method, {NAME}"
-        for name in ("solver", "lump")
-        if name in options.changed_options()
-    ]
+    unused = [] if options.solver == "auto" else [unused_option_note("solver", NAME)]
     return Result(
         method=NAME,
         reason=_reason(model),
@@ -239,6 +237,15 @@ def _mean(a: AgeClasses, p: Reward, pi: Floats, expiries: Floats) -> float:
     return mean
 
 
+def _rounding(a: AgeClasses, p: Reward, expiries: Floats) -> float:
+    """Bound the error of a mean. Probabilities come from differences, so their error is absolute."""
+    return queries.bound_error(a.flowing[p], FLOOR) + (
+        queries.bound_error(a.completing[p], FLOOR * float(expiries.sum()))
+        if p in a.completing
+        else 0.0
+    )
+
+
 def _reward_values(
     a: AgeClasses, run: SteadyState, plain: Sequence[Reward], steady: Sequence[Quantile]
 ) -> dict[Reward, float]:
@@ -254,12 +261,14 @@ def _reward_values(
 
 
 def _value(
-    m: Measure, model: Model, values: dict[Reward, float], coarse_values: dict[Reward, float]
+    m: Measure, model: Model, values: dict[Reward, float], coarse_values: dict[Reward, float], bounds: dict[Reward, float],
 ) -> Estimate:
     best, other = value(m.body, model.net, values), value(m.body, model.net, coarse_values)
+    rounding = queries.propagate_error(m, model.net, values, {}, bounds)
+    error = mrp.absolute_difference(best, other)
     return Estimate(
         value=best,
-        error=mrp.absolute_difference(best, other),
+        error=(error or 0.0) + rounding if rounding else error,
         unit=m.unit,
         unit_factor=float(m.unit_factor),
     )

@@ -111,9 +111,17 @@ def sample_warnings(
 
 def _validate_durations(durations: Sequence[float] | Floats) -> Floats:
     try:
-        x = np.asarray(durations, dtype=float).ravel()
+        x = np.asarray(durations, dtype=float)
     except (TypeError, ValueError):
         raise make_error(DataError, "E0813", "durations must be numbers, in seconds") from None
+    if x.squeeze().ndim > 1:
+        raise make_error(
+            DataError,
+            "E0813",
+            f"durations must be one-dimensional, got shape {x.shape}",
+            help="fit each column separately, or pool them with numpy.ravel",
+        )
+    x = x.ravel()
     invalid = ~np.isfinite(x) | (x < 0)
     if invalid.any():
         bad = np.flatnonzero(invalid)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass, fields, replace
+from numbers import Integral
 
 import numpy as np
 
@@ -146,7 +147,8 @@ def fit(  # noqa: PLR0913
     seed : int, optional
         Seed for the bootstrap and for subsampling.
     samples : int, optional
-        Parametric bootstrap replicates; 0 disables p-values.
+        Parametric bootstrap replicates for the reported p-values; 0 disables them. The selection
+        of a family always uses at least 200.
     resolution : float, optional
         The sample counts as constant if its range is within this many seconds or 1e-9 of its mean.
     source : str, optional
@@ -184,6 +186,10 @@ def fit(  # noqa: PLR0913
     >>> round(result.distribution.mean(), 3)
     0.3
     """
+    if not isinstance(samples, Integral) or samples < 0:
+        raise make_error(
+            DataError, "E0811", f"samples must be a non-negative integer, got {samples!r}"
+        )
     options = _FitOptions(
         kind=_family(family),
         criterion=_validate_choice("criterion", criterion, CRITERIA),
@@ -307,7 +313,7 @@ def _fit_auto(x: Floats, warnings: list[str], options: _FitOptions) -> Fit:
             [warning, *warnings],
             options,
         )
-    if _is_rejected(result):
+    if _is_rejected(result, chosen, part, options):
         return _fallback(x, result, options)
     distribution = match_mean(result.distribution, result.mean)
     return replace(
@@ -618,13 +624,14 @@ def _phases(distribution: Distribution | None) -> int:
     return MAX_PHASES + 1
 
 
-def _is_rejected(result: Fit) -> bool:
-    return (
-        result.ks > MAX_KS
-        and result.cv > NEGLIGIBLE_CV
-        and result.p_value is not None
-        and result.p_value < SIGNIFICANCE
-    )
+def _is_rejected(result: Fit, chosen: Alternative, data: _Data, options: _FitOptions) -> bool:
+    if not (result.ks > MAX_KS and result.cv > NEGLIGIBLE_CV):
+        return False
+    p = result.p_value
+    # Few replicates cannot give a small p-value, and the selection must not depend on them.
+    if options.samples < SAMPLES:
+        p = _goodness(chosen, data, replace(options, samples=SAMPLES)).ks_p
+    return p is not None and p < SIGNIFICANCE
 
 
 def _fallback(x: Floats, rejected: Fit, options: _FitOptions) -> Fit:
