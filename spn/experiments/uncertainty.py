@@ -22,8 +22,7 @@ from spn.core.result import Estimate
 from spn.core.result_table import MODEL, ResultTable, Row
 from spn.experiments.runner import Context, Point, run
 from spn.solvers import Solver
-from spn.solvers.base import check_integer
-from spn.solvers.base import unused_option_note
+from spn.solvers.base import check_integer, unused_option_note
 
 MIN_REPLICATES = 20
 REPLICATE = "bootstrap replicate"

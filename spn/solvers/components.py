@@ -96,7 +96,9 @@ def solve_each(model: Model, solve: Callable[[Model], Result | Sequence[Diagnost
     return Result(
         method=NAME,
         reason=f"independent parts, solved separately: {summary}",
-        measures={m.name: _combine(m, split.spread.get(m.name), values, residual) for m in model.measures},
+        measures={
+            m.name: _combine(m, split.spread.get(m.name), values, residual) for m in model.measures
+        },
         residual=residual,
         converged=all(r.converged for r in results),
         details={

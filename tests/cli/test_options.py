@@ -192,3 +192,9 @@ def test_options_without_effect_are_errors(spn, files, line, message):
 def test_option_without_effect_is_named(spn: Run, arguments: str, message: str) -> None:
     done = spn(*arguments.split())
     assert message in done.out + done.err
+
+
+def test_cdf_says_that_it_leaves_out_sweeps(spn: Run) -> None:
+    Path("swept.spn").write_text(Path("mm1k.spn").read_text() + "sweep room in 2..3\n")
+    command = ("solve", "swept.spn", "--cdf", "time until #queue == 2")
+    assert "sweeps are not evaluated with --cdf" in spn(*command).err

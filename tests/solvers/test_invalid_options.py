@@ -81,3 +81,35 @@ def test_arithmetic_without_a_value_is_nan(method: str) -> None:
 def test_invalid_targets_are_rejected_by_exact_methods(options: dict[str, Any]) -> None:
     with pytest.raises(AnalysisError, match=f"E0705.*{next(iter(options))}"):
         spn.solve(mm1k(), **options)
+
+
+TIMEOUT = """units none  place s = 1, ok, bad  timed again : ok -> s ~ exp(mean = 1)
+    timed work : s -> ok ~ exp(mean = 1)  timed fix : bad -> s ~ exp(mean = 1)
+    timed timeout : s -> bad ~ {}  measure x = {}"""
+
+
+@pytest.mark.parametrize(
+    ("delay", "measure", "unused"),
+    [
+        ("det(3)", "E(time until #bad == 1)", ["solver", "lump"]),
+        ("det(3)", "E(#bad)", ["lump"]),
+        ("exp(mean = 3)", "E(#bad) at 1", ["solver"]),
+        ("exp(mean = 3)", "E(#bad)", []),
+    ],
+)
+def test_options_without_effect_are_noted(delay: str, measure: str, unused: list[str]) -> None:
+    result = spn.solve(spn.parse(TIMEOUT.format(delay, measure)), solver="lu", lump="off")
+    assert [note.split()[2] for note in result.notes if "no effect" in note] == unused
+
+
+def test_tolerance_of_a_simulated_result_is_noted() -> None:
+    model = spn.parse(TIMEOUT.format("det(3)", "E(#bad)"))
+    result = spn.solve(model, horizon=5, replications=10, seed=1, tolerance=1e-3)
+    assert any("tolerance has no effect" in note for note in result.notes)
+
+
+def test_parameter_that_is_set_twice() -> None:
+    with pytest.raises(spn.SpnError, match="n is set twice"):
+        spn.parse("param n : count = 1  place p = n", params={"n": 2}, n=5)
+    with pytest.raises(spn.SpnError, match="workers is set twice"):
+        spn.load("sgd/async_ps.spn", params={"workers": 2}, workers=5)

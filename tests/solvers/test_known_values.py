@@ -8,6 +8,7 @@ from fractions import Fraction as F
 
 import pytest
 
+import spn
 from spn.core.expr.nodes import equal, tokens
 from spn.core.measure import Average, Sojourn, Throughput, Utilisation
 from spn.core.net.builder import NetBuilder
@@ -326,3 +327,13 @@ def test_a_flush_counts_what_it_took():
         == pytest.approx(result["taken"], rel=1e-13)
         == pytest.approx(0.75, rel=1e-13)
     )
+
+
+@pytest.mark.parametrize("solver", ["sor", "power"])
+def test_iteration_that_reaches_rounding_has_converged(solver: str) -> None:
+    """In this machine-repair model the server is idle with probability 4/19."""
+    text = """units none  place a = 3, b  measure x = throughput(serve)
+        timed think : a -> b ~ exp(mean = 2) servers inf
+        timed serve : b -> a ~ exp(rate = 1) servers 1"""
+    result = spn.solve(spn.parse(text), "ctmc", solver=solver)
+    assert result.converged and result["x"] == pytest.approx(15 / 19, rel=1e-9)

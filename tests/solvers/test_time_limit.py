@@ -9,6 +9,7 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
+import numpy as np
 import pytest
 
 from spn.cli.main import main
@@ -17,6 +18,7 @@ from spn.core.errors import AnalysisError
 from spn.experiments.sweep import sweep
 from spn.io.loading import parse
 from spn.solvers import CTMCSolver, selection, solve
+from spn.solvers.product_form.convolution import Convolution
 from spn.statespace import properties
 
 MODEL = """param n : count = 1 place a = n, b
@@ -112,3 +114,9 @@ with terminal.supervise(0.6):
         [sys.executable, "-c", script], capture_output=True, text=True, timeout=120, check=False
     )
     assert done.returncode == 3 and "busy" in done.stderr and "E0697" in done.stderr
+
+
+def test_product_form_checks_the_limit_within_a_convolution() -> None:
+    terms = np.ones(10)
+    with pytest.raises(budget.TimeLimitError), budget.limit(0):
+        Convolution([9], np.ones(1), []).convolve(terms, terms)

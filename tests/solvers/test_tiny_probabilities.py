@@ -86,3 +86,66 @@ def test_mean_time_to_an_overflow_of_a_long_queue() -> None:
     result = spn.solve(spn.parse(text), method="ctmc")
     assert result.converged
     assert result["x"] == pytest.approx(sum(10 * (0.9 ** -(k + 1) - 1) for k in range(700)))
+
+
+ONE_TOKEN = "place a = 1, b  timed t : a -> b ~ det(1)  timed u : b -> a ~ exp(mean = 1e-20)"
+DELAYS = """place a = 5, b  timed t : a -> b ~ det(1) servers inf
+    timed u : b -> a ~ exp(mean = 1e-14) servers inf"""
+BARRIER = """place a = 1, b = 1, c, d  immediate meet : c, d -> a, b
+    timed t : a -> c ~ exp(mean = 1)  timed u : b -> d ~ det(40)"""
+RARE_TIMEOUT = """place s = 1, ok, bad  timed again : ok -> s ~ det(1)  timed fix : bad -> s ~ det(1)
+    timed work : s -> ok ~ weibull(shape = 2, scale = 1)  timed timeout : s -> bad ~ det(8)"""
+RARE_CHOICE = """place s = 1, m, ok, bad  timed work : s -> m ~ det(1)
+    immediate pass : m -> ok  immediate fail : m -> bad weight 1e-25  """
+RETRY = RARE_CHOICE + "timed again : ok -> s ~ det(1)  timed fix : bad -> s ~ det(1)"
+PARTS = """for i in 1..2 {
+    place up[i] = 1, down[i]
+    timed fail[i] : up[i] -> down[i] ~ exp(rate = i * 1e-20)
+    timed fix[i] : down[i] -> up[i] ~ exp(rate = 1)
+}"""
+TIMEOUT_RATE = math.exp(-64) / (1 + math.gamma(1.5))
+CLOCK_AGES = spn.solvers.StateClassSolver(algorithm="clock-ages")
+
+
+@pytest.mark.parametrize(
+    ("method", "net", "measure", "expected"),
+    [
+        ("product-form", ONE_TOKEN, "P(#a == 0)", 1e-20),
+        ("product-form", DELAYS, "P(#a == 3)", 1e-27),
+        ("deterministic", RETRY, "E(time until #bad == 1)", 2e25),
+        (
+            "deterministic",
+            RARE_CHOICE + "timed slow : bad -> ok ~ det(1e30)",
+            "E(time until #ok == 1)",
+            100_001,
+        ),
+        ("state-classes", RARE_TIMEOUT, "throughput(timeout)", TIMEOUT_RATE),
+        ("auto", PARTS, "P(#down[1] == 1) * P(#down[2] == 1)", 2e-40),
+    ],
+)
+def test_rare_event_has_all_digits(method: str, net: str, measure: str, expected: float) -> None:
+    x = spn.solve(spn.parse(f"units none  {net}  measure x = {measure}"), method).measures["x"]
+    assert x.value == pytest.approx(expected, rel=1e-9, abs=0) and x.error is None
+
+
+@pytest.mark.parametrize(
+    ("method", "net", "measure", "expected"),
+    [
+        ("product-form", ONE_TOKEN, "1 - P(#a == 1)", 1e-20),
+        ("product-form", DELAYS, "E(5 - #a)", 5e-14),
+        ("fork-join", BARRIER, "E(#d)", math.exp(-40) / 40),
+        ("fork-join", BARRIER, "1 - utilisation(u)", math.exp(-40) / 40),
+        ("deterministic", RETRY, "sqrt(1 - P(#bad == 0))", math.sqrt(0.5e-25)),
+        (CLOCK_AGES, RARE_TIMEOUT, "throughput(timeout)", TIMEOUT_RATE),
+        (
+            "state-classes",
+            "place a = 1  timed t : a -> ~ weibull(shape = 2, scale = 1)",
+            "P(#a == 1) at 8",
+            math.exp(-64),
+        ),
+        ("auto", PARTS, "1 - P(#up[1] == 1) * P(#up[2] == 1)", 3e-20),
+    ],
+)
+def test_lost_digits_are_shown(method: str, net: str, measure: str, expected: float) -> None:
+    x = spn.solve(spn.parse(f"units none  {net}  measure x = {measure}"), method).measures["x"]
+    assert x.low < expected < x.high < 1e-7 and "±" in str(x)

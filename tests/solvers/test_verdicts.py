@@ -155,3 +155,19 @@ def test_rounding_of_a_paused_clock_gives_no_counterexample() -> None:
         property safe : always #bad == 0""")
     (verdict,) = check_properties(model.net, model.properties, Limits(states=2000))
     assert verdict.holds is not False
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "holds"),
+    [
+        ("1", "1.0000000000000000001", None),
+        ("1.0000000000000000001", "1.0000000000000000002", None),
+        ("1.0000000000000000001", "0.9000000000000000001", False),
+        ("1.0000000000000000001", "1.0000000000000000001", False),
+    ],
+)
+def test_counterexample_does_not_rest_on_rounding(
+    first: str, second: str, holds: bool | None
+) -> None:
+    model = parse(race(f"det({first} s)", f"det({second} s)") + " property p : always #c == 0")
+    assert check_properties(model.net, model.properties, Limits(states=500))[0].holds is holds

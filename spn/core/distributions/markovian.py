@@ -91,14 +91,17 @@ def _uniformise(chain: PhaseType, x: Floats) -> Floats:
     outcomes = np.array(
         [np.append(0.0, np.cumsum(absorption[:-1])), np.cumsum(absorption[::-1])[::-1] + left]
     )
-    k = np.arange(len(absorption))
-    log_factorials = gammaln(k + 1.0)[:, None]
+    mean = _max_rate(chain) * x
     with np.errstate(divide="ignore"):
-        log_mean = np.maximum(np.log(_max_rate(chain) * x), -1e300)
-    sums, step = np.empty((2, len(x))), max(1, BLOCK // len(k))
-    for start in range(0, len(x), step):
-        logs = k[:, None] * log_mean[start : start + step] - log_factorials
-        sums[:, start : start + step] = outcomes @ np.exp(logs - logs.max(axis=0))
+        log_mean = np.maximum(np.log(mean), -1e300)
+    # Early times need few jumps, so the times are grouped by the number that they need.
+    sizes = np.minimum(2 ** np.ceil(np.log2(_steps(mean))), len(absorption)).astype(int)
+    sums = np.empty((2, len(x)))
+    for size in np.unique(sizes).tolist():
+        k, group = np.arange(size)[:, None], np.flatnonzero(sizes == size)
+        for part in np.array_split(group, 1 + len(group) * size // BLOCK):
+            logs = k * log_mean[part] - gammaln(k + 1.0)
+            sums[:, part] = outcomes[:, :size] @ np.exp(logs - logs.max(axis=0))
     return np.asarray(sums / sums.sum(axis=0))
 
 

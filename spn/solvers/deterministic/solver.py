@@ -375,9 +375,7 @@ class _Solution:
         if fraction is None or any(map(self.bounds.get, measure_rewards(m.body, self.model.net))):
             error = queries.propagate_error(m, self.model.net, floats, {}, self.bounds)
         factor = m.unit_factor
-        note = (
-            "" if fraction is None or error else fraction_text(fraction / rational(factor))
-        )
+        note = "" if fraction is None or error else fraction_text(fraction / rational(factor))
         return Estimate(value=value, error=error, unit=m.unit, unit_factor=float(factor), note=note)
 
     def recurrent_classes(self) -> tuple[RecurrentClass, ...]:

@@ -11,7 +11,8 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from fractions import Fraction
 
 from spn.core.errors import (
     AnalysisError,
@@ -36,6 +37,7 @@ from spn.core.net.model import Net, Timed
 from spn.core.result import Estimate, Result
 from spn.solvers.base import Solver
 from spn.solvers.ctmc.queries import ROUNDING, propagate_error
+from spn.solvers.deterministic.rational_measures import exact_value
 from spn.solvers.fork_join.contention import Contention, find_contention, unsupported_transfers
 from spn.solvers.fork_join.round_times import Times, Timing, work_factor
 from spn.statespace.space import Limits
@@ -178,15 +180,33 @@ def evaluate_measures(model: Model, totals: Round, phases: Sequence[Phase]) -> d
         for p in measure_rewards(m.body, model.net)
     }
     bounds = _cancellation(rewards, totals, phases)
-    return {
-        m.name: Estimate(
-            value=value(m.body, model.net, rewards),
-            error=propagate_error(m, model.net, rewards, {}, bounds),
+    estimates = {}
+    for m in model.measures:
+        fixed = _ratio_of_counts(m, model.net, totals, phases)
+        estimates[m.name] = Estimate(
+            value=value(m.body, model.net, rewards) if fixed is None else float(fixed),
+            error=propagate_error(m, model.net, rewards, {}, bounds) if fixed is None else None,
             unit=m.unit,
             unit_factor=float(m.unit_factor),
         )
-        for m in model.measures
-    }
+    return estimates
+
+
+def _ratio_of_counts(
+    m: Measure, net: Net, totals: Round, phases: Sequence[Phase]
+) -> Fraction | None:
+    """Evaluate a measure exactly if it depends only on the firings of a round, not on its length."""
+    terms = measure_rewards(m.body, net)
+    if not all(isinstance(p, FiringRate) for p in terms):
+        return None
+    counts = {p: _value(p, replace(totals, seconds=1.0), phases) for p in terms}
+    if not all(x.is_integer() for x in counts.values()) or math.isinf(totals.seconds):
+        return None
+    first, second = (
+        exact_value(m.body, net, {p: int(x) / Fraction(seconds) for p, x in counts.items()})
+        for seconds in (totals.seconds, totals.seconds * (1 + TOLERANCE))
+    )
+    return first if first == second else None
 
 
 def _cancellation(

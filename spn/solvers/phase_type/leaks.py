@@ -41,7 +41,9 @@ def find_leak(net: Net, limits: Limits, *, infinite_mean: bool = False) -> list[
     graph = explore_graph(untimed_net(net), limits)
     n, order = len(graph.vanishing), np.argsort(graph.source, kind="stable")
     source, target = graph.source[order], graph.target[order]
-    arcs = list(zip(source.tolist(), target.tolist(), graph.transition[order].tolist(), strict=True))
+    arcs = list(
+        zip(source.tolist(), target.tolist(), graph.transition[order].tolist(), strict=True)
+    )
     count, label = strong_components(np.searchsorted(source, np.arange(n + 1)), target)
     is_closed = closed(count, label, source, target)
     classes = [c.tolist() for c, end in zip(members(count, label), is_closed, strict=True) if end]
@@ -112,7 +114,11 @@ def _inputs(t: Timed) -> set[str]:
 def _may_block(t: Timed, rival: Timed) -> bool:
     """Return whether `rival` may always expire before `t` when both run."""
     shortest, longest = _time_range(t)[0], _time_range(rival)[1]
-    return shortest > 0 and longest < math.inf and not (_start_together(t, rival) and shortest < longest)
+    return (
+        shortest > 0
+        and longest < math.inf
+        and not (_start_together(t, rival) and shortest < longest)
+    )
 
 
 def _time_range(t: Timed) -> tuple[float, float]:

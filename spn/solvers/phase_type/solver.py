@@ -26,8 +26,8 @@ from spn.core.errors import (
 from spn.core.expr.nodes import Node
 from spn.core.formatting import number
 from spn.core.measure import Horizon, Passage, measure_rewards
-from spn.core.net.absorbing import make_absorbing
 from spn.core.model import Model
+from spn.core.net.absorbing import make_absorbing
 from spn.core.net.model import Timed, timed_transitions
 from spn.core.result import Estimate, RecurrentClass, Result
 from spn.solvers.base import Solver, check_choice, check_integer

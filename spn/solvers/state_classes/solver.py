@@ -261,7 +261,11 @@ def _reward_values(
 
 
 def _value(
-    m: Measure, model: Model, values: dict[Reward, float], coarse_values: dict[Reward, float], bounds: dict[Reward, float],
+    m: Measure,
+    model: Model,
+    values: dict[Reward, float],
+    coarse_values: dict[Reward, float],
+    bounds: dict[Reward, float],
 ) -> Estimate:
     best, other = value(m.body, model.net, values), value(m.body, model.net, coarse_values)
     rounding = queries.propagate_error(m, model.net, values, {}, bounds)

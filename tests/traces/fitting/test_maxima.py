@@ -81,3 +81,18 @@ def test_concurrent_clocks_count_as_workers(tokens, codes):
             text, work=spn.fit(np.arange(1.0, 9), "gamma", samples=0).distribution
         ).warnings
     ] == codes
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("samples", [0, 20])
+def test_selection_does_not_depend_on_the_number_of_replicates(samples):
+    """No family describes one straggler among 50 steps."""
+    x = np.append(2.0, np.random.default_rng(4).normal(0.1, 0.003, 49))
+    assert spn.fit(x, samples=samples).family == "empirical"
+
+
+def test_columns_are_not_pooled():
+    x = np.arange(1.0, 21).reshape(10, 2)
+    with pytest.raises(spn.SpnError, match=r"one-dimensional, got shape \(10, 2\)"):
+        spn.fit(x)
+    assert spn.fit(x[:, :1], "exp", samples=0).mean == 10
