@@ -104,7 +104,7 @@ class Estimate:
         e = self.scaled(1 / self.unit_factor)
         negligible = not e.confidence and (e.half_width or 0.0) <= abs(e.value) * 10**-e.digits
         width = None if negligible else e.half_width
-        noise = e.kind == "exact" and width and abs(e.value) < width
+        noise = e.kind == "exact" and width and abs(e.value) < width < math.inf
         value, error = estimate(0.0 if noise else e.value, width, e.digits)
         if e.interval:
             return value, f"[{estimate(e.low, width)[0]}, {estimate(e.high, width)[0]}]"

@@ -13,6 +13,7 @@ from dataclasses import dataclass, replace
 
 from spn.core.errors import Diagnostic, NotApplicableError
 from spn.core.expr.nodes import Atom, Node, constant, places_of
+from spn.core.formatting import DIGITS
 from spn.core.measure import (
     Average,
     Delay,
@@ -29,7 +30,7 @@ from spn.core.measure import (
 from spn.core.model import Model
 from spn.core.net.components import independent_components
 from spn.core.net.model import Net, Timed
-from spn.core.result import DIGITS, Estimate, Result
+from spn.core.result import Estimate, Result
 from spn.core.source import Span
 from spn.solvers.ctmc.queries import ROUNDING
 from spn.structural.marked_graph import precedence_graph

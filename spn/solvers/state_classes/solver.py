@@ -176,7 +176,7 @@ def _solve_clock_ages(model: Model, options: StateClassSolver) -> Result:
         for points in (FINE, COARSE)
     )
     coarse_values, values = (_reward_values(classes, run, plain, steady) for run in (coarse, fine))
-    bounds = {p: _rounding(classes, p, fine.expiries()) for p in plain}
+    bounds: dict[Reward, float] = {p: _rounding(classes, p, fine.expiries()) for p in plain}
     measures = {m.name: _value(m, model, values, coarse_values, bounds) for m in model.measures}
     worst = max(
         (v.error / max(abs(v.value), 1e-3) for v in measures.values() if v.error is not None),
