@@ -82,31 +82,35 @@ def _table(chain: PhaseType, x: Floats) -> tuple[Floats, float]:
     )
 
 
-def _poisson_sum(
-    absorption: Floats, mean: Floats, weight: Callable[[Floats, Floats], Floats]
-) -> Floats:
-    """Sum ``absorption[k] * weight(k, mean)`` over k, for each mean."""
-    k, probabilities = np.arange(float(len(absorption))), np.empty(len(mean))
-    step = max(1, BLOCK // len(absorption))
-    for start in range(0, len(mean), step):
-        probabilities[start : start + step] = (
-            weight(k, mean[start : start + step, None]) @ absorption
-        )
-    return probabilities
+def _uniformise(chain: PhaseType, x: Floats) -> Floats:
+    """Return the distribution function and the survival function, one per row."""
+    from scipy.special import gammaln
+
+    absorption, left = _table(chain, x)
+    # The probabilities of being absorbed and not absorbed after k jumps.
+    outcomes = np.array(
+        [np.append(0.0, np.cumsum(absorption[:-1])), np.cumsum(absorption[::-1])[::-1] + left]
+    )
+    mean = _max_rate(chain) * x
+    with np.errstate(divide="ignore"):
+        log_mean = np.maximum(np.log(mean), -1e300)
+    # Early times need few jumps, so the times are grouped by the number that they need.
+    sizes = np.minimum(2 ** np.ceil(np.log2(_steps(mean))), len(absorption)).astype(int)
+    sums = np.empty((2, len(x)))
+    for size in np.unique(sizes).tolist():
+        k, group = np.arange(size)[:, None], np.flatnonzero(sizes == size)
+        for part in np.array_split(group, 1 + len(group) * size // BLOCK):
+            logs = k * log_mean[part] - gammaln(k + 1.0)
+            sums[:, part] = outcomes[:, :size] @ np.exp(logs - logs.max(axis=0))
+    return np.asarray(sums / sums.sum(axis=0))
 
 
 def _cdf_uniformisation(chain: PhaseType, x: Floats) -> Floats:
-    from scipy.special import pdtrc
-
-    return _poisson_sum(_table(chain, x)[0], _max_rate(chain) * x, pdtrc)  # more than k jumps
+    return np.asarray(_uniformise(chain, x)[0])
 
 
 def _survival_uniformisation(chain: PhaseType, x: Floats) -> Floats:
-    from scipy.special import pdtr
-
-    absorption, left = _table(chain, x)
-    # Survival means at most k jumps. More jumps than the table holds are negligible.
-    return _poisson_sum(absorption, _max_rate(chain) * x, pdtr) + left
+    return np.asarray(_uniformise(chain, x)[1])
 
 
 # --- by the matrix exponential --------------------------------------------------------------------

@@ -10,8 +10,9 @@ times of the joins, so no state space is needed. Maxima of single distributions 
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from fractions import Fraction
 
 from spn.core.errors import (
     AnalysisError,
@@ -35,6 +36,8 @@ from spn.core.model import Model
 from spn.core.net.model import Net, Timed
 from spn.core.result import Estimate, Result
 from spn.solvers.base import Solver
+from spn.solvers.ctmc.queries import ROUNDING, propagate_error
+from spn.solvers.deterministic.rational_measures import exact_value
 from spn.solvers.fork_join.contention import Contention, find_contention, unsupported_transfers
 from spn.solvers.fork_join.round_times import Times, Timing, work_factor
 from spn.statespace.space import Limits
@@ -176,12 +179,51 @@ def evaluate_measures(model: Model, totals: Round, phases: Sequence[Phase]) -> d
         for m in model.measures
         for p in measure_rewards(m.body, model.net)
     }
-    return {
-        m.name: Estimate(
-            value=value(m.body, model.net, rewards), unit=m.unit, unit_factor=float(m.unit_factor)
+    bounds = _cancellation(rewards, totals, phases)
+    estimates = {}
+    for m in model.measures:
+        fixed = _ratio_of_counts(m, model.net, totals, phases)
+        estimates[m.name] = Estimate(
+            value=value(m.body, model.net, rewards) if fixed is None else float(fixed),
+            error=propagate_error(m, model.net, rewards, {}, bounds) if fixed is None else None,
+            unit=m.unit,
+            unit_factor=float(m.unit_factor),
         )
-        for m in model.measures
-    }
+    return estimates
+
+
+def _ratio_of_counts(
+    m: Measure, net: Net, totals: Round, phases: Sequence[Phase]
+) -> Fraction | None:
+    """Evaluate a measure exactly if it depends only on the firings of a round, not on its length."""
+    terms = measure_rewards(m.body, net)
+    if not all(isinstance(p, FiringRate) for p in terms):
+        return None
+    counts = {p: _value(p, replace(totals, seconds=1.0), phases) for p in terms}
+    if not all(x.is_integer() for x in counts.values()) or math.isinf(totals.seconds):
+        return None
+    first, second = (
+        exact_value(m.body, net, {p: int(x) / Fraction(seconds) for p, x in counts.items()})
+        for seconds in (totals.seconds, totals.seconds * (1 + TOLERANCE))
+    )
+    return first if first == second else None
+
+
+def _cancellation(
+    rewards: Mapping[Reward, float], totals: Round, phases: Sequence[Phase]
+) -> dict[Reward, float]:
+    """Bound the absolute errors of rewards, which a difference of similar times can expose."""
+    accuracy = totals.error / totals.seconds + ROUNDING
+    # The wait at a join is a difference of times that are as large as the round.
+    sizes = {q: abs(x) / totals.seconds for q, x in totals.tokens.items()}
+    for b in (b for p in phases for b in p.branches):
+        sizes[b.end] = sizes.get(b.end, 0.0) + b.tokens
+    bounds = {}
+    for p, size in rewards.items():
+        form = linear_form(p.value) if isinstance(p, TimeAverage) else None
+        parts = [abs(c) * sizes.get(q, 0.0) for q, c in form[0].items()] if form else [abs(size)]
+        bounds[p] = accuracy * math.fsum(parts)
+    return bounds
 
 
 def max_tokens(phases: Sequence[Phase]) -> int:
