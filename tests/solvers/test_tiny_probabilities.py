@@ -7,6 +7,7 @@ import math
 import pytest
 
 import spn
+from spn.solvers import StateClassSolver
 
 TIMEOUT = """units none  place s = 1, ok, bad  measure mttf = E(time until #bad == 1)
     timed work : s -> ok ~ exp(mean = 1)  timed again : ok -> s ~ exp(mean = 1)
@@ -104,7 +105,7 @@ PARTS = """for i in 1..2 {
     timed fix[i] : down[i] -> up[i] ~ exp(rate = 1)
 }"""
 TIMEOUT_RATE = math.exp(-64) / (1 + math.gamma(1.5))
-CLOCK_AGES = spn.solvers.StateClassSolver(algorithm="clock-ages")
+CLOCK_AGES = StateClassSolver(algorithm="clock-ages")
 
 
 @pytest.mark.parametrize(
@@ -149,3 +150,11 @@ def test_rare_event_has_all_digits(method: str, net: str, measure: str, expected
 def test_lost_digits_are_shown(method: str, net: str, measure: str, expected: float) -> None:
     x = spn.solve(spn.parse(f"units none  {net}  measure x = {measure}"), method).measures["x"]
     assert x.low < expected < x.high < 1e-7 and "±" in str(x)
+
+
+@pytest.mark.parametrize(("method", "delay"), [("ctmc", "exp(mean = 1)"), ("mrp", "det(1)")])
+def test_improbable_miss_makes_the_mean_time_infinite(method: str, delay: str) -> None:
+    text = f"""units none  place a = 1, b, lost  measure x = E(time until #b == 1)
+        timed arrive : a -> b ~ {delay}  timed lose : a -> lost ~ exp(rate = 1e-20)"""
+    result = spn.solve(spn.parse(text), method=method)
+    assert result["x"] == math.inf and "probability just below 1" in " ".join(result.notes)

@@ -268,7 +268,8 @@ def _passage(q: Passage, chain: Chain) -> float:
 
 def unreachable_note(q: Passage, probability: float) -> str:
     """Return the note for a condition that is reached with probability below 1."""
-    return f"{_text(q)} is reached with probability {probability:.6g}, so the mean time is infinite"
+    shown = "just below 1" if f"{probability:.6g}" == "1" else f"{probability:.6g}"
+    return f"{_text(q)} is reached with probability {shown}, so the mean time is infinite"
 
 
 def _text(q: Passage) -> str:

@@ -12,6 +12,7 @@ from spn.solvers.markov.stationary import TOLERANCE
 from spn.solvers.markov.transient import Propagator
 from spn.statespace.space import Bools, Floats, Rates, compressed
 
+ALMOST_ONE = math.nextafter(1.0, 0.0)  # however improbable, a miss makes the mean infinite
 MAX_ITERATIONS = 200  # of the search for a quantile
 
 
@@ -48,9 +49,8 @@ class Passage:
         self.residual, self.converged = ends.residual, ends.converged
         if len(ends.classes) == 1:
             return float(int(ends.classes[0].states[0]) == self.hub)
-        return float(
-            next((c.probability for c in ends.classes if int(c.states[0]) == self.hub), 0.0)
-        )
+        hit = next((c.probability for c in ends.classes if int(c.states[0]) == self.hub), 0.0)
+        return min(float(hit), ALMOST_ONE)
 
     def mean(self, reward: Floats | float = 1.0) -> float:
         """Return the mean time, which is infinite if the target can be missed.
@@ -78,6 +78,9 @@ class Passage:
             max(self.residual, solution.residual),
             self.converged and solution.converged,
         )
+        if not solution.pi[self.hub]:  # below the range or the accuracy of the solver
+            self.converged = False
+            return math.inf
         waiting = math.fsum((solution.pi[: self.hub] * reward).tolist()) / (
             float(solution.pi[self.hub]) * restart_rate
         )

@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 
 import numpy as np
 
+from spn.solvers.markov.passage import ALMOST_ONE
 from spn.solvers.markov.stationary import TOLERANCE
 from spn.solvers.markov.transient import TAIL
 from spn.solvers.mrp.renewal import Clock, Renewal, concatenate_moves
@@ -37,7 +38,7 @@ def mean_passage(
     ends = solve_steady_state(Renewal(process, clocks), tolerance)
     probability = min(1.0, math.fsum(c.probability for c in ends.classes if target[c.states].any()))
     if len(ends.classes) > 1 and any(not target[c.states].any() for c in ends.classes):
-        return MeanPassage(probability=probability, mean=math.inf, solved=ends)
+        return MeanPassage(probability=min(probability, ALMOST_ONE), mean=math.inf, solved=ends)
     if not target[ends.classes[0].states].any():
         return MeanPassage(probability=0.0, mean=math.inf, solved=ends)
     if at_once >= 1:
