@@ -47,11 +47,12 @@ from spn.simulation.estimators.batch_means import (
     settling_length,
     until_settled,
 )
-from spn.simulation.estimators.convergence import (
+from spn.simulation.estimators.convergence.checker import ConvergenceChecker
+from spn.simulation.estimators.convergence.facts import (
     MIN_RARE_EVENTS,
     PATIENCE,
     RULE_OF_THREE,
-    ConvergenceChecker,
+    NetFacts,
     Problem,
     Severity,
     family_labels,
@@ -185,10 +186,12 @@ class Estimation:
     def checker(self) -> ConvergenceChecker:
         """The convergence checks for this net and precision."""
         return ConvergenceChecker(
-            self.simulator.compiled,
-            self.model.measures,
-            self.options.precision or PRECISION,
-            self.control,
+            NetFacts(
+                self.simulator.compiled,
+                self.model.measures,
+                self.options.precision or PRECISION,
+                self.control,
+            )
         )
 
     def result(self) -> Result:

@@ -8,8 +8,8 @@ import pytest
 
 import spn
 from spn.core.net.model import transition_index
-from spn.simulation.estimators.influence import InfluenceGraph
-from spn.simulation.estimators.rare_events import RareEventPilot, estimate_timeout_rate
+from spn.simulation.estimators.convergence.influence import InfluenceGraph
+from spn.simulation.estimators.convergence.rare_events import RareEventPilot, estimate_timeout_rate
 from tests.simulation.estimators.test_convergence import assert_covers, parse
 
 # A step takes 1 and fails with probability 0.1, so n failures in a row take about 10^n steps.

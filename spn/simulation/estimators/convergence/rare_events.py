@@ -200,7 +200,7 @@ class RareEventPilot:
         """Return the rate and the effect, or None if the usual behaviour excludes the event.
 
         `rare` lists the transitions that hardly fire, and `saturation` is that of
-        :class:`spn.simulation.estimators.influence.InfluenceGraph`.
+        :class:`spn.simulation.estimators.convergence.influence.InfluenceGraph`.
         """
         engine, start = self._engine, self._engine.firings
         ends, peaks = self._observe_blocks()

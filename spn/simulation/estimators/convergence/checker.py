@@ -1,0 +1,86 @@
+"""The order in which the convergence checks run."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from functools import cached_property
+
+import numpy as np
+
+from spn.simulation.control import SimulationStoppedError
+from spn.simulation.engines.protocol import Counter
+from spn.simulation.estimators.activity import Activity
+from spn.simulation.estimators.convergence.draws import DrawChecks
+from spn.simulation.estimators.convergence.facts import (
+    MIN_RENEWALS,
+    NetFacts,
+    Problem,
+    Severity,
+)
+from spn.simulation.estimators.convergence.firings import FiringChecks
+from spn.simulation.estimators.convergence.places import PlaceChecks
+from spn.simulation.estimators.convergence.regimes import RegimeChecks
+
+
+class ConvergenceChecker:
+    """Finds the problems of a simulation from the activity of its runs."""
+
+    def __init__(self, facts: NetFacts) -> None:
+        self.facts = facts
+        self._places = PlaceChecks(facts)
+        self._firings = FiringChecks(facts)
+        self._draws = DrawChecks(facts)
+        self._regimes = RegimeChecks(facts)
+        self.check_replications = self._draws.check_replications
+
+    def check_long_runs(
+        self, runs: Sequence[Activity], max_growth: float, estimates: Mapping[str, float]
+    ) -> list[Problem]:
+        """Return the problems of independent long runs that can grow by at most the factor
+        ``max_growth``, given the current ``estimates`` by measure.
+        """
+        counters = np.sum([run.counters for run in runs], axis=0)
+        duration = sum(run.duration for run in runs)
+        problems = [
+            *self._draws.check_moments(
+                counters, MIN_RENEWALS * len(runs) * (1 + counters[Counter.CLOCK_TIME] / duration)
+            ),
+            *self._places.check_places(runs, max_growth),
+            *self._places.check_weights(runs, max_growth),
+            *self._draws.check_resolution(counters, duration),
+            *self._firings.check_firings(runs, counters, duration, max_growth),
+            *self._draws.check_draws(counters, duration, len(runs), max_growth),
+            *self._places.check_switches(runs, counters),
+        ]
+        # Pilots need to know the usual behaviour, so they wait until some measure has passed.
+        blocked = (p.measures for p in problems if p.severity >= Severity.UNSAMPLED)
+        if set(self.facts.cones).difference(*blocked):
+            try:
+                problems += self._firings.check_rare_events(runs, counters, duration, max_growth)
+                problems += self._regimes.check_traps(
+                    runs, counters[Counter.FIRINGS], self._firings.piloted()
+                )
+            except SimulationStoppedError:
+                message = "the check for rare and metastable states did not finish"
+                problems.append(Problem(Severity.SUSPICION, message, frozenset(self.facts.cones)))
+            problems += self._regimes.check_beats(runs, max_growth)
+            problems += self._regimes.check_lockstep(runs, counters, max_growth, estimates)
+        return [problem for problem in problems if problem.measures]
+
+    def made_irreversible_choice(self, runs: Sequence[Activity]) -> bool:
+        """Return whether a run has permanently disabled a relevant transition that was in a
+        conflict.
+        """
+        if not self._conflicting:
+            return False
+        return any(
+            self._conflicting - self.facts.graph.potentially_firable(run.marking) for run in runs
+        )
+
+    @cached_property
+    def _conflicting(self) -> set[int]:
+        return {
+            i
+            for i in self.facts.graph.conflicting()
+            if self.facts.affected(("transition", self.facts.net.transitions[i].name))
+        }

@@ -1,0 +1,286 @@
+"""Checks that the random draws of a run represent their distributions."""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from collections.abc import Iterator
+from dataclasses import replace
+from functools import cache, cached_property
+
+import numpy as np
+
+from spn.core.distributions.joint import Column
+from spn.core.distributions.scaled import Scaled
+from spn.core.expr.linear import linear_form
+from spn.core.expr.nodes import (
+    Node,
+    Number,
+    places_of,
+)
+from spn.core.measure import FiringRate, TimeAverage
+from spn.core.net.model import (
+    INFINITE,
+    ArcKind,
+    Memory,
+    Timed,
+    initial_marking,
+)
+from spn.simulation.engines.protocol import Counter, Floats
+from spn.simulation.estimators.convergence.facts import (
+    MIN_RARE_EVENTS,
+    MIN_RENEWALS,
+    PATIENCE,
+    RARE,
+    RULE_OF_THREE,
+    NetFacts,
+    Problem,
+    Severity,
+)
+from spn.simulation.estimators.convergence.tails import Tail
+from spn.simulation.estimators.pilots import (
+    find_spikes,
+)
+from spn.structural.bounds import bounds
+from spn.structural.incidence import constant
+
+
+class DrawChecks:
+    """Each check yields the problems that it finds, and keeps what later checks can reuse."""
+
+    def __init__(self, facts: NetFacts) -> None:
+        self.facts = facts
+        self._tails: dict[tuple[int, float], Tail] = {}
+        self._build_tail = cache(Tail)
+
+    def check_moments(self, counters: Floats, pending: Floats) -> Iterator[Problem]:
+        """Report distributions for which the central limit theorem does not hold.
+
+        ``pending`` bounds the clocks of each transition that were still running at the end.
+        """
+        for i, transition in self.facts.timed.items():
+            mean, variance = self.facts.moments[self.facts.kinds[i]]
+            if not counters[Counter.CLOCK_TIME, i]:
+                continue
+            if transition.memory is Memory.REPEAT and np.isinf(
+                transition.distribution.quantile(1.0)
+            ):
+                message = (
+                    f"{transition.name} repeats unbounded work, so work too long to be sampled can "
+                    "make its mean time infinite; bound the work, or use memory restart"
+                )
+                yield self.facts.problem(i, Severity.NOTE, message)
+            if math.isfinite(variance):
+                continue
+            message = (
+                f"the distribution of {transition.name} has an infinite "
+                f"{'variance' if math.isfinite(mean) else 'mean'}"
+            )
+            if counters[Counter.STARTS, i] > counters[Counter.FIRINGS, i] + pending[i]:
+                yield self.facts.problem(
+                    i,
+                    Severity.NOTE,
+                    f"{message}; the intervals assume that its long delays are always preempted",
+                )
+            else:
+                yield self.facts.problem(
+                    i,
+                    Severity.HOPELESS,
+                    f"{message}, so no confidence interval is valid; bound the delay or set a "
+                    "horizon",
+                )
+
+    def check_resolution(self, counters: Floats, duration: float) -> Iterator[Problem]:
+        """Report delays that vanish in the time averages, which are accumulated in double
+        precision.
+        """
+        for i, transition in self.facts.timed.items():
+            if counters[Counter.FIRINGS, i] and 0 < self.facts.mean_delay(i) < math.ulp(duration):
+                message = (
+                    f"the delay of {transition.name} is below the time resolution of the run; "
+                    "make it an immediate transition"
+                )
+                yield Problem(Severity.HOPELESS, message, self.facts.measuring([i]))
+
+    def check_draws(
+        self, counters: Floats, duration: float, runs: int, max_growth: float
+    ) -> Iterator[Problem]:
+        """Report distributions whose tails were not sampled, and clocks that were hardly
+        renewed.
+        """
+        active = self.facts.active_time(counters)
+        for i, transition in self.facts.timed.items():
+            draws, clocks = counters[Counter.STARTS, i], counters[Counter.CLOCK_TIME, i] / duration
+            if (
+                not draws
+                or not active[i]
+                or i in self.facts.memoryless
+                or math.isinf(self.facts.moments[self.facts.kinds[i]][1])
+            ):
+                continue
+            if clocks > 1 and draws < MIN_RENEWALS * runs * clocks:
+                yield self.facts.problem(
+                    i,
+                    Severity.UNSAMPLED,
+                    f"the delays of {transition.name} are long compared with the run",
+                )
+            share = min(1.0, clocks * self.facts.replicas[i])
+            cause = f"{transition.name} has rare long delays"
+            probability = self._tail_probability(i, share)
+            yield from self._check_sample(i, cause, probability, draws, max_growth)
+            for place, measures in self._queues(transition):
+                tokens = bounds(self.facts.net).most.get(place, math.inf)
+                probability = self._tail_probability(
+                    i, share, 2 ** np.ceil(np.log2(max(1, tokens) / share))
+                )
+                for problem in self._check_sample(
+                    i, f"{cause} that fill {place}", probability, draws, max_growth
+                ):
+                    yield replace(problem, measures=measures)
+        for i, probability in self._spikes.items():
+            cause = (
+                f"the marking gives {self.facts.timed[i].name} rare long delays or large batches"
+            )
+            if draws := counters[Counter.FIRINGS, i]:
+                yield from self._check_sample(i, cause, probability, draws, max_growth)
+
+    def check_replications(
+        self, counters: Floats, duration: float, count: int, *, open_ended: bool
+    ) -> list[Problem]:
+        """Return the problems of ``count`` independent replications.
+
+        ``counters`` and ``duration`` (seconds) are the means per replication. An event can change
+        a result by about its probability, unless the result is the duration itself
+        (``open_ended``), which a rare event can prolong without limit.
+        """
+        active = self.facts.active_time(counters)
+        leverage = 1.0
+        if open_ended and duration > 0:
+            firable = self.facts.graph.potentially_firable(initial_marking(self.facts.net))
+            leverage = max(
+                [
+                    1.0,
+                    *(
+                        self.facts.mean_delay(i) / duration
+                        for i in self.facts.timed
+                        if i in firable and not active[i]
+                    ),
+                ]
+            )
+        problems = list(self.check_moments(counters, np.zeros_like(active))) if open_ended else []
+        for i, transition in enumerate(self.facts.net.transitions):
+            batch = max(
+                [1, *(constant(a) or 1 for a in transition.arcs if a.kind is ArcKind.OUTPUT)]
+            )
+            events = [(self.facts.expected_firings(i, counters), leverage * batch, "fires")]
+            if i in self._spikes:
+                events.append(
+                    (
+                        counters[Counter.FIRINGS, i] * self._spikes[i],
+                        math.inf if open_ended else 1.0,
+                        "has a very long delay or large batch",
+                    )
+                )
+            if (
+                counters[Counter.STARTS, i]
+                and (probability := self._tail_probability(i, 1.0)) < RARE
+            ):
+                events.append(
+                    (
+                        counters[Counter.STARTS, i] * probability,
+                        math.inf if open_ended else 1.0,
+                        "draws a very long delay",
+                    )
+                )
+            for expected, weight, verb in events:
+                rate = float(expected * self.facts.replicas[i])
+                if (
+                    (rate < 0.1 or (not counters[Counter.FIRINGS, i] and verb == "fires"))
+                    and rate * weight > self.facts.precision / 100
+                    and count * rate < MIN_RARE_EVENTS
+                ):
+                    message = (
+                        f"{transition.name} {verb} only about once in {1 / expected:.3g} "
+                        "replications; run more of them"
+                    )
+                    severity = (
+                        Severity.UNSAMPLED
+                        if rate * weight > self.facts.precision / 10
+                        else Severity.SUSPICION
+                    )
+                    problems.append(self.facts.problem(i, severity, message))
+            if (
+                active[i]
+                and not counters[Counter.FIRINGS, i]
+                and count * self.facts.precision < RULE_OF_THREE * leverage
+            ):
+                message = (
+                    f"{transition.name} is enabled but rarely or never fires; {count:,} "
+                    "replications may miss its effect"
+                )
+                problems.append(self.facts.problem(i, Severity.SUSPICION, message))
+        return [problem for problem in problems if problem.measures]
+
+    def _check_sample(
+        self, i: int, cause: str, probability: float, draws: float, max_growth: float
+    ) -> Iterator[Problem]:
+        """Report a rare outcome of a transition of which too few are expected among its draws."""
+        expected = draws * self.facts.replicas[i] * probability
+        if probability < RARE and expected < MIN_RARE_EVENTS:
+            yield self.facts.problem(
+                i,
+                Severity.HOPELESS
+                if expected * max_growth < MIN_RARE_EVENTS
+                else Severity.UNSAMPLED,
+                f"{cause} (probability {probability:.2g}), which {draws:,.0f} draws do not sample",
+            )
+
+    def _tail_probability(self, i: int, time_share: float, backlog: float = 0.0) -> float:
+        distribution = self.facts.timed[i].distribution
+        if not self.facts.moments[self.facts.kinds[i]][1]:
+            return 1.0
+        if (key := (self.facts.kinds[i], backlog)) not in self._tails:
+            # The probability is independent of scale, so all uses of a shared draw have one tail.
+            while isinstance(distribution, Scaled):
+                distribution = distribution.distribution
+            if isinstance(distribution, Column):
+                distribution = distribution.marginal
+            self._tails[key] = self._build_tail(distribution, backlog)
+        return self._tails[key].critical_probability(self.facts.precision / 100 / time_share)
+
+    def _queues(self, transition: Timed) -> Iterator[tuple[str, frozenset[str]]]:
+        """Yield the places in which tokens wait for a transition, with the measures of their mean."""
+        for arc in transition.arcs if transition.servers != INFINITE else ():
+            if (
+                arc.kind is ArcKind.INPUT
+                and arc.place in self._averaged
+                and bounds(self.facts.net).most.get(arc.place, math.inf) > float(transition.servers)
+            ):
+                yield arc.place, frozenset(self._averaged[arc.place])
+
+    @cached_property
+    def _averaged(self) -> dict[str, set[str]]:
+        """The measures that contain the mean token count of each place."""
+        measures = defaultdict(set)
+        for name, terms in self.facts.terms.items():
+            for term in (p for p in terms if isinstance(p, TimeAverage | FiringRate)):
+                for place in (linear_form(term.value) or ({}, 0))[0]:
+                    measures[place].add(name)
+        return dict(measures)
+
+    @cached_property
+    def _spikes(self) -> dict[int, float]:
+        """The probability of rare large values in the scale or the outputs of transitions."""
+        factors: dict[int, tuple[int, Node]] = {}
+        for i, t in self.facts.timed.items():
+            for factor in (t.scale, *(a.multiplicity for a in t.arcs if a.kind is ArcKind.OUTPUT)):
+                if not isinstance(factor, Number) and self.facts.families[i] not in factors:
+                    # Its own inputs have other values when it fires than at an arbitrary time.
+                    own = {arc.place for arc in t.arcs if arc.kind is not ArcKind.OUTPUT}
+                    if own.isdisjoint(places_of(factor)):
+                        factors[self.facts.families[i]] = i, factor
+        if not factors:
+            return {}
+        indices, nodes = zip(*factors.values(), strict=True)
+        spikes = zip(indices, find_spikes(self.facts.net, nodes, PATIENCE // 16), strict=True)
+        return {i: p for i, (p, share) in spikes if p < RARE and share > self.facts.precision / 10}

@@ -1,0 +1,196 @@
+"""The problems that convergence checks report, and the facts that they share."""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from enum import IntEnum
+from functools import cache
+
+import numpy as np
+from numpy.typing import NDArray
+
+from spn.core.compiled import CompiledNet
+from spn.core.distributions.base import Distribution
+from spn.core.distributions.joint import Column
+from spn.core.errors import SpnError
+from spn.core.expr.nodes import (
+    ONE,
+)
+from spn.core.measure import Measure, measure_rewards
+from spn.core.net import semantics
+from spn.core.net.model import (
+    ArcKind,
+    Timed,
+    initial_marking,
+    transition_index,
+)
+from spn.simulation.control import Control, SimulationStoppedError
+from spn.simulation.engines.protocol import Counter, Floats
+from spn.simulation.estimators.absorption import memoryless_rate
+from spn.simulation.estimators.convergence.influence import (
+    Element,
+    InfluenceGraph,
+    measured_elements,
+)
+
+MIN_FIRINGS = 200  # of a slow transition and its replicas together: its rate is then known to 7 %
+MIN_RENEWALS = 4  # per run, of each replica and each running clock
+MIN_RARE_EVENTS = 25  # Cochran's rule n > 25 skewness^2, applied to a rare event
+RARE = 0.01  # more probable values of a distribution need no special attention
+RULE_OF_THREE = 3.0  # 95 % upper bound on the expected number of events if none was observed
+IMPOSSIBLE = 1e-12  # probability below which a timeout is taken never to expire
+PATIENCE = 4_000_000  # firings spent on a suspicion before it is reported
+MAX_PILOTED = 16  # places, and periodic transitions, that pilot runs examine
+FAR = 10_000  # tokens by which a pilot displaces a place, beyond twice any threshold
+INDICES = re.compile(r"\[.*?\]")
+
+
+class Severity(IntEnum):
+    """The consequence of a :class:`Problem`."""
+
+    NOTE = 0  # reported only
+    SUSPICION = 1  # prolongs the run to PATIENCE firings, then reported
+    UNSAMPLED = 2  # the run must continue
+    HOPELESS = 3  # no affordable run would resolve it
+
+
+@dataclass(frozen=True, slots=True)
+class Problem:
+    """A reason to doubt the estimates of the named ``measures``."""
+
+    severity: Severity
+    message: str
+    measures: frozenset[str]
+
+
+def family_labels(names: Iterable[str]) -> NDArray[np.intp]:
+    """Return one integer per name, equal for names that differ only in their indices."""
+    return np.unique([INDICES.sub("", name) for name in names], return_inverse=True)[1]
+
+
+class NetFacts:
+    """What all checks need to know about a net, its measures and the limits of the run.
+
+    Parameters
+    ----------
+    compiled : CompiledNet
+        The simulated net.
+    measures : sequence of Measure
+        Each problem names those that it can affect.
+    precision : float
+        Requested relative half-width, which decides what is negligible.
+    control : Control
+        Its time limit also applies to pilot runs.
+    """
+
+    def __init__(
+        self, compiled: CompiledNet, measures: Sequence[Measure], precision: float, control: Control
+    ) -> None:
+        net = self.net = compiled.net
+        self.precision = precision
+        self.graph = InfluenceGraph(net)
+        self.compiled, self._control = compiled, control
+        self.terms = {m.name: measure_rewards(m.body, net) for m in measures}
+        self._measured = {name: set(measured_elements(p, net)) for name, p in self.terms.items()}
+        self.measures = measures
+        cone = cache(self.graph.cone)  # several measures are often functions of the same rewards
+        self.cones = {name: cone(frozenset(read)) for name, read in self._measured.items()}
+        self.index = transition_index(net)
+        self.typical_marking = tuple(max(1, tokens) for tokens in initial_marking(net))
+        self.timed = {i: t for i, t in enumerate(net.transitions) if isinstance(t, Timed)}
+        self.varying_speed = {i for group in compiled.groups for i in group.members}
+        # Replicas have equal distributions, whose moments and tails are computed only once.
+        by_id = {id(t.distribution): t.distribution for t in self.timed.values()}
+        distinct: dict[Distribution, int] = {}
+        marginals = {key: d.marginal if isinstance(d, Column) else d for key, d in by_id.items()}
+        numbers = {
+            key: distinct.setdefault(d, len(distinct))
+            for key, d in {id(d): d for d in marginals.values()}.items()
+        }
+        self.kinds = {i: numbers[id(marginals[id(t.distribution)])] for i, t in self.timed.items()}
+        self.distributions = list(distinct)
+        self.moments = [(d.mean(), d.variance()) for d in distinct]
+        self.memoryless = {i for i, t in self.timed.items() if memoryless_rate(t)}
+        self._time_scales: dict[int, float] = {}
+        self.families = family_labels(t.name for t in net.transitions)
+        self.replicas = np.bincount(self.families)[self.families]
+        self.place_families = family_labels(p.name for p in net.places)
+
+    def check_time(self) -> None:
+        """Raise SimulationStoppedError if the time limit has passed, which ends a pilot run."""
+        if self._control.interrupted or self._control.seconds() > self._control.max_seconds:
+            raise SimulationStoppedError
+
+    def pilot_length(self, counters: Floats) -> int:
+        """Return the firings of a plain pilot run, given the counters of the runs so far."""
+        return int(np.clip(counters[Counter.FIRINGS].sum() / 4, PATIENCE // 16, PATIENCE))
+
+    def problem(self, i: int, severity: Severity, message: str) -> Problem:
+        """Create a problem for the measures that transition `i` can affect."""
+        return Problem(
+            severity, message, self.affected(("transition", self.net.transitions[i].name))
+        )
+
+    def measuring(self, indices: Iterable[int], *others: Element) -> frozenset[str]:
+        """Return the measures that directly read these transitions, their input places or the other
+        elements.
+        """
+        elements = set(others)
+        for transition in (self.net.transitions[i] for i in indices):
+            elements.add(("transition", transition.name))
+            elements.update(
+                ("place", arc.place) for arc in transition.arcs if arc.kind is ArcKind.INPUT
+            )
+        return frozenset(name for name, read in self._measured.items() if read & elements)
+
+    def affected(self, element: Element) -> frozenset[str]:
+        """Return the measures in whose cone of influence an element lies."""
+        return frozenset(name for name, cone in self.cones.items() if element in cone)
+
+    def active_time(self, counters: Floats) -> Floats:
+        """Return the seconds for which each transition's clocks ran at a positive speed (an upper
+        bound).
+        """
+        active: Floats = counters[Counter.CLOCK_TIME].copy()
+        varying = list(self.varying_speed)
+        active[varying] = np.minimum(active[varying], counters[Counter.PROGRESS_TIME, varying])
+        return active
+
+    def expected_firings(self, i: int, counters: Floats) -> float:
+        """Estimate the expected number of firings, from the net if none was observed; 0 if
+        unknown.
+        """
+        expected = max(counters[Counter.FIRINGS, i], counters[Counter.EXPECTED, i])
+        if not expected and i in self.memoryless:
+            enabled = counters[
+                Counter.PROGRESS_TIME if i in self.varying_speed else Counter.CLOCK_TIME, i
+            ]
+            return float(min(enabled, counters[Counter.CLOCK_TIME, i]) / self.mean_delay(i))
+        return float(expected)
+
+    def mean_delay(self, i: int) -> float:
+        """Return the typical seconds from the enabling to the firing of a timed transition."""
+        transition = self.timed[i]
+        latency = float(transition.transfer.latency) if transition.transfer else 0.0
+        return self.moments[self.kinds[i]][0] * self.time_scale(i) + latency
+
+    def time_scale(self, i: int) -> float:
+        """Return the typical seconds per unit of work, on idle links."""
+        if (t := self.timed[i]).speed is t.scale is ONE and not t.transfer:
+            return 1.0
+        if i not in self._time_scales:
+            rules, marking = semantics.rules(self.net), self.typical_marking
+            try:
+                speed = float(semantics.speed(rules, i, marking)) or 1.0
+                scale = float(semantics.scale(rules, i, marking)) or 1.0
+            except SpnError:  # the marking need not be reachable
+                speed = scale = 1.0
+            if transfer := self.timed[i].transfer:
+                speed *= float(
+                    min(transfer.cap or math.inf, *(rules.links[name] for name in transfer.links))
+                )
+            self._time_scales[i] = scale / speed
+        return self._time_scales[i]

@@ -1,0 +1,244 @@
+"""Checks of token counts that drift, switch the behaviour for good, or carry a large reward."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from functools import cached_property
+
+import numpy as np
+from numpy.typing import NDArray
+
+from spn.core.compiled.dependency import all_token_changes
+from spn.core.errors import SpnError
+from spn.core.expr.evaluate import evaluate
+from spn.core.expr.linear import linear_form
+from spn.core.expr.nodes import (
+    COMPARISONS,
+    Binary,
+    Number,
+    places_of,
+    walk,
+)
+from spn.core.measure import FiringRate, TimeAverage
+from spn.core.net.model import (
+    ArcKind,
+    place_index,
+)
+from spn.simulation.engines.protocol import Counter, Floats
+from spn.simulation.estimators.activity import Activity
+from spn.simulation.estimators.convergence.facts import (
+    FAR,
+    MAX_PILOTED,
+    MIN_FIRINGS,
+    PATIENCE,
+    RULE_OF_THREE,
+    NetFacts,
+    Problem,
+    Severity,
+)
+from spn.structural.bounds import bounds
+from spn.structural.incidence import constant
+
+# about 0 for a stationary series, 0.87 for a random walk, 0.98 for a trend
+MAX_TOKEN_CORRELATION = 0.65
+
+
+def _drift(tokens: Floats) -> list[Floats]:
+    """Return each column's variance, mean squared, least and largest step, and later minimum."""
+    steps = np.diff(tokens, axis=0)
+    variance = (tokens - tokens[0]).var(axis=0, ddof=1)
+    return [
+        variance,
+        (steps**2).mean(axis=0),
+        steps.min(axis=0),
+        steps.max(axis=0),
+        tokens[1:].min(axis=0),
+    ]
+
+
+class PlaceChecks:
+    """Each check yields the problems that it finds, and keeps what later checks can reuse."""
+
+    def __init__(self, facts: NetFacts) -> None:
+        self.facts = facts
+
+    @cached_property
+    def _switches(self) -> list[int]:
+        """The places that change the behaviour of a transition and never lose a token."""
+        consumed = {
+            place
+            for changes in all_token_changes(self.facts.net)
+            for place, change in changes.items()
+            if change is None or change < 0
+        }
+        return [
+            p
+            for p, place in enumerate(self.facts.net.places)
+            if place.name not in consumed
+            and self.facts.graph.saturation[place.name] > 0
+            and not place.initial
+            and self.facts.affected(("place", place.name))
+            and bounds(self.facts.net).most.get(place.name) != 0
+        ]
+
+    def check_switches(self, runs: Sequence[Activity], counters: Floats) -> Iterator[Problem]:
+        """Report permanent changes that no run has made; however rare, they decide the long run."""
+        marking = np.max([run.marking for run in runs], axis=0)
+        patient = sum(run.total_firings for run in runs) < PATIENCE
+        for name in (self.facts.net.places[p].name for p in self._switches if not marking[p]):
+            writers = {self.facts.index[t] for t in self.facts.graph.writers(name)}
+            for i in sorted(writers & self.facts.graph.potentially_firable(marking)):
+                # The other checks judge a transition that has been enabled.
+                if not counters[[Counter.CLOCK_TIME, Counter.OFFERS], i].any():
+                    yield Problem(
+                        Severity.UNSAMPLED if patient else Severity.HOPELESS,
+                        f"{self.facts.net.transitions[i].name} never fired, but would mark {name} "
+                        "permanently; set a horizon, or use an exact method",
+                        self.facts.affected(("place", name)),
+                    )
+
+    def check_weights(self, runs: Sequence[Activity], max_growth: float) -> Iterator[Problem]:
+        """Report rewards that are so large on unseen token counts that one visit would matter."""
+        index, firings = place_index(self.facts.net), sum(run.total_firings for run in runs)
+        highest = np.max([run.extremes[1][1] for run in runs], axis=0)
+        for name, rewards in self.facts.terms.items():
+            for weight in (r.value for r in rewards if isinstance(r, TimeAverage | FiringRate)):
+                seen = {p: max(1, int(highest[index[p]])) for p in sorted(places_of(weight))}
+                if len(seen) > MAX_PILOTED or linear_form(weight):
+                    continue
+                tests = (x for x in walk(weight) if isinstance(x, Binary) and x.op in COMPARISONS)
+                limits = (y for x in tests for y in (x.left, x.right) if isinstance(y, Number))
+                threshold = max((int(min(math.fabs(y.value), FAR)) for y in limits), default=0)
+                with suppress(SpnError, ArithmeticError):  # These markings need not be reachable.
+                    tolerance = (
+                        self.facts.precision
+                        * math.fabs(evaluate(weight, seen))
+                        * firings
+                        / RULE_OF_THREE
+                    )
+                    for p, k in seen.items() if tolerance else ():
+                        tokens = min(
+                            4 * (max(k, threshold) + 1), bounds(self.facts.net).most.get(p, 2**53)
+                        )
+                        if (
+                            growth := math.fabs(evaluate(weight, seen | {p: tokens})) / tolerance
+                        ) > 1:
+                            yield Problem(
+                                Severity.UNSAMPLED if growth < max_growth else Severity.HOPELESS,
+                                f"{name} gives a large weight to high token counts of {p}, which "
+                                "are rarely sampled; use an exact method, or measure their probability",
+                                frozenset([name]),
+                            )
+
+    def check_places(self, runs: Sequence[Activity], max_growth: float) -> Iterator[Problem]:
+        """Report token counts that move like a trend or a random walk (von Neumann's ratio)."""
+        # One run at a time, since these arrays are the peak of the memory for a large net.
+        variance, squares, low, high, fewest = np.stack(
+            [_drift(run.tokens) for run in runs], axis=1
+        )
+        variance = variance.mean(axis=0)
+        drifting = squares.mean(axis=0) < 2 * (1 - MAX_TOKEN_CORRELATION) * variance
+        growing, shrinking = low.max(axis=0) > 0, high.min(axis=0) < 0
+        saturated = fewest.min(axis=0) > [
+            self.facts.graph.saturation[place.name] for place in self.facts.net.places
+        ]
+        # Growth may end when another place runs empty or reaches a threshold.
+        may_end = (shrinking | (growing & ~saturated)).any()
+        long_enough = sum(run.total_firings for run in runs) >= PATIENCE
+        suspects = np.flatnonzero(drifting & (growing | shrinking | self._exploring(runs)))
+        regenerating = self._regenerating_places(runs) if suspects.size else set()
+        for p in suspects:
+            name = self.facts.net.places[p].name
+            if name in regenerating:
+                continue
+            affected = self.facts.affected(("place", name))
+            direct = self.facts.measuring((), ("place", name))
+            if not growing[p]:
+                message = (
+                    f"the token count of {name} still drifts: there is no steady state, or "
+                    "reaching it takes a longer run"
+                )
+                yield Problem(
+                    Severity.UNSAMPLED,
+                    message,
+                    affected if shrinking[p] or not self._is_balanced(int(p), runs) else direct,
+                )
+                # Each run is so far about one observation of a count that wanders.
+                tolerance = self.facts.precision * np.mean([run.tokens[:, p] for run in runs])
+                if (
+                    long_enough
+                    and not may_end
+                    and variance[p] > max_growth * tolerance**2
+                    and name not in bounds(self.facts.net).most
+                ):
+                    yield Problem(Severity.HOPELESS, message, direct)
+                continue
+            message = (
+                f"the token count of {name} keeps growing (now "
+                f"{max(run.marking[p] for run in runs):,.0f}): no steady state was reached"
+            )
+            if saturated[p]:
+                # Further tokens change nothing, so only measures of this place are undefined.
+                yield Problem(Severity.NOTE, message, affected)
+                affected = direct
+            yield Problem(
+                Severity.HOPELESS if long_enough and not may_end else Severity.UNSAMPLED,
+                message,
+                affected,
+            )
+
+    def _regenerating_places(self, runs: Sequence[Activity]) -> set[str]:
+        """Return the places to which a frequent barrier or flush restores a fixed token count.
+
+        A transition that needs all tokens of an invariant fixes the count of each of its places.
+        They cannot drift, but seem to if the batch length is close to a multiple of the cycle.
+        """
+        firings = np.min([run.counters[Counter.FIRINGS] for run in runs], axis=0)
+        places: set[str] = set()
+        takers: dict[str, list[int]] = {}
+        for i in np.flatnonzero(firings >= MIN_FIRINGS / len(runs)).tolist():
+            arcs = self.facts.net.transitions[i].arcs
+            if all(map(constant, arcs)):
+                places.update(arc.place for arc in arcs if arc.kind is ArcKind.FLUSH)
+            for arc in arcs:
+                if arc.kind is ArcKind.INPUT:
+                    takers.setdefault(arc.place, []).append(constant(arc) or 0)
+        flows = bounds(self.facts.net).flows
+        for flow in flows:
+            if any(
+                w * k == flow.total > w for p, w in flow.weights.items() for k in takers.get(p, ())
+            ):
+                places |= flow.weights.keys()
+        # The last place of an invariant is determined by the others.
+        return places.union(
+            *(rest for f in flows if len(rest := f.weights.keys() - places) == 1 < len(f.weights))
+        )
+
+    def _is_balanced(self, p: int, runs: Sequence[Activity]) -> bool:
+        """Return whether a place is a plain buffer whose inflow and outflow agree within the
+        precision.
+
+        If such a buffer runs empty, it slows its consumers by no more than that difference.
+        """
+        name = self.facts.net.places[p].name
+        writers = [self.facts.index[writer] for writer in self.facts.graph.writers(name)]
+        flow = sum(run.counters[Counter.FIRINGS, writers].sum() for run in runs) / 2
+        return self.facts.graph.saturation[name] <= 1 and bool(
+            sum(np.ptp(run.tokens[:, p]) for run in runs) < self.facts.precision * flow / 2
+        )
+
+    def _exploring(self, runs: Sequence[Activity]) -> NDArray[np.bool_]:
+        """Return which places, together with their replicas, still reach new token counts.
+
+        A count that wanders within a range that it has covered reveals no new behaviour, so the
+        autocorrelation of the measures shows whether it matters.
+        """
+        extremes = np.full((len(self.facts.net.places), 2, 2), -np.inf)
+        np.maximum.at(
+            extremes,
+            self.facts.place_families,
+            np.max([run.extremes for run in runs], axis=0).transpose(2, 0, 1),
+        )
+        return np.asarray((extremes[:, 1] > extremes[:, 0]).any(axis=1))[self.facts.place_families]

@@ -1,0 +1,248 @@
+"""Pilot checks for regimes that a run does not leave: metastability, lockstep and beats."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from functools import cache
+from itertools import islice
+
+import numpy as np
+
+from spn.core.distributions.base import Distribution
+from spn.core.distributions.leaves import leaves
+from spn.core.errors import SpnError
+from spn.core.measure import Special, value
+from spn.simulation.engines.protocol import Counter, Floats
+from spn.simulation.estimators.activity import Activity
+from spn.simulation.estimators.convergence.facts import (
+    FAR,
+    MAX_PILOTED,
+    MIN_FIRINGS,
+    MIN_RENEWALS,
+    PATIENCE,
+    RARE,
+    NetFacts,
+    Problem,
+    Severity,
+)
+from spn.simulation.estimators.convergence.influence import (
+    measured_elements,
+)
+from spn.simulation.estimators.pilots import (
+    MAX_PERIOD,
+    NOISE,
+    Excursion,
+    add_jitter,
+    average_rewards,
+    find_beats,
+)
+from spn.structural.bounds import bounds
+
+SENSITIVE = 0.05  # relative change of a measure that jitter alone does not explain
+
+
+def _noise(distribution: Distribution) -> float:
+    """Return 1 unless a distribution is almost constant, and then its squared coefficient of
+    variation.
+    """
+    if not (variance := distribution.variance()):
+        return 0.0
+    squared_cv = variance / distribution.mean() ** 2
+    constant_share = max(
+        (x.prob * p for x in leaves(distribution) for _, p in x.distribution.atoms() or ()),
+        default=0.0,
+    )
+    if squared_cv < RARE**2 or constant_share > 1 - RARE:
+        return min(squared_cv, 1 - constant_share)
+    return 1.0
+
+
+class RegimeChecks:
+    """Each check yields the problems that it finds, and keeps what later checks can reuse."""
+
+    def __init__(self, facts: NetFacts) -> None:
+        self.facts = facts
+        self._traps: dict[int, int] | None = None
+        self._beats: list[tuple[float, Problem]] | None = None
+        self._jittered: dict[str, list[float]] | None = None
+
+    def check_traps(
+        self, runs: Sequence[Activity], firings: Floats, piloted: set[int]
+    ) -> Iterator[Problem]:
+        """Report metastability: token counts that no run has reached and that do not return.
+
+        The effect of the `piloted` transitions is already known.
+        """
+        low, high = np.max([run.extremes[1] for run in runs], axis=0) * [[-1], [1]]
+        if self._traps is None:
+            excursions = islice(
+                self._plan_excursions(runs, firings, low, high, piloted), MAX_PILOTED
+            )
+            self._traps = {x.place: k for x in excursions if (k := x.find_trap()) is not None}
+        for p, tokens in self._traps.items():
+            if not low[p] <= tokens <= high[p]:
+                name = self.facts.net.places[p].name
+                yield Problem(
+                    Severity.HOPELESS
+                    if sum(run.total_firings for run in runs) >= PATIENCE
+                    else Severity.UNSAMPLED,
+                    f"the runs are in a metastable state: once {name} holds {tokens:,} tokens, it "
+                    "does not return to its usual range; set a horizon, or use an exact method",
+                    self.facts.affected(("place", name)),
+                )
+
+    def _plan_excursions(
+        self,
+        runs: Sequence[Activity],
+        firings: Floats,
+        low: Floats,
+        high: Floats,
+        piloted: set[int],
+    ) -> Iterator[Excursion]:
+        """Yield excursions to the token counts outside `low` to `high` that may change behaviour."""
+        for p in np.unique(self.facts.place_families, return_index=True)[1].tolist():
+            name = self.facts.net.places[p].name
+            threshold, saturation = (
+                self.facts.graph.thresholds.get(name),
+                self.facts.graph.saturation[name],
+            )
+            writers = [self.facts.index[t] for t in self.facts.graph.writers(name)]
+            changes = firings[writers].sum()
+            emptied = np.where(np.arange(len(low)) == p, 0, runs[0].marking)
+            dies_out = low[p] > 1 and self.facts.graph.potentially_firable(emptied).isdisjoint(
+                writers
+            )
+            if (
+                (saturation <= 1 and not dies_out)
+                or changes < MIN_FIRINGS
+                or not self.facts.affected(("place", name))
+            ):
+                continue
+            bound = bounds(self.facts.net).most.get(name)
+            if threshold is None and not dies_out and piloted.intersection(writers):
+                continue  # The pilot for a rare firing has already passed the only threshold.
+            sensitive = dies_out or threshold is not None
+            if not sensitive and (bound is not None or not bounds(self.facts.net).complete):
+                continue
+            largest = max(k for k in (high[p], threshold or 0, saturation) if k < math.inf)
+            far = int(min(2 * largest + FAR, bound or 2**53))
+            cone = self.facts.graph.cone([("place", name)])
+            usual = np.array([run.tokens[:, p] for run in runs])
+            for start, target, unseen in (
+                (math.ceil(usual.max()), far, high[p] < min(far, saturation)),
+                (math.floor(usual.min()), 0, low[p] > 0 and sensitive),
+            ):
+                if unseen and abs(target - start) > 1:
+                    yield Excursion(
+                        compiled=self.facts.compiled,
+                        place=p,
+                        check=self.facts.check_time,
+                        usual=start,
+                        target=target,
+                        spacing=int(firings.sum() / changes),
+                        patience=max(PATIENCE // 4, int(firings.sum())),
+                        free=any(
+                            math.isinf(self.facts.timed[i].distribution.quantile(1.0))
+                            for i in self.facts.timed
+                            if ("transition", self.facts.timed[i].name) in cone
+                        ),
+                    )
+
+    def check_lockstep(
+        self,
+        runs: Sequence[Activity],
+        counters: Floats,
+        max_growth: float,
+        estimates: Mapping[str, float],
+    ) -> Iterator[Problem]:
+        """Report estimates of an almost deterministic net that a little more noise would change.
+
+        Tiny or rare random delays move the phases of concurrent activities very slowly. On a shared
+        link they may not move them at all, because small offsets shrink until rounding removes them.
+        """
+        firings = counters[Counter.FIRINGS]
+        noise = np.array([_noise(d) for d in self.facts.distributions] + [0.0])
+        noise = noise[[self.facts.kinds.get(i, -1) for i in range(len(firings))]]
+        if (firings @ (noise == 1)) > RARE * firings.sum() or not noise.any():
+            return
+        transfers = [i for i, t in self.facts.timed.items() if t.transfer]
+        quiet = np.flatnonzero((noise > 0) & (noise < 1) & (firings > 0)).tolist()
+        # The phases have mixed once the variance of each clock's delays adds up to a period.
+        clocks = np.maximum(1, counters[Counter.CLOCK_TIME] / runs[0].duration)
+        if not transfers and all((firings * noise)[quiet] > MIN_RENEWALS * clocks[quiet]):
+            return
+        if self._jittered is None:
+            self._jittered = self._measure_with_jitter(
+                {*quiet, *transfers}, self.facts.pilot_length(counters)
+            )
+        for name, values in self._jittered.items():
+            mean = float(np.mean(values))
+            if mean and abs(estimates.get(name, mean) - mean) > max(
+                SENSITIVE * abs(mean), 5 * float(np.std(values))
+            ):
+                yield Problem(
+                    Severity.UNSAMPLED
+                    if firings.sum() < 2 * PATIENCE and max_growth > 1
+                    else Severity.HOPELESS,
+                    "the runs stay in lockstep, which small or rare random delays break very slowly: "
+                    f"with {100 * NOISE:g} % jitter, {name} is {mean:.3g} instead of {estimates[name]:.3g}; "
+                    "give the delays more variance, or set a horizon",
+                    frozenset([name]),
+                )
+
+    def _measure_with_jitter(self, indices: Iterable[int], firings: int) -> dict[str, list[float]]:
+        """Return the long-run averages in four parts of a pilot run with some delays jittered."""
+        plain = [
+            m
+            for m in self.facts.measures
+            if not any(isinstance(p, Special) for p in self.facts.terms[m.name])
+        ]
+        rewards = list(dict.fromkeys(p for m in plain for p in self.facts.terms[m.name]))
+        try:
+            parts = average_rewards(add_jitter(self.facts.net, indices), rewards, firings, 5)[
+                1:
+            ].tolist()
+        except SpnError:  # With jitter, the net may reach markings that are not defined.
+            return {}
+        averages = [dict(zip(rewards, part, strict=True)) for part in parts]
+        return {m.name: [value(m.body, self.facts.net, x) for x in averages] for m in plain}
+
+    def check_beats(self, runs: Sequence[Activity], max_growth: float) -> Iterator[Problem]:
+        """Report periodic transitions whose relative phase changes slowly compared with the run."""
+        if self._beats is None:
+            self._beats = list(self._find_beats(runs))
+        for seconds, problem in self._beats:
+            if (growth := MIN_RENEWALS * seconds / runs[0].duration) > 1:
+                yield (
+                    problem if growth < max_growth else replace(problem, severity=Severity.HOPELESS)
+                )
+
+    def _find_beats(self, runs: Sequence[Activity]) -> Iterator[tuple[float, Problem]]:
+        firings = np.array([run.counters[Counter.FIRINGS] for run in runs])
+        durations = np.array([[run.duration] for run in runs])
+        # A periodic transition has the same rate in all runs, up to a firing at either end.
+        deviation = np.abs(firings - durations * firings.sum(axis=0) / durations.sum()).max(axis=0)
+        rigid = [math.sqrt(variance) < RARE * mean for mean, variance in self.facts.moments]
+        periodic = [
+            i
+            for i, t in self.facts.timed.items()
+            if rigid[self.facts.kinds[i]]
+            and deviation[i] <= 2
+            and firings[0, i] * MAX_PERIOD > runs[0].total_firings
+            and self.facts.affected(("transition", t.name))
+        ][:MAX_PILOTED]
+        cone = cache(lambda term: self.facts.graph.cone(measured_elements([term], self.facts.net)))
+        for i, j, seconds in find_beats(self.facts.compiled, periodic) if periodic[1:] else ():
+            a, b = self.facts.timed[i].name, self.facts.timed[j].name
+            measures = frozenset(
+                name
+                for name, terms in self.facts.terms.items()
+                if any({("transition", a), ("transition", b)} <= cone(term) for term in terms)
+            )
+            message = (
+                f"{a} and {b} fire periodically and take about {seconds:.2g} s to drift through "
+                "one cycle; make their periods equal, or set a horizon"
+            )
+            yield seconds, Problem(Severity.UNSAMPLED, message, measures)
