@@ -5,6 +5,8 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
+from contextlib import suppress
+from dataclasses import replace
 from functools import cached_property, partial
 from typing import Any
 
@@ -30,8 +32,8 @@ from spn.core.model import Model
 from spn.core.net import semantics
 from spn.core.provenance import provenance
 from spn.core.result import Estimate, RecurrentClass, Result
-from spn.simulation.control import Control, Progress
-from spn.simulation.engines.protocol import Counter
+from spn.simulation.control import Control, Progress, SimulationStoppedError
+from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.batch_means import (
     FIRST_BATCH,
     STREAMS,
@@ -57,6 +59,7 @@ from spn.simulation.estimators.convergence.facts import (
     Severity,
     family_labels,
 )
+from spn.simulation.estimators.convergence.rare_events import boost
 from spn.simulation.estimators.intervals import (
     Interval,
     measure_function,
@@ -91,6 +94,8 @@ NEAR_ZERO = 0.001
 MAX_REPORTED = 3  # convergence problems listed in a result
 MAX_BATCH_CORRELATION = 0.3  # lag-1 autocorrelation above which batches are too short
 MAX_STEPS = 16  # rounding to finer steps within an interval counts as continuous
+PILOT_REPLICATIONS = 32
+UNFINISHED = 1e6  # relative effect assumed for a firing that keeps a pilot from finishing
 MARGIN = 1.1  # safety factor on the estimated sample size
 
 Estimates = Mapping[str, Estimate]
@@ -169,6 +174,8 @@ class Estimation:
         # why replications are too short for long-run averages
         self.settling_problems: list[Problem] = []
         self._diagnosed: tuple[Outcome | None, object, list[Problem]] = None, None, []
+        self._effects: dict[int, dict[str, float]] = {}  # by improbable transition and measure
+        self._is_pilot = False
         self.min_replications = 0
         self.effort = 0  # firings, plus an allowance for setting up each replication
         self.settled = False
@@ -439,6 +446,8 @@ class Estimation:
 
     def _judge(self, sample: Outcome) -> Sequence[float]:
         """Return the growth factor for each source of variance; at most 1 means stop."""
+        if self._is_pilot:
+            return [1.0]
         self._assess(sample)
         if self.control.progress is not None:
             self.control.reporter.update(self._progress())
@@ -581,9 +590,57 @@ class Estimation:
         mean_time = any(
             isinstance(p, Passage) and p.within is None and p.quantile is None for p in self.rewards
         )
-        return self.checker.check_replications(
+        problems = self.checker.check_replications(
             counters, duration, sample.replications, open_ended=mean_time
         )
+        if self.terminates() and not any(p.severity >= Severity.UNSAMPLED for p in problems):
+            problems += self._diagnose_improbable(counters, sample.replications)
+        return problems
+
+    def terminates(self) -> bool:
+        """Return whether replications end at a horizon or an event, and not in steady state."""
+        return self.options.horizon is not None
+
+    def _diagnose_improbable(self, counters: Floats, count: int) -> Iterator[Problem]:
+        """Report firings that few replications contain, but that change a measure by very much."""
+        for i, rate in self.checker.find_improbable(counters, count).items():
+            if i not in self._effects:
+                self._effects[i] = self._measure_effects(i, counters)
+            names = [
+                name
+                for name, interval in self.intervals.items()
+                if rate * self._effects[i][name]
+                > max(
+                    (self.options.precision or PRECISION) / 10 * abs(interval.value),
+                    interval.half_width / 4,
+                )
+            ]
+            if names:
+                yield Problem(
+                    Severity.UNSAMPLED,
+                    f"{self.model.net.transitions[i].name} fires only about once in {1 / rate:.3g} "
+                    f"replications, but then has a large effect on {', '.join(names)}; run more of them",
+                    frozenset(names),
+                )
+
+    def _measure_effects(self, i: int, counters: Floats) -> dict[str, float]:
+        """Estimate by how much one firing changes each measure, from a pilot in which it is common."""
+        limit = PATIENCE + 4 * PILOT_REPLICATIONS * counters[Counter.FIRINGS].sum()
+        control = Control(1, self.control.max_seconds - self.control.seconds(), limit)
+        net = boost(self.checker.facts, i, counters, self.model.net)
+        options = replace(self.options, replications=PILOT_REPLICATIONS, seed=0)
+        pilot = type(self)(replace(self.model, net=net), options, control, None, "auto")
+        pilot._is_pilot, sample = True, None
+        with suppress(SimulationStoppedError):
+            sample = pilot._sample()
+        if not isinstance(sample, Sample) or sample.mean_activity is None or control.exhausted():
+            return {name: UNFINISHED * abs(x.value) for name, x in self.intervals.items()}
+        pilot._estimate(sample)
+        firings = max(sample.mean_activity[1 + i], 1 / PILOT_REPLICATIONS)
+        return {
+            name: abs(x.value - self.intervals[name].value) / firings
+            for name, x in pilot.intervals.items()
+        }
 
     def _blocked(self, severity: Severity) -> set[str]:
         """Return the measures that must be precise and have a problem of at least this severity."""

@@ -77,6 +77,10 @@ class TransientEstimation(Estimation):
             repeats = max(REPEATS, 16 * REPEATS // (2 + trial.firings))
         return self._replicate(partial(at_times, queries=self.rewards, net=self.model.net), repeats)
 
+    def terminates(self) -> bool:
+        """Return True, since every replication ends at a time or an event."""
+        return True
+
     def _replicate(self, task: Callable[..., Replicator], repeats: int) -> Outcome | None:
         """Collect replications in groups of at most ``repeats``, which the task takes as keyword."""
         if (fixed := self.options.replications) is not None:

@@ -4,15 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from functools import cached_property
+from itertools import islice
 
 import numpy as np
 
 from spn.simulation.control import SimulationStoppedError
-from spn.simulation.engines.protocol import Counter
+from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.convergence.draws import DrawChecks
 from spn.simulation.estimators.convergence.facts import (
+    MAX_PILOTED,
+    MIN_RARE_EVENTS,
     MIN_RENEWALS,
+    RARE,
     NetFacts,
     Problem,
     Severity,
@@ -66,6 +70,24 @@ class ConvergenceChecker:
             problems += self._regimes.check_beats(runs, max_growth)
             problems += self._regimes.check_lockstep(runs, counters, max_growth, estimates)
         return [problem for problem in problems if problem.measures]
+
+    def find_improbable(self, counters: Floats, count: int) -> dict[int, float]:
+        """Return one of each family of transitions that `count` replications hardly fire, with the
+        expected firings of the family per replication.
+        """
+        facts, improbable = self.facts, dict[int, tuple[int, float]]()
+        active = facts.active_time(counters)
+        for i in np.flatnonzero(active + counters[Counter.EXPECTED]).tolist():
+            expected = facts.expected_firings(i, counters)
+            if not expected and (starts := counters[Counter.STARTS, i]):
+                age = 0.999 * active[i] / starts / facts.time_scale(i)  # just below a lost tie
+                expected = float(starts * facts.timed[i].distribution.cdf(age))
+            rate = expected * facts.replicas[i]
+            if 0 < rate < min(RARE, MIN_RARE_EVENTS / count) and facts.affected(
+                ("transition", facts.net.transitions[i].name)
+            ):
+                improbable.setdefault(facts.families[i], (i, float(rate)))
+        return dict(islice(improbable.values(), MAX_PILOTED))
 
     def made_irreversible_choice(self, runs: Sequence[Activity]) -> bool:
         """Return whether a run has permanently disabled a relevant transition that was in a

@@ -67,20 +67,26 @@ class DetourFinder:
             for j in self.competitors(i)
         ):
             return None  # repeated work can be preempted again and again
-        change = effect.copy()
+        return self._follow(effect, MAX_LENGTH)
+
+    def _follow(self, change: Counter[str], length: int) -> list[int] | None:
+        """Return the transitions on all paths that undo a change within `length` firings."""
+        exits = next(
+            (c for place in +change if (c := self._consumers[place]) and c <= self._rare), None
+        )
+        if exits is None:
+            return [] if self._preserves_invariants(change) else None
         detour: list[int] = []
-        for _ in range(MAX_LENGTH):
-            exits = next(
-                (c for place in +change if (c := self._consumers[place]) and c <= self._rare), None
-            )
-            if exits is None:
-                return detour if self._preserves_invariants(change) else None
-            j = min(exits)
-            if len(exits) > 1 or self._effects[j] is None or not _is_unconditional(transitions[j]):
-                break
-            change.update(self._effects[j])
-            detour.append(j)
-        return None
+        for j in sorted(exits):
+            effect = self._effects[j]
+            if not length or effect is None or not _is_unconditional(self._net.transitions[j]):
+                return None
+            after = change.copy()
+            after.update(effect)
+            if (rest := self._follow(after, length - 1)) is None:
+                return None
+            detour += [j, *rest]
+        return list(dict.fromkeys(detour))
 
     def _preserves_invariants(self, change: Counter[str]) -> bool:
         """Return whether a change of marking is a linear combination of frequent firings."""

@@ -97,7 +97,9 @@ class FiringChecks:
         on_harmless_detour: set[int] = set()
         judged = {j for i in self.piloted() for j in self.facts.graph.followers(i, set(scarce))}
         # causes before their consequences
-        for i in sorted(scarce, key=lambda i: not (active[i] or offers[i])):
+        for i in sorted(scarce, key=lambda i: (-offers[i], -active[i])):
+            if i in on_harmless_detour:
+                continue
             name = self.facts.net.transitions[i].name
             fired = _describe_firings(firings[i])
             expected, evident = self.facts.expected_firings(i, counters), True
@@ -121,7 +123,7 @@ class FiringChecks:
                     f"the slow transition {name} {fired} although it was enabled for "
                     f"{active[i]:.3g} s"
                 )
-            elif i in long_delays and i not in on_harmless_detour and i not in judged:
+            elif i in long_delays and i not in judged:
                 message, evident = (
                     f"{name} {fired}, and its delay of about {self.facts.mean_delay(i):.3g} s is "
                     "assumed not to matter",

@@ -18,6 +18,7 @@ import numpy as np
 from spn.core.compiled import compile_net
 from spn.core.compiled.dependency import changed_places
 from spn.core.distributions.base import Distribution
+from spn.core.distributions.exponential import Exponential
 from spn.core.distributions.scaled import Scaled
 from spn.core.expr.deficit import deficit
 from spn.core.expr.evaluate import fold
@@ -38,7 +39,8 @@ from spn.core.net.enabling import enabling_condition
 from spn.core.net.model import Arc, ArcKind, Net, Place, Timed, place_index, timed_transitions
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.direct import clock_rates, obstacle
-from spn.simulation.engines.protocol import Counter, StopReason
+from spn.simulation.engines.protocol import Counter, Floats, StopReason
+from spn.simulation.estimators.convergence.facts import NetFacts
 
 BLOCKS = 256  # parts of a plain pilot run
 STEPS = 256  # shortened deadlines among which a bisection searches
@@ -57,10 +59,10 @@ def extrapolate_tail(typical: float, largest: float, limit: float) -> float:
     `typical` is the maximum of a block and `largest` that of the run. The exponential tail through these
     two points overestimates all lighter tails. For a power law, pass logarithms.
     """
-    if largest >= limit:
-        return 1.0
     if largest <= typical:
         return 0.0
+    if largest >= limit:
+        return 1.0
     return float(BLOCKS ** ((largest - limit) / (largest - typical)))
 
 
@@ -84,6 +86,22 @@ def find_conditions(expression: Node, highest: Mapping[str, int]) -> Iterator[No
 def _has_heavy_tail(distribution: Distribution) -> bool:
     """Return whether the tail is clearly heavier than exponential, for which this ratio is 2."""
     return bool(distribution.quantile(1 - 1e-12) > 2.2 * distribution.quantile(1 - 1e-6))
+
+
+def boost(facts: NetFacts, i: int, counters: Floats, net: Net) -> Net:
+    """Return a copy of `net` in which a rare transition fires in about every other replication.
+
+    `counters` are the means per replication in the original net.
+    """
+    transitions = list(net.transitions)
+    if isinstance(t := transitions[i], Timed):
+        rate = facts.time_scale(i) / (2 * facts.active_time(counters)[i])
+        transitions[i] = replace(t, distribution=Exponential(rate=float(rate)))
+    else:
+        transitions[i] = replace(
+            t, weight=fold(t.weight / float(2 * counters[Counter.EXPECTED, i]))
+        )
+    return replace(net, transitions=tuple(transitions))
 
 
 def estimate_timeout_rate(
@@ -121,7 +139,9 @@ def estimate_timeout_rate(
 
     typical = find_safe_step(firings // BLOCKS, 0)
     largest = find_safe_step(firings, typical)
-    expected = extrapolate_tail(*np.log([factors[max(0, typical - 1)], factors[largest], 1.0]))
+    # If the slightest shortening makes it fire at once, the timeout always loses a tie.
+    below = typical if typical == STEPS - 1 else max(0, typical - 1)
+    expected = extrapolate_tail(*np.log([factors[below], factors[largest], 1.0]))
     seconds = time_without_expiry(largest, firings)
     return expected / seconds if seconds else math.inf
 
