@@ -590,20 +590,24 @@ class Estimation:
         mean_time = any(
             isinstance(p, Passage) and p.within is None and p.quantile is None for p in self.rewards
         )
+        count = sample.replications
+        improbable = self.checker.find_improbable(counters, count) if self.terminates() else {}
         problems = self.checker.check_replications(
-            counters, duration, sample.replications, open_ended=mean_time
+            counters, duration, count, improbable, open_ended=mean_time
         )
-        if self.terminates() and not any(p.severity >= Severity.UNSAMPLED for p in problems):
-            problems += self._diagnose_improbable(counters, sample.replications)
+        if not any(p.severity >= Severity.UNSAMPLED for p in problems):
+            problems += self._diagnose_improbable(counters, improbable)
         return problems
 
     def terminates(self) -> bool:
         """Return whether replications end at a horizon or an event, and not in steady state."""
         return self.options.horizon is not None
 
-    def _diagnose_improbable(self, counters: Floats, count: int) -> Iterator[Problem]:
+    def _diagnose_improbable(
+        self, counters: Floats, rates: Mapping[int, float]
+    ) -> Iterator[Problem]:
         """Report firings that few replications contain, but that change a measure by very much."""
-        for i, rate in self.checker.find_improbable(counters, count).items():
+        for i, rate in rates.items():
             if i not in self._effects:
                 self._effects[i] = self._measure_effects(i, counters)
             names = [

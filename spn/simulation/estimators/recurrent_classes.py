@@ -12,6 +12,8 @@ from dataclasses import dataclass
 import numpy as np
 
 from spn.core.errors import SpnError
+from spn.core.expr.evaluate import fold
+from spn.core.expr.nodes import constant
 from spn.core.net import semantics
 from spn.core.net.model import Marking, Net, Timed, Transition, cached_by_net, initial_marking
 from spn.core.net.semantics import Rules
@@ -96,15 +98,24 @@ def marking_graph(net: Net) -> MarkingGraph | None:
 
 
 def _has_bounded_race(r: Rules, m: Marking) -> bool:
-    """Return whether two clocks with bounded delays compete, so that one may always win."""
+    """Return whether clocks compete of which one may always win.
+
+    That takes two bounded delays, or one delay that can be 0.
+    """
     if semantics.enabled_immediates(r, m):
         return False
-    running = (
-        semantics.running_clocks(r, t, m)
+    running = [
+        (r.transitions[t].transition, k)
         for t in r.timed
-        if _is_bounded(r.transitions[t].transition)
-    )
-    return sum(running) > 1
+        if (k := semantics.running_clocks(r, t, m))
+    ]
+    if len(running) > 1 and any(_may_be_instant(t) for t, _ in running):
+        return True
+    return sum(k for t, k in running if _is_bounded(t)) > 1
+
+
+def _may_be_instant(t: Transition) -> bool:
+    return isinstance(t, Timed) and not (t.distribution.mean() and constant(fold(t.scale)))
 
 
 def _is_bounded(t: Transition) -> bool:

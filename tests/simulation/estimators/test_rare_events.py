@@ -181,3 +181,55 @@ def test_short_daily_pause_does_not_prolong_a_run() -> None:
     result = spn.simulate(parse(text), seed=1, n_jobs=1)
     assert_covers(result, 5)
     assert result.details["firings"] < 1e5
+
+
+FAILURE = "place up = 1, down  timed fail : up -> down ~ exp(mean = 1e6)  "
+JOBS = "place jobs = 100  measure x = E(time until #jobs == 0)  timed work : jobs -> ~ uniform(0.9, 1.1) "
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        # An outage adds 1e-6 * 100 * 60^2 / 6 = 0.06 to a mean of 0.75.
+        """place q  measure x = E(#q) over 0..60  timed arrive : -> q ~ exp(rate = 100)
+        timed serve : q, ?up -> ~ det(0.005)""",
+        # Both add about 5 to a mean of 100.
+        JOBS + "scaled 1 + 999 * #down",
+        JOBS + "immediate redo : down -> 50000*jobs",
+        # The expected penalty is 10.
+        "timed t : -> ~ uniform(0, 2)  measure x = (throughput(t) total over 0..100) - 1e5 * (throughput(fail) total over 0..100)",
+    ],
+)
+def test_improbable_firing_with_a_large_effect_needs_more_replications(text: str) -> None:
+    result = spn.simulate(parse(FAILURE + text), seed=1, max_firings=1e6, precision=0.03, n_jobs=1)
+    assert not result.converged
+    assert "fail fires only" in (notes := " ".join(result.notes)) and "large effect on x" in notes
+
+
+def test_improbable_firing_with_a_small_effect_is_ignored() -> None:
+    assert_covers(
+        spn.simulate(parse(FAILURE + JOBS + "scaled 1 + #down"), seed=1, n_jobs=1), 100.005
+    )
+
+
+def test_retry_with_a_second_timeout_converges() -> None:
+    text = """place idle = 1, first, second  measure x = throughput(think)
+        dist reply = lognormal(mean = 0.1, cv = 0.5)  timed think : idle -> first ~ exp(mean = 1)
+        timed ok : first -> idle ~ reply  timed retry : first -> second ~ det(2)
+        timed late : second -> idle ~ reply  timed abandon : second -> idle ~ det(4)"""
+    assert_covers(spn.simulate(parse(text), seed=1, n_jobs=1), 1 / 1.1)
+
+
+def test_timeout_that_loses_every_tie_is_ignored() -> None:
+    text = """place a = 1, b, k = 3  measure x = throughput(t)
+        timed t : a -> b ~ det(0.1) scaled #k priority 2  timed timeout : a -> ~ det(0.3)
+        timed u : b -> a ~ exp(mean = 1)"""
+    assert_covers(spn.simulate(parse(text), seed=1, n_jobs=1), 1 / 1.3)
+
+
+@pytest.mark.parametrize("delay", ["det(0)", "0 over wire"])
+def test_zero_delay_always_beats_a_random_one(delay: str) -> None:
+    text = f"""link wire(capacity = 1)  place a = 1, b, lost  measure x = throughput(back)
+        timed go : a -> b ~ {delay}  timed crash : a -> lost ~ exp(mean = 10)
+        timed back : b -> a ~ uniform(1, 3)"""
+    assert_covers(spn.solve(parse(text), seed=1, n_jobs=1), 0.5)

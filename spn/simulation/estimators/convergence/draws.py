@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from functools import cache, cached_property
 
@@ -145,14 +145,22 @@ class DrawChecks:
                 yield from self._check_sample(i, cause, probability, draws, max_growth)
 
     def check_replications(
-        self, counters: Floats, duration: float, count: int, *, open_ended: bool
+        self,
+        counters: Floats,
+        duration: float,
+        count: int,
+        piloted: Iterable[int],
+        *,
+        open_ended: bool,
     ) -> list[Problem]:
         """Return the problems of ``count`` independent replications.
 
         ``counters`` and ``duration`` (seconds) are the means per replication. An event can change
         a result by about its probability, unless the result is the duration itself
-        (``open_ended``), which a rare event can prolong without limit.
+        (``open_ended``), which a rare event can prolong without limit. A pilot measures the effect of the `piloted`
+        transitions and their replicas, so they raise no suspicion.
         """
+        judged = np.isin(self.facts.families, self.facts.families[list(piloted)])
         active = self.facts.active_time(counters)
         leverage = 1.0
         if open_ended and duration > 0:
@@ -208,9 +216,11 @@ class DrawChecks:
                         if rate * weight > self.facts.precision / 10
                         else Severity.SUSPICION
                     )
-                    problems.append(self.facts.problem(i, severity, message))
+                    if severity > Severity.SUSPICION or not (judged[i] and verb == "fires"):
+                        problems.append(self.facts.problem(i, severity, message))
             if (
                 active[i]
+                and not judged[i]
                 and not counters[Counter.FIRINGS, i]
                 and count * self.facts.precision < RULE_OF_THREE * leverage
             ):

@@ -32,6 +32,7 @@ from spn.simulation.estimators.convergence.facts import (
     IMPOSSIBLE,
     MAX_PILOTED,
     MIN_FIRINGS,
+    MIN_RARE_EVENTS,
     MIN_RENEWALS,
     RARE,
     RULE_OF_THREE,
@@ -108,7 +109,11 @@ class FiringChecks:
                 message = f"the unlikely branch {name} {fired} in {offers[i]:,.0f} choices"
             elif i in timeouts:
                 probability = self._timeout_probability(i, detours.competitors(i), counters)
-                if probability is None and not firings[i]:
+                # A bound that the run contradicts is useless, as for a tie that is always lost.
+                if not firings[i] and (
+                    probability is None
+                    or probability * counters[Counter.STARTS, i] > MIN_RARE_EVENTS
+                ):
                     probability = self._extrapolate_timeout(i, timeouts, counters, duration)
                 if probability is not None and probability < IMPOSSIBLE and not firings[i]:
                     on_harmless_detour.update(detours.find(i) or ())

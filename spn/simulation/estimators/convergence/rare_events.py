@@ -112,7 +112,7 @@ def estimate_timeout_rate(
     `shortest` is the mean age at which they are preempted, as a fraction of their delay. Each
     pilot run has at most `firings` firings.
     """
-    factors = np.geomspace(min(shortest, 1.0), 1.0, STEPS).tolist()
+    factors = np.geomspace(min(shortest, 0.9), 1.0, STEPS).tolist()
 
     @cache
     def time_without_expiry(step: int, length: int) -> float:
