@@ -239,10 +239,20 @@ class Scope:
                 "E0205",
                 f"{symbol.kind} {quoted(name.text)} is used before it is declared",
                 name.span,
-                help="declare it above",
+                help=self._where_to_declare(name, symbol),
             )
             return None
         return symbol
+
+    def _where_to_declare(self, name: ast.Name, symbol: Symbol) -> str:
+        declared = symbol.name.span
+        is_above = declared.source is name.span.source and declared.start < name.span.start
+        if is_above and symbol.order > self.order:  # only a redeclaration moves a statement up
+            return (
+                "declare it above the import: a redeclaration takes the position of the imported "
+                "declaration that it replaces"
+            )
+        return "declare it above"
 
 
 def _find_path(

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from fractions import Fraction
 from typing import Any
 
+from spn.core import budget
 from spn.structural.algebra import product
 from spn.structural.incidence import Vector
 
@@ -75,7 +76,10 @@ def minimum(  # noqa: PLR0913
             b_eq=np.asarray(values, dtype=float) if equal else None,
             bounds=bounds,
             method="highs",
-            options={"time_limit": SECONDS, "presolve": presolve},
+            options={
+                "time_limit": min(SECONDS, max(1.0, budget.remaining())),
+                "presolve": presolve,
+            },
         )
         status = {0: "optimal", 2: "infeasible", 3: "unbounded"}.get(solution.status, "failed")
         if status != "infeasible":

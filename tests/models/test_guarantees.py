@@ -7,6 +7,8 @@ from dataclasses import replace
 import pytest
 
 import spn
+from spn.core import budget
+from spn.experiments import guarantees
 from spn.experiments.guarantees import derive_guarantees
 from spn.structural.marked_graph import dominates
 from tests.models.shipped import FOLDER, MECHANISMS
@@ -104,6 +106,8 @@ def test_a_deadlock_gives_one_warning_and_no_theorem():
         ("all_reduce", {}, "yes, 0, -, no"),
         ("async_server", {}, "yes, no bound, -, yes"),
         ("backup_workers", {}, "yes, 0, -, yes"),
+        ("k_async", {"needed": 3}, "yes, 0, -, no"),
+        ("k_async", {"needed": 2}, "yes, no bound, -, yes"),
         ("ssp", {"bound": 1}, "yes, 6, -, no"),  # (workers - 1) (2 bound + 1)
         ("gossip", {}, "yes, 0, -, yes"),
         ("gossip", {"overlap": True}, "yes, 1, -, yes"),
@@ -149,14 +153,14 @@ def test_staleness_of_delayed_gradients(lag, measure):
     assert derive_guarantees(spn.parse(DELAYED + measure, lag=lag))["max staleness"] == str(lag)
 
 
-def test_gradients_that_can_overtake_have_no_bound():
+def test_gradients_that_can_overtake_get_no_bound():
     text = (
         DELAYED.replace("servers 1", "servers inf", 1) + "E(#issued[1] + #reduced[1] | optimize[1])"
     )
-    assert derive_guarantees(spn.parse(text))["max staleness"] == "no bound"
+    assert derive_guarantees(spn.parse(text))["max staleness"] == "undecided"
 
 
-def test_gradients_on_parallel_routes_have_no_bound():
+def test_gradients_on_parallel_routes_get_no_bound():
     model = spn.parse("""place idle = 1, fetched, credit = 2, first, second, reduced
 immediate begin : idle, credit -> fetched
 timed a : fetched -> first, idle ~ exp(mean = 1 s)
@@ -165,7 +169,7 @@ timed fast : first -> reduced ~ exp(mean = 1 s) servers 1
 timed slow : second -> reduced ~ exp(mean = 100 s) servers 1
 timed update : reduced -> credit ~ det(1 s) servers 1
 measure staleness = E(#fetched + #first + #second + #reduced - 1 | update)""")
-    assert derive_guarantees(model)["max staleness"] == "no bound"
+    assert derive_guarantees(model)["max staleness"] == "undecided"
 
 
 def test_a_gradient_that_ages_in_two_stages_is_not_bounded_by_the_first():
@@ -220,7 +224,93 @@ def test_a_pipeline_is_compared_by_examples():
     assert table.summary[0] == "all_reduce has the highest value of examples."
 
 
-def test_guarantees_of_a_large_cluster_name_their_size():
-    params = {"workers": 64, "layers": 2, "spread": 0, "update": 0}
-    table = spn.compare(["sgd/all_reduce.spn"], params=params, guarantees=True, n_jobs=1)
-    assert "reduced to 8 workers" in str(table)
+@pytest.mark.parametrize(
+    ("name", "params", "expected"),
+    [
+        ("k_async", {"workers": 64, "needed": 8}, "yes, no bound, -, yes"),
+        ("k_async", {"workers": 64, "needed": 64}, "yes, 0, -, no"),
+        ("async_server", {"workers": 1024}, "yes, no bound, -, yes"),
+        ("backup_workers", {"workers": 8, "backups": 1}, "yes, 0, -, yes"),
+        ("backup_workers", {"workers": 32, "backups": 10}, "yes, 0, -, yes"),
+        ("backup_workers", {"workers": 32, "backups": 0}, "yes, 0, -, no"),
+        ("fsdp", {"workers": 64, "shards": 16, "per_node": 8}, "yes, 0, -, no"),
+        ("ssp", {"workers": 200, "bound": 1}, "yes, undecided, -, no"),
+        pytest.param("ssp", {"workers": 64}, "yes, 441, -, no", marks=pytest.mark.slow),  # 63 * 7
+    ],
+)
+def test_guarantees_are_for_the_requested_cluster(name, params, expected):
+    assert ", ".join(derive_guarantees(load(name, **params)).values()) == expected
+
+
+def test_a_server_without_its_barrier_has_unbounded_staleness(tmp_path):
+    """Unfolding would restore the barrier, since `optimize` takes a token from every group."""
+    mutate(tmp_path, "sgd/sync_server.spn", r"tokens\[g\]\*", "")
+    model = spn.load(tmp_path / "sgd/sync_server.spn")
+    assert derive_guarantees(model)["max staleness"] == "no bound"
+
+
+def test_a_deadlock_of_the_unfolded_net_proves_nothing():
+    model = spn.parse("""import "library/workers.spn"
+timed sync : (workers - 1)*computed[*] -> (workers - 1)*idle[*] ~ apply servers 1
+measure staleness = E(#ready[1, 1, 1] | sync)""")
+    assert ", ".join(derive_guarantees(model).values()) == "yes, no bound, -, yes"
+
+
+def compare_text(tmp_path, text, **params):
+    (tmp_path / "own.spn").write_text(text)
+    return spn.compare([tmp_path / "own.spn"], params=params, seed=1, precision=0.1, n_jobs=1)
+
+
+LAGGING = "E(#issued[1] + #reduced[1] - 1 | optimize[1])\n"
+
+
+@pytest.mark.parametrize(
+    ("claim", "difference"),
+    [("", "steps"), ("property buffers : always #issued[1] <= lag + 1", "the verdict on buffers")],
+)
+def test_a_net_that_changes_when_unfolded_is_undecided(tmp_path, claim, difference):
+    text = DELAYED.replace("let anonymous : bool = false", "") + LAGGING + claim
+    table = compare_text(tmp_path, text)
+    assert table.details["guarantees"][0]["max staleness"] == "undecided"
+    assert f"does not match the solved net in {difference}" in " ".join(table.summary)
+
+
+def test_slow_periods_keep_the_workers_apart():
+    text = DELAYED.replace("let anonymous : bool = false", "") + LAGGING
+    assert ", ".join(derive_guarantees(spn.parse(text, slow_every=60)).values()) == "yes, 1, -, no"
+
+
+def test_a_refuted_limit_on_buffers_is_reported():
+    text = DELAYED + LAGGING + "property buffers : always #issued[1] + #reduced[1] <= lag"
+    assert derive_guarantees(spn.parse(text, lag=2))["max buffers"] == "more than 2"
+
+
+def test_a_measure_that_misses_the_gradient_is_explained(tmp_path):
+    table = compare_text(tmp_path, DELAYED + "E(#reduced[1] | optimize[1])")
+    assert "none of the places that staleness counts before optimize[1]" in " ".join(table.summary)
+
+
+@pytest.mark.parametrize("stage", ["_holds", "_Mechanism", "dominates"])
+def test_results_survive_a_time_limit_in_the_guarantees(monkeypatch, stage):
+    def expire(*_):
+        monkeypatch.setattr(budget.time, "monotonic", lambda: float(10**12))
+        budget.check()
+
+    monkeypatch.setattr(guarantees, stage, expire)
+    table = spn.compare(
+        ["sgd/ring.spn"], {"size": [1, 2]}, guarantees=True, max_seconds=600, n_jobs=1
+    )
+    assert table.converged and len(table.details["guarantees"]) == 2
+    assert "time" in table.summary[-1]
+
+
+def test_the_distribution_of_staleness_extends_to_its_maximum():
+    names = [m.name for m in load("ssp", workers=2, bound=1, versions=True, ages=4).measures]
+    assert "older_than[3]" in names
+
+
+def test_a_redeclaration_needs_its_parameters_above_the_import():
+    text = 'import "sgd/all_reduce.spn"\nparam period : count = 4\nlet local_steps : count = period'
+    with pytest.raises(spn.ModelError) as error:
+        spn.parse(text)
+    assert "above the import" in error.value.diagnostics[0].help
