@@ -19,10 +19,11 @@ from itertools import permutations
 from spn.core import budget
 from spn.core.errors import ModelError, RunInterruptedError, SpnError
 from spn.core.expr.linear import linear_form
-from spn.core.expr.nodes import Binary, BinaryOp, Number, as_node, places_of
+from spn.core.expr.nodes import Binary, BinaryOp, Number, Tokens, as_node, places_of
 from spn.core.formatting import join_names
 from spn.core.measure import Average, FiringRate, atoms, measure_rewards
 from spn.core.model import Model, Property
+from spn.core.net.enabling import whenever_enabled
 from spn.core.net.model import Arc, ArcKind, Net, Timed, transition_index
 from spn.core.result import Result
 from spn.core.result_table import MODEL, ResultTable
@@ -33,12 +34,14 @@ from spn.statespace.space import Limits
 from spn.structural.bounds import add_sum, best_bound, max_firings_while_held, terminates_without
 from spn.structural.incidence import incidence
 from spn.structural.marked_graph import dominates, precedence_graph
+from spn.structural.proof import prove
 
 SECONDS = 30.0  # per verdict
 SIMULATION_SECONDS = 3.0  # for each of the two nets that are checked against each other
 LIMITS = Limits(states=50_000)
 MAX_ALTERNATIVES = 8  # with more rows than this, only the last row of each model is examined
 MAX_UNFOLDED = 128  # workers
+MAX_TERMS = 200  # places in a sum that is built here, whose depth grows with their number
 UNDECIDED = "undecided"
 HEADINGS = ("deadlock-free", "max staleness", "max buffers", "survives a stopped worker")
 _COMPUTING = ("ready[1,", "fetched")
@@ -216,6 +219,8 @@ class _Mechanism:
             return "0"
         if _proves_unbounded_staleness(self.plain):
             return "no bound"
+        if _proves_no_gradient_ages(self.plain):
+            return "0"
         bound = _bound_staleness(self.unfolded)
         self._check_unfolded(math.inf if bound is None else bound)
         if bound is not None:
@@ -311,6 +316,16 @@ def _staleness_places(model: Model) -> tuple[set[str], set[str]]:
     if any(a.kind is ArcKind.OUTPUT and a.place in places - own for a in arcs):
         raise _UndecidedError("the terms of staleness are successive stages of one gradient")
     return {update}, own
+
+
+def _proves_no_gradient_ages(model: Model) -> bool:
+    """Try to prove that the places of gradients are empty at every update."""
+    net, (updates, places) = model.net, _staleness_places(model)
+    computing = {p.name for p in net.places if p.name.startswith(_COMPUTING)}
+    if not computing or not computing <= places or len(places) > MAX_TERMS:
+        return False
+    total = sum(map(Tokens, sorted(places)), as_node(0))
+    return all(prove(net, whenever_enabled(total <= 0, t, net)) for t in updates)
 
 
 def _proves_unbounded_staleness(model: Model) -> bool:
