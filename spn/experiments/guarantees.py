@@ -335,7 +335,7 @@ def _proves_unbounded_staleness(model: Model) -> bool:
     # If workers are tokens, an update may concern only some of them, as in gossip. The measure
     # then subtracts the others.
     forms = [linear_form(term.value) for term in _staleness_terms(model)]
-    if not stopped and any(f is None or min(f[1], *f[0].values(), 0) < 0 for f in forms):
+    if not stopped and any(f is None or min([f[1], *f[0].values()]) < 0 for f in forms):
         return False
     # Only the computation may take the gradient away. Otherwise it could be cancelled.
     takers = [
