@@ -214,8 +214,17 @@ class _Mechanism:
                 return f"{name} ({b} against {a})"
         return ""
 
+    def _decide(self, claim: Property) -> bool | None:
+        """Decide a property of the solved net, on the plain one if timing plays no part in it."""
+        if self.plain is not self.solved and claim in self.plain.properties:
+            with budget.limit(SECONDS):
+                if check_properties(self.plain.net, [claim], LIMITS)[0].untimed:
+                    return True
+        return _holds(self.solved.net, claim)
+
     def _max_staleness(self) -> str:
-        if any(p.name == "fresh" and _proves_fresh(self.solved, p) for p in self.solved.properties):
+        fresh = next((p for p in self.solved.properties if p.name == "fresh"), None)
+        if fresh and _covers_staleness(self.solved, fresh) and self._decide(fresh):
             return "0"
         if _proves_unbounded_staleness(self.plain):
             return "no bound"
@@ -232,7 +241,7 @@ class _Mechanism:
     def _max_buffers(self) -> str:
         match next((p for p in self.solved.properties if p.name == "buffers"), None):
             case Property(conditions=(Binary(op=BinaryOp.LE, right=Number(value=limit)),)) as p:
-                holds = _yes_or_no(_holds(self.solved.net, p)) == "yes"
+                holds = _yes_or_no(self._decide(p)) == "yes"
                 return str(limit) if holds else f"more than {limit}"
         return "-"
 
@@ -292,11 +301,11 @@ def _staleness_terms(model: Model) -> list[Average]:
     return [a for a in dict.fromkeys(terms) if isinstance(a, Average)]
 
 
-def _proves_fresh(model: Model, claim: Property) -> bool:
-    """Return whether a claim holds and is about all the places that the staleness counts."""
+def _covers_staleness(model: Model, claim: Property) -> bool:
+    """Return whether a claim is about all the places that the staleness counts."""
     counted = {p for term in _staleness_terms(model) for p in places_of(term.value)}
     mentioned = {p for condition in claim.conditions for p in places_of(condition)}
-    return counted <= mentioned and bool(_holds(model.net, claim))
+    return counted <= mentioned
 
 
 def _staleness_places(model: Model) -> tuple[set[str], set[str]]:

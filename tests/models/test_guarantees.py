@@ -242,6 +242,11 @@ def test_guarantees_are_for_the_requested_cluster(name, params, expected):
     assert ", ".join(derive_guarantees(load(name, **params)).values()) == expected
 
 
+def test_fresh_is_proved_without_the_details_of_tcp(monkeypatch):
+    monkeypatch.setattr(guarantees, "_survives_stopped_worker", lambda _: True)  # slow
+    assert derive_guarantees(load("backup_workers", layers=3))["max staleness"] == "0"
+
+
 def test_a_server_without_its_barrier_has_unbounded_staleness(tmp_path):
     """Unfolding would restore the barrier, since `optimize` takes a token from every group."""
     mutate(tmp_path, "sgd/sync_server.spn", r"tokens\[g\]\*", "")
