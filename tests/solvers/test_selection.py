@@ -174,7 +174,7 @@ def test_non_convergence_falls_back_to_simulation(simulated):
     result = solve(m, method="ctmc", tolerance=1e-300)
     assert not result.converged and any("not converged" in n for n in result.notes)
     assert solve(m, tolerance=1e-300).method == "simulate"
-    assert "steady state was not reached" in simulated[0]["reason"]
+    assert "ctmc did not converge" in simulated[0]["reason"]
 
 
 def test_undefined_ratio_is_nan_and_serialisable():

@@ -7,6 +7,7 @@ import math
 import pytest
 
 import spn
+from spn.core.errors import NotApplicableError
 from spn.solvers import StateClassSolver
 
 TIMEOUT = """units none  place s = 1, ok, bad  measure mttf = E(time until #bad == 1)
@@ -158,3 +159,61 @@ def test_improbable_miss_makes_the_mean_time_infinite(method: str, delay: str) -
         timed arrive : a -> b ~ {delay}  timed lose : a -> lost ~ exp(rate = 1e-20)"""
     result = spn.solve(spn.parse(text), method=method)
     assert result["x"] == math.inf and "probability just below 1" in " ".join(result.notes)
+
+
+def retry_until_timeout(work: str, timeout: int, measure: str) -> spn.Model:
+    return spn.parse(f"""units none  place a = 1, b, c  measure x = {measure}
+        timed t : a -> b ~ {work}  timed f : a -> c ~ det({timeout})  timed g : b -> a ~ det(1)""")
+
+
+UNDERFLOWS = [
+    ("state-classes", "lognormal(mean = 0.18, cv = 0.08)", 5),
+    ("state-classes", "exp(mean = 0.1)", 600),
+    ("mrp", "exp(mean = 0.1)", 30),
+    ("mrp", "exp(mean = 0.1)", 1200),
+]
+
+
+@pytest.mark.parametrize(("method", "work", "timeout"), UNDERFLOWS)
+def test_possible_timeout_happens_in_the_long_run(method: str, work: str, timeout: int) -> None:
+    result = spn.solve(retry_until_timeout(work, timeout, "P(#c == 1)"), method)
+    assert result.converged and result["x"] == 1
+    with pytest.raises(NotApplicableError, match="long run depends"):
+        spn.solve(retry_until_timeout(work, timeout, "P(#c == 1)"), CLOCK_AGES)
+
+
+@pytest.mark.parametrize("method", ["state-classes", CLOCK_AGES])
+@pytest.mark.parametrize("work", ["uniform(1, 2)", "uniform(1, 5)"])
+def test_impossible_timeout_never_happens(method: str, work: str) -> None:
+    assert spn.solve(retry_until_timeout(work, 5, "P(#c == 1)"), method)["x"] == 0
+
+
+@pytest.mark.parametrize(("method", "work", "timeout"), UNDERFLOWS)
+def test_mean_time_beyond_the_range(method: str, work: str, timeout: int) -> None:
+    result = spn.solve(retry_until_timeout(work, timeout, "E(time until #c == 1)"), method)
+    assert not result.converged and "beyond the range" in " ".join(result.notes)
+
+
+@pytest.mark.parametrize(("method", "time"), [("state-classes", 600), ("mrp", 30), ("mrp", 1200)])
+def test_competing_underflows_are_not_converged(method: str, time: int) -> None:
+    text = f"""units none  place a = 1, b, c, d  measure x = P(#c == 1)
+        timed t : a -> b ~ exp(mean = 0.1)  timed f : a -> c ~ det({time})
+        timed u : b -> a ~ exp(mean = 0.1)  timed g : b -> d ~ det({time + 30})"""
+    assert not spn.solve(spn.parse(text), method).converged
+
+
+@pytest.mark.parametrize(("tail", "length"), [(0.25, 1), (1e-12, 39), (1e-14, 46), (1e-20, 66)])
+def test_quantile_in_the_far_tail(tail: float, length: int) -> None:
+    """An M/M/1 queue at load 0.5 exceeds k with probability 2^-(k + 1)."""
+    queue = f"""units none  place q capacity 100  measure x = quantile(1 - {tail}, #q)
+        timed arrive : -> q ~ exp(rate = 1)  timed serve : q -> ~ exp(rate = 2)"""
+    assert spn.solve(spn.parse(queue))["x"] == length
+    time = spn.solve(spn.parse(DECAY + f"quantile(1 - {tail}, time until #b == 1)"))["x"]
+    assert time == pytest.approx(-math.log(tail), rel=1e-10)
+
+
+def test_quantile_in_the_far_lower_tail() -> None:
+    """At load 2, the queue holds at most k with probability about 2^(k - 100)."""
+    queue = """units none  place q capacity 100  measure x = quantile(1e-14, #q)
+        timed arrive : -> q ~ exp(rate = 2)  timed serve : q -> ~ exp(rate = 1)"""
+    assert spn.solve(spn.parse(queue))["x"] == 54

@@ -14,7 +14,7 @@ from spn.core.errors import (
     SpnError,
     make_error,
 )
-from spn.core.expr.nodes import ONE, Node
+from spn.core.expr.nodes import ONE, Exact, Node
 from spn.core.formatting import DIGITS
 from spn.core.measure import (
     Delay,
@@ -41,7 +41,8 @@ from spn.structural.token_delay import check_token_delays as untold
 
 ROUNDING = 2e-15  # relative error of a computed term, which a subtraction can expose
 MAX_PERTURBATIONS = 16  # further terms of a measure are perturbed together
-SLACK = 1e-12  # keeps quantiles independent of rounding in cumulative probabilities
+# These keep quantiles independent of rounding in cumulative probabilities. The smaller one applies.
+SLACK, RELATIVE_SLACK = 1e-12, 1e-9
 
 
 def special_queries(model: Model) -> tuple[Special, ...]:
@@ -159,17 +160,23 @@ def quantiles(
     """Evaluate steady-state quantiles, weighted by time or by firings."""
     for q in queries:
         weights = pi if q.given is None else pi * rewards[FiringRate(q.given)]
-        results.values[q] = quantile_of(rewards[TimeAverage(q.value)], weights, float(q.level))
+        results.values[q] = quantile_of(rewards[TimeAverage(q.value)], weights, q.level)
 
 
-def quantile_of(values: Floats, weights: Floats, level: float) -> float:
+def quantile_of(values: Floats, weights: Floats, level: Exact) -> float:
     """Return the lower weighted quantile, or NaN if all weights are 0."""
     support = np.flatnonzero(weights > 0)
     if not len(support):
         return math.nan
     order = support[np.argsort(values[support], kind="stable")]
-    reached = np.cumsum(weights[order]) / weights[order].sum()
-    return float(values[order[min(int(np.searchsorted(reached, level - SLACK)), len(order) - 1)]])
+    shares, tail = weights[order] / weights[order].sum(), float(min(level, 1 - level))
+    slack = min(SLACK, RELATIVE_SLACK * tail)
+    # Each tail is summed from its own end, so that it keeps its relative accuracy.
+    if level <= 0.5:
+        below = np.count_nonzero(np.cumsum(shares[:-1]) < tail - slack)
+    else:
+        below = np.count_nonzero(np.cumsum(shares[:0:-1]) > tail + slack)
+    return float(values[order[below]])
 
 
 def propagate_error(
@@ -263,13 +270,20 @@ def passages(
 def _passage(q: Passage, chain: Chain) -> float:
     if q.within is not None:
         return chain.within(float(q.within))
-    return chain.mean() if q.quantile is None else chain.quantile(float(q.quantile))
+    return chain.mean() if q.quantile is None else chain.quantile(q.quantile)
 
 
 def unreachable_note(q: Passage, probability: float) -> str:
     """Return the note for a condition that is reached with probability below 1."""
     shown = "just below 1" if f"{probability:.6g}" == "1" else f"{probability:.6g}"
     return f"{_text(q)} is reached with probability {shown}, so the mean time is infinite"
+
+
+def out_of_range_note(q: Passage) -> str:
+    """Return the note for a mean passage time that is finite but too long to compute."""
+    return (
+        f"not converged: {_text(q)} is so rare that its mean time is beyond the range of the method"
+    )
 
 
 def _text(q: Passage) -> str:

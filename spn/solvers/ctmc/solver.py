@@ -484,7 +484,7 @@ def convergence_error(result: Result) -> AnalysisError:
     error = make_error(
         AnalysisError,
         "E0615",
-        f"the steady state was not reached: residual {result.residual:.1e} with "
+        f"{result.method} did not converge: residual {result.residual:.1e} with "
         f"{result.details.get('solver')}",
         help="raise the tolerance, or simulate",
     )

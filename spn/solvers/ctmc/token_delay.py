@@ -63,7 +63,7 @@ def solve_delays(
             results.values[q] = (
                 chain.within(float(q.within))
                 if q.within is not None
-                else chain.quantile(float(q.quantile or 0))
+                else chain.quantile(q.quantile or 0.0)
             )
     results.residual = max(results.residual, chain.residual)
     results.converged = results.converged and chain.converged

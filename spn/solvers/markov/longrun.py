@@ -211,3 +211,18 @@ def solve_with_restart(
     error = solution.error / weight if weight > 0 else math.inf
     accurate = solution.method in ELIMINATIONS or error <= tolerance
     return replace(solution, error=error, converged=solution.converged and accurate), restart_rate
+
+
+def count_tiny_exits(rates: Rates, tiny: float) -> int:
+    """Count the ways out of the sets of states that only rates below `tiny` can leave.
+
+    If such rates are inaccurate and there are several ways, the long run is undetermined.
+    """
+    if rates.values.min(initial=tiny) >= tiny:
+        return 0
+    sources, known = rates.sources(), rates.values >= tiny
+    chain = compressed(rates.n, sources[known], rates.columns[known], rates.values[known])
+    count, label = strong_components(chain.indptr, chain.columns)
+    is_closed = np.array(closed(count, label, chain.sources(), chain.columns))
+    start, end = label[sources], label[rates.columns]
+    return len(np.unique((start * count + end)[is_closed[start] & (start != end)]))

@@ -7,6 +7,7 @@ import math
 import numpy as np
 
 from spn.core import budget
+from spn.core.expr.nodes import Exact
 from spn.solvers.markov.longrun import long_run, solve_with_restart
 from spn.solvers.markov.stationary import TOLERANCE
 from spn.solvers.markov.transient import Propagator
@@ -98,7 +99,7 @@ class Passage:
         self.absolute_error = max(self.absolute_error, propagator.error)
         self.methods.append(propagator.method())
 
-    def quantile(self, level: float) -> float:
+    def quantile(self, level: Exact) -> float:
         """Return the quantile at `level`, or infinity if that level is never reached."""
         if self.initial[self.hub] >= level:
             return 0.0
@@ -106,15 +107,21 @@ class Passage:
             return math.inf
         propagator = Propagator(self.rates)
         low, high, p = 0.0, 1.0 / propagator.q, self.initial
-        while (beyond := propagator.advance(p, high - low)[0])[self.hub] < level:
+        while self._shortfall(beyond := propagator.advance(p, high - low)[0], level) > 0:
             budget.check()
             low, high, p = high, 2.0 * high, beyond
         time = self._find_root(propagator, p, low, high, level)
         self._record(propagator)
         return time
 
+    def _shortfall(self, p: Floats, level: Exact) -> float:
+        """Return `level` minus the probability of the target, computed from the smaller tail."""
+        if level <= 0.5:
+            return float(level) - float(p[self.hub])
+        return float(p[: self.hub].sum()) - float(1 - level)
+
     def _find_root(
-        self, propagator: Propagator, p: Floats, low: float, high: float, level: float
+        self, propagator: Propagator, p: Floats, low: float, high: float, level: Exact
     ) -> float:
         """Find a bracketed quantile by Newton's method, safeguarded by bisection.
 
@@ -125,7 +132,7 @@ class Passage:
         into[self.rates.sources()[entering]] = self.rates.values[entering]
         at, time = p, low
         for _ in range(MAX_ITERATIONS):
-            gap = level - float(at[self.hub])
+            gap = self._shortfall(at, level)
             if abs(gap) <= propagator.error:
                 break
             if gap >= 0:

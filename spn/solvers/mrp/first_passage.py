@@ -9,7 +9,7 @@ import numpy as np
 
 from spn.solvers.markov.passage import ALMOST_ONE
 from spn.solvers.markov.stationary import TOLERANCE
-from spn.solvers.markov.transient import TAIL
+from spn.solvers.markov.transient import TAIL, UNDERFLOW
 from spn.solvers.mrp.renewal import Clock, Renewal, concatenate_moves
 from spn.solvers.mrp.state_space import Regenerative, Triplets
 from spn.solvers.mrp.steady_state import SteadyState, solve_steady_state
@@ -49,6 +49,8 @@ def mean_passage(
             Renewal(_with_restart(process, target, rate), clocks), tolerance
         )
         share = math.fsum(solution.pi[target].tolist())
+        if share * rate < UNDERFLOW:
+            return MeanPassage(probability=1.0, mean=math.inf, solved=solution, error=math.inf)
         waiting = math.fsum(solution.pi[~target].tolist()) / (share * rate)
         rate = 1.0 / waiting
     # The flow into the target is all that matters, however small it is among the other flows.

@@ -113,7 +113,7 @@ class MRPSolver(ctmc.ChainSolver):
                 for m in model.measures
             },
             residual=solution.others.residual,
-            converged=solution.others.converged,
+            converged=solution.others.converged and not solution.out_of_range,
             classes=classes,
             details=solution.details(),
             notes=tuple(solution.notes(classes)),
@@ -209,7 +209,7 @@ def _quantile(process: Regenerative, steady_state: SteadyState, q: Quantile) -> 
             steady_state.pi * process.flowing[firing]
             + steady_state.expiries * process.completing[firing]
         )
-    return queries.quantile_of(process.flowing[TimeAverage(q.value)], weights, float(q.level))
+    return queries.quantile_of(process.flowing[TimeAverage(q.value)], weights, q.level)
 
 
 def _horizon(
@@ -261,6 +261,7 @@ class _Solution:
         plain = tuple(p for p in requested if not isinstance(p, Special))
         self.others = queries.QueryResults()
         self.analysis: _Analysis | None = None
+        self.out_of_range = False  # whether a mean passage time is too long to compute
         self.values: dict[Reward, float] = {}
         self.errors: dict[Reward, float] = {}
         transient = [q for q in special if isinstance(q, Horizon)]
@@ -375,7 +376,11 @@ class _Solution:
             results.residual = max(results.residual, mean.solved.residual)
             results.converged = results.converged and mean.solved.converged
             results.methods.append("first passage")
-            results.bounds.update((q, mean.error) for q in group if q.within is None)
+            error = mean.error
+            if error > mean.mean or math.isinf(error):  # the bound is of first order only
+                error, self.out_of_range = math.inf, True
+                results.notes.append(queries.out_of_range_note(group[0]))
+            results.bounds.update((q, error) for q in group if q.within is None)
             steady_state = mean.solved
             if mean.probability < 1:
                 results.notes.append(queries.unreachable_note(group[0], mean.probability))

@@ -11,13 +11,14 @@ Saad, SIAM J. Sci. Comput. 14 (1993) 461, doi:10.1137/0914028).
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import numpy as np
 
 from spn.core import budget
-from spn.solvers.markov.longrun import LongRun, long_run
+from spn.solvers.markov.longrun import LongRun, count_tiny_exits, long_run
 from spn.solvers.markov.stationary import TOLERANCE
+from spn.solvers.markov.transient import TAIL
 from spn.solvers.mrp.embedding import EmbeddedSolution, solve_matrix_free
 from spn.solvers.mrp.renewal import Renewal, reachable
 from spn.solvers.mrp.state_space import NO_CLOCK
@@ -73,11 +74,27 @@ def solve_steady_state(
     rows = int(np.bincount(label[starts]).max(initial=0)) if len(starts) else 0
     if written is None:
         written = rows * r.work <= MAX_WORK and rows * float(r.n) <= MAX_ENTRIES
-    return (
-        _solve_explicit(r, label, starts, rows, tolerance, solver)
-        if written
-        else _solve_implicit(r, tolerance)
-    )
+    if written:
+        solution = _solve_explicit(r, label, starts, rows, tolerance, solver)
+        # A class that the structure can leave is an artefact of an exit that underflows.
+        final = _closed_classes(exponential_chain(r))
+        if np.isin([c.states[0] for c in solution.classes], np.concatenate(final)).all():
+            return solution
+        if len(final) > 1:
+            return _undetermined(solution)
+    return _solve_implicit(r, tolerance)
+
+
+def _undetermined(solution: SteadyState) -> SteadyState:
+    """Mark a solution that depends on the ratio of probabilities too small to compute."""
+    return replace(solution, converged=False, error=1.0, absolute_error=1.0)
+
+
+def _closed_classes(chain: Rates) -> list[Ints]:
+    count, label = strong_components(chain.indptr, chain.columns)
+    is_closed = closed(count, label, chain.sources(), chain.columns)
+    final = [g for g, end in zip(members(count, label), is_closed, strict=True) if end]
+    return sorted(final, key=lambda g: int(g[0]))
 
 
 def _parts(r: Renewal) -> Ints:
@@ -113,14 +130,14 @@ def _solve_explicit(
     number[states] = np.arange(len(states))
     chain = compressed(len(states), number[steps[0]], number[steps[1]], steps[2])
     reached = np.flatnonzero(reachable(chain, r.process.initial[states] > 0))
-    solution = long_run(
-        _restrict(chain, reached), r.process.initial[states][reached], tolerance, solver=solver
-    )
+    chain = _restrict(chain, reached)
+    solution = long_run(chain, r.process.initial[states][reached], tolerance, solver=solver)
     at = states[reached]
     classes = [
         _class(r, at[c.states], c.solution.pi, c.probability, cycle) for c in solution.classes
     ]
-    return _combine(r, classes, solution, tolerance, len(at))
+    combined = _combine(r, classes, solution, tolerance, len(at))
+    return _undetermined(combined) if count_tiny_exits(chain, TAIL) > 1 else combined
 
 
 def _rows(
@@ -233,16 +250,7 @@ def imbalance(r: Renewal, pi: Floats, expiries: Floats) -> float:
 
 def _solve_implicit(r: Renewal, tolerance: float) -> SteadyState:
     chain = exponential_chain(r)
-    count, label = strong_components(chain.indptr, chain.columns)
-    groups = members(count, label)
-    final = [
-        g
-        for g, is_closed in zip(
-            groups, closed(count, label, chain.sources(), chain.columns), strict=True
-        )
-        if is_closed
-    ]
-    final.sort(key=lambda g: int(g[0]))
+    final = _closed_classes(chain)
     inside = np.concatenate(final)
     transient = np.setdiff1d(np.arange(r.n), inside)
     probabilities, parts = np.ones(1), []

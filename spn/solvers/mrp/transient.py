@@ -46,6 +46,7 @@ FINE, COARSE = 12, 8
 PICARD = 200  # iterations of a panel at most
 MAX_STATES = 600  # states: the matrices are dense
 MAX_WORK = 3e11  # multiplications of all panels
+PANEL_WORK = 1e7  # charged per panel however few the states, for the interpreter
 ITERATIONS = 30.0  # of a panel, about
 STEP = 1.0  # largest rate times the length of a panel
 SETTLED = 1e-16
@@ -171,7 +172,8 @@ def _grid(
     )
     panels = float(times[-1]) / longest
     memory = min(panels, max((firing.end for firing in active), default=0.0) / longest)
-    if panels * FINE * (ITERATIONS * p.n**2 * 4 + memory * (p.n**2 + FINE * p.n)) > MAX_WORK:
+    work = FINE * (ITERATIONS * p.n**2 * 4 + memory * (p.n**2 + FINE * p.n)) + PANEL_WORK
+    if panels * work > MAX_WORK:
         raise StiffnessError(panels)
     breakpoints = _breakpoints(active, times)
     rough = any(firing.rough for firing in active)
@@ -380,7 +382,10 @@ class _Integrator:
                         self.rule.density(firing.smooth(t - when + h * self.rule.ends), h)[:, None]
                         * u[mask]
                     )
-            near = np.flatnonzero(t - begins.sum(axis=1) <= firing.end)
+            # Only starts whose range of ages has probability can expire in this panel.
+            youngest, oldest = t - begins.sum(axis=1), t + h - begins[:, 0]
+            low, high = firing.below(np.maximum([youngest - 1e-6 * h, oldest + 1e-6 * h], 0.0))
+            near = np.flatnonzero((youngest <= firing.end) & (high > low))
             if len(near):
                 weights = np.array(
                     [

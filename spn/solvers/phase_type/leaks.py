@@ -13,12 +13,13 @@ a reachability game, solved by attractors (W. Thomas, LNCS 900 (1995) 1).
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import cache
 
 import numpy as np
 
 from spn.core import budget
+from spn.core.distributions.leaves import leaves
 from spn.core.expr.nodes import constant
 from spn.core.net.model import ArcKind, Memory, Net, Timed
 from spn.statespace.components import closed, members, strong_components
@@ -61,6 +62,36 @@ def find_leak(net: Net, limits: Limits, *, infinite_mean: bool = False) -> list[
             if not (candidates := candidates & trap):
                 return game.racing(set(markings))
     return []
+
+
+def find_narrow_cycle(net: Net, general: Sequence[Timed], order: int) -> list[str]:
+    """Return the `general` transitions that may keep firing through narrow delays alone.
+
+    A delay is narrow if it varies less than the phases of this order add. Successive orders then
+    all damp the oscillation of the net, and agree on a wrong transient value.
+    """
+
+    def factor(t: Timed) -> float:
+        return float(constant(t.scale) or 1) / float(constant(t.speed) or 1)
+
+    def variance(t: Timed) -> float:
+        # A mixture of narrow parts, or a discrete distribution, can be periodic too.
+        return factor(t) ** 2 * min(
+            0.0 if x.distribution.atoms() else float(x.scale) ** 2 * x.distribution.variance()
+            for x in leaves(t.distribution)
+        )
+
+    added = sum((factor(t) * t.distribution.mean()) ** 2 for t in general) / order
+    narrow = [t for t in net.transitions if not isinstance(t, Timed) or variance(t) < added]
+    while True:
+        budget.check()
+        refilled = {a.place for t in narrow for a in t.arcs if a.kind is ArcKind.OUTPUT}
+        repeating = [
+            t for t in narrow if all(a.place in refilled for a in t.arcs if a.kind is ArcKind.INPUT)
+        ]
+        if len(repeating) == len(narrow):
+            return [t.name for t in narrow if t in general]
+        narrow = repeating
 
 
 class _Game:

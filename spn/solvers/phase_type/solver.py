@@ -45,7 +45,7 @@ from spn.solvers.phase_type.approximation import (
     two_moments,
 )
 from spn.solvers.phase_type.extrapolation import Limit, limit
-from spn.solvers.phase_type.leaks import find_leak
+from spn.solvers.phase_type.leaks import find_leak, find_narrow_cycle
 from spn.statespace.bounded_search import max_concurrent_clocks
 from spn.statespace.space import Limits
 from spn.structural.classes import classes
@@ -132,6 +132,7 @@ class PhaseTypeSolver(Solver):
         sequence = _OrderSequence(model, general, self)
         measures = sequence.measures()
         doubts = dict(_find_doubts(model, measures, Limits(states=self.max_states)))
+        doubts |= sequence.find_blurred_measures()
         return Result(
             method=NAME,
             reason=f"{sequence.names()} by phases",
@@ -320,9 +321,29 @@ class _OrderSequence:
         return limit([r.measures[name].value for r in self.results])
 
     def _is_accurate(self) -> bool:
-        return len(self.results) >= MIN_ORDERS and all(
-            self._close(m.name) for m in self.model.measures
+        return (
+            len(self.results) >= MIN_ORDERS
+            and all(self._close(m.name) for m in self.model.measures)
+            and not self.find_blurred_measures()
         )
+
+    def find_blurred_measures(self) -> dict[str, str]:
+        """Map the transient measures of a net that may be nearly periodic to a note."""
+        transient = [
+            m.name
+            for m in self.model.measures
+            for p in measure_rewards(m.body, self.model.net)
+            if isinstance(p, Horizon)
+            or (isinstance(p, Passage) and (p.within, p.quantile) != (None, None))
+        ]
+        if not transient or not self.extrapolates():
+            return {}
+        names = find_narrow_cycle(self.model.net, self.general, self.orders[-MIN_ORDERS:][0])
+        note = (
+            f"not converged: {', '.join(names[:4])} may fire almost periodically, which phases "
+            "blur, so transient values may be wrong at every order; use another method"
+        )
+        return dict.fromkeys(transient if names else (), note)
 
     def _close(self, name: str) -> bool:
         estimate = self.limit(name)
@@ -412,6 +433,10 @@ class _OrderSequence:
                 f"where firings of {names} coincide with positive probability and their order "
                 "matters, the approximation converges to a different value"
             )
+        if self.options.phases in BY_MOMENTS and self.options.order is not None:
+            yield f"the option order has no effect with phases={self.options.phases}"
+        if not self.extrapolates() and self.options.accuracy != PhaseTypeSolver.accuracy:
+            yield "the option accuracy has no effect on an approximation of fixed order"
         if not self.extrapolates():
             yield "an approximation of fixed order: nothing is known about its error"
         else:

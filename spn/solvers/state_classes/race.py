@@ -21,6 +21,7 @@ from spn.core.distributions.order_statistics import breakpoints, doublings, inte
 # Breakpoints of the exponential survival function, in multiples of its mean.
 RATES = np.array([0.01, 0.1, 0.5, 1.0, 2.0, 4.0, 8.0, 16.0, 38.0])
 NODES = 12
+TINY = 1e-300  # stands for a positive probability that underflows
 TIE = 1e-15  # relative difference below which two atoms coincide
 
 
@@ -59,6 +60,10 @@ class Runner:
         ]
         return [self.factor * (float(leaf.shift) + float(leaf.scale) * x) for leaf, x in endpoints]
 
+    def support(self) -> Floats:
+        """Return the shortest and the longest possible firing time."""
+        return self.factor * np.asarray(self.distribution.quantile(np.array([0.0, 1.0])))
+
     def smooth(self) -> list[Leaf]:
         """Return the continuous components."""
         return [leaf for leaf in leaves(self.distribution) if leaf.distribution.atoms() is None]
@@ -89,6 +94,15 @@ class Race:
                 side = 0 if but is None else np.sign(r.priority - self.runners[but].priority)
                 probability = probability * r.survival(t + side * (TIE * t + 1e-300))
         return np.asarray(probability)
+
+    def narrowest(self, end: float) -> float:
+        """Return the least interquartile range of the continuous delays that can end by `end`."""
+        widths = [math.log(3) / self.rate if self.rate else math.inf]
+        for r in self.runners:
+            for leaf in r.smooth():
+                start, low, high = _time(np.array([TIE, 0.25, 0.75]), r, leaf).tolist()
+                widths.append(high - low if start <= end else math.inf)
+        return min(widths)
 
     def corners(self) -> Floats:
         """Return ascending breakpoints of the survival function, up to a negligible tail."""
@@ -122,7 +136,10 @@ class Race:
         return mean_of(self.survival, self._places(), self._scale())
 
     def first(self) -> tuple[Floats, float]:
-        """Return the winning probability of each general clock, and the largest error."""
+        """Return the winning probability of each general clock, and the largest error.
+
+        A clock that can win gets at least TINY, because it may decide where the net ends up.
+        """
         if len(self.runners) == 1 and not self.rate:
             return np.ones(1), 0.0
         wins = [self._first(k) for k in range(len(self.runners))]
@@ -147,7 +164,19 @@ class Race:
                 total + leaf.prob * float(part[0]),
                 error + leaf.prob * float(part_error[0]),
             )
-        return total, error
+        return TINY if total < TINY and self._can_win(k) else total, error
+
+    def _can_win(self, k: int) -> bool:
+        own = self.runners[k]
+        shortest = own.support()[:1]
+        return all(
+            r.support()[1] > shortest[0] * (1 + 1e3 * TIE)
+            or (
+                shortest[0] in dict(own.atoms())
+                and Race(runners=(own, r)).survival(shortest, but=0)[0] > 0
+            )
+            for r in self.runners[:k] + self.runners[k + 1 :]
+        )
 
     def steps(self, grid: Floats) -> tuple[Floats, Floats]:
         """Return continuous winning probabilities per cell and discrete ones per grid point.

@@ -34,7 +34,9 @@ from spn.solvers import recurrent_classes
 from spn.solvers.ctmc import queries
 from spn.solvers.ctmc import solver as ctmc
 from spn.solvers.markov import LongRun, long_run
+from spn.solvers.markov.longrun import count_tiny_exits
 from spn.solvers.mrp import solver as mrp
+from spn.solvers.state_classes.race import TINY
 from spn.solvers.state_classes.semi_markov_space import (
     CODE,
     SemiMarkov,
@@ -46,6 +48,8 @@ from spn.statespace.space import Floats
 
 NAME = "state-classes"
 ACCURACY = 1e-9
+TRANSIENT_ACCURACY = 1e-3  # of a transient value, relative to its largest possible value
+UNDERFLOW = 1e20 * TINY  # smaller rates stand for probabilities that underflow
 
 
 def check(model: Model) -> list[Diagnostic]:
@@ -114,7 +118,7 @@ def compute(model: Model, options: ctmc.ChainSolver) -> Result:
             for m in model.measures
         },
         residual=max(solution.results.residual, solution.error),
-        converged=solution.results.converged and solution.error < ACCURACY,
+        converged=solution.results.converged and solution.error < ACCURACY and not solution.doubts,
         classes=classes,
         details=solution.details(),
         notes=tuple(solution.notes(classes)),
@@ -128,6 +132,7 @@ class _Solution:
         self.values: dict[Reward, float] = {}
         self.error = 0.0
         self.errors: dict[Reward, float] = {}
+        self.doubts: list[str] = []  # notes on why values have not converged
         self.process: SemiMarkov | None = None
         self.steady_state: LongRun | None = None
         requested = tuple(
@@ -159,6 +164,13 @@ class _Solution:
             space.rates, space.initial, self.options.tolerance, solver=self.options.solver
         )
         self.values.update({p: ctmc.average(space.rewards[p], self.steady_state.pi) for p in plain})
+        self.errors.update({p: UNDERFLOW for p in plain if 0 < abs(self.values[p]) < UNDERFLOW})
+        if count_tiny_exits(space.rates, UNDERFLOW) > 1:
+            self.errors.update(dict.fromkeys([*plain, *steady], math.inf))
+            self.doubts.append(
+                "not converged: the long run depends on several firings whose probabilities are "
+                "too small to compare; measure up to a finite time"
+            )
         queries.quantiles(steady, space.rewards, self.steady_state.pi, self.results)
         self.results.methods.append(self.steady_state.method)
         self.results.residual = max(self.results.residual, self.steady_state.residual)
@@ -197,6 +209,12 @@ class _Solution:
         errors += queries.ROUNDING * float(weights.sum())
         defined = support | np.isfinite(reward)
         self.errors[q] = math.fsum((np.abs(reward[defined]) * errors[defined]).tolist())
+        if self.errors[q] > queries.bound_error(reward, TRANSIENT_ACCURACY * float(weights.sum())):
+            self.results.residual = max(self.results.residual, self.errors[q])
+            self.doubts.append(
+                "not converged: the finest affordable time step is too coarse for a transient "
+                "measure; use an earlier time, or simulate"
+            )
 
     def _snapshots(
         self, q: Horizon | Passage, process: SemiMarkov, times: Sequence[Fraction]
@@ -226,6 +244,10 @@ class _Solution:
         if means:
             rewards: dict[Reward, Floats] = {TimeAverage(condition): target.astype(np.float64)}
             queries.passages(means, process.space, rewards, self.results, self.options.tolerance)
+            is_finite = math.isfinite(self.results.values[means[0]])
+            if is_finite and count_tiny_exits(process.space.rates, UNDERFLOW):
+                self.errors.update(dict.fromkeys(means, math.inf))
+                self.doubts.append(queries.out_of_range_note(means[0]))
 
     def error_of(self, m: Measure) -> float | None:
         """Return the estimated error of a transient measure, or None for other measures."""
@@ -293,4 +315,5 @@ class _Solution:
                 f"not converged: the quadrature's error is {self.error:.1e}; the values are "
                 "unreliable"
             )
+        yield from dict.fromkeys(self.doubts)
         yield from self.results.notes

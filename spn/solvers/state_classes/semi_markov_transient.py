@@ -7,6 +7,9 @@ With the kernel K, the expected number of entries into state k satisfies::
 See E. Cinlar, Introduction to Stochastic Processes, 1975, ch. 10. In each cell of width h, K is
 exact and M is the mean of its end values. Atoms lie on the grid. Values are extrapolated where the
 error behaves like h^2; elsewhere the reported error is twice the last change.
+
+A grid blurs each continuous delay by about h. Grids coarser than the narrowest distribution all damp
+the oscillation of a nearly periodic net, and agree on a wrong value, so they are never used.
 """
 
 from __future__ import annotations
@@ -51,6 +54,16 @@ def solve_transient(p: SemiMarkov, times: Sequence[Fraction]) -> list[Snapshot]:
         return [Snapshot(at=p.space.initial, spent=none, at_error=none, spent_error=none)]
     cells, end = _grid(p, times), float(times[-1])
     rows = sum(len(r.runners) + 1 for r in p.races)
+    width = min(r.narrowest(end) for r in set(p.races))
+    if cells * width < end:
+        # An error estimate needs three grids.
+        affordable = min(MAX_CELLS, math.sqrt(MAX_WORK / rows)) // (4 * cells)
+        if affordable * cells * width < end:
+            raise _unsupported_error(
+                f"a delay with an interquartile range of {width:.2g} needs too many steps up to "
+                f"time {end:g}"
+            )
+        cells *= math.ceil(end / (cells * width))
     tables: list[Floats] = []
     while (
         len(tables) < LEVELS

@@ -256,7 +256,7 @@ def _reward_values(
         if q.given is not None:
             firing = FiringRate(q.given)
             weights = pi * a.flowing[firing] + (expiries * a.completing[firing]).sum(axis=0)
-        values[q] = queries.quantile_of(a.flowing[TimeAverage(q.value)], weights, float(q.level))
+        values[q] = queries.quantile_of(a.flowing[TimeAverage(q.value)], weights, q.level)
     return values
 
 

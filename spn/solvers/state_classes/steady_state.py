@@ -29,7 +29,7 @@ from spn.solvers.state_classes.state_space import (
     AgeClass,
     AgeClasses,
 )
-from spn.statespace.components import closed, members, strong_components
+from spn.statespace.components import closed, members, reaching, strong_components
 from spn.statespace.space import Bools, Floats, Ints, Whole, compressed
 
 MAX_POINTS = 6_000  # states of the finite chain
@@ -498,6 +498,7 @@ class _Chain:
             for g, over in zip(members(count, label), is_closed, strict=True)
             if over and reached[g[0]]
         ]
+        self._check_closed(final)
         absorption = self._absorption(
             start,
             final,
@@ -509,6 +510,41 @@ class _Chain:
             classes.append(part)
             residual = max(residual, error)
         return SteadyState(classes=tuple(classes), points=self.n, residual=residual)
+
+    def _check_closed(self, final: Sequence[Ints]) -> None:
+        """Raise if a firing that is too improbable to be an edge leaves a class for ever."""
+        sizes = [len(own.markings) for own in self.a.classes]
+        first = np.cumsum([0, *sizes])
+        node = np.repeat(np.arange(first[-1]), np.repeat(self.points, sizes))
+        arcs = [(0, 0, True)]  # between the markings of all classes, and whether surely possible
+        for c, own in enumerate(self.a.classes):
+            arcs += [(first[c] + i, first[c] + j, True) for i, j, _ in own.kept]
+            for (cause, _, target), entries in own.branches.items():
+                possible = cause is None or self._can_expire_first(own, cause)
+                arcs += [(first[c] + i, first[target] + j, possible) for i, j, w in entries if w]
+        source, to, is_possible = np.array(arcs, dtype=np.int64).T
+        everywhere = np.ones(first[-1], dtype=bool)
+        for states in final:
+            inside = np.isin(np.arange(first[-1]), node[states])
+            ahead = reaching(to[is_possible > 0], source[is_possible > 0], inside, everywhere)
+            if (ahead & ~reaching(source, to, inside, everywhere)).any():
+                raise _unsupported_error(
+                    f"the long run depends on a firing with a probability below {NEGLIGIBLE:g}",
+                    self.a,
+                )
+
+    def _can_expire_first(self, own: AgeClass, at: int) -> bool:
+        """Return whether the supports prove that a clock can expire before the others."""
+        supports = {
+            i: firing.runner.support()
+            for i, (firing, _, _) in _Race(own, 0.0, self.firing_times).clocks.items()
+        }
+        shortest = supports.pop(at)[0]
+        return all(
+            longest == math.inf
+            or (own.clocks[i].older <= own.clocks[at].older and longest > shortest + AGE_TOLERANCE)
+            for i, (_, longest) in supports.items()
+        )
 
     def _absorption(self, start: Floats, final: Sequence[Ints], transient: Ints) -> list[float]:
         """Return the absorption probability of each class."""

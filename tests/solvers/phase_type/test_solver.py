@@ -351,3 +351,16 @@ def test_a_tail_that_is_not_refined_is_reported(long, noted, monkeypatch):
         timed serve : q -> ~ mix(0.99: det(0.5 s), 0.01: det({long}))  measure n = E(#q)"""
     notes = solve(parse(text), "phase-type").notes
     assert any("with probability 0.01" in note for note in notes) == noted
+
+
+@pytest.mark.parametrize(
+    ("options", "unused"),
+    [
+        ({"phases": "moments2"}, []),
+        ({"phases": "moments2", "order": 8, "accuracy": 1e-3}, ["order", "accuracy"]),
+        ({"order": 8, "accuracy": 1e-3}, ["accuracy"]),
+    ],
+)
+def test_options_without_effect_are_noted(options: dict[str, object], unused: list[str]) -> None:
+    result = solve(queue(Uniform(low=0.0, high=2.0), 3), method="phase-type", **options)
+    assert [note.split()[2] for note in result.notes if "has no effect" in note] == unused
