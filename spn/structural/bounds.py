@@ -246,6 +246,30 @@ def _local_bounds(net: Net) -> Iterator[tuple[str, int]]:
             yield p.name, max([p.initial, *(limit for limit in limits if limit is not None)])
 
 
+def refilled_once(net: Net, places: Set[str]) -> frozenset[str]:
+    """Return those `places` that provably hold one token at most, as the inputs of a barrier do.
+
+    A producer that needs all the tokens of a flow fires only when the rest of the flow is empty.
+    """
+    proven = {p.name for p in net.places if p.name in places and p.initial <= 1}
+    for t in net.transitions:
+        outputs = proven & {a.place for a in t.arcs if a.kind is ArcKind.OUTPUT}
+        if not outputs:
+            continue
+        needs = {a.place: constant(a) or 0 for a in t.arcs if a.kind is ArcKind.INPUT}
+        empty = {
+            place
+            for flow in bounds(net).flows
+            if sum(flow.weights.get(p, 0) * k for p, k in needs.items()) >= flow.total
+            for place in outputs & flow.weights.keys()
+        }
+        changes, varying = _changes(t), {a.place for a in t.arcs if constant(a) is None}
+        proven -= {
+            p for p in outputs if p not in empty or p in varying or needs.get(p, 0) + changes[p] > 1
+        }
+    return frozenset(proven)
+
+
 def _preempting_immediates(net: Net) -> dict[str, list[tuple[int, int]]]:
     """Map each place to (threshold, priority) of the immediates that it alone enables."""
     full = {p.name for p in net.places if p.capacity is not None}

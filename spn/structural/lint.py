@@ -29,7 +29,7 @@ from spn.core.net.model import (
     transition_index,
 )
 from spn.core.source import Span
-from spn.structural.bounds import Bounds, bounds, enabling_limit
+from spn.structural.bounds import Bounds, bounds, enabling_limit, refilled_once
 from spn.structural.incidence import constant
 from spn.structural.marked_graph import (
     describe_circuit,
@@ -206,7 +206,13 @@ def _check_servers(net: Net, hints: SourceHints) -> Iterator[Diagnostic]:
         for t in implicit
         if not places_of(t.speed) & _inputs(t).keys()
     }
-    doubtful = {name for name, degree in degrees.items() if degree != 1}
+    inputs = {
+        t.name: {place for place, k in _inputs(t).items() if k}
+        for t in implicit
+        if degrees.get(t.name, 1) != 1
+    }
+    safe = refilled_once(net, set().union(*inputs.values())) if inputs else frozenset()
+    doubtful = {name for name, places in inputs.items() if not places & safe}
     single = once_at_most(net, doubtful) if doubtful else frozenset()
     for t in implicit:
         if t.name in doubtful - single:

@@ -176,3 +176,11 @@ def test_no_reachable_marking_breaks_a_bound_or_a_warning(text: str) -> None:
             if degree and (after := semantics.fire(r, t, m)) not in seen:
                 seen.add(after)
                 waiting.append(after)
+
+
+@pytest.mark.parametrize(("joined", "codes"), [(64, []), (63, ["W0303"])])
+def test_inputs_of_a_large_barrier_hold_one_token(joined: int, codes: list[str]) -> None:
+    """If the barrier does not wait for all, the slowest worker gets a second token."""
+    text = f"""place a[i in 1..64] = 1, b  timed t[i in 1..64] : a[i] -> b ~ exp(mean = 1 s)
+        immediate j : {joined}*b -> a[*]"""
+    assert [code for code, _ in lint_warnings(text)] == codes
