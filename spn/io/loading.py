@@ -310,6 +310,7 @@ def _build_model(
     model = _flag_extrapolation(
         model,
         [*files.sample_sizes, *(getattr(value, "sample_size", 0) for value in settings.values())],
+        files.maxima,
     )
     return replace(
         model,
@@ -320,7 +321,11 @@ def _build_model(
     )
 
 
-def _flag_extrapolation(model: Model, sample_sizes: list[int]) -> Model:
+# (maximum, part, n) by the identity of the maximum: a tabulated one has forgotten its n.
+_Maxima = dict[int, tuple[Distribution, Distribution, int]]
+
+
+def _flag_extrapolation(model: Model, sample_sizes: list[int], maxima: _Maxima) -> Model:
     """Add W0403 if the model has more workers than its smallest sample supports."""
     counts = {
         p.name: int(p.value) for p in model.parameters if p.name in ("workers", RECORDED_STEPS)
@@ -330,7 +335,7 @@ def _flag_extrapolation(model: Model, sample_sizes: list[int]) -> Model:
     )
     if not n:
         return model
-    k = counts.get("workers") or _count_measured_clocks(model)
+    k = _count_workers(model, counts.get("workers", 0), maxima)
     limit = largest_supported_group(n)
     if k <= limit:
         return model
@@ -344,26 +349,30 @@ def _flag_extrapolation(model: Model, sample_sizes: list[int]) -> Model:
     return replace(model, warnings=(*model.warnings, warning), extrapolation=warning)
 
 
-def _count_measured_clocks(model: Model) -> int:
-    """Count the concurrent clocks with measured distributions near the initial marking."""
+def _count_workers(model: Model, declared: int, maxima: _Maxima) -> int:
+    """Count the measured durations that are drawn at once near the initial marking.
+
+    A clock with ``maximum(work, n)`` counts n times. A `declared` number replaces the search.
+    """
     from spn.statespace.bounded_search import max_concurrent_clocks
 
-    def is_measured(distribution: Distribution) -> bool:
+    def count_draws(distribution: Distribution) -> int:
+        if id(distribution) in maxima:
+            _, part, n = maxima[id(distribution)]
+            return n * count_draws(part)
         if isinstance(distribution, Column):
-            return is_measured(distribution.marginal)
+            return count_draws(distribution.marginal)
         if isinstance(distribution, Combination):
-            return any(is_measured(part) for _, part in distribution.terms)
-        return (
-            distribution.sample_size > 0
-            or isinstance(distribution, Empirical)
-            or any(is_measured(part) for *_, part in distribution.components() or ())
-        )
+            return max(count_draws(part) for _, part in distribution.terms)
+        if distribution.sample_size > 0 or isinstance(distribution, Empirical):
+            return 1
+        return max((count_draws(part) for *_, part in distribution.components() or ()), default=0)
 
-    return sum(
-        max_concurrent_clocks(
-            model.net, [t for t in timed_transitions(model.net) if is_measured(t.distribution)]
-        )
-    )
+    if declared:
+        return max([declared, *(count_draws(largest) for largest, *_ in maxima.values())])
+    measured = [(t, k) for t in timed_transitions(model.net) if (k := count_draws(t.distribution))]
+    clocks = max_concurrent_clocks(model.net, [t for t, _ in measured])
+    return sum(n * k for n, (_, k) in zip(clocks, measured, strict=True))
 
 
 def _parse_query(
@@ -641,6 +650,7 @@ class Files(Resolver, Reader):
         self.bootstrap_seed = bootstrap_seed
         self.base = base
         self.sample_sizes: list[int] = []
+        self.maxima: _Maxima = {}
 
     def library(self, file: str, importer: Source) -> Source:
         """Read an imported file, or raise DataError.
@@ -700,6 +710,11 @@ class Files(Resolver, Reader):
             name: tuple(Fraction(v, 10**9) for v in values[rows].tolist())
             for name, values in columns.items()
         }
+
+    def record_maximum(self, maximum: Distribution, part: Distribution, n: int) -> None:
+        """Record that `maximum` stands for n draws of `part`."""
+        if maximum is not part:
+            self.maxima[id(maximum)] = maximum, part, n
 
     def samples(self, file: str, options: Mapping[str, str]) -> tuple[Exact, ...]:
         from spn.traces import read

@@ -81,6 +81,9 @@ class Resolver(Protocol):
     def rows(self, file: str, options: Mapping[str, str]) -> Mapping[str, tuple[Exact, ...]]:
         """Return each operation's duration in each recorded step, in seconds."""
 
+    def record_maximum(self, maximum: Distribution, part: Distribution, n: int) -> None:
+        """Record that `maximum` stands for n draws of `part`, which a sample must support."""
+
 
 # --- before values --------------------------------------------------------------------------------
 
@@ -606,9 +609,13 @@ class Distributions:
                     self._independent(arguments[0].value, what),
                     self._count(arguments[1].value),
                 )
-                if arguments[2:]:
-                    return self._try_build(node, lambda: self._last_arrival(part, n, node, what))
-                return self._try_build(node, lambda: arithmetic.maximum(part, n))
+                largest = (
+                    self._try_build(node, lambda: self._last_arrival(part, n, node, what))
+                    if arguments[2:]
+                    else self._try_build(node, lambda: arithmetic.maximum(part, n))
+                )
+                self.resolver.record_maximum(largest, part, n)
+                return largest
             case "total":
                 terms = tuple(
                     (self._count(a.weight), self._independent(a.value, what))

@@ -22,6 +22,8 @@ from spn.core.distributions.shifted import Shifted
 STANDARD_ERRORS = 2.0
 MODEL_ERRORS = 3.0  # wider, because estimates of maxima are skewed to the right
 NEGLIGIBLE = 1e-3  # relative difference; a tenth of the default precision of a simulation
+# A distribution that makes the longest duration this improbable may fall short by this share.
+IMPROBABLE, SHORTFALL = 0.05, 0.1
 _TIME_FIELDS = ("scale", "low", "mode", "high", "mu", "sigma")
 
 
@@ -60,6 +62,7 @@ def find_mismatch(distribution: Distribution, x: Floats) -> str | None:
     x, largest = np.sort(x), largest_supported_group(len(x))
     if (upper := float(distribution.quantile(1.0))) < x[-1] * (1 - NEGLIGIBLE):
         return f"it ends at {upper:.4g} s, before the longest duration, {x[-1]:.4g} s"
+    misses_longest = float(distribution.cdf(x[-1])) ** len(x) > 1 - IMPROBABLE
     for k in sorted({largest, *(2**i for i in range(largest.bit_length()))} - {1}):
         budget.check()
         estimate, error = estimate_maximum(x, k)
@@ -70,6 +73,9 @@ def find_mismatch(distribution: Distribution, x: Floats) -> str | None:
             STANDARD_ERRORS * error,
             MODEL_ERRORS * _influence_deviation(distribution, k) / math.sqrt(len(x)),
         )
+        # A fitted tail can be heavy enough to excuse itself, and still not explain the straggler.
+        if misses_longest:
+            tolerance = min(tolerance, SHORTFALL * estimate)
         if not abs(expected - estimate) <= max(tolerance, NEGLIGIBLE * estimate):
             return f"its expected maximum of {k} is {expected:.4g} s, the sample's {estimate:.4g} s"
     return None

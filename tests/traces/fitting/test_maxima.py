@@ -7,6 +7,7 @@ import numpy as np
 import pytest
 
 import spn
+from spn.core.distributions.arithmetic import maximum
 from spn.sgd.calibrate import read_settings
 from spn.traces.fitting.families import AUTO, ESTIMATED
 from spn.traces.fitting.maxima import estimate_maximum, find_mismatch, match_mean
@@ -96,3 +97,28 @@ def test_columns_are_not_pooled():
     with pytest.raises(spn.SpnError, match=r"one-dimensional, got shape \(10, 2\)"):
         spn.fit(x)
     assert spn.fit(x[:, :1], "exp", samples=0).mean == 10
+
+
+@pytest.mark.parametrize(
+    ("delay", "tokens", "warns"),
+    [
+        ("maximum(work, 10)", 1, False),
+        ("maximum(work, 256)", 1, True),
+        ("maximum(work, 4)", 3, True),
+        ("shift(maximum(maximum(work, 4), 4), 1 s)", 1, True),
+        ("total(1: work, 1: maximum(exp(mean = 1 s), 256))", 1, False),
+    ],
+)
+def test_draws_of_a_maximum_count_as_workers(tmp_path, delay, tokens, warns):
+    np.savetxt(tmp_path / "x.csv", np.arange(1.0, 41), header="duration_s", comments="")
+    (tmp_path / "m.spn").write_text(f"""dist work = empirical("x.csv")
+        place p = {tokens}  timed t : p -> p ~ {delay} servers inf""")
+    assert (spn.load(tmp_path / "m.spn").extrapolation is not None) == warns
+
+
+def test_a_heavy_tail_must_explain_the_straggler():
+    """A shifted lognormal passes both tests of significance with a maximum 20 % too small."""
+    for seed in (0, 1):
+        x = np.append(np.sort(np.random.default_rng(seed).normal(0.1, 0.003, 39)), 0.5)
+        fitted = spn.fit(x, samples=0).distribution
+        assert maximum(fitted, 10).mean() == pytest.approx(estimate_maximum(x, 10)[0], rel=0.1)
