@@ -27,18 +27,26 @@ from spn.core.distributions.joint import Column
 from spn.core.distributions.leaves import leaves
 from spn.core.errors import AnalysisError
 from spn.core.expr.evaluate import fold
-from spn.core.expr.nodes import conditional, constant
+from spn.core.expr.nodes import conditional, constant, has_power
 from spn.core.model import Model, Property
 from spn.core.net import semantics
 from spn.core.net.joint import correlated_rows
-from spn.core.net.model import Marking, Net, Timed, initial_marking, timed_transitions, with_marking
+from spn.core.net.model import (
+    Marking,
+    Net,
+    Timed,
+    initial_marking,
+    timed_transitions,
+    transition_index,
+    with_marking,
+)
 from spn.core.provenance import provenance
 from spn.core.result import PropertyResult, Result
 from spn.solvers.deterministic.steps import SETTLING, TANGIBLE, State, Steps
 from spn.solvers.deterministic.unboundedness import repeatable_from
 from spn.statespace.packing import pack_markings
 from spn.statespace.properties import SAFETY, GraphChecker, Monitor, Verdict, decide
-from spn.statespace.space import Graph, Ints, Limits
+from spn.statespace.space import TINY_SPEED, Graph, Ints, Limits
 from spn.statespace.unboundedness import path_to, sequence
 
 DEFAULT_SECONDS = 30.0  # for all properties of a model, unless a time limit is set
@@ -62,7 +70,24 @@ def check_properties(
 ) -> tuple[Verdict, ...]:
     """Return the verdict on every property. Those that run out of time are undecided."""
     with budget.limit(DEFAULT_SECONDS if math.isinf(budget.remaining()) else None):
-        return decide(net, properties, limits, (_check_schedule, _check_runs))
+        verdicts = decide(net, properties, limits, (_check_schedule, _check_runs))
+    underflow = Verdict(holds=None, reason="a speed becomes too small to represent")
+    return tuple(underflow if _rests_on_underflow(net, v) else v for v in verdicts)
+
+
+def _rests_on_underflow(net: Net, verdict: Verdict) -> bool:
+    """Return whether a counterexample passes a marking in which a speed is about to round to 0."""
+    if verdict.holds is not False or not verdict.firings:
+        return False
+    decaying = {t.name for t in timed_transitions(net) if has_power(t.speed)}
+    if decaying.isdisjoint(verdict.firings):
+        return False
+    rules, index, marking = semantics.rules(net), transition_index(net), initial_marking(net)
+    for name in verdict.firings:
+        if name in decaying and semantics.speed(rules, index[name], marking) < TINY_SPEED:
+            return True
+        marking = semantics.fire(rules, index[name], marking)
+    return False
 
 
 def _check_schedule(

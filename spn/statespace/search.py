@@ -19,12 +19,13 @@ from spn.core import budget
 from spn.core.compiled import CompiledNet
 from spn.core.compiled.dependency import MAX_TOKENS
 from spn.core.errors import NotApplicableError, SpnError, make_error
+from spn.core.expr.nodes import has_power
 from spn.core.net import semantics
-from spn.core.net.model import Marking, initial_marking
+from spn.core.net.model import Marking, initial_marking, timed_transitions
 from spn.kernels import Status
 from spn.statespace.limits import Watch
 from spn.statespace.packing import Markings, fields
-from spn.statespace.space import Floats, Ints, Limits, Whole
+from spn.statespace.space import TINY_SPEED, Floats, Ints, Limits, Whole
 from spn.statespace.unboundedness import LONGEST, DisconnectedPathError, fullest, path_to
 
 Canonical = Callable[[Ints], Ints]
@@ -124,8 +125,20 @@ class Search:
             self._check_limits()
             if status == Status.DONE:
                 del self.arrays["slots"]
+                self._check_underflow()
                 return True
             self._grow_buffers(status)
+
+    def _check_underflow(self) -> None:
+        """Reject a state space that may be finite only because a decaying speed was rounded to 0."""
+        names = [t.name for t in timed_transitions(self.net) if has_power(t.speed)]
+        if names and self.arrays["weights"][: self.arcs].min(initial=1.0) < TINY_SPEED:
+            raise make_error(
+                NotApplicableError,
+                "E0603",
+                f"the rate of {' or '.join(names[:3])} becomes too small to represent",
+                help="limit its exponent, as in 2^min(#n, 30), or simulate",
+            )
 
     def _check_limits(self) -> None:
         memory = self.count * self._bytes_each(self._by_state) + self.arcs * self._bytes_each(

@@ -33,6 +33,7 @@ __all__ = [
 ]
 
 LARGE = 100_000  # entries from which scipy builds compressed rows
+TINY_SPEED = 1e-250  # a power that has fallen this far is about to be rounded to 0
 SHARE_OF_MEMORY = 0.7
 UNKNOWN_MEMORY = 4e9
 # By controller ("" is v2): the file with the limit, and the usage that cannot be reclaimed.

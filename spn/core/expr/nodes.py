@@ -337,6 +337,15 @@ def places_of(node: Node) -> frozenset[str]:
     return frozenset(n.place for n in walk(node) if isinstance(n, Tokens))
 
 
+def has_power(node: Node) -> bool:
+    """Return whether an expression contains a power or an exponential, which can underflow."""
+    return not isinstance(node, Number) and any(
+        (isinstance(n, Binary) and n.op is BinaryOp.POW)
+        or (isinstance(n, Call) and n.function is Function.EXP)
+        for n in walk(node)
+    )
+
+
 def constant(node: Node) -> Exact | None:
     """Return the value of a Number node, or None. The tree is not folded first."""
     return node.value if isinstance(node, Number) else None

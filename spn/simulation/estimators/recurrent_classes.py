@@ -18,6 +18,7 @@ from spn.core.net import semantics
 from spn.core.net.model import Marking, Net, Timed, Transition, cached_by_net, initial_marking
 from spn.core.net.semantics import Rules
 from spn.statespace.components import strong_components
+from spn.statespace.space import TINY_SPEED
 from spn.structural.marked_graph import is_live_marked_graph
 
 BUDGET = 20_000  # markings times transitions
@@ -84,7 +85,7 @@ def marking_graph(net: Net) -> MarkingGraph | None:
             c for c in components if c not in closed and any(s in c for m in c for s in graph[m])
         ]
         evadable = any(_has_bounded_race(r, m) for c in transient for m in c)
-    except SpnError:
+    except (SpnError, FloatingPointError):  # An underflow would create a class of its own.
         return None
     return MarkingGraph(
         net=net,
@@ -154,7 +155,9 @@ def _successors(r: Rules, m: Marking) -> Iterator[Marking]:
         yield from (semantics.fire(r, t, m) for t, _ in chosen)
         return
     for t in r.timed:
-        if semantics.enabling_degree(r, t, m) > 0 and semantics.speed(r, t, m) > 0:
+        if semantics.enabling_degree(r, t, m) > 0 and (speed := semantics.speed(r, t, m)) > 0:
+            if speed < TINY_SPEED:
+                raise FloatingPointError
             yield semantics.fire(r, t, m)
 
 

@@ -233,3 +233,22 @@ def test_zero_delay_always_beats_a_random_one(delay: str) -> None:
         timed go : a -> b ~ {delay}  timed crash : a -> lost ~ exp(mean = 10)
         timed back : b -> a ~ uniform(1, 3)"""
     assert_covers(spn.solve(parse(text), seed=1, n_jobs=1), 0.5)
+
+
+@pytest.mark.parametrize("delay", ["exp(rate = 1 / 2^#failed)", "det(1) speed 0.5^#failed"])
+def test_backoff_is_not_stuck_when_its_rate_underflows(delay: str) -> None:
+    """A success takes the sum of 0.1^n 2^n, which is 1.25."""
+    text = STEP.replace("gamma(mean = 1, cv = 0.1)", delay).replace("(step)", "(pass)")
+    result = spn.solve(parse(text + " property alive : live"), seed=1, n_jobs=1, max_firings=3e5)
+    assert result["x"] == pytest.approx(0.8, rel=0.02)
+    assert result.properties["alive"].holds is not False
+
+
+@pytest.mark.parametrize("failure", ["exp(mean = 10)", "det(10)"])
+def test_rare_long_work_that_is_repeated_prevents_convergence(failure: str) -> None:
+    """The long job takes e^15 attempts or never ends, which lowers x from 0.86 to 0.027 or 0."""
+    text = f"""place a = 1, b  measure x = throughput(work)
+        timed work : a -> a ~ mix(1 - 1e-6: uniform(0.5, 1.5), 1e-6: det(150)) memory repeat
+        timed fail : a -> b ~ {failure}  timed repair : b -> a ~ exp(mean = 1)"""
+    result = spn.simulate(parse(text), seed=1, max_firings=3e5, n_jobs=1)
+    assert not result.converged and "work has rare long delays" in " ".join(result.notes)

@@ -10,7 +10,9 @@ from functools import cache, cached_property
 
 import numpy as np
 
+from spn.core.distributions.base import Distribution
 from spn.core.distributions.joint import Column
+from spn.core.distributions.leaves import leaves
 from spn.core.distributions.scaled import Scaled
 from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import (
@@ -43,6 +45,21 @@ from spn.simulation.estimators.pilots import (
 )
 from spn.structural.bounds import bounds
 from spn.structural.incidence import constant
+
+
+def _longest_branch_probability(distribution: Distribution) -> float:
+    """Return the probability of the longest value or component if it is far above the mean, else 1.
+
+    Repetition can prolong such work without limit, so its share of the mean says nothing.
+    """
+    branches = (
+        (x.prob * p, x.shift + x.scale * value)
+        for x in leaves(distribution)
+        for value, p in x.distribution.atoms() or [(x.distribution.mean(), 1.0)]
+    )
+    limit = 2 * distribution.mean()
+    long = [(value, p) for p, value in branches if value > limit]
+    return float(max(long, default=(0, 1.0))[1])
 
 
 class DrawChecks:
@@ -127,6 +144,8 @@ class DrawChecks:
             share = min(1.0, clocks * self.facts.replicas[i])
             cause = f"{transition.name} has rare long delays"
             probability = self._tail_probability(i, share)
+            if transition.memory is Memory.REPEAT:
+                probability = min(probability, _longest_branch_probability(transition.distribution))
             yield from self._check_sample(i, cause, probability, draws, max_growth)
             for place, measures in self._queues(transition):
                 tokens = bounds(self.facts.net).most.get(place, math.inf)
