@@ -591,7 +591,7 @@ class Estimation:
             isinstance(p, Passage) and p.within is None and p.quantile is None for p in self.rewards
         )
         count = sample.replications
-        improbable = self.checker.find_improbable(counters, count) if self.terminates() else {}
+        improbable = self.checker.find_improbable(counters, count) if self._is_terminating() else {}
         problems = self.checker.check_replications(
             counters, duration, count, improbable, open_ended=mean_time
         )
@@ -599,7 +599,7 @@ class Estimation:
             problems += self._diagnose_improbable(counters, improbable)
         return problems
 
-    def terminates(self) -> bool:
+    def _is_terminating(self) -> bool:
         """Return whether replications end at a horizon or an event, and not in steady state."""
         return self.options.horizon is not None
 

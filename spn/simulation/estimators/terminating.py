@@ -77,7 +77,7 @@ class TransientEstimation(Estimation):
             repeats = max(REPEATS, 16 * REPEATS // (2 + trial.firings))
         return self._replicate(partial(at_times, queries=self.rewards, net=self.model.net), repeats)
 
-    def terminates(self) -> bool:
+    def _is_terminating(self) -> bool:
         """Return True, since every replication ends at a time or an event."""
         return True
 

@@ -44,9 +44,10 @@ TRANSFER = """link wire(capacity = 1)  place a = 1, down  measure x = throughput
         pytest.param(STEP + "scaled if(#failed >= n, 1e8, 1)", 8, "#failed >= 8", id="condition"),
         pytest.param(STEP + "scaled n^#failed", 9, "the condition", id="exponential backoff"),
         pytest.param(QUEUE + "exp(mean = 1)" + OVERFLOW, 25, "trip never fired", id="overflow"),
+        # A service longer than 200, in which about 100 tokens arrive, has probability 3e-8.
         pytest.param(
             QUEUE + "lognormal(mean = 1, cv = 1.5)" + OVERFLOW,
-            400,
+            100,
             "trip never fired",
             id="overflow during one long service",
         ),

@@ -62,7 +62,7 @@ class ConvergenceChecker:
             try:
                 problems += self._firings.check_rare_events(runs, counters, duration, max_growth)
                 problems += self._regimes.check_traps(
-                    runs, counters[Counter.FIRINGS], self._firings.piloted()
+                    runs, counters[Counter.FIRINGS], self._firings.judged_transitions()
                 )
             except SimulationStoppedError:
                 message = "the check for rare and metastable states did not finish"

@@ -96,7 +96,9 @@ class FiringChecks:
         usual = active[(firings >= required) & (active > 0)]
         idle_limit = usual.min(initial=duration) / 10
         on_harmless_detour: set[int] = set()
-        judged = {j for i in self.piloted() for j in self.facts.graph.followers(i, set(scarce))}
+        judged = {
+            j for i in self.judged_transitions() for j in self.facts.graph.followers(i, set(scarce))
+        }
         # causes before their consequences
         for i in sorted(scarce, key=lambda i: (-offers[i], -active[i])):
             if i in on_harmless_detour:
@@ -172,7 +174,7 @@ class FiringChecks:
         # The margin keeps a constant delay that loses every tie on the right side of its jump.
         return bool(self.facts.timed[i].distribution.cdf(0.999 * mean_age) < IMPOSSIBLE)
 
-    def piloted(self) -> set[int]:
+    def judged_transitions(self) -> set[int]:
         """Return the rare transitions whose effect a pilot has judged."""
         return {i for i, outcome in self._rare_events.items() if outcome and isinstance(i, int)}
 
