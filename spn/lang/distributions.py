@@ -304,7 +304,7 @@ def _report_no_form(
     available = {p.name for form in family.forms for p in form.parameters}
     for name, a in named.items():
         if name not in available:
-            near = closest_match(name, available)
+            near = closest_match(name, available - named.keys())
             help = f"did you mean {near}?" if near else f"it takes {family.signatures()}"
             report.error(
                 "E0207",

@@ -20,6 +20,7 @@ from spn.core.result import Result
 from spn.simulation.checkpoint import Identity, identity, open_checkpoint, read_seed
 from spn.simulation.control import Control, Progress, SimulationStoppedError, available_cores
 from spn.simulation.engines.protocol import StopReason
+from spn.simulation.estimators.averages import AverageEstimation
 from spn.simulation.estimators.base import (
     PRECISION,
     Estimates,
@@ -254,7 +255,7 @@ def _validate_measure_names(model: Model, names: Sequence[str] | None) -> tuple[
 
 def _estimation_class(kind: MeasureKind) -> type[Estimation]:
     if isinstance(kind, str):
-        return TransientEstimation if kind == TIMES else Estimation
+        return TransientEstimation if kind == TIMES else AverageEstimation
     if isinstance(kind, Quantile):
         return SteadyStateQuantiles
     if isinstance(kind, Delay):

@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
 from contextlib import suppress
 from dataclasses import replace
-from functools import cached_property, partial
+from functools import cached_property
 from typing import Any
 
 import numpy as np
@@ -29,25 +29,18 @@ from spn.core.measure import (
     measure_rewards,
 )
 from spn.core.model import Model
-from spn.core.net import semantics
+from spn.core.net.model import Net
 from spn.core.provenance import provenance
 from spn.core.result import Estimate, RecurrentClass, Result
 from spn.simulation.control import Control, Progress, SimulationStoppedError
-from spn.simulation.engines.protocol import Counter, Floats
+from spn.simulation.engines.protocol import Counter
 from spn.simulation.estimators.batch_means import (
-    FIRST_BATCH,
-    STREAMS,
-    Batches,
-    ClassEstimate,
     Collector,
     NotErgodicError,
     Outcome,
     Replications,
     Sample,
     collect,
-    over_horizon,
-    settling_length,
-    until_settled,
 )
 from spn.simulation.estimators.convergence.checker import ConvergenceChecker
 from spn.simulation.estimators.convergence.facts import (
@@ -57,9 +50,8 @@ from spn.simulation.estimators.convergence.facts import (
     NetFacts,
     Problem,
     Severity,
-    family_labels,
 )
-from spn.simulation.estimators.convergence.rare_events import boost
+from spn.simulation.estimators.convergence.improbable import Pilot
 from spn.simulation.estimators.intervals import (
     Interval,
     measure_function,
@@ -67,26 +59,14 @@ from spn.simulation.estimators.intervals import (
 )
 from spn.simulation.estimators.magnitude import find_jumps, magnitude
 from spn.simulation.estimators.mixture import (
-    MAX_CLASSES,
     ClassMixture,
-    MixtureCollector,
-    NoClassReachedError,
 )
 from spn.simulation.estimators.quantiles import QuantileInterval
 from spn.simulation.estimators.recurrent_classes import marking_graph
-from spn.simulation.estimators.regenerative import (
-    REGENERATIVE,
-    NoRegenerationError,
-    RegenerationChecker,
-    RegenerativeBatches,
-    describe_point,
-    find_point,
-    regeneration_error,
-)
 from spn.simulation.estimators.transient import is_quantile
 from spn.simulation.estimators.value_ranges import MIN_EFFORT, ValueRanges
 from spn.simulation.options import SimulationOptions
-from spn.simulation.streams import EngineChoice, Simulator, Stream
+from spn.simulation.streams import EngineChoice, Simulator
 
 PRECISION = 0.01  # default relative half-width
 # default absolute half-width of probabilities, utilisations and mean token counts
@@ -94,8 +74,6 @@ NEAR_ZERO = 0.001
 MAX_REPORTED = 3  # convergence problems listed in a result
 MAX_BATCH_CORRELATION = 0.3  # lag-1 autocorrelation above which batches are too short
 MAX_STEPS = 16  # rounding to finer steps within an interval counts as continuous
-PILOT_REPLICATIONS = 32
-UNFINISHED = 1e6  # relative effect assumed for a firing that keeps a pilot from finishing
 MARGIN = 1.1  # safety factor on the estimated sample size
 
 Estimates = Mapping[str, Estimate]
@@ -131,8 +109,8 @@ def _is_fraction(atom: Node) -> bool:
 class Estimation:
     """Collects a sample, estimates the measures and decides when to stop.
 
-    This class handles long-run averages and averages over a horizon. Subclasses override
-    ``_simulator``, ``_sample`` and ``_estimate`` for the other kinds of measures.
+    There is a subclass for each kind of measure. It overrides ``_replications`` or ``_sample``, and
+    may override ``_simulator`` and ``_estimate``.
     """
 
     def __init__(
@@ -174,8 +152,7 @@ class Estimation:
         # why replications are too short for long-run averages
         self.settling_problems: list[Problem] = []
         self._diagnosed: tuple[Outcome | None, object, list[Problem]] = None, None, []
-        self._effects: dict[int, dict[str, float]] = {}  # by improbable transition and measure
-        self._is_pilot = False
+        self.terminating = False  # whether replications end at a time or an event
         self.min_replications = 0
         self.effort = 0  # firings, plus an allowance for setting up each replication
         self.settled = False
@@ -221,7 +198,7 @@ class Estimation:
             measures=self._values(),
             converged=self.settled
             and not self.control.interrupted
-            and not self._blocked(Severity.UNSAMPLED),
+            and not self._blocked(Severity.UNCHECKED),
             classes=self._classes(sample),
             details=self._details(sample),
             notes=tuple(self._notes(sample)),
@@ -232,190 +209,14 @@ class Estimation:
     # --- the sample -------------------------------------------------------------------------------
 
     def _sample(self) -> Outcome | None:
-        options = self.options
-        if options.horizon is not None:
-            self.reason = (
-                f"averages over {options.warmup or 0:g} s to {options.horizon:g} s, by "
-                "independent replications"
-            )
-            span = options.horizon - (options.warmup or 0.0)
-            task = partial(over_horizon, horizon=options.horizon, start=options.warmup or 0.0)
-            return self._collect(
-                Replications(self.simulator, task, options.replications, span=span)
-            )
-        one_long_run = self.graph is None or self.graph.one_long_run
-        if options.replications is None:
-            try:
-                return self._long_runs()
-            except NotErgodicError as error:
-                self.reason = f"long-run averages, by independent replications, since {error.why}"
-        else:
-            self.reason = "long-run averages, by independent replications" + (
-                "" if one_long_run else f", since {self._ends()}"
-            )
-        sample = self._replicate_long_runs()
-        if (
-            one_long_run
-            and sample is not None
-            and not sample.random
-            and not all(g.absorbed for g in sample.groups())
-        ):
-            return self._sample_deterministic(sample)
-        return sample
+        """Simulate, and return the last sample; None if a limit applied before the first."""
+        collector, self.terminating = self._replications(), True
+        assert collector is not None
+        return self._collect(collector)
 
-    def _replicate_long_runs(self) -> Outcome | None:
-        """Run replications, and repeat them with a greater length until they reach their steady
-        state.
-        """
-        classes = (
-            self.graph.closed if self.graph is not None and not self.graph.one_long_run else None
-        )
-        length = required = settling_length(classes)
-        verified: list[int] = []
-
-        def judge(sample: Outcome) -> Sequence[float]:
-            nonlocal required, verified
-            assert isinstance(sample, Sample)
-            survivors = [k for k, end in enumerate(sample.ends) if not end.absorbed][:STREAMS]
-            self.settling_problems = []
-            if survivors and survivors != verified:
-                required, verified = self._required_length(survivors, length), survivors
-            return [1.0] if self.settling_problems else self._judge(sample)
-
-        sample = None
-        while True:
-            task = partial(
-                until_settled, classes=classes, warmup=self.options.warmup, length=length
-            )
-            sample = (
-                collect(
-                    Replications(self.simulator, task, self.options.replications),
-                    judge,
-                    self.control,
-                )
-                or sample
-            )
-            if required <= length or self.control.exhausted():
-                return sample
-            length, verified = required, []
-
-    def _required_length(self, numbers: Sequence[int], length: int) -> int:
-        """Follow some replications until they pass the convergence checks, and return the firings
-        that each needs.
-
-        Sets ``settling_problems`` unless ``length`` is enough. Returns ``length`` if the checks
-        never pass, since longer replications would not help.
-        """
-        streams = [Stream(self.simulator, k, FIRST_BATCH) for k in numbers]
-        too_short = Problem(
-            Severity.UNSAMPLED,
-            "the replications end before they reach a steady state",
-            frozenset(self.functions),
-        )
-        self.settling_problems = [too_short]
-        required = length
-
-        def judge(sample: Outcome) -> Sequence[float]:
-            nonlocal required
-            self.problems = self._diagnose_long_runs(sample)
-            if self._blocked(Severity.UNSAMPLED):
-                self.settling_problems = self.problems
-                # The margin keeps the bias of each replication's ratio estimate small.
-                required = max(length, 4 * streams[0].firings)
-                return [1.0 if self._blocked(Severity.HOPELESS) else 2.0]
-            if streams[0].firings < 4 * length and required == length:
-                return [4.0]  # look beyond the end of the replications
-            self.settling_problems = [too_short] if required > length else []
-            return [1.0]
-
-        try:
-            collect(
-                Batches(self.simulator, self.options.warmup, streams, self._watched),
-                judge,
-                self.control,
-            )
-        except NotErgodicError:  # one of them is absorbed later
-            return 4 * max(length, *(s.firings for s in streams if s.absorbed))
-        return length if self._blocked(Severity.UNSAMPLED) else required
-
-    def _sample_deterministic(self, sample: Outcome) -> Outcome | None:
-        """Estimate a deterministic net from one long run.
-
-        Its replications are identical, so they would hide the error of ending in mid-period.
-        """
-        previous = self.reason, self.settled
-        try:
-            long_run = self._one_long_run()
-        except NotErgodicError:
-            long_run = None
-        if long_run is None:
-            self.reason, self.settled = previous
-            return sample
-        self.reason += "; no random number is used, so all replications are identical"
-        return long_run
-
-    def _long_runs(self) -> Outcome | None:
-        """Sample long runs, separately for each recurrent class if there are several."""
-        if self.graph is None or self.graph.one_long_run:
-            return self._one_long_run()
-        if sum(not c.absorbing for c in self.graph.closed) > MAX_CLASSES:
-            raise NotErgodicError(self._ends())
-        collector = MixtureCollector(self.simulator, self.graph, self.options.warmup)
-        weighting = (
-            "their exact absorption probabilities"
-            if collector.exact is not None
-            else "absorption probabilities from many short runs"
-        )
-        description = (
-            "by long runs in each class, " + weighting
-            if len(self.graph.closed) > 1
-            else "in the marking that absorbs every run"
-        )
-        self.reason = f"long-run averages, {description}"
-        try:
-            return self._collect(collector)
-        except NoClassReachedError:
-            return self._one_long_run()
-
-    def _one_long_run(self) -> Outcome | None:
-        """Sample regenerative cycles if the net regenerates often enough, else batches."""
-        required = self.options.estimator == REGENERATIVE
-        if required or (self.options.estimator == "auto" and self.options.warmup is None):
-            try:
-                entries = RegenerationChecker(self.model.net)
-                point = find_point(self.simulator, entries, required=required)
-                self.reason = (
-                    "long-run averages, by regenerative cycles: "
-                    f"{describe_point(self.model.net, point)}"
-                )
-                return self._collect(RegenerativeBatches(self.simulator, entries, point))
-            except NoRegenerationError as error:
-                if required:
-                    raise regeneration_error(error) from None
-        self.reason = "long-run averages, by batches of independent long runs"
-        return self._collect(Batches(self.simulator, self.options.warmup, watched=self._watched))
-
-    def _watched(self) -> list[list[int]]:
-        """Return the groups of rewards whose sums must be stationary."""
-        names = [
-            name
-            for name in self.options.precise_for or self.functions
-            if not self._is_negligible(name)
-        ]
-        return [group for name in names for group in self._reward_groups.get(name, ())]
-
-    @cached_property
-    def _reward_groups(self) -> dict[str, list[list[int]]]:
-        """Each measure's rewards, with replicas pooled: among hundreds of separate series, one
-        always looks transient.
-        """
-        index = {p: k for k, p in enumerate(self.rewards)}
-        groups = {}
-        for m in self.model.measures:
-            own = measure_rewards(m.body, self.model.net)
-            columns, labels = np.array([index[p] for p in own]), family_labels(map(repr, own))
-            groups[m.name] = [columns[labels == label].tolist() for label in np.unique(labels)]
-        return groups
+    def _replications(self) -> Replications | None:
+        """Return the replications if they end at a time or an event; None for the long run."""
+        return None
 
     def _is_negligible(self, name: str) -> bool:
         """Return whether a measure's whole interval is within the default absolute tolerance of
@@ -446,8 +247,6 @@ class Estimation:
 
     def _judge(self, sample: Outcome) -> Sequence[float]:
         """Return the growth factor for each source of variance; at most 1 means stop."""
-        if self._is_pilot:
-            return [1.0]
         self._assess(sample)
         if self.control.progress is not None:
             self.control.reporter.update(self._progress())
@@ -591,60 +390,28 @@ class Estimation:
             isinstance(p, Passage) and p.within is None and p.quantile is None for p in self.rewards
         )
         count = sample.replications
-        improbable = self.checker.find_improbable(counters, count) if self._is_terminating() else {}
+        improbable = self.checker.find_improbable(counters, count) if self.terminating else {}
         problems = self.checker.check_replications(
             counters, duration, count, improbable, open_ended=mean_time
         )
         if not any(p.severity >= Severity.UNSAMPLED for p in problems):
-            problems += self._diagnose_improbable(counters, improbable)
+            problems += self.checker.check_improbable(
+                counters, improbable, self.intervals, self._run_pilot
+            )
         return problems
 
-    def _is_terminating(self) -> bool:
-        """Return whether replications end at a horizon or an event, and not in steady state."""
-        return self.options.horizon is not None
-
-    def _diagnose_improbable(
-        self, counters: Floats, rates: Mapping[int, float]
-    ) -> Iterator[Problem]:
-        """Report firings that few replications contain, but that change a measure by very much."""
-        for i, rate in rates.items():
-            if i not in self._effects:
-                self._effects[i] = self._measure_effects(i, counters)
-            names = [
-                name
-                for name, interval in self.intervals.items()
-                if rate * self._effects[i][name]
-                > max(
-                    (self.options.precision or PRECISION) / 10 * abs(interval.value),
-                    interval.half_width / 4,
-                )
-            ]
-            if names:
-                yield Problem(
-                    Severity.UNSAMPLED,
-                    f"{self.model.net.transitions[i].name} fires only about once in {1 / rate:.3g} "
-                    f"replications, but then has a large effect on {', '.join(names)}; run more of them",
-                    frozenset(names),
-                )
-
-    def _measure_effects(self, i: int, counters: Floats) -> dict[str, float]:
-        """Estimate by how much one firing changes each measure, from a pilot in which it is common."""
-        limit = PATIENCE + 4 * PILOT_REPLICATIONS * counters[Counter.FIRINGS].sum()
-        control = Control(1, self.control.max_seconds - self.control.seconds(), limit)
-        net = boost(self.checker.facts, i, counters, self.model.net)
-        options = replace(self.options, replications=PILOT_REPLICATIONS, seed=0)
+    def _run_pilot(self, net: Net, count: int, control: Control) -> Pilot | None:
+        """Estimate the same measures from ``count`` replications of another net; None if stopped."""
+        options = replace(self.options, replications=count, seed=0)
         pilot = type(self)(replace(self.model, net=net), options, control, None, "auto")
-        pilot._is_pilot, sample = True, None
+        sample = None
         with suppress(SimulationStoppedError):
-            sample = pilot._sample()
+            if (collector := pilot._replications()) is not None:
+                sample = collect(collector, lambda _: [1.0], control)
         if not isinstance(sample, Sample) or sample.mean_activity is None or control.exhausted():
-            return {name: UNFINISHED * abs(x.value) for name, x in self.intervals.items()}
+            return None
         pilot._estimate(sample)
-        firings = max(sample.mean_activity[1 + i], 1 / PILOT_REPLICATIONS)
-        return {
-            name: abs(x.value - self.intervals[name].value) / firings
-            for name, x in pilot.intervals.items()
-        }
+        return pilot.intervals, sample.mean_activity[1 : 1 + len(net.transitions)]
 
     def _blocked(self, severity: Severity) -> set[str]:
         """Return the measures that must be precise and have a problem of at least this severity."""
@@ -839,28 +606,8 @@ class Estimation:
         return absolute is None or self.intervals[name].half_width / self.units[name] > absolute
 
     def _classes(self, sample: Outcome) -> tuple[RecurrentClass, ...]:
-        """Return the recurrent classes by decreasing probability, unless there is only a live
-        one.
-        """
-        groups = sample.groups()
-        if self.options.horizon is not None or (
-            len(groups) < 2 and not any(g.absorbed for g in groups)
-        ):
-            return ()
-        return tuple(self._class(g) for g in groups)
-
-    def _class(self, group: ClassEstimate) -> RecurrentClass:
-        net = self.model.net
-        kind = "recurrent"
-        if group.absorbed:
-            kind = "dead" if semantics.is_dead(semantics.rules(net), group.marking) else "stuck"
-        return RecurrentClass(
-            probability=group.probability,
-            size=group.size,
-            kind=kind,
-            marking={p.name: k for p, k in zip(net.places, group.marking, strict=True) if k},
-            measures={name: f(group.averages) for name, f in self.functions.items()},
-        )
+        """Return the recurrent classes to report."""
+        return ()
 
     def _details(self, sample: Outcome) -> dict[str, Any]:
         return {

@@ -151,10 +151,20 @@ class Excursion:
         return all(parts[k + 2].max() < parts[k].min() for k in (3, 4, 5))
 
 
-def average_rewards(net: Net, rewards: Sequence[Reward], firings: int, parts: int = 1) -> Floats:
-    """Return the averages of rewards in consecutive parts of a run, shape (parts, rewards)."""
+def average_rewards(
+    net: Net,
+    rewards: Sequence[Reward],
+    firings: int,
+    parts: int = 1,
+    check: Callable[[], None] = lambda: None,
+) -> Floats:
+    """Return the averages of rewards in consecutive parts of a run, shape (parts, rewards).
+
+    ``check`` is called before each part, and may raise to stop.
+    """
     engine, observations = _start(compile_net(net, rewards), 0), [[0.0] * (1 + len(rewards))]
     for _ in range(parts):
+        check()
         engine.run(firings // parts, math.inf)
         observations.append([engine.time, *engine.totals()])
     steps = np.diff(observations, axis=0)

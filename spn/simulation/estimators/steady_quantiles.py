@@ -26,7 +26,8 @@ from spn.core.measure import (
 from spn.core.model import Model
 from spn.core.net.model import Net, transition_index
 from spn.simulation.engines.protocol import Counter, Floats
-from spn.simulation.estimators.base import Estimation, collect_rewards
+from spn.simulation.estimators.averages import AverageEstimation
+from spn.simulation.estimators.base import collect_rewards
 from spn.simulation.estimators.batch_means import Outcome
 from spn.simulation.estimators.intervals import Function, Interval
 from spn.simulation.estimators.quantiles import (
@@ -70,7 +71,7 @@ def _share(body: Average, net: Net, rewards: Sequence[Reward]) -> Function:
     return lambda means: float(means[top] / means[bottom]) if means[bottom] else math.nan
 
 
-class SteadyStateQuantiles(Estimation):
+class SteadyStateQuantiles(AverageEstimation):
     """Estimates quantiles of one expression, over time or at the firings of one transition."""
 
     def _simulator(self, engine: EngineChoice) -> Simulator:

@@ -21,7 +21,6 @@ from spn.core.measure import (
 from spn.core.model import Property
 from spn.core.net import semantics
 from spn.core.net.absorbing import make_absorbing
-from spn.core.result import RecurrentClass
 from spn.simulation.engines.protocol import Floats, StopReason
 from spn.simulation.estimators.base import Estimation
 from spn.simulation.estimators.batch_means import (
@@ -69,7 +68,7 @@ class TransientEstimation(Estimation):
             engine,
         )
 
-    def _sample(self) -> Outcome | None:
+    def _replications(self) -> Replications:
         self.reason = "transient values, by independent replications"
         end = max(float(p.end) for p in self.rewards if isinstance(p, Horizon))
         trial, repeats = self.simulator.trajectory(0), 1
@@ -77,12 +76,8 @@ class TransientEstimation(Estimation):
             repeats = max(REPEATS, 16 * REPEATS // (2 + trial.firings))
         return self._replicate(partial(at_times, queries=self.rewards, net=self.model.net), repeats)
 
-    def _is_terminating(self) -> bool:
-        """Return True, since every replication ends at a time or an event."""
-        return True
-
-    def _replicate(self, task: Callable[..., Replicator], repeats: int) -> Outcome | None:
-        """Collect replications in groups of at most ``repeats``, which the task takes as keyword."""
+    def _replicate(self, task: Callable[..., Replicator], repeats: int) -> Replications:
+        """Return replications in groups of at most ``repeats``, which the task takes as keyword."""
         if (fixed := self.options.replications) is not None:
             # Groups have equal sizes, and there must be many of them.
             repeats = max(
@@ -90,9 +85,7 @@ class TransientEstimation(Estimation):
                 default=1,
             )
             fixed //= repeats
-        return self._collect(
-            Replications(self.simulator, partial(task, repeats=repeats), fixed, repeats=repeats)
-        )
+        return Replications(self.simulator, partial(task, repeats=repeats), fixed, repeats=repeats)
 
     def _may_vary(self, p: Reward, value: float) -> bool:
         assert isinstance(p, Horizon)
@@ -122,9 +115,6 @@ class TransientEstimation(Estimation):
             * unobserved_probability_bound(self.options.confidence, sample.replications)
         )
 
-    def _classes(self, sample: Outcome) -> tuple[RecurrentClass, ...]:
-        return ()
-
     def _notes(self, sample: Outcome) -> Iterable[str]:
         yield from super()._notes(sample)
         for name in ("horizon", "warmup", "estimator"):
@@ -140,7 +130,7 @@ class PassageEstimation(TransientEstimation):
         self.stopped = make_absorbing(self.model.net, self.condition)
         return Simulator(self.stopped, (), self.options.seed, self.control, engine)
 
-    def _sample(self) -> Outcome | None:
+    def _replications(self) -> Replications:
         self.reason = "first passages, by independent replications"
         task = partial(
             until_met, queries=self.rewards, condition=self.condition, stopped=self.stopped

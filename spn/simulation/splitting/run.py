@@ -518,6 +518,3 @@ class _ToHorizon(_Split):
 
     def _unseen_rate(self, sample: Outcome, p: Reward) -> float:
         return unobserved_probability_bound(self.options.confidence, sample.replications)
-
-    def _classes(self, sample: Outcome) -> tuple[Any, ...]:
-        return ()

@@ -156,24 +156,28 @@ def _find_doubts(
         try:
             racing = find_leak(net, limits, infinite_mean=infinite_mean)
         except LimitExceededError:  # Only the lumped chain is within the limit.
+            return (
+                "not converged: the net has too many markings to check that phases add no firing "
+                "that its delays exclude; raise max_states, or use another method"
+            )
+        if not racing:
             return ""
-        return ", ".join(racing[:4])
+        return (
+            f"not converged: with phases any of {', '.join(racing[:4])} can fire first, but their "
+            "delays may exclude that, so long-run values may be wrong at every order; use "
+            "another method"
+        )
 
     for m in model.measures:
         for p in measure_rewards(m.body, model.net):
             if isinstance(p, Passage):
                 is_mean = p.within is None and p.quantile is None
                 finite = math.isfinite(measures[m.name].value) and measures[m.name].value != 0
-                names = explain(p.condition, not finite) if is_mean else ""
+                note = explain(p.condition, not finite) if is_mean else ""
             else:
-                names = "" if isinstance(p, Horizon) else explain(None, False)
-            if names:
-                yield (
-                    m.name,
-                    f"not converged: with phases any of {names} can fire first, but their delays "
-                    "may exclude that, so long-run values may be wrong at every order; use "
-                    "another method",
-                )
+                note = "" if isinstance(p, Horizon) else explain(None, False)
+            if note:
+                yield m.name, note
 
 
 def _check_ties(model: Model) -> Iterator[Diagnostic]:

@@ -8,6 +8,7 @@ import pytest
 
 import spn
 from spn.core.net.model import transition_index
+from spn.simulation.estimators.convergence.facts import NetFacts
 from spn.simulation.estimators.convergence.influence import InfluenceGraph
 from spn.simulation.estimators.convergence.rare_events import RareEventPilot, estimate_timeout_rate
 from tests.simulation.estimators.test_convergence import assert_covers, parse
@@ -253,3 +254,42 @@ def test_rare_long_work_that_is_repeated_prevents_convergence(failure: str) -> N
         timed fail : a -> b ~ {failure}  timed repair : b -> a ~ exp(mean = 1)"""
     result = spn.simulate(parse(text), seed=1, max_firings=3e5, n_jobs=1)
     assert not result.converged and "work has rare long delays" in " ".join(result.notes)
+
+
+REPEATED = """place a = 1, b  measure x = throughput(work)
+    timed work : a -> a ~ exp(mean = 1) memory repeat
+    timed fail : a -> b ~ exp(rate = n / 10)  timed repair : b -> a ~ det(1e-4)"""
+
+
+def test_repeated_work_with_a_finite_variance_converges() -> None:
+    """Work w takes (e^(r w) - 1) / r with failures at rate r, which is 1 / (1 - r) on average."""
+    assert_covers(spn.simulate(parse(REPEATED, 3), seed=1, precision=0.03, n_jobs=1), 0.7)
+
+
+@pytest.mark.parametrize("n", [7, 11])
+def test_repeated_work_with_an_infinite_variance_does_not_converge(n: int) -> None:
+    result = spn.simulate(parse(REPEATED, n), seed=1, max_firings=3e5, precision=0.1, n_jobs=1)
+    assert not result.converged and "work has rare long delays" in " ".join(result.notes)
+
+
+@pytest.mark.parametrize(
+    ("service", "measure"),
+    [
+        ("pareto(alpha = 2.9, scale = 0.65)", "E(#q^2)"),
+        ("pareto(alpha = 3.9, scale = 0.65)", "E(#q^3)"),
+        ("lognormal(mean = 1, cv = 0.5)", "E(2^#q)"),
+    ],
+)
+def test_infinite_moment_of_a_queue_does_not_converge(service: str, measure: str) -> None:
+    """Moment k of an M/G/1 queue needs moment k + 1 of the service (Pollaczek-Khinchine)."""
+    text = f"""place q  measure x = {measure}
+        timed arrive : -> q ~ exp(rate = 0.05)  timed serve : q -> ~ {service}"""
+    result = spn.simulate(parse(text), seed=1, max_firings=3e5, precision=0.1, n_jobs=1)
+    assert not result.converged and "delays that fill q" in " ".join(result.notes)
+
+
+def test_unfinished_pilot_prevents_convergence(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(NetFacts, "remaining_seconds", lambda self: -1.0)
+    result = spn.simulate(parse(STEP + TRIP, 8), seed=1, precision=0.03, n_jobs=1)
+    assert not result.converged and "did not finish" in " ".join(result.notes)
+    assert math.isfinite(result.measures["x"].error)

@@ -7,6 +7,9 @@ import math
 import pytest
 
 import spn
+from spn.solvers.phase_type import leaks
+from spn.statespace.graph import explore_graph
+from spn.statespace.space import Limits
 
 RACE = """units none  place p = 1, a, b, n
     timed fast : p -> a ~ {}  timed slow : p -> b ~ det(1)  """
@@ -58,3 +61,10 @@ def test_leak_is_flagged(text: str, expected: float) -> None:
 def test_harmless_race_is_not_flagged(text: str, expected: float) -> None:
     result = spn.solve(spn.parse(text), "phase-type", order=32)
     assert result.converged and result["x"] == pytest.approx(expected, rel=0.1)
+
+
+def test_unchecked_race_is_flagged(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A lumped chain can be within the state limit when the graph of all markings is not."""
+    monkeypatch.setattr(leaks, "explore_graph", lambda net, _: explore_graph(net, Limits(states=1)))
+    result = spn.solve(spn.parse(MODES), "phase-type", max_states=200)
+    assert not result.converged and "too many markings to check" in result.notes[0]

@@ -4,24 +4,21 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from functools import cached_property
-from itertools import islice
 
 import numpy as np
 
 from spn.simulation.control import SimulationStoppedError
-from spn.simulation.engines.protocol import Counter, Floats
+from spn.simulation.engines.protocol import Counter
 from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.convergence.draws import DrawChecks
 from spn.simulation.estimators.convergence.facts import (
-    MAX_PILOTED,
-    MIN_RARE_EVENTS,
     MIN_RENEWALS,
-    RARE,
     NetFacts,
     Problem,
     Severity,
 )
 from spn.simulation.estimators.convergence.firings import FiringChecks
+from spn.simulation.estimators.convergence.improbable import ImprobableChecks
 from spn.simulation.estimators.convergence.places import PlaceChecks
 from spn.simulation.estimators.convergence.regimes import RegimeChecks
 
@@ -36,6 +33,8 @@ class ConvergenceChecker:
         self._draws = DrawChecks(facts)
         self._regimes = RegimeChecks(facts)
         self.check_replications = self._draws.check_replications
+        improbable = ImprobableChecks(facts)
+        self.find_improbable, self.check_improbable = improbable.find, improbable.check
 
     def check_long_runs(
         self, runs: Sequence[Activity], max_growth: float, estimates: Mapping[str, float]
@@ -64,30 +63,14 @@ class ConvergenceChecker:
                 problems += self._regimes.check_traps(
                     runs, counters[Counter.FIRINGS], self._firings.judged_transitions()
                 )
+                problems += self._regimes.check_beats(runs, max_growth)
+                problems += self._regimes.check_lockstep(runs, counters, max_growth, estimates)
             except SimulationStoppedError:
-                message = "the check for rare and metastable states did not finish"
-                problems.append(Problem(Severity.SUSPICION, message, frozenset(self.facts.cones)))
-            problems += self._regimes.check_beats(runs, max_growth)
-            problems += self._regimes.check_lockstep(runs, counters, max_growth, estimates)
+                message = (
+                    "the check for rare and metastable states did not finish; allow more seconds"
+                )
+                problems.append(Problem(Severity.UNCHECKED, message, frozenset(self.facts.cones)))
         return [problem for problem in problems if problem.measures]
-
-    def find_improbable(self, counters: Floats, count: int) -> dict[int, float]:
-        """Return one of each family of transitions that `count` replications hardly fire, with the
-        expected firings of the family per replication.
-        """
-        facts, improbable = self.facts, dict[int, tuple[int, float]]()
-        active = facts.active_time(counters)
-        for i in np.flatnonzero(active + counters[Counter.EXPECTED]).tolist():
-            expected = facts.expected_firings(i, counters)
-            if not expected and (starts := counters[Counter.STARTS, i]):
-                age = 0.999 * active[i] / starts / facts.time_scale(i)  # just below a lost tie
-                expected = float(starts * facts.timed[i].distribution.cdf(age))
-            rate = expected * facts.replicas[i]
-            if 0 < rate < min(RARE, MIN_RARE_EVENTS / count) and facts.affected(
-                ("transition", facts.net.transitions[i].name)
-            ):
-                improbable.setdefault(facts.families[i], (i, float(rate)))
-        return dict(islice(improbable.values(), MAX_PILOTED))
 
     def made_irreversible_choice(self, runs: Sequence[Activity]) -> bool:
         """Return whether a run has permanently disabled a relevant transition that was in a

@@ -5,8 +5,10 @@ from __future__ import annotations
 import math
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from dataclasses import replace
 from functools import cache, cached_property
+from itertools import islice
 
 import numpy as np
 
@@ -14,6 +16,8 @@ from spn.core.distributions.base import Distribution
 from spn.core.distributions.joint import Column
 from spn.core.distributions.leaves import leaves
 from spn.core.distributions.scaled import Scaled
+from spn.core.errors import SpnError
+from spn.core.expr.evaluate import evaluate
 from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import (
     Node,
@@ -30,6 +34,7 @@ from spn.core.net.model import (
 )
 from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.convergence.facts import (
+    MAX_PILOTED,
     MIN_RARE_EVENTS,
     MIN_RENEWALS,
     PATIENCE,
@@ -45,6 +50,9 @@ from spn.simulation.estimators.pilots import (
 )
 from spn.structural.bounds import bounds
 from spn.structural.incidence import constant
+
+LONG_QUEUE = 256  # tokens at which the growth of a reward is measured
+MAX_DEGREE = 4  # stands for all faster growth
 
 
 def _longest_branch_probability(distribution: Distribution) -> float:
@@ -62,12 +70,27 @@ def _longest_branch_probability(distribution: Distribution) -> float:
     return float(max(long, default=(0, 1.0))[1])
 
 
+def _find_degrees(expression: Node) -> Iterator[tuple[str, int]]:
+    """Yield the places with which an expression grows, each with the degree of that growth."""
+    if form := linear_form(expression):
+        yield from ((place, 1) for place in form[0])
+        return
+    ones = dict.fromkeys(sorted(places_of(expression)), 1)
+    for place in islice(ones, MAX_PILOTED):
+        with suppress(SpnError, ArithmeticError, ValueError):  # It may be 0 or undefined there.
+            low, high = (
+                evaluate(expression, ones | {place: k}) for k in (LONG_QUEUE, 2 * LONG_QUEUE)
+            )
+            if (degree := round(math.log2(high / low))) > 0:
+                yield place, min(degree, MAX_DEGREE)
+
+
 class DrawChecks:
     """Each check yields the problems that it finds, and keeps what later checks can reuse."""
 
     def __init__(self, facts: NetFacts) -> None:
         self.facts = facts
-        self._tails: dict[tuple[int, float], Tail] = {}
+        self._tails: dict[tuple[int, float, int, float], Tail] = {}
         self._build_tail = cache(Tail)
 
     def check_moments(self, counters: Floats, pending: Floats) -> Iterator[Problem]:
@@ -145,13 +168,13 @@ class DrawChecks:
             cause = f"{transition.name} has rare long delays"
             probability = self._tail_probability(i, share)
             if transition.memory is Memory.REPEAT:
-                probability = min(probability, _longest_branch_probability(transition.distribution))
+                seconds = active[i] / max(1.0, counters[Counter.FIRINGS, i])
+                probability = min(probability, self._repeated_probability(i, share, seconds))
             yield from self._check_sample(i, cause, probability, draws, max_growth)
-            for place, measures in self._queues(transition):
+            for place, degree, measures in self._queues(transition):
                 tokens = bounds(self.facts.net).most.get(place, math.inf)
-                probability = self._tail_probability(
-                    i, share, 2 ** np.ceil(np.log2(max(1, tokens) / share))
-                )
+                backlog = 2 ** np.ceil(np.log2(max(1, tokens) / share))
+                probability = self._tail_probability(i, share, backlog, degree)
                 for problem in self._check_sample(
                     i, f"{cause} that fill {place}", probability, draws, max_growth
                 ):
@@ -264,37 +287,56 @@ class DrawChecks:
                 f"{cause} (probability {probability:.2g}), which {draws:,.0f} draws do not sample",
             )
 
-    def _tail_probability(self, i: int, time_share: float, backlog: float = 0.0) -> float:
+    def _repeated_probability(self, i: int, time_share: float, seconds: float) -> float:
+        """Return the probability of the work that decides a mean time of ``seconds`` per firing."""
+        probability = _longest_branch_probability(self.facts.timed[i].distribution)
+        if i in self.facts.varying_speed or not (delay := self.facts.mean_delay(i)):
+            return probability
+        slowdown = round(seconds / delay, 1)  # coarse, so that sampling noise is no slowdown
+        return min(probability, self._tail_probability(i, time_share, slowdown=slowdown))
+
+    def _tail_probability(
+        self,
+        i: int,
+        time_share: float,
+        backlog: float = 0.0,
+        degree: int = 0,
+        slowdown: float = 1.0,
+    ) -> float:
+        """Return the probability of the longest delays that a sample must contain; see Tail."""
         distribution = self.facts.timed[i].distribution
         if not self.facts.moments[self.facts.kinds[i]][1]:
             return 1.0
-        if (key := (self.facts.kinds[i], backlog)) not in self._tails:
+        if (key := (self.facts.kinds[i], backlog, degree, slowdown)) not in self._tails:
             # The probability is independent of scale, so all uses of a shared draw have one tail.
             while isinstance(distribution, Scaled):
                 distribution = distribution.distribution
             if isinstance(distribution, Column):
                 distribution = distribution.marginal
-            self._tails[key] = self._build_tail(distribution, backlog)
+            self._tails[key] = self._build_tail(distribution, backlog, degree, slowdown)
         return self._tails[key].critical_probability(self.facts.precision / 100 / time_share)
 
-    def _queues(self, transition: Timed) -> Iterator[tuple[str, frozenset[str]]]:
-        """Yield the places in which tokens wait for a transition, with the measures of their mean."""
+    def _queues(self, transition: Timed) -> Iterator[tuple[str, int, frozenset[str]]]:
+        """Yield the places in which tokens wait for a transition, with the degree and the measures
+        of each of their moments.
+        """
         for arc in transition.arcs if transition.servers != INFINITE else ():
             if (
                 arc.kind is ArcKind.INPUT
                 and arc.place in self._averaged
                 and bounds(self.facts.net).most.get(arc.place, math.inf) > float(transition.servers)
             ):
-                yield arc.place, frozenset(self._averaged[arc.place])
+                for degree, measures in self._averaged[arc.place].items():
+                    yield arc.place, degree, frozenset(measures)
 
     @cached_property
-    def _averaged(self) -> dict[str, set[str]]:
-        """The measures that contain the mean token count of each place."""
-        measures = defaultdict(set)
+    def _averaged(self) -> dict[str, dict[int, set[str]]]:
+        """The measures that average a power of a token count, by place and degree."""
+        measures: dict[str, dict[int, set[str]]] = defaultdict(lambda: defaultdict(set))
         for name, terms in self.facts.terms.items():
             for term in (p for p in terms if isinstance(p, TimeAverage | FiringRate)):
-                for place in (linear_form(term.value) or ({}, 0))[0]:
-                    measures[place].add(name)
+                for place, degree in _find_degrees(term.value):
+                    measures[place][degree].add(name)
         return dict(measures)
 
     @cached_property

@@ -53,8 +53,9 @@ class Severity(IntEnum):
 
     NOTE = 0  # reported only
     SUSPICION = 1  # prolongs the run to PATIENCE firings, then reported
-    UNSAMPLED = 2  # the run must continue
-    HOPELESS = 3  # no affordable run would resolve it
+    UNCHECKED = 2  # time ran out during a check: the interval stands, but has not converged
+    UNSAMPLED = 3  # the run must continue
+    HOPELESS = 4  # no affordable run would resolve it
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,9 +120,13 @@ class NetFacts:
         self.replicas = np.bincount(self.families)[self.families]
         self.place_families = family_labels(p.name for p in net.places)
 
+    def remaining_seconds(self) -> float:
+        """Return the seconds until the time limit."""
+        return self._control.max_seconds - self._control.seconds()
+
     def check_time(self) -> None:
         """Raise SimulationStoppedError if the time limit has passed, which ends a pilot run."""
-        if self._control.interrupted or self._control.seconds() > self._control.max_seconds:
+        if self._control.interrupted or self.remaining_seconds() < 0:
             raise SimulationStoppedError
 
     def pilot_length(self, counters: Floats) -> int:

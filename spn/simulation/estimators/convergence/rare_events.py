@@ -18,7 +18,6 @@ import numpy as np
 from spn.core.compiled import compile_net
 from spn.core.compiled.dependency import changed_places
 from spn.core.distributions.base import Distribution
-from spn.core.distributions.exponential import Exponential
 from spn.core.distributions.scaled import Scaled
 from spn.core.expr.deficit import deficit
 from spn.core.expr.evaluate import fold
@@ -39,8 +38,7 @@ from spn.core.net.enabling import enabling_condition
 from spn.core.net.model import Arc, ArcKind, Net, Place, Timed, place_index, timed_transitions
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.direct import clock_rates, obstacle
-from spn.simulation.engines.protocol import Counter, Floats, StopReason
-from spn.simulation.estimators.convergence.facts import NetFacts
+from spn.simulation.engines.protocol import Counter, StopReason
 
 BLOCKS = 256  # parts of a plain pilot run
 STEPS = 256  # shortened deadlines among which a bisection searches
@@ -86,22 +84,6 @@ def find_conditions(expression: Node, highest: Mapping[str, int]) -> Iterator[No
 def _has_heavy_tail(distribution: Distribution) -> bool:
     """Return whether the tail is clearly heavier than exponential, for which this ratio is 2."""
     return bool(distribution.quantile(1 - 1e-12) > 2.2 * distribution.quantile(1 - 1e-6))
-
-
-def boost(facts: NetFacts, i: int, counters: Floats, net: Net) -> Net:
-    """Return a copy of `net` in which a rare transition fires in about every other replication.
-
-    `counters` are the means per replication in the original net.
-    """
-    transitions = list(net.transitions)
-    if isinstance(t := transitions[i], Timed):
-        rate = facts.time_scale(i) / (2 * facts.active_time(counters)[i])
-        transitions[i] = replace(t, distribution=Exponential(rate=float(rate)))
-    else:
-        transitions[i] = replace(
-            t, weight=fold(t.weight / float(2 * counters[Counter.EXPECTED, i]))
-        )
-    return replace(net, transitions=tuple(transitions))
 
 
 def estimate_timeout_rate(

@@ -201,9 +201,8 @@ class RegimeChecks:
         ]
         rewards = list(dict.fromkeys(p for m in plain for p in self.facts.terms[m.name]))
         try:
-            parts = average_rewards(add_jitter(self.facts.net, indices), rewards, firings, 5)[
-                1:
-            ].tolist()
+            net = add_jitter(self.facts.net, indices)
+            parts = average_rewards(net, rewards, firings, 5, self.facts.check_time)[1:].tolist()
         except SpnError:  # With jitter, the net may reach markings that are not defined.
             return {}
         averages = [dict(zip(rewards, part, strict=True)) for part in parts]

@@ -4,21 +4,49 @@ from __future__ import annotations
 
 import numpy as np
 
-from spn.core.distributions.base import Distribution
+from spn.core.distributions.base import Distribution, Floats
 from spn.core.distributions.leaves import leaves
 
 # Survival probabilities that delimit the cells of a discretised continuous distribution.
 CELL_EDGES = np.concatenate([np.linspace(1.0, 0.2, 9), np.geomspace(0.1, 1e-14, 40)])
+COMMON = 1e-4  # survival probability of values that every run contains
+MAX_EXPONENT = 100.0  # prevents overflow
+
+
+def _repeat(work: Floats, probabilities: Floats, slowdown: float) -> Floats:
+    """Return the mean times of repeated work of mean 1, which are ``slowdown`` on average."""
+    rates = np.geomspace(1e-6, 100, 200)[:, np.newaxis]
+    times = np.expm1(np.minimum(rates * work, MAX_EXPONENT)) / rates
+    # The run that measured the slowdown cannot have seen the rarest values.
+    common = np.cumsum(probabilities) > COMMON
+    means = times[:, common] @ probabilities[common] / (work[common] @ probabilities[common])
+    return np.asarray(times[min(int(np.searchsorted(means, slowdown)), len(rates) - 1)])
 
 
 class Tail:
     """The upper tail of a distribution, discretised from the largest value downwards.
 
-    With a positive `backlog`, each value x is weighted by min(x / mean, backlog), as is the waiting
-    time of the tokens that queue up during it.
+    Parameters
+    ----------
+    distribution : Distribution
+        The distribution.
+    backlog : float
+        Longest queue that can build up during one value.
+    degree : int
+        Each value x is weighted by min(x / mean, backlog) to this power, as is the integral of that
+        power of the queue length.
+    slowdown : float
+        Factor by which repetitions prolong the mean. With interruptions at a rate r, work x takes
+        (exp(r x) - 1) / r on average (Sheahan et al., ACM SIGMETRICS PER 34(3) (2006) 6).
     """
 
-    def __init__(self, distribution: Distribution, backlog: float = 0.0) -> None:
+    def __init__(
+        self,
+        distribution: Distribution,
+        backlog: float = 0.0,
+        degree: int = 0,
+        slowdown: float = 1.0,
+    ) -> None:
         cells = []
         for leaf in leaves(distribution):
             atoms = leaf.distribution.atoms()
@@ -34,8 +62,10 @@ class Tail:
         values, probabilities = table[:, np.argsort(-table[0])]
         # a mean of 0 or an overflow gives nan, which selects no cell
         with np.errstate(all="ignore"):
-            if backlog:
-                values = values * np.minimum(values / (probabilities @ values), backlog)
+            values = values / (probabilities @ values)
+            if slowdown > 1:
+                values = _repeat(values, probabilities, slowdown)
+            values = values * np.minimum(values, backlog) ** degree
             excess = values / (probabilities @ values) - 1
             variance = np.cumsum(probabilities * excess**2)
             self._mean_share = np.cumsum(probabilities * excess)

@@ -1,0 +1,267 @@
+"""The choice between long runs and replications for averages over time."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import cached_property, partial
+
+import numpy as np
+
+from spn.core.measure import (
+    measure_rewards,
+)
+from spn.core.net import semantics
+from spn.core.result import RecurrentClass
+from spn.simulation.estimators.base import Estimation
+from spn.simulation.estimators.batch_means import (
+    FIRST_BATCH,
+    STREAMS,
+    Batches,
+    ClassEstimate,
+    NotErgodicError,
+    Outcome,
+    Replications,
+    Sample,
+    collect,
+    over_horizon,
+    settling_length,
+    until_settled,
+)
+from spn.simulation.estimators.convergence.facts import (
+    Problem,
+    Severity,
+    family_labels,
+)
+from spn.simulation.estimators.mixture import (
+    MAX_CLASSES,
+    MixtureCollector,
+    NoClassReachedError,
+)
+from spn.simulation.estimators.regenerative import (
+    REGENERATIVE,
+    NoRegenerationError,
+    RegenerationChecker,
+    RegenerativeBatches,
+    describe_point,
+    find_point,
+    regeneration_error,
+)
+from spn.simulation.streams import Stream
+
+
+class AverageEstimation(Estimation):
+    """Estimates long-run averages, or averages over the horizon of the options."""
+
+    def _replications(self) -> Replications | None:
+        options = self.options
+        if options.horizon is None:
+            return None
+        start = options.warmup or 0.0
+        self.reason = (
+            f"averages over {start:g} s to {options.horizon:g} s, by independent replications"
+        )
+        task = partial(over_horizon, horizon=options.horizon, start=start)
+        span = options.horizon - start
+        return Replications(self.simulator, task, options.replications, span=span)
+
+    def _sample(self) -> Outcome | None:
+        options = self.options
+        if options.horizon is not None:
+            return super()._sample()
+        one_long_run = self.graph is None or self.graph.one_long_run
+        if options.replications is None:
+            try:
+                return self._long_runs()
+            except NotErgodicError as error:
+                self.reason = f"long-run averages, by independent replications, since {error.why}"
+        else:
+            self.reason = "long-run averages, by independent replications" + (
+                "" if one_long_run else f", since {self._ends()}"
+            )
+        sample = self._replicate_long_runs()
+        if (
+            one_long_run
+            and sample is not None
+            and not sample.random
+            and not all(g.absorbed for g in sample.groups())
+        ):
+            return self._sample_deterministic(sample)
+        return sample
+
+    def _replicate_long_runs(self) -> Outcome | None:
+        """Run replications, and repeat them with a greater length until they reach their steady
+        state.
+        """
+        classes = (
+            self.graph.closed if self.graph is not None and not self.graph.one_long_run else None
+        )
+        length = required = settling_length(classes)
+        verified: list[int] = []
+
+        def judge(sample: Outcome) -> Sequence[float]:
+            nonlocal required, verified
+            assert isinstance(sample, Sample)
+            survivors = [k for k, end in enumerate(sample.ends) if not end.absorbed][:STREAMS]
+            self.settling_problems = []
+            if survivors and survivors != verified:
+                required, verified = self._required_length(survivors, length), survivors
+            return [1.0] if self.settling_problems else self._judge(sample)
+
+        sample = None
+        while True:
+            task = partial(
+                until_settled, classes=classes, warmup=self.options.warmup, length=length
+            )
+            sample = (
+                collect(
+                    Replications(self.simulator, task, self.options.replications),
+                    judge,
+                    self.control,
+                )
+                or sample
+            )
+            if required <= length or self.control.exhausted():
+                return sample
+            length, verified = required, []
+
+    def _required_length(self, numbers: Sequence[int], length: int) -> int:
+        """Follow some replications until they pass the convergence checks, and return the firings
+        that each needs.
+
+        Sets ``settling_problems`` unless ``length`` is enough. Returns ``length`` if the checks
+        never pass, since longer replications would not help.
+        """
+        streams = [Stream(self.simulator, k, FIRST_BATCH) for k in numbers]
+        too_short = Problem(
+            Severity.UNSAMPLED,
+            "the replications end before they reach a steady state",
+            frozenset(self.functions),
+        )
+        self.settling_problems = [too_short]
+        required = length
+
+        def judge(sample: Outcome) -> Sequence[float]:
+            nonlocal required
+            self.problems = self._diagnose_long_runs(sample)
+            if self._blocked(Severity.UNSAMPLED):
+                self.settling_problems = self.problems
+                # The margin keeps the bias of each replication's ratio estimate small.
+                required = max(length, 4 * streams[0].firings)
+                return [1.0 if self._blocked(Severity.HOPELESS) else 2.0]
+            if streams[0].firings < 4 * length and required == length:
+                return [4.0]  # look beyond the end of the replications
+            self.settling_problems = [too_short] if required > length else []
+            return [1.0]
+
+        try:
+            collect(
+                Batches(self.simulator, self.options.warmup, streams, self._watched),
+                judge,
+                self.control,
+            )
+        except NotErgodicError:  # one of them is absorbed later
+            return 4 * max(length, *(s.firings for s in streams if s.absorbed))
+        return length if self._blocked(Severity.UNSAMPLED) else required
+
+    def _sample_deterministic(self, sample: Outcome) -> Outcome | None:
+        """Estimate a deterministic net from one long run.
+
+        Its replications are identical, so they would hide the error of ending in mid-period.
+        """
+        previous = self.reason, self.settled
+        try:
+            long_run = self._one_long_run()
+        except NotErgodicError:
+            long_run = None
+        if long_run is None:
+            self.reason, self.settled = previous
+            return sample
+        self.reason += "; no random number is used, so all replications are identical"
+        return long_run
+
+    def _long_runs(self) -> Outcome | None:
+        """Sample long runs, separately for each recurrent class if there are several."""
+        if self.graph is None or self.graph.one_long_run:
+            return self._one_long_run()
+        if sum(not c.absorbing for c in self.graph.closed) > MAX_CLASSES:
+            raise NotErgodicError(self._ends())
+        collector = MixtureCollector(self.simulator, self.graph, self.options.warmup)
+        weighting = (
+            "their exact absorption probabilities"
+            if collector.exact is not None
+            else "absorption probabilities from many short runs"
+        )
+        description = (
+            "by long runs in each class, " + weighting
+            if len(self.graph.closed) > 1
+            else "in the marking that absorbs every run"
+        )
+        self.reason = f"long-run averages, {description}"
+        try:
+            return self._collect(collector)
+        except NoClassReachedError:
+            return self._one_long_run()
+
+    def _one_long_run(self) -> Outcome | None:
+        """Sample regenerative cycles if the net regenerates often enough, else batches."""
+        required = self.options.estimator == REGENERATIVE
+        if required or (self.options.estimator == "auto" and self.options.warmup is None):
+            try:
+                entries = RegenerationChecker(self.model.net)
+                point = find_point(self.simulator, entries, required=required)
+                self.reason = (
+                    "long-run averages, by regenerative cycles: "
+                    f"{describe_point(self.model.net, point)}"
+                )
+                return self._collect(RegenerativeBatches(self.simulator, entries, point))
+            except NoRegenerationError as error:
+                if required:
+                    raise regeneration_error(error) from None
+        self.reason = "long-run averages, by batches of independent long runs"
+        return self._collect(Batches(self.simulator, self.options.warmup, watched=self._watched))
+
+    def _watched(self) -> list[list[int]]:
+        """Return the groups of rewards whose sums must be stationary."""
+        names = [
+            name
+            for name in self.options.precise_for or self.functions
+            if not self._is_negligible(name)
+        ]
+        return [group for name in names for group in self._reward_groups.get(name, ())]
+
+    @cached_property
+    def _reward_groups(self) -> dict[str, list[list[int]]]:
+        """Each measure's rewards, with replicas pooled: among hundreds of separate series, one
+        always looks transient.
+        """
+        index = {p: k for k, p in enumerate(self.rewards)}
+        groups = {}
+        for m in self.model.measures:
+            own = measure_rewards(m.body, self.model.net)
+            columns, labels = np.array([index[p] for p in own]), family_labels(map(repr, own))
+            groups[m.name] = [columns[labels == label].tolist() for label in np.unique(labels)]
+        return groups
+
+    def _classes(self, sample: Outcome) -> tuple[RecurrentClass, ...]:
+        """Return the recurrent classes by decreasing probability, unless there is only a live
+        one.
+        """
+        groups = sample.groups()
+        if self.options.horizon is not None or (
+            len(groups) < 2 and not any(g.absorbed for g in groups)
+        ):
+            return ()
+        return tuple(self._class(g) for g in groups)
+
+    def _class(self, group: ClassEstimate) -> RecurrentClass:
+        net = self.model.net
+        kind = "recurrent"
+        if group.absorbed:
+            kind = "dead" if semantics.is_dead(semantics.rules(net), group.marking) else "stuck"
+        return RecurrentClass(
+            probability=group.probability,
+            size=group.size,
+            kind=kind,
+            marking={p.name: k for p, k in zip(net.places, group.marking, strict=True) if k},
+            measures={name: f(group.averages) for name, f in self.functions.items()},
+        )
