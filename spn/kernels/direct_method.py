@@ -10,6 +10,7 @@ from cython.cimports.libc.stdint import int64_t
 from cython.cimports.spn.kernels.common import Index, Status
 from cython.cimports.spn.kernels.state import Simulation
 
+from spn.kernels.event_queue import add_ticks
 from spn.kernels.expressions import evaluate_quantity
 from spn.kernels.propagation import tracked_degree
 from spn.kernels.rewards import set_integrand
@@ -56,6 +57,8 @@ def draw_next_time(sim: pointer[Simulation]) -> double:
         delay = random_exponential(address(sim.stream)) / sim.rate_tree[1]
         sim.state.next_time = sim.state.time + delay if sim.rate_tree[1] < INFINITY else NAN
         sim.state.has_next_time = True
+        if sim.logging:  # Only the log needs exact time.
+            sim.state.now = add_ticks(sim.state.now, delay * sim.net.ticks)
     return sim.state.next_time
 
 

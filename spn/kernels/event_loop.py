@@ -165,6 +165,7 @@ def fire(sim: pointer[Simulation], t: Index) -> bint:
     sim.transitions[t].firings += 1
     if sim.logging and counted:
         sim.expired.time, sim.expired.transition = sim.state.time, t
+        sim.expired.instant = sim.state.now
         if not append_bytes(address(sim.log), address(sim.expired), sizeof(Firing)):
             sim.status = Status.OUT_OF_MEMORY
     return True

@@ -122,6 +122,7 @@ cdef struct Buffer:
 
 cdef struct Firing:  # an entry of the log
     double time
+    Instant instant  # the same, exactly
     int64_t transition
     int64_t origin  # of the clock that expired, if any
     double work  # of a transfer: bytes times ticks per second

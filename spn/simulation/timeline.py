@@ -214,7 +214,7 @@ class Recording(CompiledTrajectory):
 
     def pop_events(self) -> list[Event]:
         """Convert the firings logged since the last call to trace events."""
-        log = self.take_log().tolist()
+        log = self.take_log()[["time", "transition", "origin", "work"]].tolist()
         for number, (time, t, origin, work) in enumerate(log, self.firings - len(log) + 1):
             now = nanoseconds(time)
             self._add_firing(t, now, origin, work)

@@ -8,7 +8,16 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, fields, replace
 from typing import Any, ClassVar
 
-from spn.core.errors import AnalysisError, Diagnostic, NotApplicableError, closest_match, make_error
+import numpy as np
+
+from spn.core.errors import (
+    AnalysisError,
+    Diagnostic,
+    LimitExceededError,
+    NotApplicableError,
+    closest_match,
+    make_error,
+)
 from spn.core.measure import reject_passage_rewards
 from spn.core.model import Model
 from spn.core.provenance import provenance
@@ -90,8 +99,15 @@ class Solver(ABC):
         """
         start = time.perf_counter()
         model = substitute_constant_averages(expand_mean_delays(model))
-        with qualify_growth(model.net):
-            result = self.solve_subproblem(model)
+        try:
+            # Comparisons and maxima can hide a NaN, so it must not arise in the first place.
+            with qualify_growth(model.net), np.errstate(invalid="raise"):
+                result = self.solve_subproblem(model)
+        except FloatingPointError as error:
+            message = f"the numbers in {self.name} exceed the floating-point range: {error}"
+            raise make_error(
+                LimitExceededError, "E0640", message, help="use another method"
+            ) from error
         if not self.exact:
             measures = {
                 name: replace(e, kind="approximate", method=self.name)

@@ -14,8 +14,11 @@ from spn.simulation.engines.snapshot import Snapshot
 Floats = NDArray[np.float64]
 UNLIKELY = 0.1  # a branch is unlikely if its weight is below this fraction of the largest weight
 MIN_LOOP_FIRINGS = 100_000  # fewer firings at one instant never count as a zero-time loop
-# The struct Firing of spn/kernels/state.pxd.
-FIRING = np.dtype([("time", "f8"), ("transition", "i8"), ("origin", "i8"), ("work", "f8")])
+# The struct Firing of spn/kernels/state.pxd. Differences of instants, which are sums of two
+# numbers of ticks, stay accurate however long the run is.
+FIRING = np.dtype(
+    [("time", "f8"), ("instant", "f8", 2), ("transition", "i8"), ("origin", "i8"), ("work", "f8")]
+)
 
 
 class StopReason(StrEnum):

@@ -159,7 +159,7 @@ class Trajectory:
         ]
         self.meter = RewardAccumulator(self.rules, rewards)
         self.on_firing: Callable[[int, Marking, float], None] | None = None
-        self._log: list[tuple[float, int, int, float]] = []
+        self._log: list[tuple[float, Instant, int, int, float]] = []
         self.expired: Clock | None = None  # the clock whose transition fired last
         self._clocks: dict[Marking, dict[int, int]] = {}
         self._choices: dict[Marking, list[tuple[int, float]]] = {}
@@ -199,7 +199,7 @@ class Trajectory:
     def take_log(self) -> NDArray[np.void]:
         """See :meth:`spn.simulation.engines.protocol.Engine.take_log`; without origin and work."""
         log, self._log = self._log, []
-        self.on_firing = lambda t, _, time: self._log.append((time, t, -1, math.nan))
+        self.on_firing = lambda t, _, time: self._log.append((time, self.now, t, -1, math.nan))
         return np.array(log, dtype=FIRING)
 
     def totals(self) -> Floats:

@@ -43,7 +43,7 @@ from spn.simulation.streams import CHUNK, EngineChoice, Simulator, Stream
 from spn.structural.token_path import TokenPath, find_token_path
 
 MAX_KEPT = 16_384  # delays per batch from which quantiles are estimated
-ROUNDING = 4  # error of a delay, in units in the last place of the simulated time
+ROUNDING = 1e-10  # relative error of a delay that is a sum of many shares of a link
 
 
 class TokenStream(Stream):
@@ -60,7 +60,7 @@ class TokenStream(Stream):
         number: int,
         batch: int,
         token_path: TokenPath,
-        summarise: Callable[[Floats, float], Floats],
+        summarise: Callable[[Floats], Floats],
     ) -> None:
         super().__init__(simulator, number, batch)
         self.summarise = summarise
@@ -68,18 +68,12 @@ class TokenStream(Stream):
         self.ends = [index[p.transition] for p in simulator.rewards if isinstance(p, FiringRate)]
         self.engine.run(0, np.inf)  # resolve a vanishing initial marking first
         self.engine.take_log()
-        # Arrival times of the tokens in transit; nan for those in the initial marking.
-        self.arrivals = np.full(
-            sum(self.engine.marking[places[p]] for p in token_path.places), np.nan
-        )
+        # Arrival instants of the tokens in transit; nan for those in the initial marking.
+        tokens = sum(self.engine.marking[places[p]] for p in token_path.places)
+        self.arrivals = np.full((tokens, 2), np.nan)
         self.times: list[Floats] = []  # of each batch
         self.open: Floats = np.zeros(0)
         self._rng = np.random.default_rng(number)
-
-    @property
-    def rounding(self) -> float:
-        """The rounding error of a delay in seconds."""
-        return ROUNDING * math.ulp(self.engine.time)
 
     def extend(self, count: int, *, simulate: bool = True) -> None:
         """Run until there are ``count`` batches or the net is absorbed."""
@@ -88,7 +82,7 @@ class TokenStream(Stream):
                 self._advance()
                 continue
             times, self.open = np.split(self.open, [self.batch])
-            totals = self.summarise(times, self.rounding)
+            totals = self.summarise(times)
             self.rows.append(np.array([float(len(times)), *totals]))
             self.times.append(self._thin(times))
             self.log.record(observe(self.engine))
@@ -99,9 +93,10 @@ class TokenStream(Stream):
         firings = min(CHUNK, math.ceil(per_token * max(FIRST_BATCH, self.batch - len(self.open))))
         self.absorbed = self.simulator.run(self.engine, firings, np.inf) is StopReason.STILL
         log = self.engine.take_log()
-        arrived, departed = (log["time"][log["transition"] == t] for t in self.ends)
-        matched, self.arrivals = np.split(np.append(self.arrivals, arrived), [len(departed)])
-        self.open = np.append(self.open, (departed - matched)[~np.isnan(matched)])
+        arrived, departed = (log["instant"][log["transition"] == t] for t in self.ends)
+        matched, self.arrivals = np.split(np.vstack([self.arrivals, arrived]), [len(departed)])
+        high, low = (departed - matched)[~np.isnan(matched[:, 0])].T
+        self.open = np.append(self.open, (high + low) / float(self.simulator.compiled.ticks))
 
     def _thin(self, times: Floats) -> Floats:
         """Bound the memory by a random subset; a regular one could alias with periodic delays."""
@@ -123,7 +118,7 @@ class TokenBatches(Batches):
         simulator: Simulator,
         warmup: float | None,
         token_path: TokenPath,
-        summarise: Callable[[Floats, float], Floats],
+        summarise: Callable[[Floats], Floats],
     ) -> None:
         self.token_streams = [
             TokenStream(simulator, k, FIRST_BATCH, token_path, summarise) for k in range(STREAMS)
@@ -185,14 +180,13 @@ class TokenDelayEstimation(Estimation):
             engine,
         )
 
-    def _batch_totals(self, times: Floats, rounding: float) -> Floats:
-        """Total a batch for each measure. Quantiles use the sum of delays, to find the warm-up.
-
-        Delays are differences of times, so one that equals a limit may exceed it by ``rounding``.
-        """
+    def _batch_totals(self, times: Floats) -> Floats:
+        """Total a batch for each measure. Quantiles use the sum of delays, to find the warm-up."""
         return np.array(
             [
-                (times <= float(p.within) + rounding).sum() if p.within is not None else times.sum()
+                (times <= float(p.within) * (1 + ROUNDING)).sum()
+                if p.within is not None
+                else times.sum()
                 for p in self._delays()
             ],
             dtype=np.float64,
@@ -242,7 +236,7 @@ class TokenDelayEstimation(Estimation):
         c = self.options.confidence
         ordered = np.sort(np.concatenate([x for run in runs for x in run]))
         middle = _empirical_quantile(ordered, level)
-        rounding = 2 * max(s.rounding for s in self.runs.token_streams)
+        rounding = 2 * ROUNDING * middle
         # At an atom, the distribution function can cross the level on either side.
         share = max(
             (self._share(runs, middle + side) for side in (-rounding, rounding)),

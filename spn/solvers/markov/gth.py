@@ -10,8 +10,6 @@ import numpy as np
 
 from spn.statespace.space import Floats, Rates
 
-HUGE = 1e150
-
 
 def gth(rates: Rates) -> Floats:
     """Compute the stationary distribution in O(n^3) time and O(n^2) memory."""
@@ -32,6 +30,6 @@ def _back_substitute(a: Floats) -> Floats:
     pi[0] = 1.0
     for k in range(1, len(a)):
         pi[k] = pi[:k] @ a[:k, k]
-        if pi[k] > HUGE:
+        if pi[k] > 1:
             pi[: k + 1] /= pi[k]
     return np.asarray(pi / pi.sum(), dtype=np.float64)

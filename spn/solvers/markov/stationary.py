@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 import numpy as np
 
 from spn.core import budget
-from spn.core.errors import AnalysisError, make_error
+from spn.core.errors import LimitExceededError, make_error
 from spn.solvers.markov.aggregation import MAX_GROUP_SIZE, solve_aggregation
 from spn.solvers.markov.balance import aggregate_imbalance, aggregates, imbalance
 from spn.solvers.markov.direct import solve_lu
@@ -106,7 +106,7 @@ def stationary(
 
     Raises
     ------
-    AnalysisError
+    LimitExceededError
         E0640 if a rate is not positive and finite, or the rates span more than double precision.
     """
     _check_rates(rates)
@@ -122,7 +122,7 @@ def stationary(
         candidate = replace(candidate, tried=tuple(tried))
         if candidate.converged:
             return candidate
-        if best is None or not best.residual <= candidate.residual:
+        if candidate.residual < (math.inf if best is None else best.residual):
             best = candidate
     if best is None:
         flat = np.full(rates.n, 1.0 / rates.n)
@@ -151,7 +151,7 @@ def _check_rates(rates: Rates) -> None:
         else f"rates of {low:g} and {high:g} meet: out of double precision"
     )
     raise make_error(
-        AnalysisError,
+        LimitExceededError,
         "E0640",
         f"the chain cannot be solved: {what}",
         help="rates must be positive and finite; choose another unit of time",

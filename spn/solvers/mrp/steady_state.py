@@ -18,7 +18,7 @@ import numpy as np
 from spn.core import budget
 from spn.solvers.markov.longrun import LongRun, count_tiny_exits, long_run
 from spn.solvers.markov.stationary import TOLERANCE
-from spn.solvers.markov.transient import TAIL
+from spn.solvers.markov.transient import TAIL, UNDERFLOW
 from spn.solvers.mrp.embedding import EmbeddedSolution, solve_matrix_free
 from spn.solvers.mrp.renewal import Renewal, reachable
 from spn.solvers.mrp.state_space import NO_CLOCK
@@ -164,7 +164,7 @@ def _rows(
         cycle += np.bincount(source[inside], times[inside], r.n)
         for moves, amount in ((clocked, times), (p.completion, expiries)):
             weight = amount[moves.rows] * moves.values
-            some = (weight > 0) & inside[moves.rows]
+            some = (weight > UNDERFLOW) & inside[moves.rows]
             triplets.append(
                 (
                     source[moves.rows[some]],

@@ -21,6 +21,7 @@ from spn.core import budget
 
 Floats = NDArray[np.float64]
 BLOCK = 512  # entries convolved between checks of the time limit
+MIN_SCALE = 1e-150  # of a result, relative to the largest terms
 MAX_WORK = 2e10  # multiplications of the convolutions
 
 
@@ -61,7 +62,7 @@ class Convolution:
         self._before = [self.delay]
         for term in self.terms:
             self._before.append(self.convolve(self._before[-1], term))
-        self.total = self._before[-1]
+        self.total = _normalise(self._before[-1], self._before[-1][self.populations])
 
     def throughput(self, chain: int, less: Sequence[int] = ()) -> float:
         """Return the throughput per unit visit ratio, with a token removed per entry of `less`."""
@@ -78,7 +79,7 @@ class Convolution:
         at = self._index(less)
         box = tuple(slice(0, k + 1) for k in at)
         p = self.terms[queue][box] * np.flip(others[box])
-        return np.asarray(p / p.sum())
+        return _normalise(p, p.sum())
 
     def delayed_marginal(
         self, chain: int, demand: float, rest: Floats, less: Sequence[int] = ()
@@ -94,7 +95,7 @@ class Convolution:
             tuple(slice(None, at[chain] + 1) if c == chain else k for c, k in enumerate(at))
         ]
         p = np.exp(logs - logs.max()) * line[::-1]
-        return np.asarray(p / p.sum())
+        return _normalise(p, p.sum())
 
     def without(self, queue: int) -> Floats:
         """Return the constants of the network without one queue."""
@@ -145,13 +146,20 @@ class Convolution:
                 budget.check()
                 left = tuple(slice(None, n - int(k)) for n, k in zip(self.shape, at, strict=True))
                 product[tuple(slice(int(k), None) for k in at)] += a[at] * b[left]
-        return np.asarray(product / product.max())
+        return _normalise(product, product.max())
 
     def _index(self, less: Sequence[int]) -> tuple[int, ...]:
         at = list(self.populations)
         for c in less:
             at[c] -= 1
         return tuple(at)
+
+
+def _normalise(terms: Floats, scale: float) -> Floats:
+    """Divide by `scale`, unless it is so small that terms which underflowed could matter."""
+    if not scale > MIN_SCALE:
+        raise FloatingPointError("the normalising constants underflow")
+    return terms / scale
 
 
 def _convolve_vectors(a: Floats, b: Floats) -> Floats:
@@ -195,9 +203,10 @@ def _alone(q: Queue, chain: int) -> tuple[float, Floats]:
 
 def _scale(tokens: int, delay: float, queues: Sequence[tuple[float, Floats]]) -> float:
     """Return the demand scaling at which independent stations hold `tokens` on average."""
-    logs = [_logs(tokens, delay, None)] if delay > 0 else []
-    logs += [_logs(tokens, d, rates) for d, rates in queues if d > 0]
-    n = np.arange(tokens + 1)
+    # Stations may hold twice as many, so that a single one can hold them all on average.
+    n = np.arange(2 * tokens + 1)
+    logs = [_logs(2 * tokens, delay, None)] if delay > 0 else []
+    logs += [_logs(2 * tokens, d, rates) for d, rates in queues if d > 0]
 
     def held(y: float) -> float:
         total = 0.0
@@ -208,9 +217,9 @@ def _scale(tokens: int, delay: float, queues: Sequence[tuple[float, Floats]]) ->
         return total
 
     low, high = -1.0, 1.0
-    while held(low) > tokens / 2:
+    while held(low) > tokens:
         low *= 2
-    while held(high) < tokens / 2:
+    while held(high) < tokens:
         high *= 2
     for _ in range(60):
         middle = (low + high) / 2

@@ -38,6 +38,7 @@ MAX_KINKS = 80  # where functions of the age may have a kink, in one class
 SMOOTHINGS = 3  # integrations after which a kink is taken for smooth
 NEGLIGIBLE = 1e-13  # smaller transition probabilities are not edges
 BEYOND = 1e-10  # probability of ages beyond the last panel, where a distribution has no end
+BLOCK = 100_000  # matrix entries computed between checks of the time limit
 TERMS = 25  # of the series of exp(T x) for q x <= 1
 AGE_TOLERANCE = 1e-11
 
@@ -475,11 +476,15 @@ class _Chain:
             ),
             axis=1,
         )
-        matrices = np.tensordot(weights, np.array(powers), axes=1)
-        for k in range(int(squarings.max(initial=0))):
+        series, matrices = np.array(powers), np.empty((len(flat), n, n))
+        size = 1 + BLOCK // n**2
+        for part in (slice(start, start + size) for start in range(0, len(flat), size)):
             budget.check()
-            more = squarings > k
-            matrices[more] = matrices[more] @ matrices[more]
+            block = np.tensordot(weights[part], series, axes=1)
+            for k in range(int(squarings[part].max())):
+                more = squarings[part] > k
+                block[more] = block[more] @ block[more]
+            matrices[part] = block
         return np.asarray(matrices.reshape(*x.shape, n, n))
 
     # --- the long run
