@@ -10,20 +10,16 @@ import numpy as np
 
 from spn.core import budget
 from spn.core.errors import Diagnostic
-from spn.core.measure import atoms
 from spn.core.model import Model
 from spn.core.result import Estimate, Result
 from spn.simulation.common_random_numbers import (
-    PairedRuns,
-    TimeWindow,
-    check_span,
-    find_measure,
-    run_replications,
+    PairedEstimation,
+    check_time_averages,
 )
 from spn.simulation.control import Control
-from spn.simulation.estimators.base import collect_rewards, no_estimate_error
-from spn.simulation.estimators.intervals import averages, interval, student
-from spn.simulation.options import require
+from spn.simulation.estimators.base import PRECISION
+from spn.simulation.estimators.intervals import interval, student
+from spn.simulation.options import SimulationOptions, check_options, check_types, require
 from spn.solvers import Simulation, Solver
 
 DEFAULT_SECONDS = 60.0  # per point, as for any simulation
@@ -36,8 +32,7 @@ class PairedSimulation(Solver):
     """Replications in which transitions of the same name draw the same numbers in every model.
 
     Measures are averaged from `warmup` to `horizon` seconds. Replications are numbered from
-    `first`. For each measure, the details hold their ``observations`` and jackknife
-    ``pseudo_values``.
+    `first`. The details are those of :class:`PairedEstimation`.
     """
 
     name = "paired simulation"
@@ -60,53 +55,26 @@ class PairedSimulation(Solver):
 
     def _compute(self, model: Model) -> Result:
         require(self.horizon is not None, "horizon", "set for common random numbers", None)
-        window = TimeWindow(horizon=self.horizon or 0.0, warmup=self.warmup, seed=self.seed)
-        check_span(window.horizon, self.warmup, self.replications, self.confidence, self.seed)
-        measures = [find_measure(model, m.name) for m in model.measures]
+        names = ("seed", "replications", "horizon", "warmup", "confidence")
+        values = {name: getattr(self, name) for name in names}
+        check_types(
+            whole={name: values[name] for name in names[:2]},
+            real={name: values[name] for name in names[2:]},
+        )
+        options = SimulationOptions(**values, precision=PRECISION, default_tolerance=True)
+        check_options(options)
+        check_time_averages(model)
         seconds = budget.remaining() if math.isfinite(budget.remaining()) else DEFAULT_SECONDS
         control = Control(n_jobs=self.n_jobs, max_seconds=seconds, max_firings=math.inf)
         with budget.suspended():
-            rewards = collect_rewards([m.body for m in measures], model)
-            runs = PairedRuns(model, measures, rewards, window, control)
-            n = run_replications([runs], self.replications, offsets=[self.first])
-        if n < 2:
-            raise no_estimate_error(control)
-        rows = runs.rows(n, first=self.first)
-        leave_one_out = (rows.sum(axis=0) - rows)[:, 1:] / (n - 1)
-        estimates, observations, pseudo_values = {}, {}, {}
-        for m, function in zip(measures, runs.functions, strict=True):
-            value = function(averages(rows))
-            observations[m.name] = [function(row[1:]) for row in rows]
-            pseudo_values[m.name] = [n * value - (n - 1) * function(x) for x in leave_one_out]
-            estimates[m.name] = Estimate(
-                value=value,
-                kind="statistical",
-                error=_half_width(pseudo_values[m.name], self.confidence),
-                confidence=self.confidence,
-                unit=m.unit,
-                unit_factor=float(m.unit_factor),
-                samples=n,
-            )
-        notes = [
-            f"averages from {self.warmup:g} s to {self.horizon:g} s over {n} replications with common random numbers"
-        ]
-        if constant := [m.name for m in measures if atoms(m.body) and estimates[m.name].error == 0]:
-            notes.append(
-                f"{', '.join(constant)} did not vary, so a rare event may have been missed"
-            )
-        return Result(
-            method=Simulation.name,
-            reason=self.title,
-            measures=estimates,
-            converged=n == self.replications,
-            details={
-                "observations": observations,
-                "pseudo_values": pseudo_values,
-                "firings": runs.firings,
-                "interrupted": control.interrupted,
-            },
-            notes=tuple(notes),
+            estimation = PairedEstimation(model, options, control, None, "auto")
+            estimation.simulator.first = self.first
+            result = estimation.result()
+        note = (
+            f"averages from {self.warmup:g} s to {self.horizon:g} s over {self.replications} "
+            "replications with common random numbers"
         )
+        return replace(result, reason=self.title, notes=(note, *result.notes))
 
 
 def linear_combination(
@@ -133,6 +101,8 @@ def linear_combination(
         error = sum(map(abs, errors))
     else:
         error = _half_width(np.dot([w for w, _ in terms], samples).tolist(), level)
+        # Pairing cancels the usual noise, so firings that no replication contains can dominate.
+        error += sum(abs(w) * result.details["unsampled"][measure][0] for w, result in terms)
         if not error and any(errors):
             total = replace(total, note=NEVER_VARIED)
     return replace(

@@ -29,6 +29,7 @@ def kim_nelson(
     observe: Callable[[list[int], int], Floats | None],
     indifference: float,
     confidence: float,
+    unsampled: Floats | float = 0.0,
 ) -> list[int]:
     """Eliminate alternatives until only the one with the largest mean remains.
 
@@ -42,6 +43,8 @@ def kim_nelson(
     indifference, confidence : float
         For normal observations, an alternative that leads by `indifference` is selected with at
         least this probability.
+    unsampled : ndarray, shape (k,)
+        Variance of each alternative due to events that the first stage does not contain.
 
     Returns
     -------
@@ -51,6 +54,8 @@ def kim_nelson(
     n, k = first_stage.shape
     eta = ((2 * (1 - confidence) / (k - 1)) ** (-2 / (n - 1)) - 1) / 2
     variances = (first_stage[:, :, None] - first_stage[:, None, :]).var(axis=0, ddof=1)
+    variances += np.reshape(unsampled, (-1, 1)) + unsampled
+    np.fill_diagonal(variances, 0.0)
     last_stage = 2 * eta * (n - 1) * variances / indifference**2
     active, sums, pending = np.arange(k), first_stage.sum(axis=0), first_stage[:0]
     while True:
@@ -85,8 +90,10 @@ def select_best(
             replace(points[i], coordinates={"alternative": i, "first": n}, properties=False)
             for i in active
         ]
+        # Growing stages spread the cost of loading the models.
+        options = {**context.options, "first": n, "replications": max(len(first_stage), n // 8)}
         try:
-            stage = run(batch, context=replace(context, options={**context.options, "first": n}))
+            stage = run(batch, context=replace(context, options=options))
         except RunInterruptedError:
             raise
         except AnalysisError:
@@ -99,9 +106,15 @@ def select_best(
         return add_best(table, sign)
     estimate = table.measures[table.measure]
     confidence = estimate.confidence or 0.95
+    first_stage = observations(table)
+    unsampled = [r.result.details["unsampled"][table.measure][1] for r in table.rows if r.result]
     with budget.limit(DEFAULT_SECONDS if math.isinf(budget.remaining()) else None):
         remaining = kim_nelson(
-            observations(table), observe, indifference * estimate.unit_factor, confidence
+            first_stage,
+            observe,
+            indifference * estimate.unit_factor,
+            confidence,
+            np.array(unsampled),
         )
     table = _name_best(table, [table.rows[i] for i in remaining])
     if len(remaining) > 1:

@@ -11,31 +11,29 @@ A. M. Law, Simulation Modeling and Analysis, 5th ed., 2015, section 11.2.
 
 from __future__ import annotations
 
-import math
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable
+from functools import cached_property
 from hashlib import blake2b
-from threading import Lock
+from typing import Any
 
 import numpy as np
 
 from spn.core.compiled import CompiledNet
 from spn.core.distributions.random import Words
 from spn.core.errors import AnalysisError, make_error
-from spn.core.measure import Measure, Reward
 from spn.core.model import Model
-from spn.simulation.control import Control, SimulationStoppedError
+from spn.core.net.model import timed_transitions
 from spn.simulation.engines.compiled import CompiledTrajectory
-from spn.simulation.engines.protocol import Floats
-from spn.simulation.estimators.intervals import Function, measure_function
+from spn.simulation.engines.protocol import Counter, Engine, Floats
+from spn.simulation.estimators.averages import AverageEstimation
+from spn.simulation.estimators.batch_means import Outcome, Sample
+from spn.simulation.estimators.convergence.facts import Problem
 from spn.simulation.estimators.transient import LONG_RUN, measure_kinds
-from spn.simulation.options import SimulationOptions, check_options, check_types
-from spn.simulation.streams import Simulator
+from spn.simulation.streams import EngineChoice, Simulator
 
 # Numbers are inverted in growing blocks, which is cheap for short and long runs alike.
 FIRST_BLOCK, LARGEST_BLOCK = 128, 4096
 MIN_UNIFORM, MAX_UNIFORM = 2.0**-54, 1 - 2.0**-53  # the quantiles at 0 and 1 may be infinite
-GROUP_SIZE = 16  # replications that threads share
 Key = tuple[int, int]  # seed, replication
 
 
@@ -80,144 +78,67 @@ def synchronised_trajectory(compiled: CompiledNet, key: Key) -> CompiledTrajecto
     return engine
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class TimeWindow:
-    """The averaging interval of the replications, in seconds, and their common seed."""
+class SynchronisedSimulator(Simulator):
+    """Creates trajectories with common random numbers. Stream k is replication ``first`` + k."""
 
-    horizon: float
-    warmup: float
-    seed: int
+    first = 0
+
+    def trajectory(self, stream: int) -> Engine:
+        """See :meth:`Simulator.trajectory`."""
+        engine = synchronised_trajectory(self.compiled, (self.seed, self.first + stream))
+        engine.check = self.control.check
+        return engine
+
+    def drew(self, engine: Engine, stream: int) -> bool:
+        """Return whether a delay is random, or the trajectory has passed an unlikely branch."""
+        return self._has_random_delay or bool(engine.counters()[Counter.OFFERS].any())
+
+    @cached_property
+    def _has_random_delay(self) -> bool:
+        return any(t.distribution.variance() for t in timed_transitions(self.net))
 
 
-class PairedRuns:
-    """The replications of one model, simulated on demand and cached.
+class PairedEstimation(AverageEstimation):
+    """Estimates averages over a horizon, and keeps what differences between models need.
 
-    ``functions`` compute the measures from the averages of the rewards. Compared models share
-    one ``control``, so that a limit stops all of them.
+    By measure, the details hold the ``observations``, their jackknife ``pseudo_values``, and the
+    ``unsampled`` mean and variance of the effects of improbable firings.
     """
 
-    def __init__(
-        self,
-        model: Model,
-        measures: Sequence[Measure],
-        rewards: Sequence[Reward],
-        span: TimeWindow,
-        control: Control,
-    ) -> None:
-        self.span = span
-        self.simulator = Simulator(model.net, rewards, span.seed, control)
-        self.rewards = tuple(rewards)
-        self.functions: tuple[Function, ...] = tuple(
-            measure_function(m.body, model.net, self.rewards) for m in measures
-        )
-        self.firings = 0
-        self._lock = Lock()
-        self._rows: dict[int, Floats] = {}
+    simulator: SynchronisedSimulator
 
-    @property
-    def function(self) -> Function:
-        """The function of the first measure."""
-        return self.functions[0]
+    def _simulator(self, engine: EngineChoice) -> Simulator:
+        return SynchronisedSimulator(self.model.net, self.rewards, self.options.seed, self.control)
 
-    def row(self, replication: int) -> Floats:
-        """Return the averages of the rewards in one replication."""
-        if replication not in self._rows:
-            self._rows[replication] = self._simulate((self.span.seed, replication))
-        return self._rows[replication]
+    def _diagnose_replications(self, sample: Outcome) -> list[Problem]:
+        # Later stages of a sequential procedure rely on the checks of the first.
+        return [] if self.simulator.first else super()._diagnose_replications(sample)
 
-    def has(self, replication: int) -> bool:
-        """Return whether a replication is cached."""
-        return replication in self._rows
-
-    def rows(self, count: int, *, first: int = 0) -> Floats:
-        """Return a sample of shape (count, 1 + rewards): a weight of 1, then the averages."""
-        return np.array([[1.0, *self.row(first + k)] for k in range(count)])
-
-    def _simulate(self, key: Key) -> Floats:
-        engine = synchronised_trajectory(self.simulator.compiled, key)
-        engine.check = self.simulator.control.check
-        span = self.span
-        before = np.zeros(len(self.rewards))
-        if span.warmup > 0:
-            self.simulator.run(engine, 2**62, span.warmup)
-            before = engine.totals()
-        self.simulator.run(engine, 2**62, span.horizon)
-        with self._lock:
-            self.firings += engine.firings
-        return (engine.totals() - before) / (span.horizon - span.warmup)
+    def _details(self, sample: Outcome) -> dict[str, Any]:
+        assert isinstance(sample, Sample)
+        rows, n = sample.each[:, 1:], len(sample.each)
+        leave_one_out = (rows.sum(axis=0) - rows) / (n - 1)
+        functions, values = self.functions.items(), self.intervals
+        return {
+            "observations": {name: [f(row) for row in rows] for name, f in functions},
+            "pseudo_values": {
+                name: [n * values[name].value - (n - 1) * f(x) for x in leave_one_out]
+                for name, f in functions
+            },
+            "unsampled": {
+                name: self.checker.improbable.moments(name, x.value) for name, x in values.items()
+            },
+            "firings": self.control.firings,
+            "interrupted": self.control.interrupted,
+        }
 
 
-def run_replications(
-    runs: Sequence[PairedRuns], count: int, *, offsets: Sequence[int] | None = None
-) -> int:
-    """Run up to ``count`` replications of every model, and return how many all have completed."""
-    begins = offsets or [0] * len(runs)
-    simulator = runs[0].simulator
-
-    def replicate(k: int) -> None:
-        for r, begin in zip(runs, begins, strict=True):
-            r.row(begin + k)
-
-    done = 0
-    try:
-        while done < count:
-            group = range(done, min(count, done + GROUP_SIZE))
-            simulator.each(replicate, group)
-            done = group.stop
-    except SimulationStoppedError:
-        pass
-    except KeyboardInterrupt:
-        simulator.control.interrupt()
-    return next(
-        (
-            k
-            for k in range(done, count)
-            if not all(r.has(b + k) for r, b in zip(runs, begins, strict=True))
-        ),
-        count,
-    )
-
-
-def find_measure(model: Model, name: str) -> Measure:
-    """Return the named measure; raise AnalysisError unless it is a time average."""
-    measure = next((m for m in model.measures if m.name == name), None)
-    if measure is None:
-        names = ", ".join(m.name for m in model.measures) or "none"
-        raise make_error(
-            AnalysisError, "E0201", f"{model.name} has no measure {name}", help=f"it has {names}"
-        )
-    if any(sort != LONG_RUN for sort in measure_kinds(measure.body)):
-        message = (
-            f"measure {name} is not a time average; differences are estimated only for time "
-            "averages"
-        )
-        raise make_error(AnalysisError, "E0624", message, span=measure.span)
-    return measure
-
-
-def check_span(
-    horizon: float,
-    warmup: float,
-    replications: int,
-    confidence: float,
-    seed: int,
-    max_seconds: float = math.inf,
-) -> None:
-    """Raise AnalysisError E0705 for invalid options of paired replications."""
-    real = {
-        "horizon": horizon,
-        "warmup": warmup,
-        "confidence": confidence,
-        "max_seconds": max_seconds,
-    }
-    check_types(whole={"seed": seed, "replications": replications}, real=real)
-    check_options(
-        SimulationOptions(
-            seed=seed,
-            precision=None,
-            confidence=confidence,
-            replications=replications,
-            horizon=horizon,
-            warmup=warmup,
-        )
-    )
+def check_time_averages(model: Model) -> None:
+    """Raise AnalysisError E0624 unless all measures are time averages."""
+    for m in model.measures:
+        if any(kind != LONG_RUN for kind in measure_kinds(m.body)):
+            message = (
+                f"measure {m.name} is not a time average; differences are estimated only for time "
+                "averages"
+            )
+            raise make_error(AnalysisError, "E0624", message, span=m.span)

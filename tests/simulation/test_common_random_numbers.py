@@ -11,17 +11,13 @@ import spn
 from spn.core.compiled import compile_net
 from spn.core.distributions.random import Random
 from spn.core.model import Model
+from spn.experiments.paired import PairedSimulation
 from spn.simulation.common_random_numbers import (
-    Key,
-    PairedRuns,
-    TimeWindow,
+    SynchronisedSimulator,
     choice_words,
-    run_replications,
     synchronised_trajectory,
     uniform_source,
 )
-from spn.simulation.control import Control
-from spn.simulation.engines.protocol import Floats
 from spn.simulation.engines.reference import Trajectory
 from spn.simulation.estimators.base import collect_rewards
 
@@ -44,20 +40,14 @@ measure used = utilisation(line)
 """
 
 
-def runs(model: Model, seed: int, horizon: float = 60.0) -> PairedRuns:
-    span = TimeWindow(horizon=horizon, warmup=5.0, seed=seed)
-    rewards = collect_rewards([m.body for m in model.measures], model)
-    return PairedRuns(
-        model,
-        model.measures,
-        rewards,
-        span,
-        Control(n_jobs=1, max_seconds=600, max_firings=math.inf),
-    )
+def observe(model: Model, seed: int, horizon: float, **options) -> dict[str, list[float]]:
+    solver = PairedSimulation(seed=seed, horizon=horizon, warmup=5.0, **options)
+    return solver.solve(model).details["observations"]
 
 
 def test_kernel_matches_inversion_in_the_reference_engine(monkeypatch: pytest.MonkeyPatch) -> None:
-    compiled, key = runs(spn.parse(MANY), 1).simulator.compiled, (1, 2)
+    model, key = spn.parse(MANY), (1, 2)
+    compiled = compile_net(model.net, collect_rewards([m.body for m in model.measures], model))
     slow = Trajectory(compiled, compiled.rewards, np.random.default_rng(0))
     slow.random, sources = Random(choice_words(key, "")), {}
     for t, name in enumerate(t.name for t in compiled.net.transitions):
@@ -101,26 +91,51 @@ def test_models_with_equal_names_get_equal_works() -> None:
         )
         for m in (1, 2)
     )
-    a, b = runs(fast, 4, horizon=500.0), runs(slow, 4, horizon=1000.0)
+    a, b = observe(fast, 4, 500.0), observe(slow, 4, 1000.0)
     # the same works, but for the warm-up
-    assert a.row(0)[0] * 495 == pytest.approx(b.row(0)[0] * 995, abs=8)
+    assert a["r"][0] * 495 == pytest.approx(b["r"][0] * 995, abs=8)
 
 
-def test_threads_make_the_same_runs_and_limits_end_them(monkeypatch: pytest.MonkeyPatch) -> None:
-    """40 replications by two threads and by one are equal; an interruption in the midst keeps those
-    before it.
-    """
+def test_replications_do_not_depend_on_threads_or_stages() -> None:
     model = spn.parse(MANY)
-    one, two = runs(model, 5, horizon=20.0), runs(model, 5, horizon=20.0)
-    two.simulator.control.n_jobs = 2
-    assert run_replications([one], 40) == run_replications([two], 40) == 40
-    assert one.rows(40).tolist() == two.rows(40).tolist()
-    broken, _simulate = runs(model, 5, horizon=20.0), PairedRuns._simulate
+    together = observe(model, 5, 20.0, replications=40)
+    assert observe(model, 5, 20.0, replications=40, n_jobs=2) == together
+    assert observe(model, 5, 20.0, replications=10, first=30)["n"] == together["n"][30:]
 
-    def interrupted(self: PairedRuns, key: Key) -> Floats:
-        if key[1] == 7:
+
+def test_interruption_keeps_the_earlier_replications(monkeypatch: pytest.MonkeyPatch) -> None:
+    trajectory = SynchronisedSimulator.trajectory
+
+    def interrupt(self: SynchronisedSimulator, stream: int):
+        if stream == 7:
             raise KeyboardInterrupt
-        return _simulate(self, key)
+        return trajectory(self, stream)
 
-    monkeypatch.setattr(PairedRuns, "_simulate", interrupted)
-    assert 1 <= run_replications([broken], 40) <= 7 and broken.simulator.control.interrupted
+    monkeypatch.setattr(SynchronisedSimulator, "trajectory", interrupt)
+    result = PairedSimulation(horizon=20.0).solve(spn.parse(MANY))
+    assert result.interrupted and not result.converged
+    assert len(result.details["observations"]["n"]) == 7
+
+
+RARE = """param stall : time = 1 s  param lifetime : time = 1 d  place w = 1, stalled
+timed work : w -> w ~ lognormal(mean = 1 s, cv = 0.1) memory resume
+timed fail : w -> stalled ~ exp(mean = lifetime)  timed repair : stalled -> w ~ det(stall)
+measure x = throughput(work)"""
+
+
+@pytest.mark.parametrize("days", [1, 10, 1000])
+def test_difference_allows_for_failures_that_no_replication_contains(days: int) -> None:
+    """A failure in 200 s loses 75 s or 1 s of work on average, depending on the stall."""
+    model = spn.parse(RARE, lifetime=f"{days} d")
+    table = spn.compare(model, {"stall": [100, 1]}, horizon=200, difference=True, seed=1, n_jobs=1)
+    difference, expected = table.rows[1].measures["difference"], 74 / (days * 86400)
+    assert difference.low <= expected <= difference.high < 10 * expected
+    assert table.converged == (days > 1)
+
+
+@pytest.mark.parametrize("days", [1, 10])
+def test_tie_in_the_first_stage_does_not_select_the_worse_alternative(days: int) -> None:
+    model = spn.parse(RARE, lifetime=f"{days} d")
+    options = {"best": "max", "indifference": 2e-4 / days, "max_seconds": 2, "n_jobs": 1}
+    table = spn.compare(model, {"stall": [100, 1]}, horizon=200, seed=1, **options)
+    assert table.details["best"] is None and not table.converged

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 
+import numpy as np
 import pytest
 
 import spn
@@ -217,3 +218,31 @@ def test_quantile_in_the_far_lower_tail() -> None:
     queue = """units none  place q capacity 100  measure x = quantile(1e-14, #q)
         timed arrive : -> q ~ exp(rate = 2)  timed serve : q -> ~ exp(rate = 1)"""
     assert spn.solve(spn.parse(queue))["x"] == 54
+
+
+@pytest.mark.parametrize(("n", "unit"), [(100, "d"), (4096, "d"), (4096, "ns"), (20_000, "s")])
+def test_product_form_does_not_depend_on_the_time_scale(n: int, unit: str) -> None:
+    """The machines are independent, so the number that are down is binomial."""
+    text = f"""place up = {n}, down  measure x = P(#down == 0)  measure y = E(#down^2)
+        timed fail : up -> down ~ exp(mean = 100 {unit}) servers inf
+        timed repair : down -> up ~ det(1 {unit}) servers inf"""
+    result, p = spn.solve(spn.parse(text), "product-form"), 1 / 101
+    assert result["x"] == pytest.approx((1 - p) ** n, rel=1e-8, abs=0)
+    assert result["y"] == pytest.approx(n * p * (1 - p) + (n * p) ** 2, rel=1e-8)
+
+
+def test_nan_in_a_solver_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("spn.solvers.product_form.solver.gth", lambda rates: np.zeros(rates.n))
+    text = """units none  place a = 2, b  measure x = P(#a == 0)
+        timed t : a -> b ~ exp(mean = 1)  timed u : b -> a ~ exp(mean = 1)"""
+    with pytest.raises(spn.SpnError, match="E0640"):
+        spn.solve(spn.parse(text), "product-form")
+
+
+@pytest.mark.parametrize(("rate", "capacity"), [(500, 80), (500, 100), (1000, 80), (1000, 128)])
+def test_saturated_buffer(rate: int, capacity: int) -> None:
+    """One slot is free for a mean time of 1 / rate after each service."""
+    text = f"""units none  place q capacity {capacity}  measure x = E(#q)
+        timed arrive : -> q ~ exp(rate = {rate})  timed serve : q -> ~ det(1)"""
+    result = spn.solve(spn.parse(text), "mrp")
+    assert result.converged and result["x"] == pytest.approx(capacity - 1 / rate, rel=1e-10)

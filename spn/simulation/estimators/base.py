@@ -390,14 +390,12 @@ class Estimation:
             isinstance(p, Passage) and p.within is None and p.quantile is None for p in self.rewards
         )
         count = sample.replications
-        improbable = self.checker.find_improbable(counters, count) if self.terminating else {}
+        improbable = self.checker.improbable.find(counters, count) if self.terminating else {}
         problems = self.checker.check_replications(
             counters, duration, count, improbable, open_ended=mean_time
         )
         if not any(p.severity >= Severity.UNSAMPLED for p in problems):
-            problems += self.checker.check_improbable(
-                counters, improbable, self.intervals, self._run_pilot
-            )
+            problems += self.checker.improbable.check(counters, self.intervals, self._run_pilot)
         return problems
 
     def _run_pilot(self, net: Net, count: int, control: Control) -> Pilot | None:

@@ -293,3 +293,20 @@ def test_unfinished_pilot_prevents_convergence(monkeypatch: pytest.MonkeyPatch) 
     result = spn.simulate(parse(STEP + TRIP, 8), seed=1, precision=0.03, n_jobs=1)
     assert not result.converged and "did not finish" in " ".join(result.notes)
     assert math.isfinite(result.measures["x"].error)
+
+
+@pytest.mark.parametrize(
+    ("service", "measure", "expected"),
+    [
+        ("normal(mean = 1e-3, sd = 1e-6)", "P(time from a to s <= 1e-3)", 0.5),
+        ("exp(mean = 1e-7)", "P(time from a to s <= 1e-7)", 1 - math.exp(-1)),
+        ("det(1e-5)", "1e5 * quantile(0.9, time from a to s)", 1),
+    ],
+)
+def test_delays_of_rare_tokens_are_not_rounded(service: str, measure: str, expected: float) -> None:
+    """Tokens are so far apart that the delay is the service time."""
+    text = f"""place q  measure x = {measure}
+        timed a : -> q ~ exp(mean = 1000)  timed s : q -> ~ {service}"""
+    result = spn.simulate(parse(text), seed=1, n_jobs=1, max_firings=3e5)
+    assert result["x"] == pytest.approx(expected, abs=2 * result.measures["x"].error + 1e-9)
+    assert result.measures["x"].error < 0.01

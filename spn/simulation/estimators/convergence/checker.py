@@ -33,8 +33,7 @@ class ConvergenceChecker:
         self._draws = DrawChecks(facts)
         self._regimes = RegimeChecks(facts)
         self.check_replications = self._draws.check_replications
-        improbable = ImprobableChecks(facts)
-        self.find_improbable, self.check_improbable = improbable.find, improbable.check
+        self.improbable = ImprobableChecks(facts)
 
     def check_long_runs(
         self, runs: Sequence[Activity], max_growth: float, estimates: Mapping[str, float]

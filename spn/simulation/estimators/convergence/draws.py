@@ -251,7 +251,7 @@ class DrawChecks:
                 ):
                     message = (
                         f"{transition.name} {verb} only about once in {1 / expected:.3g} "
-                        "replications; run more of them"
+                        f"replications; run more than {MIN_RARE_EVENTS / rate:,.0f}"
                     )
                     severity = (
                         Severity.UNSAMPLED

@@ -38,6 +38,7 @@ class ImprobableChecks:
     def __init__(self, facts: NetFacts) -> None:
         self.facts = facts
         self._effects: dict[int, dict[str, float]] = {}  # by transition and measure
+        self._rates: dict[int, float] = {}
 
     def find(self, counters: Floats, count: int) -> dict[int, float]:
         """Return one of each family of transitions that `count` replications hardly fire, with the
@@ -55,17 +56,29 @@ class ImprobableChecks:
                 ("transition", facts.net.transitions[i].name)
             ):
                 improbable.setdefault(facts.families[i], (i, float(rate)))
-        return dict(islice(improbable.values(), MAX_PILOTED))
+        self._rates = dict(islice(improbable.values(), MAX_PILOTED))
+        return self._rates
+
+    def moments(self, name: str, value: float) -> tuple[float, float]:
+        """Bound the mean and the variance that the improbable firings add to one replication.
+
+        Without a pilot, a firing is assumed to change a measure by its whole `value`.
+        """
+        # Frequent firings overlap in a pilot, which hides part of their effect.
+        effects = [
+            (rate, 2 * self._effects[i][name] if i in self._effects else abs(value))
+            for i, rate in self._rates.items()
+        ]
+        return sum(rate * x for rate, x in effects), sum(rate * x * x for rate, x in effects)
 
     def check(
         self,
         counters: Floats,
-        rates: Mapping[int, float],
         intervals: Mapping[str, Interval],
         run_pilot: PilotRunner,
     ) -> Iterator[Problem]:
-        """Report the transitions whose rate per replication times their effect is significant."""
-        for i, rate in rates.items():
+        """Report the transitions of :meth:`find` whose rate times their effect is significant."""
+        for i, rate in self._rates.items():
             if i not in self._effects:
                 self._effects[i] = self._measure_effects(i, counters, intervals, run_pilot)
             names = [
@@ -78,7 +91,8 @@ class ImprobableChecks:
                 yield Problem(
                     Severity.UNSAMPLED,
                     f"{self.facts.net.transitions[i].name} fires only about once in {1 / rate:.3g} "
-                    f"replications, but then has a large effect on {', '.join(names)}; run more of them",
+                    f"replications, but then has a large effect on {', '.join(names)}; "
+                    f"run more than {MIN_RARE_EVENTS / rate:,.0f}",
                     frozenset(names),
                 )
 
