@@ -23,7 +23,10 @@ from spn.solvers import Solver
 from spn.solvers.methods import AUTO, METHODS
 
 EXACT_STEP, SIMULATED_STEP = Fraction(1, 1024), Fraction(1, 20)  # relative to the parameter
+FINE_OFFSETS = (-2, -1, 1, 2)  # steps at which exact results are computed
+NOT_SMOOTH = "the measure is not smooth in the parameter"
 NOISE = 1e-11  # relative rounding error of an exact value
+REFINEMENT = 64  # factor by which the step shrinks where a measure is strongly curved
 KINK = 1e-2  # relative disagreement of two formulas from which there is no derivative
 
 # Weights by number of steps, best first. The spread of those that apply estimates the error.
@@ -99,7 +102,9 @@ def sensitivity(
         ranked: dict[str, list[Row]] = {}
         for exact in (True, False):  # They need different steps.
             if names := [n for n, e in base.measures.items() if (e.kind == "exact") == exact]:
-                factors = list(_factors(replace(origin, measures=names), exact=exact))
+                selected = replace(origin, measures=names)
+                steps = (EXACT_STEP, FINE_OFFSETS) if exact else (SIMULATED_STEP, (-1, 1))
+                factors = list(_factors(selected, *steps))
                 methods = {base.measures[name].method for name in names}
                 solver, own = method, context
                 if exact and method == AUTO and len(methods) == 1 and methods <= METHODS.keys():
@@ -108,6 +113,17 @@ def sensitivity(
                     accepted = context.options.keys() & METHODS[solver].option_names()
                     own = replace(context, options={n: context.options[n] for n in accepted})
                 neighbours = _solve_neighbours(factors, solver, own)
+                # Only a kink remains at a smaller step.
+                rough = [
+                    k
+                    for k, (f, near) in enumerate(zip(factors, neighbours, strict=True))
+                    if any(_is_rough(_differentiate(base, near, f, name)) for name in names)
+                ]
+                if rough:
+                    fine = list(_factors(selected, EXACT_STEP / REFINEMENT, FINE_OFFSETS))
+                    nearer = _solve_neighbours([fine[k] for k in rough], solver, own)
+                    for k, near in zip(rough, nearer, strict=True):
+                        factors[k], neighbours[k] = fine[k], near
                 for name in names:
                     rows = [
                         _differentiate(base, near, f, name)
@@ -157,9 +173,8 @@ def _solve_neighbours(
     return [{k: next(rows) for k in factor.points} for factor in factors]
 
 
-def _factors(origin: Point, *, exact: bool) -> Iterator[_Factor]:
+def _factors(origin: Point, relative: Fraction, offsets: Sequence[int]) -> Iterator[_Factor]:
     model = origin.load()
-    relative, offsets = (EXACT_STEP, [-2, -1, 1, 2]) if exact else (SIMULATED_STEP, [-1, 1])
     for p in model.parameters if model.variant else ():
         kind, step, steps = "derivative", p.value * relative, offsets
         if p.kind in ("count", "bool"):
@@ -214,8 +229,8 @@ def _differentiate(
         noise = (derivative.error or 0.0) + NOISE * abs(base[measure] / step)
         spread = max(abs(e.value - derivative.value) for e in estimates[:3])
         value = 0.0 if abs(derivative.value) <= noise else derivative.value
-        if spread > noise + KINK * max(abs(value), abs(base[measure] / step) * EXACT_STEP):
-            value, notes = math.nan, (*notes, "the measure is not smooth in the parameter")
+        if spread > noise + KINK * max(abs(value), abs(base[measure] / float(factor.value or 1))):
+            value, notes = math.nan, (*notes, NOT_SMOOTH)
         derivative = replace(
             derivative,
             value=value,
@@ -235,6 +250,10 @@ def _differentiate(
         notes=(*notes, derivative.note) if derivative.note else notes,
     )
     return Row(coordinates, result)
+
+
+def _is_rough(row: Row) -> bool:
+    return row.result is not None and NOT_SMOOTH in row.result.notes
 
 
 def _strength(row: Row) -> float:

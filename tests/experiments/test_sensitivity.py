@@ -68,3 +68,13 @@ def test_an_exact_measure_stays_exact_beside_a_simulated_one():
         for name in ("size", "compute", "update")
     )
     assert total == pytest.approx(-1, abs=1e-6)
+
+
+def test_strong_curvature_is_not_mistaken_for_a_kink() -> None:
+    """The throughput is 1 / (1e-5 + (1 - hit) 0.01), whose elasticity is 90."""
+    model = spn.parse("""param hit : probability = 0.99  place a = 1, b, c
+        timed get : a -> b ~ exp(mean = 10 us)  timed load : c -> a ~ exp(mean = 10 ms)
+        immediate ok : b -> a weight hit  immediate miss : b -> c weight 1 - hit
+        measure x = throughput(get)""")
+    table = spn.sensitivity(model, n_jobs=1).select(parameter="hit")
+    assert table["elasticity"][0] == pytest.approx(90, rel=1e-6)

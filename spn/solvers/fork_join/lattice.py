@@ -14,7 +14,7 @@ import math
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from fractions import Fraction
-from functools import cache
+from functools import cache, lru_cache
 from itertools import pairwise
 
 import numpy as np
@@ -30,6 +30,7 @@ ROUNDING = 1e-13
 # CDF error per point of a Fourier transform.
 TRANSFORM = 1e-18
 NODES, WEIGHTS = np.polynomial.legendre.leggauss(4)
+LEVELS = np.concatenate([[0.0], 1 / (1 + np.exp(-np.linspace(-30, 30, 241))), [1.0]])
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -61,12 +62,15 @@ def mean_of_largest_time(parts: Sequence[tuple[Time, int]]) -> tuple[float, floa
         + list(_shifts(largest))
     )
     top, terms = _upper_limit(largest, divisor), _count_terms(largest)
+    typical = max(float(d.quantile(1 - 0.1 / terms)) for d in distributions) or math.inf
     best = math.nan, math.inf
     lattice_mean = cache(lambda step, points: _Lattice(step, points).mean(largest))
     for bits in range(FIRST, LAST + 1):
         step, points = _grid(top, 1 << bits, divisor)
         value, error = _extrapolate([lattice_mean(step * 2**k, points >> k) for k in (3, 2, 1, 0)])
         error += ROUNDING * value + TRANSFORM * points * terms * top
+        if step > typical:  # A heavy tail leaves the body in one cell, whatever the step.
+            error = max(error, value)
         best = min(best, (value, error), key=lambda estimate: estimate[1])
         if error <= TOLERANCE * value:
             break
@@ -256,11 +260,15 @@ def cell_averages(leaf: Leaf, step: float, points: int) -> Floats:
         for v, p in atoms:
             averages += p * np.clip(cell + 1 - (shift + scale * float(v)) / step, 0.0, 1.0)
         return averages
-    first, last = (
-        (shift + scale * float(x)) / step for x in leaf.distribution.quantile(np.array([0.0, 1.0]))
-    )
-    a, b = np.clip(first - cell, 0.0, 1.0), np.clip(last - cell, 0.0, 1.0)
-    at = cell + (a + b) / 2 + (b - a) / 2 * NODES[:, None]
-    return np.asarray(
-        WEIGHTS @ leaf.distribution.cdf((at * step - shift) / scale) * (b - a) / 2 + (1.0 - b)
-    )
+    # Quantiles divide the cells further, since a distribution can be narrower than a cell.
+    inner = np.clip((shift + scale * _quantiles(leaf.distribution)) / step, 0, points)
+    edges = np.unique(np.concatenate([cell, [points], inner]))
+    low, width = edges[:-1], np.diff(edges)
+    at = low + width * (1 + NODES[:, None]) / 2
+    averages = WEIGHTS @ leaf.distribution.cdf((at * step - shift) / scale) / 2
+    return np.asarray(np.bincount(low.astype(np.int64), averages * width, points))
+
+
+@lru_cache(maxsize=64)
+def _quantiles(distribution: Distribution) -> Floats:
+    return distribution.quantile(LEVELS)

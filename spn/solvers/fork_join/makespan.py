@@ -15,6 +15,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
+from spn.core import budget
 from spn.core.distributions.base import Floats
 from spn.core.distributions.order_statistics import integrate
 
@@ -23,6 +24,7 @@ NEGLIGIBLE = 1e-18  # smaller probabilities are dropped
 BATCH_SIZE = 64  # times evaluated together
 FACTORIALS = 16  # Stirling's series is used from here on
 TOLERANCE = 1e-9  # relative error of a mean of known distributions
+LATE = 1e-4  # expected number of arrivals beyond the range of integration
 ROUNDING = 1e-13  # rounding error of a probability
 
 
@@ -43,6 +45,7 @@ class Arrivals:
         order = np.argsort(times, kind="stable")
         probabilities = np.zeros(len(times))
         for first in range(0, len(times), BATCH_SIZE):
+            budget.check()
             batch = order[first : first + BATCH_SIZE]  # Nearby times have similar arrival counts.
             probabilities[batch] = self._through(times[batch])
         return probabilities
@@ -143,12 +146,12 @@ def mean_queueing_delay(arrivals: Arrivals, points: Floats, size: float) -> tupl
             all_arrived *= _evaluate_cdf(distribution, t - alone) ** n
         return np.maximum(0.0, all_arrived - arrivals.through(t))[None, :]
 
-    both = np.unique(
-        [
-            *(points + alone),
-            float(points[0]) + arrivals.needs[0][1],
-            float(points[-1]) + arrivals.needs[0][1],
-        ]
-    )
+    # Waiting needs two late arrivals. Beyond the cut only rounding errors would be integrated, which
+    # add up over a heavy tail.
+    late = np.dot(arrivals.counts, [1 - cdf(points) for cdf in arrivals.distributions])
+    points = points[: np.count_nonzero(late > LATE) + 1]
+    together = arrivals.needs[0][1]
+    both = np.unique([*(points + alone), *(points + together)])
     total, error = integrate(waits, both, TOLERANCE, size)
-    return float(total[0]), float(error[0]) + ROUNDING * size
+    cut = together * late[len(points) - 1] ** 2 + ROUNDING * both[-1]
+    return float(total[0]), float(error[0] + cut)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from dataclasses import replace
 
+import numpy as np
 import pytest
 
 from spn.core.errors import AnalysisError
@@ -164,3 +165,35 @@ def test_unsupported_contention_is_rejected(text, code, message):
     ]
     with pytest.raises(AnalysisError):
         solve(model, method="fork-join")
+
+
+@pytest.mark.parametrize(("alpha", "seconds"), [(1.5, 0.08), (2.2, 0.0008)])
+def test_heavy_tail_before_a_link(alpha: float, seconds: float) -> None:
+    """The round is the maximum of X_(k) + (n - k + 1) c. Five standard errors: false alarm 1e-6."""
+    n, samples = 64, 20_000
+    text = f"""units none  link wire(capacity = 1)  place a = {n}, m, b
+        timed work : a -> m ~ pareto(alpha = {alpha}, scale = 0.1) servers inf
+        timed send : m -> b ~ {seconds} over wire  immediate join : {n}*b -> {n}*a
+        measure x = 1 / throughput(join)"""
+    arrivals = np.sort(0.1 * (1 + np.random.default_rng(1).pareto(alpha, (samples, n))))
+    waits = (arrivals + seconds * np.arange(n, 0, -1)).max(axis=1) - arrivals[:, -1]
+    last = 0.1 * math.gamma(n + 1) * math.gamma(1 - 1 / alpha) / math.gamma(n + 1 - 1 / alpha)
+    result = solve(parse(text), "fork-join")
+    assert result.converged
+    assert result["x"] == pytest.approx(last + waits.mean(), abs=5 * waits.std() / samples**0.5)
+
+
+@pytest.mark.parametrize(
+    ("first", "n", "expected"),
+    [
+        ("uniform(0.1, 0.2)", 1000, 0.1 + 0.1 * 1000 / 1001),
+        ("pareto(alpha = 1.5, scale = 0.1)", 4, 0.6942857),
+    ],
+)
+def test_error_covers_a_negligible_second_step(first: str, n: int, expected: float) -> None:
+    text = f"""units none  place a = {n}, m, b  measure x = 1 / throughput(join)
+        timed work : a -> m ~ {first} servers inf
+        timed log : m -> b ~ exp(mean = 1e-9) servers inf  immediate join : {n}*b -> {n}*a"""
+    result = solve(parse(text), "fork-join")
+    error = 0 if result.converged else result.measures["x"].error
+    assert result["x"] == pytest.approx(expected, abs=error + 1e-7)
