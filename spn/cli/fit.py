@@ -21,6 +21,7 @@ from spn.core.expr.dimensions import TIME
 from spn.core.formatting import count, number, quantity
 from spn.core.table import Align, Column, Table
 from spn.traces.fitting import Bootstrap, Fit, bootstrap, durations, fit_file
+from spn.traces.fitting.select import RANKED_FAMILIES
 from spn.traces.readers.registry import read
 from spn.traces.records import Trace
 from spn.traces.statistics import duration_statistics, statistics_table
@@ -29,7 +30,6 @@ from spn.traces.steps import PHASES, steps
 MAX_OPERATIONS = 25
 MAX_LITERAL = 1200  # characters; a longer distribution is printed as a reference to its file
 FIT_OPTIONS = ("family", "criterion", "method", "zeros", "censored")
-RANKED_FAMILIES = ("auto", "hypoexp", "coxian", "ph", "hyper_erlang", "mix_lognormal")
 
 
 @dataclass(kw_only=True)

@@ -650,6 +650,7 @@ class Files(Resolver, Reader):
         self.bootstrap_seed = bootstrap_seed
         self.base = base
         self.sample_sizes: list[int] = []
+        self.warnings: list[str] = []
         self.maxima: _Maxima = {}
 
     def library(self, file: str, importer: Source) -> Source:
@@ -702,10 +703,15 @@ class Files(Resolver, Reader):
 
     def rows(self, file: str, options: Mapping[str, str]) -> dict[str, tuple[Exact, ...]]:
         from spn.traces import read_rows
+        from spn.traces.fitting.clean import outlier_warnings
 
-        columns = read_rows(self._find(file), options.get("mark"), options.get("unit"))
+        columns = read_rows(
+            self._find(file), options.get("mark"), options.get("unit"), self.warnings.append
+        )
+        totals: Any = sum(columns.values())
+        self.warnings += outlier_warnings(totals / 1e9)
         self.sample_sizes.extend(len(values) for values in columns.values())
-        rows = self._select(file, sum(columns.values()))
+        rows = self._select(file, totals)
         return {
             name: tuple(Fraction(v, 10**9) for v in values[rows].tolist())
             for name, values in columns.items()
@@ -719,11 +725,12 @@ class Files(Resolver, Reader):
     def samples(self, file: str, options: Mapping[str, str]) -> tuple[Exact, ...]:
         from spn.traces import read
         from spn.traces.fitting import durations
+        from spn.traces.fitting.clean import outlier_warnings
 
         reading = {k: v for k, v in options.items() if k in ("column", "unit")}
-        seconds, _ = durations(
-            read(self._find(file), **reading), options.get("name"), options.get("mark")
-        )
+        trace = read(self._find(file), **reading)
+        seconds, _ = durations(trace, options.get("name"), options.get("mark"))
+        self.warnings += [*trace.warnings(), *outlier_warnings(seconds)]
         self.sample_sizes.append(len(seconds))
         return tuple(
             Fraction(round(float(v) * 10**9), 10**9) for v in seconds[self._select(file, seconds)]

@@ -72,6 +72,8 @@ class Fitted:
 class Resolver(Protocol):
     """Loader of data files; takes paths and options as written and raises SpnError."""
 
+    warnings: list[str]  # about the data just read; the caller removes them
+
     def fit(self, file: str, options: Mapping[str, str]) -> Fitted:
         """Fit a distribution to the durations in a file, in seconds."""
 
@@ -734,10 +736,6 @@ class Distributions:
         file, options = file_arguments(node)
         fit = self._read(node, lambda: self.resolver.fit(file, options))
         self.fits.append(fit.description)
-        self.warnings += [
-            Diagnostic(code="W0402", message=w, span=node.span, severity=Severity.WARNING)
-            for w in fit.warnings
-        ]
         return fit.distribution
 
     def _load_empirical(self, node: ast.Call) -> Distribution:
@@ -749,8 +747,14 @@ class Distributions:
 
     def _read(self, node: ast.Call, read: Callable[[], T]) -> T:
         try:
-            return read()
+            data = read()
         except SpnError as e:
             for d in e.diagnostics:
                 self.report.error(d.code, d.message, node.span, help=d.help, notes=d.notes)
             raise EvaluationError from None
+        self.warnings += [
+            Diagnostic(code="W0402", message=w, span=node.span, severity=Severity.WARNING)
+            for w in (data.warnings if isinstance(data, Fitted) else self.resolver.warnings)
+        ]
+        self.resolver.warnings.clear()
+        return data

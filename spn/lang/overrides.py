@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from datetime import timedelta
 from typing import Any
 
 import numpy as np
 
 from spn.core.distributions.base import Distribution
+from spn.core.distributions.factory import to_floats
 from spn.core.errors import Diagnostic, ModelError, closest_match
 from spn.core.expr.nodes import exact
 from spn.core.source import Source
@@ -59,6 +61,8 @@ def apply(file: ast.File, overrides: Mapping[str, Setting]) -> Settings:
                 problems.append(_error(message, 'give a number, or text such as "10 Gbit/s"'))
             elif s.index:
                 statements[i] = replace(s, default=_array_values(s, value))
+            elif isinstance(value, timedelta | np.timedelta64):
+                numbers[s.name.text] = f"{float(to_floats(value))!r} s"
             else:
                 numbers[s.name.text] = value
         except ModelError as error:
@@ -78,7 +82,7 @@ def _array_values(array: ast.Param, value: Given | Sequence[float]) -> ast.Expr:
     if isinstance(value, str):
         return parse_constant(Source(f"<{name}>", value))
     try:
-        numbers = np.asarray(value, dtype=float)
+        numbers = to_floats(value)
     except (TypeError, ValueError):
         message = f"{quoted(name)} must be a list of numbers, got {value!r}"
         raise ModelError(_error(message, 'for units use one string: "[1 ms, 2 ms]"')) from None

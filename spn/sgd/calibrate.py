@@ -66,9 +66,13 @@ class Calibration:
                 f"// {Path(trace.origin.path).name}: {job.mechanism}, workers = {job.workers}, "
                 f"{job.step_time * 1e3:.6g} ms per step"
             )
-            yield from (f"// {' '.join(str(problem).split())}" for problem in trace.problems)
+            yield from (
+                f"// {' '.join(str(problem).split())}"
+                for problem in trace.problems
+                if not any(warning.startswith(problem.what) for warning in job.warnings)
+            )
         yield from (f"// network: {link.source}" for link in self.inputs.links().values())
-        yield from (f"// warning: {warning}" for warning in self.warnings)
+        yield from (f"// warning: {' '.join(warning.split())}" for warning in self.warnings)
         for name, value in self.parameters.items():
             kind, unit, factor, meaning = _PARAMETERS[name]
             digits = f"{value:.0f}" if unit.startswith("B") else f"{value / factor:.7g}"

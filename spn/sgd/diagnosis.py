@@ -29,6 +29,7 @@ INSTANT = {
     "delay": 0,
     "local_delay": 0,
 }
+RESOLUTION = 0.1  # relative difference of two step times that may be partly sampling error
 MIN_GAIN = 0.02
 MAX_CHANGES = 4
 SAMPLED_STEPS = 2000
@@ -83,6 +84,15 @@ def _split_step(
     job, step_time, declared = inputs.job, result["step_time"], parameter_names(mechanism)
     local = step_time * result["efficiency"]
     coordinated = min(step_time, max(local, workers / instant))
+    # The difference of two simulations cannot resolve a transfer that is shorter than their error,
+    # but the network adds at most the time that it takes alone.
+    difference = abs(step_time - workers / instant)
+    if 0 < difference < step_time * RESOLUTION:
+        alone = inputs.with_params({"compute": local * 1e-9, "update": 0})
+        network = np.fmin(difference, workers / solve([configure(alone, mechanism, workers)])[0])
+        coordinated = (
+            max(local, step_time - float(network)) if network < difference else coordinated
+        )
     idle = sum(s.idle for s in job.steps) / sum(s.local for s in job.steps) if job else 0.0
     parts = {"compute": local * (1 - idle)} | ({"host and input": local * idle} if idle else {})
     parts |= {"waiting": coordinated - local, "network": step_time - coordinated}

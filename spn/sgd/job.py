@@ -19,9 +19,10 @@ from spn.sgd.timeline import NS, POINT_TO_POINT, Step, Transfer, measure_steps
 from spn.traces import steps as find_steps
 from spn.traces.classify import GRADIENT
 from spn.traces.fitting import durations
+from spn.traces.fitting.clean import outlier_warnings
 from spn.traces.intervals import union
 from spn.traces.records import OVERLAPPING_MARKS, Collective, Kind, Trace
-from spn.traces.steps import members
+from spn.traces.steps import members, skip_warmup
 
 DEFAULT_BUCKET = 25 * 2**20  # bytes, as in DistributedDataParallel
 MIN_WAIT = 1e-3  # seconds; shorter pauses separate any two operators of a Python program
@@ -161,12 +162,17 @@ def _read_steps(trace: Trace, mark: str | None, warmup: int | None) -> list[Step
             return measure_steps(trace, complete, mark)
         compute, update = complete.step * NS, np.zeros(1)
     else:  # a table of durations
-        name = next((n for n in ("compute", "step") if n in trace.operations), None)
+        name = next(
+            (n for n in ("compute", "step", "step_time", "train") if n in trace.operations), None
+        )
         if name is None and len(trace.operations) > 1:
             find_steps(trace)
-        compute, update = durations(trace, name)[0][warmup:], np.zeros(1)
-        if name == "compute" and "update" in trace.operations:
-            update = durations(trace, "update")[0]
+        compute, label = durations(trace, name)
+        compute, update = compute[warmup:], np.zeros(1)
+        if label in trace.operations:
+            compute = skip_warmup(trace, trace.select(label), warmup) * NS
+        if name == "compute" and trace.select("update").any():
+            update = skip_warmup(trace, trace.select("update"), warmup) * NS
     if not len(compute):
         help = "record at least three steps, and call profiler.step() after each"
         raise make_error(DataError, "E0805", f"{trace.origin.path} has no complete step", help=help)
@@ -216,7 +222,9 @@ def _world_size(trace: Trace, steps: list[Step]) -> int:
 
 
 def _check_recording(trace: Trace, job: Job) -> list[str]:
-    warnings = [f"{p.what}: {p.example}" for p in trace.problems if p.severe]
+    warnings = trace.warnings()
+    if not trace.timed().any():
+        warnings += outlier_warnings(np.array([step.duration for step in job.steps]))
     timed = {*np.unique(trace.part[trace.timed()]).tolist(), *trace.mark_part.tolist()}
     warnings += [
         f"{part.path} is not used: unlike the other files, it has no timestamps"

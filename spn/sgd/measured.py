@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import csv
 import math
 import os
+import re
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -14,9 +14,12 @@ import numpy as np
 from spn.core.distributions.base import Floats
 from spn.core.errors import DataError, SpnError, make_error
 from spn.sgd.configuration import canonical_name
+from spn.traces.files import open_sources
+from spn.traces.readers.csv_rows import numbered_rows
 
 THROUGHPUT_COLUMNS = ("worker_steps_per_s", "steps_per_s", "throughput", "value", "steps")
 TIME_COLUMNS = {"step_time": 1.0, "step_s": 1.0, "step_ms": 1e-3}
+MAX_DISAGREEMENT = 1.05  # between the columns of one run, which may be rounded
 NOISE = 0.03  # assumed standard deviation of a measurement, relative to its value
 CHI_SQUARED = 2.71  # 90 % quantile with one degree of freedom
 PRIOR_WIDTH = 20.0  # in the logarithm: matters only where the data say nothing
@@ -34,6 +37,7 @@ class Run:
     workers: int
     params: tuple[tuple[str, str], ...]
     value: float
+    is_comparable: bool = True  # whether the prediction has the same parameter values
 
 
 def read_runs(
@@ -60,43 +64,66 @@ def read_runs(
     DataError
         If a column is missing, a value is invalid, or no row is usable (E0842).
     """
+    warnings: list[str] = []
     try:
-        lines = Path(path).read_text(encoding="utf-8-sig").splitlines()
-        rows = list(
-            csv.DictReader((x for x in lines if x.strip() and x[0] != "#"), skipinitialspace=True)
-        )
-    except (OSError, UnicodeError, csv.Error) as error:
-        raise _error(path, f"cannot be read: {error}") from None
+        (_, header), *rows = list(
+            numbered_rows(
+                next(open_sources(path)), lambda *texts: warnings.append(": ".join(texts))
+            )
+        ) or [(0, [])]
+    except DataError as error:
+        raise _error(
+            path, f"cannot be read: {error.diagnostics[0].message}", error.diagnostics[0].help
+        ) from None
     names = [*THROUGHPUT_COLUMNS[:-1], *TIME_COLUMNS, THROUGHPUT_COLUMNS[-1]]
-    column = next((name for name in names if rows and name in rows[0]), None)
-    if column is None or "workers" not in rows[0]:
-        raise _error(path, f"must have rows with the columns workers and one of {', '.join(names)}")
+    # Beside another column, `steps` is the length of the run.
+    columns = [n for n in names[:-1] if n in header] or [n for n in names if n in header]
+    if not (rows and columns) or "workers" not in header or len(set(header)) < len(header):
+        raise _error(
+            path, f"must have rows with distinct columns: workers and one of {', '.join(names)}"
+        )
     labels = {canonical_name(Path(m).stem): m for m in mechanisms} | {m: m for m in mechanisms}
     repeats: dict[tuple[str, int, tuple[tuple[str, str], ...]], list[float]] = {}
     skipped = set()
-    for number, row in enumerate(rows, start=1):
+    for line, cells in rows:
+        row = dict(zip(header, cells, strict=False))
         try:
-            workers, value = int(row["workers"]), float(row[column])
-        except (TypeError, ValueError):
-            workers, value = 0, 0.0
-        if workers < 1 or not 0 < value < math.inf or None in row:
+            workers = int(row["workers"])
+            rates = {
+                n: workers / (float(row[n]) * TIME_COLUMNS[n])
+                if n in TIME_COLUMNS
+                else float(row[n])
+                for n in columns
+                if row.get(n)
+            }
+        except (KeyError, ValueError, ZeroDivisionError):
+            workers, rates = 0, {}
+        if workers < 1 or not rates or not all(0 < x < math.inf for x in rates.values()):
             raise _error(
-                path, f"must have positive numbers for workers and {column} in row {number}"
+                path, f"must have positive numbers for workers and {columns[0]} in line {line}"
             )
         name = canonical_name(row.get("mechanism") or mechanisms[0])
         if name not in labels:
             skipped.add(name)
             continue
         params = tuple((n, v) for n, v in row.items() if v and n in parameters and n != "workers")
-        rate = workers / (value * TIME_COLUMNS[column]) if column in TIME_COLUMNS else value
-        repeats.setdefault((labels[name], workers, params), []).append(rate)
+        if max(rates.values()) > MAX_DISAGREEMENT * min(rates.values()):
+            listed = ", ".join(f"{n} gives {x:.4g}" for n, x in rates.items())
+            help = "keep one column; steps per second are summed over all workers"
+            raise _error(path, f"contradicts itself in line {line}: {listed} steps/s", help)
+        repeats.setdefault((labels[name], workers, params), []).append(next(iter(rates.values())))
     if not repeats:
         raise _error(
             path, f"has no run of {', '.join(mechanisms)}, only of {', '.join(sorted(skipped))}"
         )
-    warnings = [f"measured runs of {', '.join(sorted(skipped))} are not used"] if skipped else []
+    warnings += [f"measured runs of {', '.join(sorted(skipped))} are not used"] if skipped else []
+    unused = [n for n in header if n not in (*parameters, *names, "mechanism")]
+    warnings += [
+        f"column {column} of the measured runs is ignored: name it {name} to set that parameter"
+        for column in unused
+        if (name := re.split(r"[\W_]", column.lower())[0]) in parameters and name != "step"
+    ]
     if any(max(rates) > 1.15 * min(rates) for rates in repeats.values()):
-        unused = [n for n in rows[0] if n not in (*parameters, *names, "mechanism")]
         warnings.append(
             "measured runs that differ by over 15 % were averaged as repetitions: name what differs "
             f"in a column such as bucket (ignored columns: {', '.join(unused) or 'none'})"
@@ -104,8 +131,8 @@ def read_runs(
     return [Run(*key, float(np.mean(rates))) for key, rates in repeats.items()], warnings
 
 
-def _error(path: str | os.PathLike[str], problem: str) -> SpnError:
-    return make_error(DataError, "E0842", f"{os.fspath(path)} {problem}")
+def _error(path: str | os.PathLike[str], problem: str, help: str = "") -> SpnError:
+    return make_error(DataError, "E0842", f"{os.fspath(path)} {problem}", help=help)
 
 
 def fit_parameters(

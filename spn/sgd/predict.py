@@ -368,6 +368,12 @@ class _Predictor:
                 f"the model is off by up to {np.abs(np.expm1(misfit)).max():.0%} on the measured "
                 "runs: fit a parameter with -p NAME=fit"
             )
+        runs = [replace(r, is_comparable=self._is_comparable(r)) for r in self.runs]
+        if others := [r for r in runs if not r.is_comparable]:
+            self.warnings.append(
+                f"the table omits {count(len(others), 'measured run')} with other parameter values, "
+                f"such as {', '.join(map(' = '.join, others[0].params))}"
+            )
         error = max(
             abs(replay.error) if replay else 0.0,
             math.sqrt(np.square(misfit).sum() / max(1, len(misfit))),
@@ -407,8 +413,16 @@ class _Predictor:
             job=job,
             replay=replay,
             assumptions=assumptions,
-            runs=tuple(zip(self.runs, predicted, strict=False)),
+            runs=tuple(zip(runs, predicted, strict=False)),
         )
+
+    def _is_comparable(self, run: Run) -> bool:
+        """Return whether a run has the parameter values of the prediction, however written."""
+        cases = (self.inputs, self.inputs.with_params(dict(run.params))) if run.params else ()
+        models = [
+            configure(replace(x, coarse=True), run.mechanism, run.workers).load() for x in cases
+        ]
+        return len({tuple((p.name, float(p.value)) for p in m.parameters) for m in models}) <= 1
 
     def _match_runs(self, table: ResultTable) -> list[float]:
         """Return the predictions for the measured runs, from the table if it has them all."""

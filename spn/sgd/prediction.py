@@ -133,7 +133,7 @@ class Prediction(ResultTable):
     def to_table(self) -> Table:
         """Tabulate the predictions, next to measured values if there are any."""
         measured = {
-            (run.mechanism, run.workers): run.value for run, _ in self.runs if not run.params
+            (run.mechanism, run.workers): run.value for run, _ in self.runs if run.is_comparable
         }
         rows = []
         for row in self.rows:

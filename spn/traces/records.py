@@ -22,6 +22,7 @@ INCOMPLETE = "trace that is not complete"
 OVERLAPPING_MARKS = "trace whose step marks overlap"
 MIXED_CLOCKS = "start years away from the others: of another clock?"
 NEGATIVE_DURATION = "negative duration"
+ZERO_DURATION = "duration of 0"
 
 
 class Kind(IntEnum):
@@ -193,6 +194,15 @@ class Trace(Tabular):
             "format": self.origin.format,
             "operations": self.to_records(),
         }
+
+    def warnings(self) -> list[str]:
+        """Describe the problems that may change a result: in a table or log, all of them."""
+        is_table = {part.format for part in self.parts} <= {"CSV", "Parquet", "training log"}
+        return [
+            f"{p.what}: {p.example}" + (f", and {p.count - 1:,} more" if p.count > 1 else "")
+            for p in self.problems
+            if p.severe or is_table
+        ]
 
     def timed(self) -> Flags:
         """Return a mask of the records with a start time and a positive duration."""

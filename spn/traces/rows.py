@@ -5,7 +5,8 @@ Joint distributions (:mod:`spn.core.distributions.joint`) sample entire rows of 
 
 from __future__ import annotations
 
-from itertools import islice
+import warnings
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import numpy as np
@@ -13,27 +14,34 @@ import numpy as np
 from spn.core.errors import DataError, make_error
 from spn.traces.files import Source, open_sources
 from spn.traces.readers import csv_durations
+from spn.traces.readers.csv_rows import INDEX_COLUMN, Row, is_number, numbered_rows
 from spn.traces.readers.registry import READERS, read
 from spn.traces.records import Ints, Trace
+from spn.traces.statistics import is_running_total
 from spn.traces.steps import PHASES, members, steps
 
-INDEX_COLUMNS = frozenset({"step", "rank", "worker", "node", "iteration"})
+RANK_COLUMNS = ("rank", "worker", "node")
 
 
 def read_rows(
-    path: str | Path, mark: str | None = None, unit: str | None = None
+    path: str | Path,
+    mark: str | None = None,
+    unit: str | None = None,
+    warn: Callable[[str], object] = warnings.warn,
 ) -> dict[str, Ints]:
     """Read the duration of every operation in every recorded step.
 
     Parameters
     ----------
     path : str or Path
-        A CSV file with one line per step and one column per operation (step and rank columns are
+        A CSV file with one line per step and one column per operation (steps, ranks and rates are
         ignored), or any trace accepted by :func:`spn.traces.read`, which :func:`rows` aggregates.
     mark : str, optional
         Operation that starts each step.
     unit : str, optional
         Time unit for column names without one, such as ``forward`` instead of ``forward_ms``.
+    warn : callable, optional
+        Receives a message for each row that is left out and each doubtful column.
 
     Returns
     -------
@@ -46,9 +54,18 @@ def read_rows(
         If a column has no unit (E0806), a cell is not a finite non-negative number (E0807) or there
         are no rows (E0803). See also :func:`spn.traces.read` and :func:`spn.traces.steps`.
     """
-    header = _read_header(path)
-    if header is not None and not csv_durations.has_operation_column(header):
-        return _read_table(next(open_sources(path)), header, unit)
+    source = next(open_sources(path))
+    if csv_durations.recognises(source.head) and not any(
+        r.recognises(source.head) for r in READERS if r.read is not csv_durations.read
+    ):
+        lines = numbered_rows(source, lambda what, example: warn(f"{what}: {example}"))
+        names = next(lines, (0, []))[1]
+        header = csv_durations.parse_header(names)
+        if not any(map(is_number, names)) and not csv_durations.has_operation_column(header):
+            columns = _read_table(source, header, lines, unit)
+            for name in (n for n, v in columns.items() if is_running_total((v / 1e9).tolist())):
+                warn(f"column {name} keeps rising like a running total, but is read as durations")
+            return columns
     return rows(read(path, **({} if unit is None else {"unit": unit})), mark)
 
 
@@ -74,19 +91,19 @@ def rows(trace: Trace, mark: str | None = None) -> dict[str, Ints]:
     return columns | {name: totals[i] for i, name in enumerate(trace.operations) if totals[i].any()}
 
 
-def _read_header(path: str | Path) -> list[csv_durations.Column] | None:
-    """Return the columns of a CSV header, or None for any other file."""
-    source = next(open_sources(path))
-    is_csv = csv_durations.recognises(source.head) and not any(
-        r.recognises(source.head) for r in READERS if r.read is not csv_durations.read
-    )
-    return csv_durations.read_header(source) if is_csv else None
-
-
 def _read_table(
-    source: Source, header: list[csv_durations.Column], unit: str | None
+    source: Source, header: list[csv_durations.Column], body: Iterator[Row], unit: str | None
 ) -> dict[str, Ints]:
-    columns = [c for c in header if c.text.lower() not in INDEX_COLUMNS]
+    columns = [
+        c
+        for c in header
+        if c.text.lower() not in RANK_COLUMNS
+        and not (INDEX_COLUMN.fullmatch(c.text) or csv_durations.RATE.search(c.text))
+    ]
+    if len({c.base for c in columns}) < len(columns):
+        raise make_error(
+            DataError, "E0806", f"the columns of {source.path} must have distinct names"
+        )
     # The unit is meant for the columns without one. If there are none, it must agree.
     mixed = any(c.scale is None for c in columns)
     scales = [
@@ -95,7 +112,6 @@ def _read_table(
         )
         for c in columns
     ]
-    body = islice(csv_durations.numbered_rows(source), 1, None)
     lines = [
         [
             csv_durations.nanoseconds(row, c, s, line, source.path)

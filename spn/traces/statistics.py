@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any
 
+import numpy as np
 from numpy.typing import NDArray
 
 from spn.core.expr.dimensions import TIME
@@ -19,6 +21,15 @@ def duration_statistics(name: str, nanoseconds: NDArray[Any]) -> dict[str, Any]:
     mean = float(nanoseconds.mean()) if n else 0.0
     cv = float(nanoseconds.std()) / mean if mean else 0.0
     return {"name": name, "count": n, "total": n * mean / 1e9, "mean": mean / 1e9, "cv": cv}
+
+
+def is_running_total(values: Sequence[float]) -> bool:
+    """Detect times that rise on nearly every line; a total may start again with each epoch."""
+    changes = np.diff(values)
+    rises, falls = int((changes > 0).sum()), int((changes < 0).sum())
+    # A short rise can be a coincidence, unless the time more than doubles or is a Unix time.
+    is_clear = rises > 0 and (max(values) > 2 * values[0] or 1e9 < values[0] < 2e9)
+    return rises >= 5 * falls + (3 if is_clear else 20)
 
 
 def statistics_table(records: list[dict[str, Any]], heading: str, title: str) -> Table:

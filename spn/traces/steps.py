@@ -405,7 +405,7 @@ def _find_boundaries(trace: Trace, mark: str | None) -> _Boundaries:
     if not trace.timed().any():
         help = (
             "execution graphs have no timestamps: record a profile; a table needs a column of "
-            "starts"
+            "starts, or an operation called step"
         )
         raise make_error(
             DataError,
@@ -537,7 +537,7 @@ def _select_complete(
             truncated.append(int(run[-1]))
             duration = duration[:-1]
         warm += run[
-            : _count_warmup(duration) if warmup is None else min(warmup, len(duration))
+            : count_warmup(duration) if warmup is None else min(warmup, len(duration))
         ].tolist()
     keep[warm + truncated] = False
     problems = []
@@ -567,7 +567,24 @@ def _runs(boundaries: _Boundaries, ranks: Ints) -> list[Ints]:
     return [run for run in np.split(order, new) if len(run)]
 
 
-def _count_warmup(duration: Ints) -> int:
+def skip_warmup(trace: Trace, records: Flags, warmup: int | None = None) -> Ints:
+    """Return the durations of a table's records, without the warm-up of each run.
+
+    A run is one rank of one file, and ends where the step numbers start again. See :func:`steps`
+    for ``warmup``.
+    """
+    at = np.flatnonzero(records)
+    at = at[np.lexsort((trace.rank[at], trace.part[at]))]
+    numbers = np.append(trace.mark_number, -1)[trace.step[at]]
+    restarts = np.diff(numbers) < 0
+    is_new = (np.diff(trace.part[at]) != 0) | (np.diff(trace.rank[at]) != 0)
+    # Rows that are not in the order of their steps do not start new runs.
+    is_new |= restarts & (4 * restarts.sum() < len(at))
+    runs = np.split(trace.duration_ns[at], np.flatnonzero(is_new) + 1)
+    return np.concatenate([run[count_warmup(run) if warmup is None else warmup :] for run in runs])
+
+
+def count_warmup(duration: Ints) -> int:
     """Count initial steps longer than all later steps and than twice their median."""
     for i in range(max(0, len(duration) - 3)):
         rest = duration[i + 1 :]

@@ -43,7 +43,7 @@ def scaling_chart(prediction: Prediction) -> Chart:
     """Chart throughput against workers, with prediction bands and measured points."""
     measured: dict[str, list[tuple[float, float]]] = {}
     for run, _ in prediction.runs:
-        if not run.params:
+        if run.is_comparable:
             measured.setdefault(run.mechanism, []).append((run.workers, run.value))
     (chart,) = table_charts(prediction, "workers", ["steps"], measured)
     title = "Predicted throughput with 90 % intervals"

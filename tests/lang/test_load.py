@@ -214,6 +214,7 @@ class FakeFiles:
 
     def __init__(self) -> None:
         self.calls: list[tuple[str, str, dict[str, str]]] = []
+        self.warnings: list[str] = []
 
     def fit(self, file: str, options: Mapping[str, str]) -> Fitted:
         self.calls.append(("fit", file, dict(options)))

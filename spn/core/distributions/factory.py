@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable
+from datetime import timedelta
 from fractions import Fraction
 from typing import Any
 
 import numpy as np
 
-from spn.core.distributions.base import Distribution
+from spn.core.distributions.base import Distribution, Floats
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.families import FAMILIES
 from spn.core.distributions.family import (
@@ -131,7 +132,32 @@ def _bind_arguments(
     raise ValueError(f"no parametrisation accepts ({', '.join(arguments)})")
 
 
+def to_floats(values: Any) -> Floats:
+    """Convert numbers to an array, and time differences of Python, NumPy or pandas to seconds.
+
+    Raises TypeError or ValueError for anything else, including dates and masked values.
+    """
+    array = np.asarray(values)
+    if array.dtype.kind in "Mc" or np.ma.is_masked(values):
+        raise TypeError("dates, complex numbers and masked values are not supported")
+    if array.dtype.kind == "m":
+        return np.asarray(array / np.timedelta64(1, "s"))
+    if array.dtype.kind == "O":
+        items = [
+            v.total_seconds()
+            if isinstance(v, timedelta)
+            else to_floats(v)
+            if isinstance(v, np.generic)
+            else v
+            for v in array.flat
+        ]
+        array = np.reshape(items, array.shape)
+    return array.astype(float, copy=False)
+
+
 def _argument(value: Any) -> Argument:
+    if isinstance(value, timedelta | np.timedelta64 | np.datetime64 | np.ma.MaskedArray):
+        value = to_floats(value).tolist()
     if isinstance(value, np.generic):
         value = value.item()
     if isinstance(value, bool | int | float | Fraction):

@@ -9,16 +9,18 @@ from dataclasses import dataclass
 import numpy as np
 
 from spn.core.distributions.base import Floats
+from spn.core.distributions.factory import to_floats
 from spn.core.errors import DataError, make_error
 from spn.core.formatting import count
 from spn.traces.fitting.arrays import Flags, Ints
 from spn.traces.fitting.independence import Independence
+from spn.traces.steps import WARMUP_RATIO, count_warmup
 
 SMALL_SAMPLE = 30
 EQUAL = 1e-9  # relative range within which durations count as one constant
 OUTLIER_THRESHOLD = 8.0  # robust standard deviations above the median logarithm
 MAX_OUTLIER_FRACTION = 0.05  # more frequent extreme values are treated as a second mode
-MAX_LISTED_OUTLIERS = 5
+MAX_LISTED_OUTLIERS, MIN_OUTLIER_SAMPLE = 5, 5
 SMALLEST, LARGEST = 1e-100, 1e100  # seconds; moments underflow or overflow outside this range
 ZEROS = ("mass", "drop", "error")
 
@@ -52,8 +54,8 @@ def clean(
         raise make_error(
             DataError, "E0811", f"no treatment of zeros {zeros!r}", help=" or ".join(ZEROS)
         )
-    x = _validate_durations(durations)
-    cut = _validate_censoring(censored, len(x))
+    x = validate_durations(durations)
+    cut = _validate_censoring(censored, durations)
     positive = x > 0
     if not positive.any():
         raise make_error(
@@ -105,15 +107,19 @@ def sample_warnings(
         warnings += (
             [independence.warning()] if independence is not None and independence.doubtful else []
         )
-        warnings += _outliers(x, numbers)
+        warnings += outlier_warnings(x, numbers)
     return warnings
 
 
-def _validate_durations(durations: Sequence[float] | Floats) -> Floats:
+def validate_durations(durations: Sequence[float] | Floats) -> Floats:
+    """Convert durations to seconds, shape (n,), without masked values; or raise DataError."""
     try:
-        x = np.asarray(durations, dtype=float)
+        x = to_floats(durations.data if isinstance(durations, np.ma.MaskedArray) else durations)
     except (TypeError, ValueError):
-        raise make_error(DataError, "E0813", "durations must be numbers, in seconds") from None
+        message = "durations must be numbers, in seconds, or time differences"
+        raise make_error(
+            DataError, "E0813", message, help="for timestamps, use numpy.diff"
+        ) from None
     if x.squeeze().ndim > 1:
         raise make_error(
             DataError,
@@ -121,7 +127,7 @@ def _validate_durations(durations: Sequence[float] | Floats) -> Floats:
             f"durations must be one-dimensional, got shape {x.shape}",
             help="fit each column separately, or pool them with numpy.ravel",
         )
-    x = x.ravel()
+    x = np.ma.array(x, mask=np.ma.getmask(durations)).compressed()
     invalid = ~np.isfinite(x) | (x < 0)
     if invalid.any():
         bad = np.flatnonzero(invalid)
@@ -146,15 +152,17 @@ def _validate_durations(durations: Sequence[float] | Floats) -> Floats:
     return x
 
 
-def _validate_censoring(censored: Sequence[bool] | Flags | None, n: int) -> Flags | None:
+def _validate_censoring(
+    censored: Sequence[bool] | Flags | None, durations: Sequence[float] | Floats
+) -> Flags | None:
     if censored is None:
         return None
-    cut = np.asarray(censored)
+    cut, n = np.asarray(censored), np.size(durations)
     if cut.shape != (n,) or not np.isin(cut, (0, 1)).all():
         raise make_error(
             DataError, "E0813", f"censored must hold true or false for each of the {n} durations"
         )
-    cut = cut.astype(bool)
+    cut = np.ma.array(cut, dtype=bool, mask=np.ma.getmask(durations)).compressed()
     return cut if cut.any() else None
 
 
@@ -169,16 +177,17 @@ def _zero_warnings(zeros: int, n: int, treatment: str) -> tuple[str, ...]:
     )
 
 
-def _outliers(x: Floats, numbers: Ints) -> list[str]:
+def outlier_warnings(x: Floats, numbers: Ints | None = None) -> list[str]:
+    """Warn about a few extremely long durations. ``numbers`` are their positions in the input."""
+    numbers, x = (np.flatnonzero(x > 0) + 1 if numbers is None else numbers), x[x > 0]
+    if len(x) < MIN_OUTLIER_SAMPLE:
+        return []
     log = np.log(x)
     centre = float(np.median(log))
     width = 1.4826 * float(np.median(np.abs(log - centre)))
-    out = (
-        np.flatnonzero(log - centre > OUTLIER_THRESHOLD * width)
-        if width > 0
-        else np.array([], dtype=int)
-    )
-    if not 0 < len(out) <= MAX_OUTLIER_FRACTION * len(x):
+    # If most values are equal, as with a coarse clock, only a multiple of them is an outlier.
+    out = np.flatnonzero(log - centre > (OUTLIER_THRESHOLD * width or math.log(WARMUP_RATIO) * 2))
+    if not 0 < len(out) <= max(MAX_OUTLIER_FRACTION * len(x), count_warmup(x), 1):
         return []
     first = ", the first of all among them: a warm-up?" if out[0] == 0 else ""
     largest = out[np.argsort(-x[out], kind="stable")][:MAX_LISTED_OUTLIERS]

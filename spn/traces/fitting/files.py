@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import lru_cache
 from pathlib import Path
 
@@ -17,7 +17,7 @@ from spn.traces.fitting.result import Fit
 from spn.traces.fitting.select import fit
 from spn.traces.readers.csv_durations import flags
 from spn.traces.readers.registry import read
-from spn.traces.records import Trace
+from spn.traces.records import ZERO_DURATION, Trace
 from spn.traces.steps import PHASES, steps, unknown_operation
 
 # Seconds. A phase accumulates the nanosecond rounding of several records.
@@ -147,7 +147,7 @@ def _fit_cached(
         else _read_censoring(path, label, request.censored, values, dict(options))
     )
     zeros = np.zeros(trace.zeros.get(label, 0))  # readers only count zero durations
-    return fit(
+    fitted = fit(
         np.append(values, zeros),
         request.family,
         request.criterion,
@@ -160,6 +160,8 @@ def _fit_cached(
         resolution=RESOLUTION,
         source=f"{label} in {path.name}",
     )
+    problems = (w for w in trace.warnings() if not w.startswith(ZERO_DURATION))
+    return replace(fitted, warnings=(*problems, *fitted.warnings))
 
 
 def _read_censoring(

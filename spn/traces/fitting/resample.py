@@ -10,6 +10,7 @@ import numpy as np
 
 from spn.core.distributions.base import Distribution, Floats
 from spn.core.errors import DataError, make_error
+from spn.traces.fitting.clean import validate_durations
 from spn.traces.fitting.families import ESTIMATED
 from spn.traces.fitting.goodness_of_fit import grid_of, spread_ties
 from spn.traces.fitting.independence import in_blocks, independence, length_of_blocks
@@ -109,7 +110,7 @@ def bootstrap(
     ----------
     Politis and Romano (1992); Politis and White, Econometric Reviews 23 (2004) 53.
     """
-    x = np.asarray(durations, dtype=float).ravel()
+    x = validate_durations(durations)
     if fitted.censored:
         raise make_error(
             DataError,

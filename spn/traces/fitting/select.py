@@ -56,6 +56,7 @@ ALIASES = {
     "smoothed": "smooth",
 }
 CRITERIA = ("aicc", "bic")
+RANKED_FAMILIES = ("auto", "hypoexp", "coxian", "ph", "hyper_erlang", "mix_lognormal")
 METHODS = ("likelihood", "moments")
 LEAST = 5  # minimum sample size for automatic selection
 MAX_KS, SIGNIFICANCE = 0.2, 0.01  # thresholds for falling back to the empirical distribution
@@ -127,14 +128,16 @@ def fit(  # noqa: PLR0913
     Parameters
     ----------
     durations : array_like, shape (n,)
-        Non-negative durations in seconds, in recorded order.
+        Non-negative durations in recorded order, as seconds or as time differences of Python,
+        NumPy or pandas. Masked values are left out.
     family : str, optional
         "auto"; exp, erlang, gamma, lognormal, weibull, normal, uniform, triangular, beta, pareto;
         hyperexp (two branches), hypoexp, coxian (up to five phases), ph (coxian in matrix form),
         hyper_erlang, mix_lognormal; shifted_exp, shifted_gamma, shifted_lognormal, shifted_weibull;
         det (the mean), empirical, or smooth (piecewise uniform with the sample mean and variance).
     criterion : {"aicc", "bic"}, optional
-        Information criterion for selecting the family and order.
+        Information criterion for selecting the family and order. With a family of fixed order,
+        "bic" is an error.
     method : {"likelihood", "moments"}, optional
         Estimation method. "moments" requires an explicit family.
     zeros : {"mass", "drop", "error"}, optional
@@ -200,6 +203,10 @@ def fit(  # noqa: PLR0913
         resolution=resolution,
         source=source,
     )
+    if criterion != CRITERIA[0] and options.kind not in RANKED_FAMILIES:
+        message = f"criterion has no effect with the family {family}"
+        help = f"it applies to {', '.join(RANKED_FAMILIES)}"
+        raise make_error(DataError, "E0811", message, help=help)
     sample = clean(durations, censored, zeros)
     dependence_test = independence(sample.x) if sample.cut is None else None
     warnings = [

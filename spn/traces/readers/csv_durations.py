@@ -3,46 +3,86 @@
 Column names carry the unit: ``duration_us``, ``step [ms]``, ``seconds``. The duration is the time
 column that is not a timestamp, or the difference of an end and a start column. Optional columns
 give the operation (op, operation, name, event), rank (rank, worker), step and bytes. The options
-``column`` and ``unit`` resolve ambiguous headers.
+``column`` and ``unit`` resolve ambiguous headers. The first rows show whether the table is a
+histogram, has running totals or mixes different things.
 """
 
 from __future__ import annotations
 
-import csv
 import math
 import re
 from array import array
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from decimal import Decimal, InvalidOperation
 from itertools import chain, islice
+from operator import eq
 
 import numpy as np
+from numpy.typing import NDArray
 
 from spn.core.errors import DataError, SpnError, closest_match, make_error
 from spn.traces.classify import by_name, collective
 from spn.traces.files import UTF16, Source
-from spn.traces.records import NO_TIME, Collective, Ints, Kind, Layer, Origin, Trace
+from spn.traces.readers.csv_rows import (
+    INDEX_COLUMN,
+    METRIC_COLUMNS,
+    OPERATION_COLUMNS,
+    SAMPLE_ROWS,
+    STEP_COLUMN,
+    Report,
+    Row,
+    detect_delimiter,
+    is_number,
+    numbered_rows,
+)
+from spn.traces.records import NO_TIME, ZERO_DURATION, Collective, Ints, Kind, Layer, Origin, Trace
+from spn.traces.statistics import is_running_total
 from spn.traces.table import BLOCK, Marks, Table, finish
 
 UNITS = {
     "ns": 1, "nanoseconds": 1, "us": 10**3, "µs": 10**3, "μs": 10**3, "microseconds": 10**3, "ms": 10**6, "milliseconds": 10**6, "s": 10**9,
     "sec": 10**9, "secs": 10**9, "second": 10**9, "seconds": 10**9, "min": 60 * 10**9, "minutes": 60 * 10**9, "h": 3600 * 10**9,
-    "hours": 3600 * 10**9,
+    "hours": 3600 * 10**9, "usec": 10**3, "msec": 10**6, "millis": 10**6,
 }  # fmt: skip
 _UNIT = re.compile(
     r"^(?:(?P<base>.*?)(?:[\s_.-]+|\s*(?=[\[(]))|)[\[(]?(?P<unit>[a-zµμ]+)[\])]?$", re.IGNORECASE
 )
-_START = re.compile(r"^(start|begin|from|ts|start_?ts|timestamp|start_?time|time)$", re.IGNORECASE)
-_END = re.compile(r"^(end|stop|finish|until)$", re.IGNORECASE)
-_OPERATION = ("op", "operation", "name", "event", "optype", "comm_type")
-_RANK = ("rank", "worker", "node")
+_PER_STEP = re.compile(r"(?i)(?:/|[ _]per[ _])(?:step|it|iter|iteration|batch)(?=[\])]?$)")
+_TIME_WORD = r"(?:time|dur|latency|elapsed)"
+RATE = re.compile(
+    r"(?i)(?:/ ?|(?:\b|_)per[ _.-]?)(?:[mu]?s|secs?|seconds?|min|minute|h|hour)(?![a-z])|"
+    rf"^(?!.*{_TIME_WORD})(?:.*[\W_])?(?:throughput|goodput|bandwidth|[ft]ps|(?:rate|speed|"
+    r"samples|examples|images|imgs?|tok(?:ens)?|words|frames|items|steps|its?|iters|iterations|"
+    r"batches|updates|req(?:uests)?|ops|[gt]?flops?|[kmgt]?(?:i?b|bits?|bytes))[ _.-]s(?:ec)?)$"
+)
+# Unless it is in brackets, "min" may be a minimum and "h" a height.
+_DOUBTFUL_UNIT = re.compile(rf"(?i)^(?!start|end)(?:(?:.*[\s_.-])?min|(?!.*{_TIME_WORD}).*h)$")
+_START = re.compile(r"(?i)^((start|begin)([ _]?(ts|time))?|from|ts|timestamp|time)$")
+_END = re.compile(r"(?i)^((end|stop|finish)([ _]?(ts|time))?|until)$")
+_CLOCK = re.compile(
+    r"(?i)elapsed|cum|since|stamp|wall|clock|total|relative|(run|up)_?time|start|\bend|_end|"
+    r"^(t|ts|(train(ing)?[ _])?time|s|seconds)$"
+)
+_WHOLE_STEP = re.compile(r"(?i)((step|iter(ation)?|batch|total)[ _]?)?(time|dur(ation)?|latency|)")
+_STATISTIC = re.compile(
+    r"(?i)(?<![a-z])(mean|avg|average|med|median|std|stddev|min|max|p\d\d|ema|smoothed)(?![a-z])"
+)
+_WEIGHT = re.compile(
+    r"(?i)(# of |num[ _]|n_?)?(counts?|calls|instances|occurrences|freq(uency)?|weight|"
+    r"prob(ability)?)|n"
+)
+_MISSING = frozenset({"", "NA", "N/A", "#N/A", "[N/A]", "null", "NULL", "None"})
+_RANK = ("rank", "global_rank", "worker", "worker_id", "node", "local_rank", "gpu_id")
 _GROUP = ("group_size", "comm_group_size")
-_BARE = ("duration", "dur", "time", "latency", "elapsed", "elapsed_time")
+_BARE = ("duration", "dur", "time", "latency", "elapsed", "elapsed_time", "step_time")
 # Limits for error messages, since prose may be mistaken for a header.
 _MAX_SHOWN_LENGTH, _MAX_SHOWN_COLUMNS = 40, 20
 # Format detection: lines inspected, and maximum characters and words per column name.
 _SNIFF_LINES, _LONGEST_NAME, _WORDS = 32, 60, 4
+MAX_HISTOGRAM_SIZE = 10**6  # durations
+# Groups of rows count as different if they have this size and their quartiles are this far apart.
+_MIN_GROUP, _GROUP_RATIO = 8, 1.25
 MAX_TIME_NS = 2.0**62  # nanoseconds
 MAX_PRECISE_NS = 2.0**45  # smaller doubles resolve 0.01 ns
 
@@ -79,27 +119,27 @@ def recognises(head: bytes) -> bool:
     lines = [
         line
         for line in text.splitlines()[:_SNIFF_LINES]
-        if line.strip() and not line.lstrip().startswith("#")
+        if line.strip() and not line.lstrip().startswith(("#", "sep="))
     ]
     if not lines:
         return True  # only comments: read() reports this
     if lines[0].lstrip()[:1] in tuple("{[<") or not lines[0].replace("\t", " ").isprintable():
         return False
-    delimiter = _delimiter(lines[0])
+    delimiter = detect_delimiter(lines[0])
     first, *rest = ([cell.strip().strip('"') for cell in line.split(delimiter)] for line in lines)
-    if any(map(_is_number, first)):
-        return 2 * sum(map(_is_number, first)) >= len(first)
+    if any(map(is_number, first)):
+        return 2 * sum(map(is_number, first)) >= len(first)
     if not all(len(name) <= _LONGEST_NAME and len(name.split()) <= _WORDS for name in first):
         return False  # prose
     return any(map(_is_known_column, first)) or any(
-        len(row) == len(first) and any(map(_is_number, row)) for row in rest
+        len(row) == len(first) and any(map(is_number, row)) for row in rest
     )
 
 
 def _is_known_column(name: str) -> bool:
     """Check whether the reader assigns a role to this column name."""
     column = _column(0, name)
-    column_names = (*_OPERATION, *_RANK, *_GROUP, *_BARE, "step")
+    column_names = (*OPERATION_COLUMNS, *_RANK, *_GROUP, *_BARE, "step")
     return bool(name) and (
         column.scale is not None
         or column.base.lower().strip("_") in column_names
@@ -107,48 +147,31 @@ def _is_known_column(name: str) -> bool:
     )
 
 
-def _delimiter(line: str) -> str:
-    return max(",;\t", key=line.count)
-
-
 def read(source: Source, options: Mapping[str, str]) -> Trace:
     """Read one record per row.
 
     Raises DataError for ambiguous columns (E0806) and non-numeric cells (E0807).
     """
-    rows = numbered_rows(source)
+    table = Table()
+    header, rows = _open_table(source, options, table.problem)
+    layout, rows = interpret(header, rows, source.path, options, table.problem)
+    return build_trace(table, layout, rows, source.path, "CSV", lambda: source.sha256)
+
+
+def _open_table(
+    source: Source, options: Mapping[str, str], report: Report
+) -> tuple[list[Column], Iterator[Row]]:
+    rows = numbered_rows(source, report)
     first = next(rows, None)
     if first is None:
         raise make_error(DataError, "E0803", f"{source.path} holds nothing but comments")
     header = _header(first[1], source.path, options)
-    body = rows if header is not None else chain([first], rows)
-    bare = Column(text="duration", base="duration", scale=None, index=0)
-    layout = detect_layout([bare] if header is None else header, source.path, options)
-    return build_trace(layout, body, source.path, "CSV", lambda: source.sha256)
-
-
-def numbered_rows(source: Source) -> Iterator[tuple[int, list[str]]]:
-    """Yield line numbers and cells, skipping blank lines and comments."""
-    delimiter = ""
-    for number, line in enumerate(source.lines(), 1):
-        if not line.strip() or line.lstrip().startswith("#"):
-            continue
-        delimiter = delimiter or _delimiter(line)
-        cells = (
-            _split_quoted(line, delimiter, source.path) if '"' in line else line.split(delimiter)
-        )
-        yield number, [cell.strip() for cell in cells]
-
-
-def read_header(source: Source) -> list[Column] | None:
-    """Return the header columns, or None if the first row is numeric or missing."""
-    first = next(numbered_rows(source), None)
-    return None if first is None or any(_is_number(c) for c in first[1]) else parse_header(first[1])
+    return (header, rows) if header else (parse_header(["duration"]), chain([first], rows))
 
 
 def has_operation_column(header: Sequence[Column]) -> bool:
     """Check whether the table has a column of operation names."""
-    return any(c.text.lower() in _OPERATION for c in header)
+    return any(c.text.lower() in OPERATION_COLUMNS for c in header)
 
 
 def scale_of(column: Column, options: Mapping[str, str], path: str) -> int:
@@ -156,6 +179,10 @@ def scale_of(column: Column, options: Mapping[str, str], path: str) -> int:
 
     Raises DataError (E0806) if neither gives a unit, or if they disagree.
     """
+    if RATE.search(column.text):
+        message = f"column {column.text!r} of {path} is a rate, not a duration"
+        help = "add a column such as duration_s, with the work per step divided by the rate"
+        raise make_error(DataError, "E0806", message, help=help)
     scale = _unit(options["unit"], path) if "unit" in options else column.scale
     if column.scale not in (None, scale):
         message = f"the unit {options['unit']} contradicts the column {column.text!r} of {path}"
@@ -184,22 +211,9 @@ def nanoseconds(row: Sequence[str], column: Column, scale: int, line: int, path:
     return round(duration)
 
 
-def _split_quoted(line: str, delimiter: str, path: str) -> list[str]:
-    if line.count('"') % 2:
-        raise make_error(
-            DataError, "E0802", f"{path} has a quoted cell that runs over several lines"
-        )
-    try:
-        return next(csv.reader([line], delimiter=delimiter))
-    except csv.Error as error:
-        raise make_error(
-            DataError, "E0802", f"{path} has a line that is not valid CSV: {error}"
-        ) from None
-
-
 def _header(row: Sequence[str], path: str, options: Mapping[str, str]) -> list[Column] | None:
     """Parse the first row as a header, or return None if it is a single duration."""
-    if not any(_is_number(c) for c in row):
+    if not any(is_number(c) for c in row):
         return parse_header(row)
     if len(row) > 1:
         raise make_error(
@@ -219,16 +233,186 @@ def _header(row: Sequence[str], path: str, options: Mapping[str, str]) -> list[C
 
 
 def _column(index: int, text: str) -> Column:
-    match = _UNIT.match(text)
-    scale = UNITS.get(match["unit"].lower()) if match else None
+    match = _UNIT.match(_PER_STEP.sub("", text))
+    is_time = not (RATE.search(text) or _DOUBTFUL_UNIT.match(text))
+    scale = UNITS.get(match["unit"].lower()) if match and is_time else None
     base = (match["base"] or "").strip() if match and scale else text
     return Column(text=text, base=base or text, scale=scale, index=index)
 
 
-def detect_layout(header: Sequence[Column], path: str, options: Mapping[str, str]) -> Layout:
-    """Identify the duration column, its unit and the optional columns of a table."""
-    duration, minus = _duration(header, path, options)
-    scale = scale_of(duration, options, path)
+def interpret(
+    header: Sequence[Column],
+    rows: Iterator[Row],
+    path: str,
+    options: Mapping[str, str],
+    report: Report,
+) -> tuple[Layout, Iterator[Row]]:
+    """Identify the columns of a table, and convert its rows to one duration each.
+
+    Raises DataError (E0806) if the meaning of the table is unclear.
+    """
+    sample = list(islice(rows, SAMPLE_ROWS))
+    cells = {c: [_cell(row, c) for _, row in sample] for c in header}
+    duration, minus = _duration(cells, path, options)
+    units = next(
+        (c for c in header if c.text.lower() in ("unit", "units") and UNITS.keys() & cells[c]), None
+    )
+    is_stated = units is None or duration.scale is not None or "unit" in options
+    scale = scale_of(duration, options if is_stated else {"unit": "ns"}, path)
+    layout = _find_roles(cells, duration, minus, scale)
+    rows = _convert_cells(chain(sample, rows), layout, units, is_stated, path)
+    if minus:
+        return layout, rows
+    if _STATISTIC.search(duration.base) and options.get("unit") != "min":
+        report("column of statistics, which hides the variation between steps", duration.text)
+    if weights := _find_weights(cells, layout):
+        if len(header) == 2 and all(map(str.isdecimal, cells[weights])):
+            return layout, _expand_histogram(list(rows), weights, path)
+        if "column" not in options:
+            message = f"{path} seems to be a summary, since it has the column {weights.text!r}"
+            help = f"give one duration per row; --column {duration.text!r} counts each row once"
+            raise make_error(DataError, "E0806", message, help=help)
+        report("column of counts or weights, ignored", weights.text)
+    return _check_series(cells, layout, rows, path, report) if units is None else (layout, rows)
+
+
+def _check_series(
+    cells: Mapping[Column, list[str]],
+    layout: Layout,
+    rows: Iterator[Row],
+    path: str,
+    report: Report,
+) -> tuple[Layout, Iterator[Row]]:
+    """Convert a running total, and report other signs that a row is not one duration."""
+    duration, values = layout.duration, _parse_floats(cells[layout.duration])
+    steps = (c for c in cells if STEP_COLUMN.fullmatch(c.text) and c is not duration)
+    step = max(steps, key=lambda c: len(c.text), default=None)  # global_step before step
+    keys = [np.array(cells[c]) for c in (layout.rank, layout.operation) if c]
+    in_first_series = np.all([np.isfinite(values), *(key == key[:1] for key in keys)], axis=0)
+    numbers = _parse_floats(cells[step]) if step else np.arange(len(values))
+    gaps = np.diff(numbers[in_first_series], prepend=math.nan)
+    series = values[in_first_series][gaps != 0].tolist()
+    has_one_operation = not layout.operation or len(set(cells[layout.operation])) == 1
+    # Sorted durations and benchmarks of growing messages rise too, but have no step numbers.
+    if (
+        is_running_total(series)
+        and _CLOCK.search(duration.base)
+        and not layout.bytes
+        and (step or max(series) > 10 * series[0] or series[0] > 1e9)
+    ):
+        if not has_one_operation:
+            message = f"column {duration.text!r} of {path} keeps rising, like a running total"
+            raise make_error(DataError, "E0806", message, help="give each operation's own duration")
+        example = f"{duration.text}; if it holds durations, name it duration"
+        report("time that keeps rising, read as a running total", example)
+        return replace(layout, start=None), _take_differences(rows, layout, step, path)
+    if is_running_total(series) or is_running_total(series[::-1]):
+        example = f"{duration.text}; if it is a running total, name it elapsed and sort it upwards"
+        report("sorted column, read as durations", example)
+    elif has_one_operation:
+        _report_groups(cells, values, duration, report)
+    if len(gaps) > _MIN_GROUP and has_one_operation and not layout.start:
+        if (gap := np.median(gaps[1:])) > 1:
+            example = f"every {gap:g}: a sum must be divided, and a mean has a smaller spread"
+            report("step time logged only every few steps", example)
+        elif 3 * (gaps == 0).sum() > len(gaps):
+            report("several rows per step, not added up", "name them in a column op or rank")
+    return layout, rows
+
+
+def _parse_floats(cells: Sequence[str]) -> NDArray[np.float64]:
+    return np.array([float(cell) if is_number(cell) else math.nan for cell in cells])
+
+
+def _convert_cells(
+    rows: Iterator[Row], layout: Layout, units: Column | None, is_stated: bool, path: str
+) -> Iterator[Row]:
+    """Replace missing durations by NaN, and apply a column of units."""
+    column = layout.duration
+    for line, row in rows:
+        if column.index < len(row) and row[column.index] in _MISSING:
+            row[column.index] = "nan"
+        elif units:
+            scale = _unit(_cell(row, units), f"{path}, line {line}")
+            if scale != layout.scale and (is_stated or layout.minus):
+                message = f"{path}, line {line}: the unit {_cell(row, units)} contradicts that of {column.text!r}"
+                raise make_error(DataError, "E0806", message, help="give the unit only once")
+            value = _nanoseconds(row, column, scale, line, path)
+            row[column.index] = "nan" if value is None else str(value / layout.scale)
+        yield line, row
+
+
+def _find_weights(cells: Mapping[Column, list[str]], layout: Layout) -> Column | None:
+    """Find a column that says how often each row occurred, unless rows are single events."""
+    if layout.start or layout.bytes or any(STEP_COLUMN.fullmatch(c.text) for c in cells):
+        return None
+    return next(
+        (
+            column
+            for column, texts in cells.items()
+            if _WEIGHT.fullmatch(column.text)
+            and set(texts) - {"1"}
+            and not (len(texts) > 2 and (np.diff(_parse_floats(texts)) == 1).all())  # an index
+        ),
+        None,
+    )
+
+
+def _expand_histogram(rows: Sequence[Row], weights: Column, path: str) -> Iterator[Row]:
+    counts = [_parse_integer(_cell(row, weights)) for _, row in rows]
+    if min(counts) < 0 or sum(counts) > MAX_HISTOGRAM_SIZE:
+        message = (
+            f"the counts in {path} must be integers with a sum of at most {MAX_HISTOGRAM_SIZE:,}"
+        )
+        raise make_error(DataError, "E0807", message, help="divide them by a common factor")
+    # The order of the bins must not be mistaken for a trend or a warm-up.
+    order = np.random.default_rng(0).permutation(np.repeat(np.arange(len(rows)), counts))
+    return (rows[i] for i in order.tolist())
+
+
+def _take_differences(
+    rows: Iterator[Row], layout: Layout, step: Column | None, path: str
+) -> Iterator[Row]:
+    """Convert each rank's running total to the time per step. The total may start again."""
+    previous: dict[str, tuple[Decimal, int]] = {}
+    for position, (line, row) in enumerate(rows):
+        clock, rank = _nanoseconds(row, layout.duration, 1, line, path), _cell(row, layout.rank)
+        number = _parse_integer(_cell(row, step)) if step else position
+        # A coarse clock shows the same time for several steps, and a step may have several rows.
+        if clock is None or any(map(eq, (clock, number), previous.get(rank, ()))):
+            continue
+        before, earlier = previous.get(rank, (clock, number))
+        previous[rank] = clock, number
+        if clock > before and number > earlier:
+            gap = number - earlier if step or not layout.rank else 1
+            row[layout.duration.index] = str((clock - before) / gap)
+            yield line, row
+
+
+def _report_groups(
+    cells: Mapping[Column, list[str]], values: NDArray[np.float64], duration: Column, report: Report
+) -> None:
+    """Report a column, such as a batch size, that splits the durations into distinct groups."""
+    for column in (c for c in cells if c.scale is None and c is not duration):
+        labels = np.array(cells[column])[values > 0]
+        quartiles = {
+            str(label): np.quantile(values[values > 0][labels == label], [0.25, 0.5, 0.75])
+            for label, size in zip(*np.unique(labels, return_counts=True), strict=True)
+            if size >= _MIN_GROUP
+        }
+        order = sorted(quartiles, key=lambda label: quartiles[label][1])
+        if order and quartiles[order[-1]][0] > _GROUP_RATIO * quartiles[order[0]][2]:
+            ratio = quartiles[order[-1]][1] / quartiles[order[0]][1]
+            report(
+                "column whose groups differ but are pooled",
+                f"{column.text} {order[-1]} takes {ratio:.3g} times as long as {order[0]}",
+            )
+
+
+def _find_roles(
+    cells: Mapping[Column, list[str]], duration: Column, minus: Column | None, scale: int
+) -> Layout:
+    header = list(cells)
 
     def find_column(*names: str) -> Column | None:
         return next(
@@ -241,11 +425,13 @@ def detect_layout(header: Sequence[Column], path: str, options: Mapping[str, str
         if "bytes" in c.text.lower() or c.text.lower() in ("size", "msg_size", "message_size")
     )
     starts = (
-        c
+        replace(c, scale=c.scale or _epoch_scale(cells[c][0]))
         for c in header
         if c is not duration
         and _START.match(c.base)
         and (c.scale is not None or c.text.lower() != "time")
+        and any(map(is_number, cells[c]))  # not dates
+        and not any(other.text.lower() in METRIC_COLUMNS for other in header)  # not events
     )
     return Layout(
         duration=duration,
@@ -253,7 +439,7 @@ def detect_layout(header: Sequence[Column], path: str, options: Mapping[str, str
         minus=minus,
         start=minus or next(starts, None),
         group=find_column(*_GROUP),
-        operation=find_column(*_OPERATION),
+        operation=find_column(*OPERATION_COLUMNS),
         rank=find_column(*_RANK),
         step=find_column("step"),
         bytes=next(sizes, None),
@@ -261,13 +447,30 @@ def detect_layout(header: Sequence[Column], path: str, options: Mapping[str, str
     )
 
 
+def _epoch_scale(text: str) -> int | None:
+    """Return the nanoseconds per unit of a recent Unix time in s, ms, us or ns, else None."""
+    match = re.fullmatch(r"(1\d{9}(?:\d{3}){0,3})(?:\.\d*)?", text)
+    return 10 ** (19 - len(match[1])) if match else None
+
+
 def _duration(
-    header: Sequence[Column], path: str, options: Mapping[str, str]
+    cells: Mapping[Column, list[str]], path: str, options: Mapping[str, str]
 ) -> tuple[Column, Column | None]:
+    header = list(cells)
     if "column" in options:
         return _find_column(header, options["column"], path), None
     timed = [c for c in header if c.scale is not None]
     spans = [c for c in timed if not _START.match(c.base) and not _END.match(c.base)]
+    # Beside a column such as data_ms, the step may be in `duration`, or in `time_s` if that is no
+    # clock.
+    if len(spans) == 1 and not _WHOLE_STEP.fullmatch(spans[0].base):
+        spans += [
+            c
+            for c in header
+            if _WHOLE_STEP.fullmatch(c.base)
+            and not INDEX_COLUMN.fullmatch(c.text)
+            and 4 * (np.diff(_parse_floats(cells[c])) < 0).sum() > len(cells[c])
+        ]
     if len(spans) == 1:
         return spans[0], None
     starts, ends = (
@@ -279,7 +482,9 @@ def _duration(
     if not spans and len(timed) == 1 and timed[0].base.lower() == "time":
         return timed[0], None
     bare = [c for c in header if c.base.lower().strip("_") in _BARE] or (
-        list(header) if len(header) == 1 else []
+        header
+        if len(header) == 1
+        else [c for c in header if RATE.search(c.text) or re.search("(?i)[^_][ _]min$", c.text)]
     )
     if not timed and len(bare) == 1:
         return bare[0], None
@@ -296,16 +501,16 @@ def _duration(
 
 
 def _find_column(header: Sequence[Column], name: str, path: str) -> Column:
-    for column in header:
-        if name in (column.text, column.base):
-            return column
+    matches = [c for c in header if c.text == name] or [c for c in header if c.base == name]
+    if len(matches) == 1:
+        return matches[0]
     column_names = [c.text for c in header]
     suggestion = closest_match(name, column_names)
     raise make_error(
         DataError,
         "E0806",
-        f"{path} has no column {name!r}",
-        help=f"{f'did you mean {suggestion}? ' if suggestion else ''}columns: "
+        f"{path} has {'more than one' if matches else 'no'} column {name!r}",
+        help=f"{f'did you mean {suggestion}? ' if suggestion and not matches else ''}columns: "
         f"{', '.join(column_names)}",
     )
 
@@ -327,6 +532,7 @@ def parse_header(names: Sequence[str]) -> list[Column]:
 
 
 def build_trace(
+    table: Table,
     layout: Layout,
     rows: Iterable[tuple[int, Sequence[str]]],
     path: str,
@@ -334,7 +540,6 @@ def build_trace(
     digest: Callable[[], str],
 ) -> Trace:
     """Build a trace from (line number, cells) rows."""
-    table = Table()
     ranks_and_steps = array("q")  # rank and step of every record
     thread = table.thread("", "")
     columns = (layout.rank, layout.step, layout.bytes, layout.group)
@@ -347,7 +552,7 @@ def build_trace(
         entry += 1
         start, duration, name = _parse_row(layout, row, line, path)
         if duration is None or not _is_valid(start, duration):
-            _report_invalid(table, duration, name)
+            _report_invalid(table, duration, name, line)
             continue
         rank, step, size, group = (
             -1 if c is None else _parse_integer(_cell(row, c)) for c in columns
@@ -422,20 +627,9 @@ def flags(source: Source, column: str, operation: str, options: Mapping[str, str
 
     Raises DataError for a missing column (E0806) or any other cell value (E0807).
     """
-    rows = numbered_rows(source)
-    header = _header(next(rows, (0, []))[1], source.path, options)
-    if header is None:
-        raise make_error(
-            DataError,
-            "E0806",
-            f"{source.path} has no column {column!r}",
-            help="add a header line that names the columns",
-        )
-    layout, flag_column, values = (
-        detect_layout(header, source.path, options),
-        _find_column(header, column, source.path),
-        [],
-    )
+    header, rows = _open_table(source, options, Table().problem)
+    layout, rows = interpret(header, rows, source.path, options, Table().problem)
+    flag_column, values = _find_column(header, column, source.path), []
     for line, row in rows:
         start, duration, name = _parse_row(layout, row, line, source.path)
         if duration is None or not _is_valid(start, duration) or name != operation:
@@ -471,14 +665,15 @@ def _is_valid(start: Decimal | None, duration: Decimal) -> bool:
     return 0 < duration < MAX_TIME_NS and (start is None or abs(start) < MAX_TIME_NS)
 
 
-def _report_invalid(table: Table, duration: Decimal | None, name: str) -> None:
+def _report_invalid(table: Table, duration: Decimal | None, name: str, line: int) -> None:
+    example = f"{name} in line {line}"
     if duration is None or duration >= MAX_TIME_NS:
-        table.problem("duration that is not finite", name)
+        table.problem("duration that is not finite", example)
     elif duration == 0:
-        table.problem("duration of 0", name)
+        table.problem(ZERO_DURATION, example)
         table.zeros[name] += 1
     else:
-        table.problem("negative duration", name)
+        table.problem("negative duration", example)
 
 
 def with_ranks_and_steps(table: Table, ranks_and_steps: Ints, origin: Origin) -> Trace:
@@ -513,7 +708,7 @@ def _nanoseconds(
     Decimal arithmetic is needed because doubles cannot resolve nanoseconds in Unix timestamps.
     """
     text = _cell(row, column)
-    if not _is_number(text):
+    if not is_number(text):
         raise _bad_cell(text, column, line, path)
     try:
         value = Decimal(text.replace("_", ""))
@@ -523,7 +718,11 @@ def _nanoseconds(
 
 
 def _bad_cell(text: str, column: Column, line: int, path: str) -> SpnError:
-    hint = "decimals are written with a point" if "," in text else "every row needs a number there"
+    hint = (
+        "write numbers with a decimal point and no thousands separator"
+        if "," in text
+        else "every row needs a number there"
+    )
     return make_error(
         DataError,
         "E0807",
@@ -537,15 +736,7 @@ def _cell(row: Sequence[str], column: Column | None) -> str:
 
 
 def _parse_integer(text: str) -> int:
-    if not _is_number(text):
+    if not is_number(text):
         return -1
     value = float(text)
     return int(value) if math.isfinite(value) and 0 <= value < MAX_TIME_NS else -1
-
-
-def _is_number(text: str) -> bool:
-    try:
-        float(text)
-    except ValueError:
-        return False
-    return True

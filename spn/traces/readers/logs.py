@@ -22,6 +22,7 @@ from spn.core.errors import DataError, make_error
 from spn.traces.files import UTF16, Source
 from spn.traces.readers.csv_durations import UNITS
 from spn.traces.records import NO_TIME, Kind, Layer, Origin, Trace
+from spn.traces.statistics import is_running_total
 from spn.traces.table import Marks, Table, finish
 
 TOLERANCE: Final = 0.1  # relative difference above which two timers are reported to disagree
@@ -166,7 +167,7 @@ class _Series:
         cumulative = "total" in first.fields
         if self.format.name == "tf_cnn_benchmarks":  # the rate is the mean since the first step
             values, cumulative = [v * x.step for v, x in zip(values, lines, strict=True)], True
-        elif self.format.name == _GENERIC and "time" in first.fields and _is_running_total(values):
+        elif self.format.name == _GENERIC and "time" in first.fields and is_running_total(values):
             self.problems["time that keeps rising, read as a running total"] = first.text[:80]
             cumulative = True
         self.seconds = self._per_step(values) if cumulative else values
@@ -391,14 +392,6 @@ def _seconds(line: _Line) -> float:
         if key in fields:
             return work / rate if (rate := _number(fields[key])) else math.inf
     return math.nan
-
-
-def _is_running_total(values: Sequence[float]) -> bool:
-    """Detect times that rise on nearly every line; a total may start again with each epoch."""
-    changes = np.diff(values)
-    rises, falls = int((changes > 0).sum()), int((changes < 0).sum())
-    # A short rise can be a coincidence, unless the time more than doubles.
-    return rises >= 5 * falls + (3 if max(values) > 2 * values[0] else 20)
 
 
 def _build_trace(table: Table, series: _Series, origin: Origin) -> Trace:

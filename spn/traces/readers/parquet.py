@@ -7,8 +7,9 @@ from typing import Any
 
 from spn.core.errors import DataError, make_error
 from spn.traces.files import PARQUET, Source, digest_of
-from spn.traces.readers.csv_durations import build_trace, detect_layout, parse_header
+from spn.traces.readers.csv_durations import build_trace, interpret, parse_header
 from spn.traces.records import Trace
+from spn.traces.table import Table
 
 
 def recognises(head: bytes) -> bool:
@@ -38,13 +39,14 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
             else pyarrow.BufferReader(source.all())
         )
         file = pyarrow.parquet.ParquetFile(stream)
-        layout = detect_layout(parse_header(file.schema_arrow.names), source.path, options)
+        table, header = Table(), parse_header(file.schema_arrow.names)
+        layout, rows = interpret(header, _rows(file), source.path, options, table.problem)
         digest = (
             digest_of(source.uncompressed_path).hexdigest()
             if source.uncompressed_path is not None
             else source.sha256
         )
-        return build_trace(layout, _rows(file), source.path, "Parquet", lambda: digest)
+        return build_trace(table, layout, rows, source.path, "Parquet", lambda: digest)
     except (pyarrow.ArrowException, OSError) as error:
         raise make_error(
             DataError,

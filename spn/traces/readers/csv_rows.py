@@ -1,0 +1,140 @@
+"""Splitting of CSV files into rows of data, for all readers of measurements."""
+
+from __future__ import annotations
+
+import csv
+import re
+from collections.abc import Callable, Iterator, Sequence
+from itertools import chain, islice
+
+from spn.core.errors import DataError, make_error
+from spn.traces.files import Source
+
+Row = tuple[int, list[str]]  # line number and cells
+Report = Callable[[str, str], object]  # takes a kind of problem and an example
+
+SAMPLE_ROWS = 1000  # rows from which the meaning of the columns is inferred
+METRIC_COLUMNS = ("tag", "metric", "key")  # of TensorBoard and MLflow
+# In order of preference.
+OPERATION_COLUMNS = (
+    "op",
+    "operation",
+    "name",
+    "event",
+    "optype",
+    "comm_type",
+    "phase",
+    *METRIC_COLUMNS,
+)
+STEP_COLUMN = re.compile(r"(?i)(.*global[ _]|_)?(step|iter(ation)?|batch)([ _](idx|id|num|no))?")
+INDEX_COLUMN = re.compile(rf"{STEP_COLUMN.pattern}|index|id|epoch|unnamed: 0|")
+_SUMMARY = re.compile(
+    r"(?i)((grand |sub)?totals?|sum|overall|mean|average|avg|median|min(imum)?|max(imum)?|"
+    r"st\.?d\.? ?(d?ev)?|count|\d\d%|p\d\d)( time| duration)?:?"
+)
+_COMMA_NUMBER = re.compile(r"(?i)-?(\d+|\d{1,3}(\.\d{3})+)(,\d+)?(e[+-]?\d+)?")
+_THOUSANDS = re.compile(r"-?[1-9]\d{0,2},\d{3}")
+_DOTTED_THOUSANDS = re.compile(r"[1-9]\d{0,2}\.\d{3}")
+
+
+def is_number(text: str) -> bool:
+    """Check whether a cell is a floating-point number."""
+    try:
+        float(text)
+    except ValueError:
+        return False
+    return True
+
+
+def detect_delimiter(line: str) -> str:
+    """Return the most frequent of comma, semicolon and tab."""
+    return max(",;\t", key=line.count)
+
+
+def numbered_rows(source: Source, report: Report) -> Iterator[Row]:
+    """Yield the first row and then the rows of data, with decimal commas replaced by points.
+
+    Blank lines, comments and repeated headers are skipped. Rows of totals and other statistics,
+    and rows that are cut off, are skipped and reported. Raises DataError (E0807) if a row has more cells than the first.
+    """
+    rows = _split_lines(source)
+    sample = list(islice(rows, SAMPLE_ROWS))
+    if not sample:
+        return
+    yield sample[0]
+    header = sample[0][1]
+    # A comma followed by exactly three digits may also separate thousands.
+    comma_columns = {
+        i
+        for _, cells in sample[1:]
+        for i, cell in enumerate(cells)
+        if "," in cell and _COMMA_NUMBER.fullmatch(cell) and not _THOUSANDS.fullmatch(cell)
+    }
+    # Spreadsheets that separate cells by semicolons separate thousands by points.
+    for name, *column in zip(*(cells for _, cells in sample), strict=False):
+        if (
+            f"{header[0]};".encode() in source.head.replace(b'"', b"")
+            and column
+            and all(map(_DOTTED_THOUSANDS.fullmatch, column))
+        ):
+            report("point that may separate thousands, read as decimal", f"{name} {column[0]}")
+    has_names = not any(map(is_number, header))
+    has_labels = has_names and len(header) > 1 and header[0].lower() not in OPERATION_COLUMNS
+    # Among numbered steps, a label in any language marks a summary.
+    is_numbered = (
+        (
+            INDEX_COLUMN.fullmatch(header[0])
+            or "".join(r[0] for _, r in sample[1:4]) in ("012", "123")
+        )
+        and not {name.lower() for name in header} & {*OPERATION_COLUMNS}
+        and 2 * sum(cells[0].isdigit() for _, cells in sample) > len(sample)
+    )
+    width = min((len(cells) for _, cells in sample[1:-1]), default=0)
+    for line, cells in chain(sample[1:], rows):
+        if has_names and cells == header:
+            continue
+        if len(cells) > len(header) and any(cells[len(header) :]):
+            raise make_error(
+                DataError,
+                "E0807",
+                f"{source.path}, line {line}: {len(cells)} cells, but line {sample[0][0]} has "
+                f"{len(header)}",
+                help="write numbers with a decimal point and no thousands separator, and name "
+                "every column",
+            )
+        for i in comma_columns:
+            if i < len(cells) and _COMMA_NUMBER.fullmatch(cells[i]):
+                cells[i] = cells[i].replace(".", "").replace(",", ".")
+        if has_labels and not is_number(cells[0]) and (is_numbered or _SUMMARY.fullmatch(cells[0])):
+            report("summary row, left out", f"line {line}: {', '.join(cells)[:60]}")
+        elif len(cells) < min(width, len(header)):
+            report("incomplete row, left out", f"line {line}")
+        else:
+            yield line, cells
+
+
+def _split_lines(source: Source) -> Iterator[Row]:
+    delimiter = ""
+    for number, raw in enumerate(source.lines(), 1):
+        line = raw.lstrip("\ufeff")  # each of several concatenated files may have this mark
+        if not line.strip() or line.lstrip().startswith(("#", "sep=")):
+            continue
+        delimiter = delimiter or detect_delimiter(line)
+        cells: Sequence[str] = (
+            _split_quoted(line, delimiter, source.path) if '"' in line else line.split(delimiter)
+        )
+        if any(stripped := [cell.strip() for cell in cells]):
+            yield number, stripped
+
+
+def _split_quoted(line: str, delimiter: str, path: str) -> list[str]:
+    if line.count('"') % 2:
+        raise make_error(
+            DataError, "E0802", f"{path} has a quoted cell that runs over several lines"
+        )
+    try:
+        return next(csv.reader([line], delimiter=delimiter, skipinitialspace=True))
+    except csv.Error as error:
+        raise make_error(
+            DataError, "E0802", f"{path} has a line that is not valid CSV: {error}"
+        ) from None

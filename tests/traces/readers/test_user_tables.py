@@ -1,0 +1,245 @@
+"""Tables as spreadsheets, experiment trackers and scripts write them.
+
+Every table encodes the same 40 step times, so the expected values are known by construction.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from datetime import timedelta
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+
+import spn
+from spn.traces import read_rows
+from spn.traces.fitting import bootstrap, durations, fit_file
+
+MS = np.round(np.random.default_rng(1).normal(100, 5, 40), 2)
+S = MS / 1000
+END = np.cumsum(S)
+SECONDS = {"unit": "s"}
+
+
+def rows(header: str, row: Callable[[int], object], n: int = 40) -> str:
+    return "\n".join([header, *(str(row(i)) for i in range(n))]) + "\n"
+
+
+def write(folder: Path, text: str) -> Path:
+    path = folder / "t.csv"
+    path.write_text(text, encoding="utf-8")
+    return path
+
+
+PLAIN = rows("step,duration_ms", lambda i: f"{i},{MS[i]}")
+WARM = rows("step,duration_ms", lambda i: f"{i},{MS[i] if i else 5000}")
+GERMAN = rows("Schritt;Dauer (ms)", lambda i: f"{i};{MS[i]}".replace(".", ","))
+# name: text, options, durations in seconds, part of the only warning
+READABLE: dict[str, tuple[str, dict[str, str], Any, str]] = {
+    "pandas index": (rows(",duration_ms", lambda i: f"{i},{MS[i]}"), {}, S, ""),
+    "trailing comma": (rows("duration_ms", lambda i: f"{MS[i]},"), {}, S, ""),
+    "concatenated": (f"{PLAIN}\ufeff{PLAIN}", {}, [*S, *S], ""),
+    "Excel": (f"sep=;\n{GERMAN}Summe;4000,5\n;\n", {}, S, "line 43: Summe"),
+    "quoted comma": (rows("ms", lambda i: f'"{MS[i]}"'.replace(".", ",")), {}, S, ""),
+    "points and commas": ("step;us\n0;1.057,5\n1;1.200\n2;900\n", {}, [1057.5e-6, 12e-4, 9e-4], ""),
+    "points only": ("step;ms\n0;1.057\n1;1.200\n", {}, [1057e-6, 12e-4], "thousands"),
+    "totals": (f"{PLAIN}Total,4000\nmean,100\n", {}, S, "Total, 4000, and 1 more"),
+    "truncated": (rows("step,ms,loss", lambda i: f"{i},{MS[i]},2") + "40,1", {}, S, "line 42"),
+    "missing": (f"{PLAIN}40,\n41,NA\n", {}, S, "line 42"),
+    "units": ("duration,unit\n2,s\n30,ms\n", {}, [2, 0.03], ""),
+    "per step": (rows("step,s/it", lambda i: f"{i},{S[i]}"), {}, S, ""),
+    "beside others": (rows("ms,tokens_s,img_h", lambda i: f"{MS[i]},9,224"), {}, S, ""),
+    "count as index": (rows("count,ms", lambda i: f"{i},{MS[i]}"), {}, S, ""),
+    "minutes": ("duration_min\n2\n", {"unit": "min"}, [120], ""),
+    "start and end": (
+        rows("start_time_s,end_time_s", lambda i: f"{END[i] - S[i]},{END[i]}"), {}, S, ""
+    ),
+    "nvidia-smi dates": (
+        rows("timestamp, name, time [ms]", lambda i: f"2024/01/01 10:00:{i:02}, A100, {MS[i]}"),
+        {}, S, "",
+    ),
+    "elapsed": (rows("step,elapsed_s", lambda i: f"{i},{END[i]}"), {}, S[1:], "running total"),
+    "elapsed by rank": (
+        rows("rank,step,elapsed_s", lambda i: f"0,{i},{END[i]}\n1,{i},{END[i] + 3}"),
+        {}, np.repeat(S[1:], 2), "running total",
+    ),
+    "coarse clock": (rows("step,elapsed_s", lambda i: f"{i},{i // 8}"), {}, [1 / 8] * 4, "total"),
+    "sorted": (rows("time_ms", lambda i: np.sort(MS)[i]), {}, np.sort(S), "sorted"),
+    "TensorBoard clock": (
+        rows("Wall time,Step,Value", lambda i: f"{1.7e9 + 10 * END[i]},{10 * i},2.3"),
+        {"column": "Wall time", **SECONDS}, S[1:], "running total",
+    ),
+    "TensorBoard value": (
+        rows("Wall time,Step,Value", lambda i: f"{1.7e9 + i},{10 * i},{S[i]}"),
+        {"column": "Value", **SECONDS}, S, "every 10",
+    ),
+    "W&B chart": (
+        rows('"Step","a - t_s","a - t_s__MIN"', lambda i: f'"{i}","{S[i]}","{S[i]}"'), {}, S, ""
+    ),
+    "W&B history": (
+        rows("_step,_runtime,trainer/global_step", lambda i: f"{i},{50 * END[i]},{50 * i}"),
+        {"column": "_runtime", **SECONDS}, S[1:], "running total",
+    ),
+    "batch sizes": (
+        rows("batch_size,ms", lambda i: f"{32 << i % 2},{MS[i] * 2 ** (i % 2)}"),
+        {}, S * np.tile([1, 2], 20), "batch_size 64 takes",
+    ),
+    "layers": (
+        rows("step,layer,ms", lambda i: f"{i // 2},{i % 2},{MS[i]}"), {}, S, "several rows per step"
+    ),
+    "means": ("mean_ms,std_ms\n100,5\n", {"column": "mean_ms"}, [0.1], "statistics"),
+}  # fmt: skip
+
+
+@pytest.mark.parametrize("name", READABLE)
+def test_readable_tables(tmp_path: Path, name: str) -> None:
+    text, options, expected, warning = READABLE[name]
+    trace = spn.read_trace(write(tmp_path, text), **options)
+    assert durations(trace)[0] == pytest.approx(expected, rel=1e-6)
+    assert [warning in w for w in trace.warnings()] == [True] * bool(warning)
+
+
+RATES = ("samples_per_s", "tokens_s", "it/s", "img_per_sec", "throughput", "mb_s", "steps_per_s")
+
+
+@pytest.mark.parametrize(
+    ("text", "options", "message"),
+    [
+        ("duration_s\n1,52\n1,48\n", {}, "line 2: 2 cells"),
+        ("step,duration_ms\n0,998\n1,1,057\n", {}, "line 3: 3 cells"),
+        ("step;duration_ms\n0;1,057\n", {}, "no thousands separator"),
+        *((f"step,{name}\n0,3\n", {}, "is a rate") for name in RATES),
+        ("Throughput (img/s)\n3\n", SECONDS, "is a rate"),
+        ("step,latency_min\n0,3\n", {}, "names no unit"),
+        ("latency_min,latency_max\n1,3\n", {}, "names no unit"),
+        ("duration_ms,unit\n3,s\n", {}, "line 2: the unit s contradicts"),
+        ("duration,unit\n3,s\n4,MB\n", {}, "not a unit of time"),
+        ("op,duration_ms,calls\ncompute,4000,40\n", {}, "summary"),
+        ("duration_ms,count\n1,9999999999\n", {}, "at most"),
+        (",duration_ms\ncount,40\nmean,100\nstd,5\n25%,97\n", {}, "no durations"),
+        ("a_ms,a_ms\n1,2\n", {"column": "a_ms"}, "more than one"),
+        (rows("time_s,data_ms", lambda i: f"{S[i]},3"), {}, "which column"),
+        (rows("iter_time,data_ms", lambda i: f"{S[i]},3"), {}, "which column"),
+        (rows("op,elapsed_s", lambda i: f"{'ab'[i % 2]},{END[i]}"), {}, "keeps rising"),
+    ],
+)
+def test_unclear_tables(tmp_path: Path, text: str, options: dict[str, str], message: str) -> None:
+    with pytest.raises(spn.DataError, match=message):
+        durations(spn.read_trace(write(tmp_path, text), **options))
+
+
+def test_histogram_is_weighted(tmp_path: Path) -> None:
+    fitted = fit_file(write(tmp_path, "duration_ms,count\n10,90\n20,10\n"), family="det")
+    assert (fitted.n, fitted.mean) == (100, pytest.approx(0.011))
+
+
+@pytest.mark.parametrize(
+    ("text", "options", "expected"),
+    [
+        (WARM, {}, S[1:]),
+        (WARM * 2, {}, S[1:]),
+        (WARM, {"warmup": 0}, [5, *S[1:]]),
+        (
+            rows("rank,ms", lambda i: f"0,{MS[i] if i else 5000}\n1,{MS[i] if i else 5100}"),
+            {},
+            S[1:],
+        ),
+        (rows("rank,ms", lambda i: f"0,{MS[i]}\n1,{MS[i]}"), {"warmup": 3}, S[3:]),
+        (
+            rows("key,value,step,timestamp", lambda i: f"step_time,{S[i]},{i},{i}\nloss,2,{i},{i}"),
+            {"column": "value", **SECONDS},
+            S,
+        ),
+    ],
+    ids=["one run", "two runs", "kept", "ranks", "given", "MLflow"],
+)
+def test_steps_of_a_job(tmp_path: Path, text: str, options: dict[str, Any], expected: Any) -> None:
+    calibration = spn.calibrate(write(tmp_path, text), **options)
+    assert calibration.parameters["compute"] == pytest.approx(np.mean(expected))
+
+
+def test_unix_times_have_their_own_unit(tmp_path: Path) -> None:
+    trace = spn.read_trace(write(tmp_path, "timestamp,duration_ms\n1700000000.5,3\n"))
+    assert trace.start_ns.tolist() == [1_700_000_000_500_000_000]
+
+
+@pytest.mark.parametrize("delay", ["empirical({})", "fit({}, family = exp)", "table.duration"])
+def test_models_keep_the_warmup_and_warn(tmp_path: Path, delay: str) -> None:
+    path = f'"{write(tmp_path, f"{WARM}Total,9000").as_posix()}"'
+    table = f"dist table = joint({path})" if "table" in delay else ""
+    model = spn.parse(f"{table}\nplace p = 1\ntimed t : p -> p ~ {delay.format(path)}")
+    assert model.net.transitions[0].distribution.mean() == pytest.approx((5 + S[1:].sum()) / 40)
+    warnings = [w.message for w in model.warnings if w.code == "W0402"]
+    assert [sum(text in w for w in warnings) for text in ("warm-up", "Total")] == [1, 1]
+
+
+def test_joint_tables(tmp_path: Path) -> None:
+    columns = read_rows(write(tmp_path, ";a_ms;b_ms;tokens_s\n0;1,5;2;900\n"))
+    assert {name: v.tolist() for name, v in columns.items()} == {"a": [1.5e6], "b": [2e6]}
+    for text, message in (("a_ms,b_ms\n1,5,2,5\n", "4 cells"), ("a_ms,a_us\n1,2\n", "distinct")):
+        with pytest.raises(spn.DataError, match=message):
+            read_rows(write(tmp_path, text))
+
+
+JOB = {"compute": "300 ms", "spread": 0, "update": "0 s", "size": "100 MB"}
+
+
+def test_measured_runs_match_by_value(tmp_path: Path) -> None:
+    runs = write(tmp_path, "workers;step_time;bandwidth\n2;0,4;8 Gbit/s\n2;0,35;2 GB/s\n")
+    result = spn.predict(workers=2, bandwidth="1 GB/s", params=JOB, measured=runs, explain=False)
+    assert result.to_table().rows[0][-2] == "5.00"
+    assert any("omits 1 measured run" in warning for warning in result.warnings())
+
+
+def test_measured_columns_must_agree(tmp_path: Path) -> None:
+    runs = write(tmp_path, "workers,step_time,steps_per_s\n2,0.4,5\n2,0.4,2.5\n")
+    with pytest.raises(spn.DataError, match="contradicts itself in line 3"):
+        spn.predict(workers=2, params=JOB, measured=runs)
+
+
+@pytest.mark.parametrize("seed", [1, 2])
+def test_short_transfer_is_not_lost_in_sampling_error(tmp_path: Path, seed: int) -> None:
+    """A ring of 8 sends 2 * 7/8 of 1 MB at 100 Gbit/s, which takes 0.14 ms."""
+    result = spn.predict(
+        write(tmp_path, WARM), workers=8, bandwidth="100 Gbit/s", params={"size": "1 MB"},
+        warmup=0, seed=seed,
+    )  # fmt: skip
+    assert result.breakdowns[0].parts["network"] == pytest.approx(0.14e-3, rel=0.02)
+
+
+TICKS = np.array([100, 200, 600], dtype="timedelta64[ms]")
+
+
+@pytest.mark.parametrize("values", [TICKS, TICKS.astype("m8[ns]"), list(TICKS), TICKS.tolist()])
+def test_time_differences_are_seconds(values: Any) -> None:
+    fitted = spn.fit(values, "exp")
+    assert fitted.mean == pytest.approx(0.3)
+    assert spn.distribution("empirical", values).mean() == pytest.approx(0.3)
+    assert all(0.099 < d.mean() < 0.601 for d in bootstrap(fitted, values, 20).distributions)
+    model = spn.parse("param x : time\nplace p", params={"x": values[0]})
+    assert float(model.parameters[0].value) == pytest.approx(0.1)
+
+
+def test_pandas_series() -> None:
+    pandas = pytest.importorskip("pandas")
+    series = pandas.Series([timedelta(seconds=1), timedelta(seconds=2)])
+    assert spn.fit(series, "exp").mean == spn.distribution("empirical", series).mean() == 1.5
+
+
+def test_masked_values_are_left_out() -> None:
+    values = np.ma.masked_invalid([1.0, np.nan, 2.0, 3.0])
+    assert spn.fit(values, "exp").mean == 2
+    fitted = spn.fit(values, "exp", censored=[False, False, False, True])
+    assert fitted.distribution.mean() == pytest.approx(6 / 2)
+
+
+def test_dates_and_an_unused_criterion_are_errors() -> None:
+    dates = np.array([1, 2, 3], dtype="datetime64[ns]")
+    with pytest.raises(spn.DataError, match="time differences"):
+        spn.fit(dates, "exp")
+    with pytest.raises(spn.ModelError, match="dates"):
+        spn.distribution("empirical", dates)
+    with pytest.raises(spn.DataError, match="criterion has no effect"):
+        spn.fit(S, "gamma", criterion="bic")
