@@ -9,8 +9,7 @@ from typing import Any
 
 import numpy as np
 
-from spn.core.distributions.base import Distribution
-from spn.core.distributions.factory import to_floats
+from spn.core.distributions.base import Distribution, to_floats
 from spn.core.errors import Diagnostic, ModelError, closest_match
 from spn.core.expr.nodes import exact
 from spn.core.source import Source

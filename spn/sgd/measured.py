@@ -68,7 +68,7 @@ def read_runs(
     try:
         (_, header), *rows = list(
             numbered_rows(
-                next(open_sources(path)), lambda *texts: warnings.append(": ".join(texts))
+                next(open_sources(Path(path))), lambda *texts: warnings.append(": ".join(texts))
             )
         ) or [(0, [])]
     except DataError as error:

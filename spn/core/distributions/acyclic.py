@@ -14,7 +14,7 @@ from typing import ClassVar
 
 import numpy as np
 
-from spn.core.distributions.base import Distribution, Floats, PhaseType, Style
+from spn.core.distributions.base import Distribution, Floats, PhaseType, Style, to_floats
 from spn.core.distributions.family import Role, assign, format_call, positive, probabilities
 from spn.core.distributions.random import Source
 
@@ -63,12 +63,12 @@ class Acyclic(Distribution):
     def survival(self, x: Floats | float) -> Floats:
         from scipy.special import pdtr
 
-        flat = np.asarray(x, dtype=float)
+        flat = to_floats(x)
         return np.where(flat <= 0, 1.0, self._poisson_sum(x, lambda k, m: np.asarray(pdtr(k, m))))
 
     def _poisson_sum(self, x: Floats | float, weight: Callable[[float, Floats], Floats]) -> Floats:
         """Sum P(absorption at jump k) * ``weight(k - 1, mean number of jumps)`` over k."""
-        flat = np.maximum(np.ravel(np.asarray(x, dtype=float)), 0.0)
+        flat = np.maximum(np.ravel(to_floats(x)), 0.0)
         fastest = max(self.rates)
         stay = 1 - np.array(self.rates) / fastest
         p, total, left = np.array(self.alpha), np.zeros(len(flat)), 1.0

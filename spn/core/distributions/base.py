@@ -9,8 +9,9 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from dataclasses import dataclass, field
+from datetime import timedelta
 from fractions import Fraction
-from typing import TYPE_CHECKING, ClassVar
+from typing import TYPE_CHECKING, Any, ClassVar
 
 import numpy as np
 from numpy.typing import NDArray
@@ -141,3 +142,26 @@ class Distribution(ABC):
 
 
 ZERO = Fraction(0)
+
+
+def to_floats(values: Any) -> Floats:
+    """Convert numbers to an array, and time differences of Python, NumPy or pandas to seconds.
+
+    Raises TypeError or ValueError for anything else, including dates and masked values.
+    """
+    array = np.asarray(values)
+    if array.dtype.kind in "Mc" or np.ma.is_masked(values):
+        raise TypeError("dates, complex numbers and masked values are not supported")
+    if array.dtype.kind == "m":
+        return np.asarray(array / np.timedelta64(1, "s"))
+    if array.dtype.kind == "O":
+        items: list[Any] = [
+            v.total_seconds()
+            if isinstance(v, timedelta)
+            else to_floats(v)
+            if isinstance(v, np.generic)
+            else v
+            for v in array.flat
+        ]
+        array = np.reshape(items, array.shape)
+    return array.astype(float, copy=False)

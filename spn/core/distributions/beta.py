@@ -7,7 +7,7 @@ from typing import ClassVar
 
 import numpy as np
 
-from spn.core.distributions.base import ZERO, Distribution, Floats, Style
+from spn.core.distributions.base import ZERO, Distribution, Floats, Style, to_floats
 from spn.core.distributions.family import (
     Arguments,
     Family,
@@ -62,13 +62,13 @@ class Beta(Distribution):
     def cdf(self, x: Floats | float) -> Floats:
         from scipy.special import betainc
 
-        inside = np.clip((np.asarray(x, dtype=float) - self.low) / (self.high - self.low), 0.0, 1.0)
+        inside = np.clip((to_floats(x) - self.low) / (self.high - self.low), 0.0, 1.0)
         return np.asarray(betainc(self.alpha, self.beta, inside))
 
     def survival(self, x: Floats | float) -> Floats:
         from scipy.special import betainc
 
-        above = np.clip((self.high - np.asarray(x, dtype=float)) / (self.high - self.low), 0.0, 1.0)
+        above = np.clip((self.high - to_floats(x)) / (self.high - self.low), 0.0, 1.0)
         return np.asarray(betainc(self.beta, self.alpha, above))
 
     def quantile(self, p: Floats | float) -> Floats:

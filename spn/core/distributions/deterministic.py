@@ -7,7 +7,7 @@ from typing import ClassVar
 
 import numpy as np
 
-from spn.core.distributions.base import Distribution, Floats, Style
+from spn.core.distributions.base import Distribution, Floats, Style, to_floats
 from spn.core.distributions.family import (
     Family,
     Form,
@@ -42,10 +42,10 @@ class Deterministic(Distribution):
         return 0.0
 
     def cdf(self, x: Floats | float) -> Floats:
-        return (np.asarray(x, dtype=float) >= float(self.value)).astype(float)
+        return (to_floats(x) >= float(self.value)).astype(float)
 
     def survival(self, x: Floats | float) -> Floats:
-        return (np.asarray(x, dtype=float) < float(self.value)).astype(float)
+        return (to_floats(x) < float(self.value)).astype(float)
 
     def quantile(self, p: Floats | float) -> Floats:
         return np.full(np.shape(p), float(self.value))

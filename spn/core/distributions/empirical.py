@@ -12,7 +12,7 @@ from typing import ClassVar
 import numpy as np
 
 from spn.core import budget
-from spn.core.distributions.base import FULL, Distribution, Floats, Style
+from spn.core.distributions.base import FULL, Distribution, Floats, Style, to_floats
 from spn.core.distributions.family import (
     Arguments,
     Family,
@@ -79,15 +79,13 @@ class Empirical(Distribution):
 
     def cdf(self, x: Floats | float) -> Floats:
         return np.concatenate(([0.0], self.sums))[
-            np.searchsorted(self._floats(), np.asarray(x, dtype=float), side="right")
+            np.searchsorted(self._floats(), to_floats(x), side="right")
         ]
 
     def survival(self, x: Floats | float) -> Floats:
         above = np.append(np.cumsum(self.weights[::-1])[::-1], 0.0)
         above[0] = 1.0
-        return np.asarray(
-            above[np.searchsorted(self._floats(), np.asarray(x, dtype=float), side="right")]
-        )
+        return np.asarray(above[np.searchsorted(self._floats(), to_floats(x), side="right")])
 
     def quantile(self, p: Floats | float) -> Floats:
         return np.asarray(

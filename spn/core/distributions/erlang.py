@@ -7,7 +7,7 @@ from typing import ClassVar
 
 import numpy as np
 
-from spn.core.distributions.base import Distribution, Floats, PhaseType, Style
+from spn.core.distributions.base import Distribution, Floats, PhaseType, Style, to_floats
 from spn.core.distributions.family import (
     Arguments,
     Family,
@@ -46,14 +46,12 @@ class Erlang(Distribution):
     def cdf(self, x: Floats | float) -> Floats:
         from scipy.special import gammainc
 
-        return np.asarray(gammainc(self.k, np.maximum(np.asarray(x, dtype=float), 0.0) * self.rate))
+        return np.asarray(gammainc(self.k, np.maximum(to_floats(x), 0.0) * self.rate))
 
     def survival(self, x: Floats | float) -> Floats:
         from scipy.special import gammaincc
 
-        return np.asarray(
-            gammaincc(self.k, np.maximum(np.asarray(x, dtype=float), 0.0) * self.rate)
-        )
+        return np.asarray(gammaincc(self.k, np.maximum(to_floats(x), 0.0) * self.rate))
 
     def quantile(self, p: Floats | float) -> Floats:
         from scipy.special import gammaincinv

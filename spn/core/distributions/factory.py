@@ -10,7 +10,7 @@ from typing import Any
 
 import numpy as np
 
-from spn.core.distributions.base import Distribution, Floats
+from spn.core.distributions.base import Distribution, to_floats
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.families import FAMILIES
 from spn.core.distributions.family import (
@@ -130,29 +130,6 @@ def _bind_arguments(
             return {**dict(zip(names, positional, strict=True)), **named}
     arguments = [*(repr(v) for v in positional), *(f"{k}=" for k in named)]
     raise ValueError(f"no parametrisation accepts ({', '.join(arguments)})")
-
-
-def to_floats(values: Any) -> Floats:
-    """Convert numbers to an array, and time differences of Python, NumPy or pandas to seconds.
-
-    Raises TypeError or ValueError for anything else, including dates and masked values.
-    """
-    array = np.asarray(values)
-    if array.dtype.kind in "Mc" or np.ma.is_masked(values):
-        raise TypeError("dates, complex numbers and masked values are not supported")
-    if array.dtype.kind == "m":
-        return np.asarray(array / np.timedelta64(1, "s"))
-    if array.dtype.kind == "O":
-        items = [
-            v.total_seconds()
-            if isinstance(v, timedelta)
-            else to_floats(v)
-            if isinstance(v, np.generic)
-            else v
-            for v in array.flat
-        ]
-        array = np.reshape(items, array.shape)
-    return array.astype(float, copy=False)
 
 
 def _argument(value: Any) -> Argument:

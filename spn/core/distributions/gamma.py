@@ -7,7 +7,7 @@ from typing import ClassVar
 
 import numpy as np
 
-from spn.core.distributions.base import Distribution, Floats, PhaseType, Style
+from spn.core.distributions.base import Distribution, Floats, PhaseType, Style, to_floats
 from spn.core.distributions.erlang import MAX_PHASES, stages
 from spn.core.distributions.family import (
     Arguments,
@@ -45,16 +45,12 @@ class Gamma(Distribution):
     def cdf(self, x: Floats | float) -> Floats:
         from scipy.special import gammainc
 
-        return np.asarray(
-            gammainc(self.shape, np.maximum(np.asarray(x, dtype=float), 0.0) / self.scale)
-        )
+        return np.asarray(gammainc(self.shape, np.maximum(to_floats(x), 0.0) / self.scale))
 
     def survival(self, x: Floats | float) -> Floats:
         from scipy.special import gammaincc
 
-        return np.asarray(
-            gammaincc(self.shape, np.maximum(np.asarray(x, dtype=float), 0.0) / self.scale)
-        )
+        return np.asarray(gammaincc(self.shape, np.maximum(to_floats(x), 0.0) / self.scale))
 
     def quantile(self, p: Floats | float) -> Floats:
         from scipy.special import gammaincinv

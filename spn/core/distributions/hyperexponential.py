@@ -9,7 +9,7 @@ from typing import ClassVar
 
 import numpy as np
 
-from spn.core.distributions.base import Distribution, Floats, PhaseType, Style
+from spn.core.distributions.base import Distribution, Floats, PhaseType, Style, to_floats
 from spn.core.distributions.family import (
     Arguments,
     Family,
@@ -60,13 +60,13 @@ class HyperExponential(Distribution):
         )
 
     def cdf(self, x: Floats | float) -> Floats:
-        at = np.maximum(np.asarray(x, dtype=float), 0.0)
+        at = np.maximum(to_floats(x), 0.0)
         return np.asarray(
             sum(-p * np.expm1(-r * at) for p, r in zip(self.probs, self.rates, strict=True))
         )
 
     def survival(self, x: Floats | float) -> Floats:
-        at = np.maximum(np.asarray(x, dtype=float), 0.0)
+        at = np.maximum(to_floats(x), 0.0)
         return np.asarray(
             sum(p * np.exp(-r * at) for p, r in zip(self.probs, self.rates, strict=True))
         )

@@ -9,7 +9,7 @@ from typing import ClassVar
 
 import numpy as np
 
-from spn.core.distributions.base import Distribution, Floats, Style
+from spn.core.distributions.base import Distribution, Floats, Style, to_floats
 from spn.core.distributions.family import (
     Arguments,
     Family,
@@ -55,17 +55,13 @@ class Lognormal(Distribution):
     def cdf(self, x: Floats | float) -> Floats:
         with np.errstate(divide="ignore"):
             return np.asarray(
-                _normal_cdf(
-                    (np.log(np.maximum(np.asarray(x, dtype=float), 0.0)) - self.mu) / self.sigma
-                )
+                _normal_cdf((np.log(np.maximum(to_floats(x), 0.0)) - self.mu) / self.sigma)
             )
 
     def survival(self, x: Floats | float) -> Floats:
         with np.errstate(divide="ignore"):
             return np.asarray(
-                _normal_cdf(
-                    (self.mu - np.log(np.maximum(np.asarray(x, dtype=float), 0.0))) / self.sigma
-                )
+                _normal_cdf((self.mu - np.log(np.maximum(to_floats(x), 0.0))) / self.sigma)
             )
 
     def quantile(self, p: Floats | float) -> Floats:

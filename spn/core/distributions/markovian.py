@@ -10,7 +10,7 @@ from functools import lru_cache
 
 import numpy as np
 
-from spn.core.distributions.base import Distribution, Floats, PhaseType
+from spn.core.distributions.base import Distribution, Floats, PhaseType, to_floats
 from spn.core.distributions.inversion import invert_unbounded
 
 BLOCK = 1 << 20  # matrix entries processed per batch
@@ -41,7 +41,7 @@ def _evaluate_piecewise(
     chain: PhaseType, x: Floats | float, soon: Evaluator, late: Evaluator
 ) -> Floats:
     """Apply ``soon`` to times within reach of uniformisation and ``late`` to the rest."""
-    flat = np.maximum(np.ravel(np.asarray(x, dtype=float)), 0.0)
+    flat = np.maximum(np.ravel(to_floats(x)), 0.0)
     reached = _steps(_max_rate(chain) * flat) <= MAX_STEPS
     probabilities = np.empty(flat.shape)
     for part, evaluate in ((reached, soon), (~reached, late)):

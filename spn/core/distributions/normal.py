@@ -8,7 +8,7 @@ from typing import ClassVar
 
 import numpy as np
 
-from spn.core.distributions.base import Distribution, Floats, Style
+from spn.core.distributions.base import Distribution, Floats, Style, to_floats
 from spn.core.distributions.family import (
     Family,
     Form,
@@ -59,14 +59,14 @@ class TruncatedNormal(Distribution):
         from scipy.special import ndtr
 
         below = ndtr(-self.mu / self.sigma)
-        inside = (ndtr((np.asarray(x, dtype=float) - self.mu) / self.sigma) - below) / (1 - below)
+        inside = (ndtr((to_floats(x) - self.mu) / self.sigma) - below) / (1 - below)
         return np.asarray(np.clip(inside, 0.0, 1.0))
 
     def survival(self, x: Floats | float) -> Floats:
         from scipy.special import ndtr
 
         return np.minimum(
-            ndtr((self.mu - np.asarray(x, dtype=float)) / self.sigma) / ndtr(self.mu / self.sigma),
+            ndtr((self.mu - to_floats(x)) / self.sigma) / ndtr(self.mu / self.sigma),
             1.0,
         )
 

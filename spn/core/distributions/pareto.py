@@ -8,7 +8,7 @@ from typing import ClassVar
 
 import numpy as np
 
-from spn.core.distributions.base import Distribution, Floats, Style
+from spn.core.distributions.base import Distribution, Floats, Style, to_floats
 from spn.core.distributions.family import (
     Family,
     Form,
@@ -49,18 +49,12 @@ class Pareto(Distribution):
 
     def cdf(self, x: Floats | float) -> Floats:
         return np.asarray(
-            -np.expm1(
-                -self.alpha
-                * np.log(np.maximum(np.asarray(x, dtype=float), self.scale) / self.scale)
-            )
+            -np.expm1(-self.alpha * np.log(np.maximum(to_floats(x), self.scale) / self.scale))
         )
 
     def survival(self, x: Floats | float) -> Floats:
         return np.asarray(
-            np.exp(
-                -self.alpha
-                * np.log(np.maximum(np.asarray(x, dtype=float), self.scale) / self.scale)
-            )
+            np.exp(-self.alpha * np.log(np.maximum(to_floats(x), self.scale) / self.scale))
         )
 
     def quantile(self, p: Floats | float) -> Floats:

@@ -5,9 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import ClassVar
 
-import numpy as np
-
-from spn.core.distributions.base import Distribution, Floats, PhaseType, Style
+from spn.core.distributions.base import Distribution, Floats, PhaseType, Style, to_floats
 from spn.core.distributions.family import Role, assign, format_argument, positive
 from spn.core.distributions.leaves import ZERO, Leaf, draw, leaves
 from spn.core.distributions.random import Source
@@ -34,10 +32,10 @@ class Scaled(Distribution):
         return float(self.by) ** 2 * self.distribution.variance()
 
     def cdf(self, x: Floats | float) -> Floats:
-        return self.distribution.cdf(np.asarray(x, dtype=float) / float(self.by))
+        return self.distribution.cdf(to_floats(x) / float(self.by))
 
     def survival(self, x: Floats | float) -> Floats:
-        return self.distribution.survival(np.asarray(x, dtype=float) / float(self.by))
+        return self.distribution.survival(to_floats(x) / float(self.by))
 
     def quantile(self, p: Floats | float) -> Floats:
         return float(self.by) * self.distribution.quantile(p)

@@ -8,7 +8,7 @@ from typing import ClassVar
 
 import numpy as np
 
-from spn.core.distributions.base import Distribution, Floats, Style
+from spn.core.distributions.base import Distribution, Floats, Style, to_floats
 from spn.core.distributions.family import (
     Family,
     Form,
@@ -54,7 +54,7 @@ class Triangular(Distribution):
         return (width * width - rise * width + rise * rise) / 18
 
     def cdf(self, x: Floats | float) -> Floats:
-        at = np.clip(np.asarray(x, dtype=float), self.low, self.high)
+        at = np.clip(to_floats(x), self.low, self.high)
         width = self.high - self.low
         rise, fall = max(self.mode - self.low, 5e-324), max(self.high - self.mode, 5e-324)
         left = ((at - self.low) / width) * (np.minimum(at - self.low, rise) / rise)
@@ -62,7 +62,7 @@ class Triangular(Distribution):
         return np.asarray(np.where(at < self.mode, left, right))
 
     def survival(self, x: Floats | float) -> Floats:
-        at = np.clip(np.asarray(x, dtype=float), self.low, self.high)
+        at = np.clip(to_floats(x), self.low, self.high)
         fall = max(self.high - self.mode, 5e-324)
         right = ((self.high - at) / (self.high - self.low)) * (
             np.minimum(self.high - at, fall) / fall

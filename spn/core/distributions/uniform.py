@@ -7,7 +7,7 @@ from typing import ClassVar
 
 import numpy as np
 
-from spn.core.distributions.base import Distribution, Floats, Style
+from spn.core.distributions.base import Distribution, Floats, Style, to_floats
 from spn.core.distributions.family import (
     Family,
     Form,
@@ -44,10 +44,10 @@ class Uniform(Distribution):
         return (self.high - self.low) ** 2 / 12
 
     def cdf(self, x: Floats | float) -> Floats:
-        return np.clip((np.asarray(x, dtype=float) - self.low) / (self.high - self.low), 0.0, 1.0)
+        return np.clip((to_floats(x) - self.low) / (self.high - self.low), 0.0, 1.0)
 
     def survival(self, x: Floats | float) -> Floats:
-        return np.clip((self.high - np.asarray(x, dtype=float)) / (self.high - self.low), 0.0, 1.0)
+        return np.clip((self.high - to_floats(x)) / (self.high - self.low), 0.0, 1.0)
 
     def quantile(self, p: Floats | float) -> Floats:
         return self.low + (self.high - self.low) * np.asarray(p, dtype=float)

@@ -8,7 +8,7 @@ from typing import ClassVar
 
 import numpy as np
 
-from spn.core.distributions.base import Distribution, Floats, PhaseType, Style
+from spn.core.distributions.base import Distribution, Floats, PhaseType, Style, to_floats
 from spn.core.distributions.family import (
     Arguments,
     Family,
@@ -46,14 +46,10 @@ class Weibull(Distribution):
         return mean * mean * _exp_minus_1(log_second_ratio(self.shape))
 
     def cdf(self, x: Floats | float) -> Floats:
-        return np.asarray(
-            -np.expm1(-((np.maximum(np.asarray(x, dtype=float), 0.0) / self.scale) ** self.shape))
-        )
+        return np.asarray(-np.expm1(-((np.maximum(to_floats(x), 0.0) / self.scale) ** self.shape)))
 
     def survival(self, x: Floats | float) -> Floats:
-        return np.asarray(
-            np.exp(-((np.maximum(np.asarray(x, dtype=float), 0.0) / self.scale) ** self.shape))
-        )
+        return np.asarray(np.exp(-((np.maximum(to_floats(x), 0.0) / self.scale) ** self.shape)))
 
     def quantile(self, p: Floats | float) -> Floats:
         with np.errstate(divide="ignore"):

@@ -8,8 +8,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from spn.core.distributions.base import Floats
-from spn.core.distributions.factory import to_floats
+from spn.core.distributions.base import Floats, to_floats
 from spn.core.errors import DataError, make_error
 from spn.core.formatting import count
 from spn.traces.fitting.arrays import Flags, Ints

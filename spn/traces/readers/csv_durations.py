@@ -12,10 +12,11 @@ from __future__ import annotations
 import math
 import re
 from array import array
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from decimal import Decimal, InvalidOperation
-from itertools import chain, islice
+from itertools import chain, count, islice
 from operator import eq
 
 import numpy as np
@@ -375,17 +376,17 @@ def _take_differences(
 ) -> Iterator[Row]:
     """Convert each rank's running total to the time per step. The total may start again."""
     previous: dict[str, tuple[Decimal, int]] = {}
-    for position, (line, row) in enumerate(rows):
+    positions: defaultdict[str, Iterator[int]] = defaultdict(count)
+    for line, row in rows:
         clock, rank = _nanoseconds(row, layout.duration, 1, line, path), _cell(row, layout.rank)
-        number = _parse_integer(_cell(row, step)) if step else position
+        number = _parse_integer(_cell(row, step)) if step else next(positions[rank])
         # A coarse clock shows the same time for several steps, and a step may have several rows.
         if clock is None or any(map(eq, (clock, number), previous.get(rank, ()))):
             continue
         before, earlier = previous.get(rank, (clock, number))
         previous[rank] = clock, number
         if clock > before and number > earlier:
-            gap = number - earlier if step or not layout.rank else 1
-            row[layout.duration.index] = str((clock - before) / gap)
+            row[layout.duration.index] = str((clock - before) / (number - earlier))
             yield line, row
 
 

@@ -425,8 +425,7 @@ def test_parquet(tmp_path: Path) -> None:
     parquet.write_table(
         arrow.table({**columns, "duration_s": [0.5, 0.25, None], "bytes": [None, 8, None]}), path
     )
-    with pytest.raises(DataError, match="line 3: '' in column duration_s"):
-        read(path)
+    assert read(path).warnings() == ["duration that is not finite: fwd in line 3"]
     parquet.write_table(
         arrow.table({**columns, "duration_s": [0.5, 0.25, 0.0], "bytes": [None, 8, None]}), path
     )

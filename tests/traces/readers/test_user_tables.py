@@ -199,6 +199,7 @@ def test_measured_columns_must_agree(tmp_path: Path) -> None:
         spn.predict(workers=2, params=JOB, measured=runs)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [1, 2])
 def test_short_transfer_is_not_lost_in_sampling_error(tmp_path: Path, seed: int) -> None:
     """A ring of 8 sends 2 * 7/8 of 1 MB at 100 Gbit/s, which takes 0.14 ms."""
@@ -220,6 +221,12 @@ def test_time_differences_are_seconds(values: Any) -> None:
     assert all(0.099 < d.mean() < 0.601 for d in bootstrap(fitted, values, 20).distributions)
     model = spn.parse("param x : time\nplace p", params={"x": values[0]})
     assert float(model.parameters[0].value) == pytest.approx(0.1)
+
+
+def test_cdf_of_time_differences() -> None:
+    assert spn.distribution("exp", mean=1).cdf(TICKS) == pytest.approx(
+        -np.expm1([-0.1, -0.2, -0.6])
+    )
 
 
 def test_pandas_series() -> None:
