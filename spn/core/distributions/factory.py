@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable
+from datetime import timedelta
 from fractions import Fraction
 from typing import Any
 
 import numpy as np
 
-from spn.core.distributions.base import Distribution
+from spn.core.distributions.base import Distribution, to_floats
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.families import FAMILIES
 from spn.core.distributions.family import (
@@ -132,6 +133,8 @@ def _bind_arguments(
 
 
 def _argument(value: Any) -> Argument:
+    if isinstance(value, timedelta | np.timedelta64 | np.datetime64 | np.ma.MaskedArray):
+        value = to_floats(value).tolist()
     if isinstance(value, np.generic):
         value = value.item()
     if isinstance(value, bool | int | float | Fraction):
