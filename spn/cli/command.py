@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
 from functools import cached_property
-from operator import attrgetter
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -29,10 +28,7 @@ from spn.core import budget
 from spn.core.display import format_json
 from spn.core.errors import (
     DataError,
-    Diagnostic,
     ModelError,
-    Severity,
-    SpnError,
     make_error,
     suggest,
 )
@@ -56,8 +52,6 @@ METHODS = (
     "meanfield",
     "simulate",
 )
-
-MAX_RELOADED = 200  # transitions of a model that is loaded again to test each override
 
 
 def option(help: str, metavar: str | None = None, *names: str, **settings: Any) -> Any:
@@ -186,6 +180,8 @@ class ModelCommand(Command):
     params: Annotated[
         str | None, option("File of param statements; -p overrides them.", "FILE")
     ] = None
+    # The notes of a result that would repeat a warning on stderr.
+    _printed: set[str] = field(init=False, default_factory=set)
 
     def __post_init__(self) -> None:
         # These are usage errors, not errors in one of the models.
@@ -225,41 +221,21 @@ class ModelCommand(Command):
 
     def load(self, file: str | Path, *, warn: bool = True) -> Model:
         """Load a model with its overrides, and print its warnings."""
+        from spn.core.model import check_overrides
         from spn.io.loading import load
 
         path = model_file(str(file))
         with status.stage(f"loading {path}"):
-            params = self.overrides(path)
-            model = load(path, params=params, **self.values("lossy"))
+            model = load(path, params=self.overrides(path), **self.values("lossy"))
+            model = model if self.sweeps(model) else check_overrides(model)
         if warn:
-            print_diagnostics(*model.warnings, *self._check_overrides(model, path, params))
+            print_diagnostics(*model.warnings)
+            self._printed |= {f"note: {w.headline()}" for w in model.warnings}
         return model
 
-    def _check_overrides(
-        self, model: Model, path: Path, params: Mapping[str, Any]
-    ) -> Iterator[Diagnostic]:
-        """Warn about each ``-p`` without which a small model would be the same."""
-        from spn.io.loading import load
-
-        if len(model.net.transitions) > MAX_RELOADED or model.fits or not path.is_file():
-            return
-        values = {p.name: p.value for p in model.parameters}
-        behaviour = attrgetter("net", "measures", "properties", "expectations", "sweeps")
-        for name in [n for n in parse_assignments(self.parameter) if n in values]:
-            others = {n: v for n, v in params.items() if n != name}
-            with suppress(SpnError):
-                default = load(path, params=others)
-                changed = any(
-                    p.name == name and p.value != values[name] for p in default.parameters
-                )
-                if changed and behaviour(default) == behaviour(model):
-                    yield Diagnostic(
-                        code="W0202",
-                        message=f"parameter {name} has no effect with these settings",
-                        span=next(p.span for p in model.parameters if p.name == name),
-                        help="check the parameters that it depends on, or leave it out",
-                        severity=Severity.WARNING,
-                    )
+    def sweeps(self, model: Model) -> bool:
+        """Return whether the command runs a sweep, which checks the overrides at all its points."""
+        return False
 
 
 @dataclass(kw_only=True)
@@ -377,7 +353,8 @@ class AnalysisCommand(ModelCommand):
         if self.json:
             print_json(data or result.to_dict())
         else:
-            print_blocks(result.blocks(self.verbose) if blocks is None else blocks)
+            blocks = result.blocks(self.verbose) if blocks is None else blocks
+            print_blocks(b for b in blocks if not (isinstance(b, str) and b in self._printed))
         is_random = any(record.get("confidence") for record in result.to_records())
         command = self.command_line(result.seed if is_random else None)
         status.finishing = True

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Annotated
 
 from spn.cli.codes import Code
-from spn.cli.command import Lossy, ModelCommand, ModelFile, option
+from spn.cli.command import ModelCommand, ModelFile, flag, option
 from spn.cli.terminal import echo, print_diagnostics, print_note
 from spn.core.files import write
 
@@ -24,13 +24,18 @@ class Export(ModelCommand):
     file: ModelFile
     output: Annotated[str, option("Output file, or - for stdout.", "FILE", "-o", "--output")]
     to: Annotated[str | None, option("Format (default: by the file suffix).", "FORMAT")] = None
-    lossy: Lossy = False
+    lossy: Annotated[
+        bool, flag("--lossy", "Convert even if features are replaced or left out.")
+    ] = False
 
     def run(self) -> int:
         from spn.io.loading import serialize_model
 
-        exported = serialize_model(self.load(self.file), self.to or "", self.output)
-        print_diagnostics(*exported.warnings)
+        model = self.load(self.file, warn=False)
+        exported = serialize_model(model, self.to or "", self.output, lossy=self.lossy)
+        # --lossy is not without effect on a .spn file if the export needs it.
+        own = (w for w in model.warnings if not (exported.losses and w.message.startswith("lossy")))
+        print_diagnostics(*own, *exported.warnings)
         if self.output == "-":
             if others := ", ".join(filter(None, exported.files)):
                 print_note(f"the files {others} are written only if -o names a file")

@@ -69,6 +69,8 @@ class FormatFiles(ModelCommand):
         subject = path or source(data, "<stdin>")
         if self.unroll:
             sys.stdout.write(unroll_model(subject, params=self.overrides(subject))[1])
+            if path:
+                self.load(path)  # for its warnings, such as a -p without effect
             return False
         after = format_model(subject, freeze=self.freeze)[1]
         before, name = (path.read_bytes() if path else data).decode(), str(path or "stdin")

@@ -21,6 +21,11 @@ if TYPE_CHECKING:
 MAX_REASONS = 3  # listed for each method that does not apply
 
 
+def _has_free_sweep(model: Model) -> bool:
+    fixed = {p.name for p in model.parameters if p.given}
+    return any(set(s.names) - fixed for s in model.sweeps)
+
+
 @dataclass(kw_only=True)
 class Solve(AnalysisCommand):
     """Compute the measures of a model, exactly if possible, and check its properties.
@@ -54,6 +59,9 @@ class Solve(AnalysisCommand):
     precise_for: PreciseFor = None
     lossy: Lossy = False
 
+    def sweeps(self, model: Model) -> bool:
+        return _has_free_sweep(model) and not (self.explain or self.cdf)
+
     def analyse(self, options: dict[str, Any]) -> int:
         model = self.load(self.file)
         if self.explain:
@@ -69,8 +77,7 @@ class Solve(AnalysisCommand):
                 "output",
             )
             return self._explain(model)
-        fixed = {p.name for p in model.parameters if p.given}
-        is_swept = any(set(s.names) - fixed for s in model.sweeps)
+        is_swept = _has_free_sweep(model)
         if self.cdf:
             from spn.experiments.cdf import cdf
 
@@ -104,7 +111,7 @@ class Solve(AnalysisCommand):
             echo()
             sys.stdout.flush()
         with status.stage("checking properties"), budget.share(share):
-            result = add_properties(measured, model, options)
+            result = add_properties(measured, model, options).with_warnings(model.warnings)
         data, blocks = (
             result.to_dict(),
             [*result.closing_blocks(self.verbose), *self.describe_inputs(model)],

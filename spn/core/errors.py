@@ -40,6 +40,10 @@ class Diagnostic:
     notes: tuple[str, ...] = ()
     severity: Severity = Severity.ERROR
 
+    def headline(self) -> str:
+        """Format the severity, code and message."""
+        return f"{self.severity}[{self.code}]: {self.message}"
+
 
 class SpnError(Exception):
     """Base class of errors caused by invalid input or an unsupported request.
@@ -139,7 +143,7 @@ def suggest(name: str, names: Iterable[str]) -> str:
 
 def render(diagnostic: Diagnostic) -> str:
     """Format a diagnostic with its location, source line, caret, help and notes."""
-    head = f"{diagnostic.severity}[{diagnostic.code}]: {diagnostic.message}"
+    head = diagnostic.headline()
     lines = (
         [head]
         if diagnostic.span is None

@@ -3,17 +3,23 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from functools import cached_property
+from itertools import tee
 from typing import Any
 
+from spn.core import budget
 from spn.core.display import NotebookDisplay
+from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.last_arrivals import CellMean
 from spn.core.distributions.leaves import leaves
-from spn.core.errors import AnalysisError, Diagnostic, ModelError, make_error
+from spn.core.errors import AnalysisError, Diagnostic, ModelError, Severity, make_error
 from spn.core.expr.dimensions import NUMBER, RATE, Dimension, base_unit
-from spn.core.expr.nodes import Exact, Node, Tokens
+from spn.core.expr.nodes import Exact, Node, Tokens, exact
 from spn.core.expr.text import name as quote
+from spn.core.formatting import join_names
 from spn.core.measure import (
     Average,
     Delay,
@@ -29,6 +35,8 @@ from spn.core.net.model import INPUT, Net, cached_by_net, timed_transitions
 from spn.core.source import Source, Span
 
 RECORDED_STEPS = "recorded_steps"  # the parameter in which generated files state their sample size
+MAX_RELOADED = 1000  # transitions of a model that is built again to test each override
+RELOAD_SECONDS = 5.0  # for the tests of all overrides
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -102,9 +110,9 @@ class Model(NotebookDisplay):
     fits : tuple of str
         A description of each fitted distribution in use.
     warnings : tuple of Diagnostic
-        Problems that do not invalidate the model.
-    extrapolation : Diagnostic or None
-        Warning W0403, if present. It is repeated in results.
+        Problems that do not invalidate the model. They are repeated in the notes of its results.
+    overrides : tuple
+        The given values. An analysis warns (W0202) about those that have no effect.
     variant : callable or None
         Rebuilds the model with other parameter values, in base units. None if built by hand.
     overridable : tuple of str
@@ -136,7 +144,7 @@ class Model(NotebookDisplay):
     doc: str = field(default="", compare=False)
     fits: tuple[str, ...] = field(default=(), compare=False)
     warnings: tuple[Diagnostic, ...] = field(default=(), compare=False, repr=False)
-    extrapolation: Diagnostic | None = field(default=None, compare=False, repr=False)
+    overrides: tuple[Override, ...] = field(default=(), compare=False, repr=False)
     source: Source | None = field(default=None, compare=False, repr=False)
     variant: Callable[[Mapping[str, Exact]], Model] | None = field(
         default=None, compare=False, repr=False
@@ -202,6 +210,71 @@ class Model(NotebookDisplay):
         if self.measures:
             lines.append(f"measures: {', '.join(m.name for m in self.measures)}")
         return "\n".join([*lines, *(f"warning: {w.message}" for w in self.warnings)])
+
+
+class FileSetting(str):
+    """A value from a parameter file, which serves many models and so need not affect each."""
+
+    sample_size = 0  # of the data behind a fitted distribution
+
+
+@dataclass(frozen=True, eq=False)
+class Override:
+    """One of the ``settings`` from which ``build`` made ``model``."""
+
+    name: str
+    settings: Mapping[str, Any]
+    build: Callable[[Mapping[str, Any]], Model]
+    model: Model
+
+    @cached_property
+    def has_effect(self) -> bool | None:
+        """Whether the model depends on the value, or may do so; None for the default value."""
+        budget.check()
+        own = {(p.name, p.value) for p in self.model.parameters if p.name == self.name}
+        others = {n: v for n, v in self.settings.items() if n != self.name}
+        # A given distribution may equal the default, so it is compared with an unusual one.
+        probe = {} if own else {self.name: Deterministic(value=exact(0.1234567))}
+        with suppress(ModelError):
+            if len(self.model.net.transitions) <= MAX_RELOADED:
+                other = self.build(others | probe)
+                if replace(other, parameters=self.model.parameters) == self.model:
+                    return None if own & {(p.name, p.value) for p in other.parameters} else False
+        return True
+
+
+def override_warnings(groups: Iterable[Iterable[Override]]) -> list[Diagnostic]:
+    """Return W0202 if some parameters change none of the models in which they are set.
+
+    A group holds the overrides of one parameter, and is consumed until one has an effect.
+    """
+    unused: list[Override] = []
+    with suppress(budget.TimeLimitError), budget.limit(min(RELOAD_SECONDS, budget.remaining() / 4)):
+        for group in groups:
+            first, again = tee(group)
+            if not any(o.has_effect for o in first):
+                unused += [o for o in again if o.has_effect is False][:1]
+    if not unused:
+        return []
+    names, (first_unused, *others) = join_names([o.name for o in unused]), unused
+    subject = f"parameters {names} have" if others else f"parameter {names} has"
+    return [
+        Diagnostic(
+            code="W0202",
+            message=f"{subject} no effect with these settings",
+            span=next(
+                (p.span for p in first_unused.model.parameters if p.name == first_unused.name), None
+            ),
+            help="check which other settings override or disable it, or leave it out",
+            severity=Severity.WARNING,
+        )
+    ]
+
+
+def check_overrides(model: Model) -> Model:
+    """Return the model with a warning if some of its overrides have no effect."""
+    unused = override_warnings([o] for o in model.overrides)
+    return replace(model, warnings=(*model.warnings, *unused), overrides=())
 
 
 def with_default_measures(model: Model) -> Model:

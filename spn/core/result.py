@@ -9,6 +9,7 @@ from numbers import Real
 from typing import Any, Literal
 
 from spn.core.display import Tabular
+from spn.core.errors import Diagnostic
 from spn.core.formatting import (
     DIGITS,
     count,
@@ -343,6 +344,11 @@ class Result(Tabular):
             yield f"NOT CONVERGED: {self._imprecise_measures()} did not reach the requested accuracy"
         yield from (f"{n} {run}" for n, p in self.properties.items() if (run := p.counterexample()))
         yield from self.notes
+
+    def with_warnings(self, warnings: Iterable[Diagnostic]) -> Result:
+        """Return the result with the warnings about its model among the notes, once each."""
+        notes = dict.fromkeys((*self.notes, *(w.headline() for w in warnings)))
+        return replace(self, notes=tuple(notes))
 
     def statistics(self) -> str:
         """Format the scalar details and the residual."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
@@ -207,10 +208,14 @@ class ResultTable(Tabular):
             yield "interrupted; only the finished points are shown"
         yield from self.notes
         affected: dict[str, list[Row]] = {}
+        examples: dict[str, str] = {}
         for row in self.rows:
             messages = [*row.result.warnings()] if row.result else [f"failed: {_reason(row)}"]
             for message in dict.fromkeys(messages):
-                affected.setdefault(message, []).append(row)
+                # A warning about the model is given once, although its figures vary.
+                is_warning = message.startswith("warning[")
+                kind = re.sub(r" \d[\d.,]*", "", message) if is_warning else message
+                affected.setdefault(examples.setdefault(kind, message), []).append(row)
         for message, rows in affected.items():
             where = "; ".join(self.label(row.coordinates) for row in rows[:2])
             more = f"; {len(rows) - 2} more" if len(rows) > 2 else ""

@@ -17,7 +17,7 @@ from spn.experiments import derived
 from spn.experiments.crossover import add_crossovers, scan_values
 from spn.experiments.guarantees import add_guarantees
 from spn.experiments.ranking import add_best, select_best
-from spn.experiments.runner import Context, Point, run
+from spn.experiments.runner import Context, Point, describe_unused, run
 from spn.experiments.sweep import Grid, Models, grid_points
 from spn.experiments.uncertainty import add_input_uncertainty
 from spn.io.loading import Setting
@@ -159,6 +159,7 @@ def compare(
         over = next(iter(grid), "")
         sign = -1 if analyses.best == "min" or (is_time and not analyses.best) else 1
         derive = partial(analyses.derive, measure=measure, over=over)
+        unused = describe_unused(points)
         table = derive(run(points, method, context))
         try:
             if analyses.crossing and not table.interrupted:
@@ -182,7 +183,7 @@ def compare(
         except (KeyboardInterrupt, RunInterruptedError):
             table = replace(table, complete=False, interrupted=True)
     table = table.annotate(*(f"Note that {caveat}." for caveat in caveats))
-    return replace(table, seconds=time.perf_counter() - started)
+    return replace(table, notes=(*unused, *table.notes), seconds=time.perf_counter() - started)
 
 
 def first_models(points: list[Point]) -> dict[str, Model]:

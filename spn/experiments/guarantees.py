@@ -1,10 +1,10 @@
-"""What can be proved about training mechanisms, whatever their timing.
+"""What can be proved about training mechanisms.
 
 A mechanism is a model of distributed training with the measure ``staleness``, the number of updates
 applied while a gradient is in progress. The first worker's places and transitions are recognised by
 their names in the model library (docs/reference/mechanisms.md). A guarantee is undecided if those
 names are missing or its check exceeds the limits below. Every guarantee is about the model that was
-solved, at its own size.
+solved, at its own size and with its delays, unless it is marked "(untimed)".
 """
 
 from __future__ import annotations
@@ -24,12 +24,13 @@ from spn.core.formatting import join_names
 from spn.core.measure import Average, FiringRate, atoms, measure_rewards
 from spn.core.model import Model, Property
 from spn.core.net.enabling import whenever_enabled
-from spn.core.net.model import Arc, ArcKind, Net, Timed, transition_index
+from spn.core.net.model import Arc, ArcKind, Net, Timed, timed_transitions, transition_index
 from spn.core.result import Result
 from spn.core.result_table import MODEL, ResultTable
 from spn.experiments.runner import Point
 from spn.solvers import solve
 from spn.solvers.properties import check_properties
+from spn.statespace.properties import Verdict
 from spn.statespace.space import Limits
 from spn.structural.bounds import add_sum, best_bound, max_firings_while_held, terminates_without
 from spn.structural.incidence import incidence
@@ -43,11 +44,13 @@ MAX_ALTERNATIVES = 8  # with more rows than this, only the last row of each mode
 MAX_UNFOLDED = 128  # workers
 MAX_TERMS = 200  # places in a sum that is built here, whose depth grows with their number
 UNDECIDED = "undecided"
+UNTIMED = " (untimed)"
 HEADINGS = ("deadlock-free", "max staleness", "max buffers", "survives a stopped worker")
 _COMPUTING = ("ready[1,", "fetched")
 _NO_DEADLOCK = Property(name="deadlock freedom", claim="deadlock_free", conditions=())
 _NO_VERDICT = "neither a proof nor a counterexample was found"
 _NO_TIME = "the time limit was reached"
+_ALL_WAIT = "all workers wait for the stopped one, whatever the delays"
 _UNFOLDED = "the net with unfold = true"
 
 
@@ -85,6 +88,11 @@ def add_guarantees(table: ResultTable, points: list[Point]) -> ResultTable:
         for reason in dict.fromkeys(reasons.values()):
             headings = join_names([h for h in reasons if reasons[h] == reason])
             notes.append(f"Undecided for ({label}): {headings}, because {reason}.")
+        if untimed := [h for h in HEADINGS if cells[h].endswith(UNTIMED)]:
+            notes.append(
+                f"Untimed for ({label}): {join_names(untimed)}. The given delays may rule out the "
+                "runs on which this rests."
+            )
     pairs = []
     try:
         with budget.limit(min(SECONDS, budget.remaining() / 2)):
@@ -113,7 +121,7 @@ class _Mechanism:
     def derive(self) -> tuple[dict[str, str], dict[str, str]]:
         """Return the guarantees, and the reasons for the undecided ones, by heading."""
         checks: tuple[Callable[[], str], ...] = (
-            lambda: _yes_or_no(_holds(self.plain.net, _NO_DEADLOCK)),
+            self._deadlock_free,
             self._max_staleness,
             self._max_buffers,
             self._survives,
@@ -153,6 +161,11 @@ class _Mechanism:
         model = _with_known_params(self.solved, **off)
         regrouped = _idle_places(model.net) != _idle_places(self.solved.net)
         return _with_known_params(model, unfold=1) if regrouped else model
+
+    @cached_property
+    def steady(self) -> Model:
+        """The model without slow periods. Its finite runs can occur in the solved one."""
+        return _with_known_params(self.solved, slow_every=0)
 
     @cached_property
     def unfolded(self) -> Model:
@@ -216,26 +229,40 @@ class _Mechanism:
 
     def _decide(self, claim: Property) -> bool | None:
         """Decide a property of the solved net, on the plain one if timing plays no part in it."""
-        if self.plain is not self.solved and claim in self.plain.properties:
-            with budget.limit(SECONDS):
-                if check_properties(self.plain.net, [claim], LIMITS)[0].untimed:
-                    return True
+        on_plain = self.plain is not self.solved and claim in self.plain.properties
+        if on_plain and _verdict(self.plain.net, claim).untimed:
+            return True
         return _holds(self.solved.net, claim)
+
+    def _deadlock_free(self) -> str:
+        verdict = _verdict(self.plain.net, _NO_DEADLOCK)
+        if verdict.holds is False and self.plain is not self.solved:
+            return "no" if _holds(self.steady.net, _NO_DEADLOCK) is False else f"no{UNTIMED}"
+        return _yes_or_no(self._carry_over(verdict))
+
+    def _carry_over(self, verdict: Verdict) -> bool | None:
+        """Return a verdict on the plain net, unless it holds only thanks to that net's timing."""
+        if verdict.holds and not verdict.untimed and self.plain is not self.solved:
+            raise _UndecidedError("it was proved only for a net with simpler timing")
+        return verdict.holds
 
     def _max_staleness(self) -> str:
         fresh = next((p for p in self.solved.properties if p.name == "fresh"), None)
         if fresh and _covers_staleness(self.solved, fresh) and self._decide(fresh):
             return "0"
+        # A gradient ages beyond any bound only if its computation can outlast any other.
+        can_stall = _can_stall(self.solved.net)
+        unbounded = "no bound" if can_stall else f"no bound{UNTIMED}"
         if _proves_unbounded_staleness(self.plain):
-            return "no bound"
+            return unbounded
         if _proves_no_gradient_ages(self.plain):
             return "0"
         bound = _bound_staleness(self.unfolded)
         self._check_unfolded(math.inf if bound is None else bound)
         if bound is not None:
-            return str(bound)
+            return str(bound) if can_stall or not bound else f"at most {bound}"
         if self.unfolded is not self.plain and _proves_unbounded_staleness(self.unfolded):
-            return "no bound"
+            return unbounded
         raise _UndecidedError("neither a bound nor a run that exceeds every bound was found")
 
     def _max_buffers(self) -> str:
@@ -247,11 +274,13 @@ class _Mechanism:
 
     def _survives(self) -> str:
         verdict = _survives_stopped_worker(self.plain)
-        if verdict is None and self.unfolded is not self.plain:
+        if verdict.holds is None and self.unfolded is not self.plain:
             verdict = _survives_stopped_worker(self.unfolded)
-            if verdict is not None:
+            if verdict.holds is not None:
                 self._check_unfolded()
-        return _yes_or_no(verdict)
+        if verdict.holds is False and verdict.reason != _ALL_WAIT and self.plain is not self.solved:
+            return "no" if _survives_stopped_worker(self.steady).holds is False else f"no{UNTIMED}"
+        return _yes_or_no(self._carry_over(verdict))
 
 
 def _yes_or_no(verdict: bool | None) -> str:
@@ -268,7 +297,7 @@ def _idle_places(net: Net) -> list[int]:
 
 def _simulate(model: Model) -> Result:
     measures = tuple(m for m in model.measures if m.name in ("steps", "staleness"))
-    model = replace(model, measures=measures, properties=())
+    model = replace(model, measures=measures, properties=(), overrides=())
     try:
         with budget.limit(min(SIMULATION_SECONDS, budget.remaining() / 2)):
             result = solve(model, "simulate", precision=0.02, seed=0, n_jobs=1)
@@ -284,9 +313,23 @@ def _simulate(model: Model) -> Result:
     return result
 
 
-def _holds(net: Net, claim: Property) -> bool | None:
+def _verdict(net: Net, claim: Property) -> Verdict:
     with budget.limit(SECONDS):
-        return check_properties(net, [claim], LIMITS)[0].holds
+        return check_properties(net, [claim], LIMITS)[0]
+
+
+def _holds(net: Net, claim: Property) -> bool | None:
+    return _verdict(net, claim).holds
+
+
+def _can_stall(net: Net) -> bool:
+    """Return whether the first worker's computation can take longer than any given time."""
+    return any(
+        math.isinf(t.distribution.quantile(1.0))
+        for t in timed_transitions(net)
+        if t.name.startswith("forward[1,1,")
+        or any(a.kind is ArcKind.INPUT and a.place.startswith(_COMPUTING) for a in t.arcs)
+    )
 
 
 def _with_known_params(model: Model, **values: int) -> Model:
@@ -466,24 +509,25 @@ def _stop_worker(net: Net) -> tuple[Net, set[str], set[str]]:
     return replace(net, transitions=transitions), stopped, waiting
 
 
-def _survives_stopped_worker(model: Model) -> bool | None:
-    """Return whether training continues with one worker stopped, or None if undecided.
+def _survives_stopped_worker(model: Model) -> Verdict:
+    """Decide whether training continues with one worker stopped.
 
     Without the names of a computation, one token is removed from the place ``idle``.
     """
     net, stopped, waiting = _stop_worker(model.net)
     if stopped and (precedence_graph(model.net) or terminates_without(net, stopped)):
-        return False
+        return Verdict(holds=False, reason=_ALL_WAIT)
     if not stopped and not waiting:
         places = tuple(
             replace(p, initial=p.initial - 1) if p.name == "idle" and p.initial else p
             for p in net.places
         )
         if places == net.places:
-            return None
+            return Verdict(holds=None)
         net = replace(net, places=places)
-    running = _holds(net, _NO_DEADLOCK)
+    running = _verdict(net, _NO_DEADLOCK)
     # Some other activity, such as a heartbeat, could go on for ever without any training.
     rewards = (r for m in model.measures if m.name == "steps" for r in measure_rewards(m.body, net))
     steps = {r.transition for r in rewards if isinstance(r, FiringRate)}
-    return running and (terminates_without(net, stopped | steps) or None)
+    trains = not running.holds or terminates_without(net, stopped | steps)
+    return running if trains else Verdict(holds=None)

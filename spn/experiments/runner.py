@@ -7,7 +7,7 @@ import math
 import os
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field, fields, replace
 from typing import Any
 
@@ -22,7 +22,14 @@ from spn.core.errors import (
 )
 from spn.core.expr.dimensions import NUMBER
 from spn.core.formatting import common_unit
-from spn.core.model import Model, Parameter, with_default_measures
+from spn.core.model import (
+    FileSetting,
+    Model,
+    Override,
+    Parameter,
+    override_warnings,
+    with_default_measures,
+)
 from spn.core.provenance import canonical, digest
 from spn.core.result import Result
 from spn.core.result_table import Coordinates, ResultTable, Row
@@ -213,6 +220,29 @@ def run(
     )
 
 
+def describe_unused(points: Sequence[Point], nearby: Iterable[tuple[str, Point]] = ()) -> list[str]:
+    """Return a note on the given or varied parameters that have no effect at any point.
+
+    The points in `nearby` count only for the parameter that is named with them.
+    """
+    users: dict[str, list[Point]] = {}
+    given = (
+        (name, p)
+        for p in points
+        for name in (*p.params, *(o.name for o in getattr(p.model, "overrides", ())))
+        if not isinstance(p.params.get(name), FileSetting)
+    )
+    for name, point in (*given, *nearby):
+        users.setdefault(name, []).append(point)
+
+    def overrides(name: str) -> Iterator[Override]:
+        for point in users[name]:
+            with suppress(ModelError):  # The table reports an invalid point.
+                yield from (o for o in point.load().overrides if o.name == name)
+
+    return [w.headline() for w in override_warnings(map(overrides, users))]
+
+
 @dataclass(frozen=True, slots=True)
 class _Task:
     point: Point
@@ -255,10 +285,9 @@ def _solve_task(task: _Task) -> _Outcome:
                 )
             if outcome.fingerprint != task.saved_fingerprint:
                 with budget.share(task.share):
-                    result = solve(model, task.solver, **task.options)
-                warnings = {w.message: f"warning[{w.code}]: {w.message}" for w in model.warnings}
-                notes = (*(n for n in result.notes if n not in warnings), *warnings.values())
-                outcome.result = replace(result, notes=notes)
+                    # An override may matter only at other points; see describe_unused.
+                    model = replace(model, overrides=())
+                    outcome.result = solve(model, task.solver, **task.options)
     except SpnError as error:
         outcome.error = error
     except MemoryError:
@@ -360,7 +389,7 @@ class _Batch:
 
 def _make_self_contained(task: _Task) -> _Task:
     """Load the model here, because a remote worker may not see the same files."""
-    model = replace(task.point.load(), variant=None, reader=None, resample=None)
+    model = replace(task.point.load(), variant=None, reader=None, resample=None, overrides=())
     return replace(task, point=replace(task.point, model=model, params={}, transform=None))
 
 

@@ -18,7 +18,7 @@ from spn.core.net.model import Timed, timed_transitions
 from spn.core.result import Estimate, Result
 from spn.core.result_table import ResultTable, Row
 from spn.experiments.paired import linear_combination
-from spn.experiments.runner import Context, ModelSource, Point, run
+from spn.experiments.runner import Context, ModelSource, Point, describe_unused, run
 from spn.solvers import Solver
 from spn.solvers.methods import AUTO, METHODS
 
@@ -96,6 +96,13 @@ def sensitivity(
         table = run([origin], method, context)
         base = table.rows[0].result
         assert base is not None
+        nearby = [
+            (f.name, p)
+            for f in _factors(origin, exact=False)
+            for p in f.points.values()
+            if f.kind != "speed"
+        ]
+        notes = describe_unused([origin], nearby)
         ranked: dict[str, list[Row]] = {}
         for exact in (True, False):  # They need different steps.
             if names := [n for n, e in base.measures.items() if (e.kind == "exact") == exact]:
@@ -124,13 +131,13 @@ def sensitivity(
                     f"1 % more speed changes it by {number(row.result['elasticity'], 2)} %."
                 )
                 break
-    independent = not context.paired and any(e.confidence for e in base.measures.values())
+    if not context.paired and any(e.confidence for e in base.measures.values()):
+        notes.append("the option horizon gives narrower intervals by common random numbers")
     return replace(
         table.annotate(bottleneck=bottlenecks, result=base.to_dict()),
         rows=tuple(row for name in base.measures for row in ranked[name]),
         measure="elasticity",
-        notes=("the option horizon gives narrower intervals by common random numbers",)
-        * independent,
+        notes=tuple(notes),
         seconds=time.perf_counter() - started,
     )
 

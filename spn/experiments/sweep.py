@@ -12,7 +12,7 @@ from typing import Any
 from spn.core.errors import AnalysisError, ModelError, make_error, suggest
 from spn.core.model import Model
 from spn.core.result_table import MODEL, ResultTable
-from spn.experiments.runner import Context, ModelSource, Point, run
+from spn.experiments.runner import Context, ModelSource, Point, describe_unused, run
 from spn.experiments.uncertainty import add_input_uncertainty
 from spn.io.loading import Setting, overridable_names
 from spn.solvers import Solver
@@ -86,6 +86,7 @@ def sweep(
             raise make_error(AnalysisError, "E0616", "a model has nothing to sweep", help=help)
     points = [replace(p, measures=measures, properties=properties) for p in points]
     with context.session(len(points) * (uncertainty or 1)) as session:
+        notes += describe_unused(points)
         table = run(points, method, session)
         if uncertainty is not None:
             table = add_input_uncertainty(table, points, method, session, uncertainty)

@@ -51,7 +51,6 @@ from spn.core.net.model import (
     INFINITE,
     ArcKind,
     Immediate,
-    Memory,
     Place,
     Servers,
     Timed,
@@ -75,9 +74,9 @@ from spn.io.importer import (
 from spn.io.plain import (
     ExportedModel,
     capacities,
+    clock_losses,
     constant_arcs,
     export_error,
-    export_warning,
     identifiers,
     omission_warnings,
     rational,
@@ -449,24 +448,10 @@ def write(model: Model) -> ExportedModel:
             "",
         ]
     )
-    clashing = [
-        t.name
-        for t in net.transitions
-        if isinstance(t, Timed) and (t.priority != 1 or t.weight != ONE)
-    ]
-    extra = (
-        [
-            export_warning(
-                f"{NAME}: priority and weight of timed transitions are left out: "
-                f"{', '.join(clashing)}"
-            )
-        ]
-        if clashing
-        else []
-    )
     return ExportedModel(
         files={"": text},
-        warnings=(*omission_warnings(model, NAME), *rename_warnings(names, NAME), *extra),
+        warnings=(*omission_warnings(model, NAME), *rename_warnings(names, NAME)),
+        losses=tuple(clock_losses(net, NAME)),
     )
 
 
@@ -515,10 +500,10 @@ def _attributes(t: Transition, names: Mapping[str, str]) -> dict[str, str]:
             else Binary(BinaryOp.MUL, rate, t.speed)
         )
         return {"type": "EXP", "nservers": servers, "delay": _text(total_rate, names)}
-    if t.memory is not Memory.RESTART or t.resets or t.speed != ONE or t.scale != ONE:
+    if t.speed != ONE or t.scale != ONE:
         raise export_error(
             NAME,
-            f"the memory, resets, speed or scale of {t.name}",
+            f"the speed or scale of {t.name}",
             t.span,
             "only exponential clocks can be written so",
         )

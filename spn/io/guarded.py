@@ -29,6 +29,7 @@ from spn.core.model import Model
 from spn.core.net.enabling import clock_count_expression, enabling_condition
 from spn.core.net.model import INFINITE, ArcKind, Immediate, Net, Timed, Transition
 from spn.io.plain import (
+    clock_losses,
     export_error,
     export_warning,
     identifiers,
@@ -76,6 +77,7 @@ class GuardedModel:
     firings: Mapping[str, str]
     passages: Mapping[str, Node]
     warnings: tuple[Diagnostic, ...]
+    losses: tuple[Diagnostic, ...]
 
     @property
     def immediates(self) -> bool:
@@ -108,6 +110,7 @@ def to_guarded_commands(
                 t.span,
                 "use --to jani, or export the Markov chain with --to tra or --to drn",
             )
+        scale_of(t, to)
         if not isinstance(t.distribution, Exponential):
             raise export_error(
                 to,
@@ -157,6 +160,7 @@ def to_guarded_commands(
         firings=firings,
         passages=passages,
         warnings=(*omission_warnings(model, to, measures=True), *omissions, *changed),
+        losses=tuple(clock_losses(net, to)),
     )
 
 

@@ -84,7 +84,9 @@ def write(model: Model) -> ExportedModel:
         },
     }
     return ExportedModel(
-        files={"": json.dumps(document, indent=1, ensure_ascii=False) + "\n"}, warnings=net.warnings
+        files={"": json.dumps(document, indent=1, ensure_ascii=False) + "\n"},
+        warnings=net.warnings,
+        losses=net.losses,
     )
 
 

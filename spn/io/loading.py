@@ -29,12 +29,12 @@ from spn.core.errors import (
 )
 from spn.core.expr.nodes import Exact, Node
 from spn.core.keywords import strict_keywords
-from spn.core.model import RECORDED_STEPS, Model
+from spn.core.model import RECORDED_STEPS, FileSetting, Model, Override, check_overrides
 from spn.core.net.model import timed_transitions
 from spn.core.source import Source
 from spn.io import TARGETS, Format, as_bytes, format_of, target_of
 from spn.io.importer import Choice
-from spn.io.plain import ExportedModel, omission_warnings
+from spn.io.plain import ExportedModel, export_warning, omission_warnings
 from spn.lang.ast import File
 from spn.lang.distributions import Fitted, Resolver
 from spn.lang.elaborate import elaborate
@@ -239,7 +239,9 @@ def _import_model(
         raise make_error(ModelError, "E0828", f"{name} has no parameter {unknown[0]}", help=help)
     model = file_format.read(data, name, title, choice)
     variant = partial(_import_model, file_format, data, name, title, choice)
-    return replace(model, variant=variant) if model.parameters else model
+    build = partial(_import_model, file_format, data, name, title, replace(choice, values={}))
+    given = tuple(Override(n, choice.values, build, model) for n in choice.values)
+    return replace(model, variant=variant, overrides=given) if model.parameters else model
 
 
 def overridable_names(path: str | os.PathLike[str] | Source, /) -> tuple[str, ...]:
@@ -312,8 +314,14 @@ def _build_model(
         [*files.sample_sizes, *(getattr(value, "sample_size", 0) for value in settings.values())],
         files.maxima,
     )
+    build = partial(_build_model, file, name, base)
     return replace(
         model,
+        overrides=tuple(
+            Override(n, settings, build, model)
+            for n, value in settings.items()
+            if not isinstance(value, FileSetting)
+        ),
         variant=partial(_variant, file, name, base, settings),
         overridable=names(file),
         resample=partial(_build_model, file, name, base, settings) if files.sample_sizes else None,
@@ -346,7 +354,7 @@ def _flag_extrapolation(model: Model, sample_sizes: list[int], maxima: _Maxima) 
         f"tail beyond the sample of size {n}",
         help=f"record at least {SAMPLES_PER_MEMBER * k} durations for {k} workers",
     )
-    return replace(model, warnings=(*model.warnings, warning), extrapolation=warning)
+    return replace(model, warnings=(*model.warnings, warning))
 
 
 def _count_workers(model: Model, declared: int, maxima: _Maxima) -> int:
@@ -407,7 +415,9 @@ def _title(name: str) -> str:
     return Path(name).stem if name.endswith(".spn") else name.strip("<>")
 
 
-def serialize_model(model: Model, to: str = "", path: str = "") -> ExportedModel:
+def serialize_model(
+    model: Model, to: str = "", path: str = "", *, lossy: bool = False
+) -> ExportedModel:
     """Convert a model to the format ``to``, or to that implied by the suffix of ``path``.
 
     Raises ModelError if the format is unknown (E0850) or cannot express the model (E0851).
@@ -434,12 +444,16 @@ def serialize_model(model: Model, to: str = "", path: str = "") -> ExportedModel
             help=(f"did you mean {suggestion}? " if suggestion else "")
             + f"formats for --to: {', '.join(formats)}",
         )
-    return target.write(model)
+    exported = target.write(model)
+    if exported.losses and not lossy:
+        raise ModelError(*exported.losses)
+    omitted = (export_warning(f"{d.message}, which is left out", d.span) for d in exported.losses)
+    return replace(exported, warnings=(*exported.warnings, *omitted))
 
 
 @strict_keywords
 def export(
-    model: Model, path: str | os.PathLike[str], /, *, to: str = ""
+    model: Model, path: str | os.PathLike[str], /, *, to: str = "", lossy: bool = False
 ) -> tuple[Diagnostic, ...]:
     """Write a model in another format.
 
@@ -451,11 +465,13 @@ def export(
         Output file. Formats with several files write the others next to it.
     to : {"spn", "pnpro", "pnml", "tra", "drn", "mtx", "prism", "jani"}, optional
         Output format; by default inferred from the suffix.
+    lossy : bool, default False
+        Leave out timing that the format cannot express, with a warning instead of an error.
 
     Returns
     -------
     tuple of Diagnostic
-        Warnings (W0504) about information that the format omits.
+        The warnings of the model, and those (W0504) about information that the format omits.
 
     Raises
     ------
@@ -472,10 +488,10 @@ def export(
     """
     from spn.core.files import write
 
-    exported = serialize_model(model, to, os.fspath(path))
+    exported = serialize_model(model, to, os.fspath(path), lossy=lossy)
     for file, text in exported.placed(Path(path)).items():
         write(text.encode(), file)
-    return exported.warnings
+    return (*check_overrides(model).warnings, *exported.warnings)
 
 
 # --- reading --------------------------------------------------------------------------------------

@@ -4,25 +4,30 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from fractions import Fraction
 from pathlib import Path
 
+from spn.core.distributions.exponential import Exponential
 from spn.core.errors import Diagnostic, ModelError, Severity, SpnError, make_error
-from spn.core.expr.nodes import Exact, constant, exact
+from spn.core.expr.nodes import ONE, Exact, constant, exact
 from spn.core.formatting import count
 from spn.core.model import Model
-from spn.core.net.model import Arc, ArcKind, Net, Timed, Transition
+from spn.core.net.model import Arc, ArcKind, Memory, Net, Timed, Transition, timed_transitions
 from spn.core.source import Span
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ExportedModel:
-    """File contents by suffix (``""`` for the main file), with warnings about lost detail."""
+    """File contents by suffix (``""`` for the main file), with warnings about lost detail.
+
+    ``losses`` are errors (E0851) for omitted timing, which only a lossy export may ignore.
+    """
 
     files: Mapping[str, str]
     warnings: tuple[Diagnostic, ...] = ()
+    losses: tuple[Diagnostic, ...] = ()
 
     def placed(self, path: Path) -> dict[Path, str]:
         """Map each output path to its contents, given the path of the main file."""
@@ -150,6 +155,32 @@ def reject_transfers(net: Net, to: str) -> None:
                 t.span,
                 "export the chain, or model the link's rate yourself",
             )
+
+
+def clock_losses(net: Net, to: str) -> list[Diagnostic]:
+    """Return the losses in a format whose clocks always restart, and have no rule for ties."""
+    timed = timed_transitions(net)
+    # An exponential clock that restarts or resumes has no memory, and it never ties.
+    general = [t for t in timed if not isinstance(t.distribution, Exponential)]
+    repeating = [t for t in timed if t.memory is Memory.REPEAT]
+    remembering = {t.name for t in (*general, *repeating)}
+    features: dict[str, Sequence[Transition]] = {
+        "memory repeat": repeating,
+        "memory resume": [t for t in general if t.memory is Memory.RESUME],
+        "resets": [t for t in net.transitions if remembering.intersection(t.resets)],
+        "priority or weight": [t for t in general if t.priority != 1 or t.weight != ONE],
+    }
+    return [d for feature, users in features.items() for d in describe_loss(to, feature, users)]
+
+
+def describe_loss(to: str, feature: str, transitions: Sequence[Transition]) -> list[Diagnostic]:
+    """Return the error for a feature that an export omits from these transitions, if any."""
+    if not transitions:
+        return []
+    others = f" and {len(transitions) - 3} more" if len(transitions) > 3 else ""
+    what = f"the {feature} of {', '.join(t.name for t in transitions[:3])}{others}"
+    help = "the exported net can behave differently; use --lossy (lossy=True) to write it anyway"
+    return list(export_error(to, what, transitions[0].span, help).diagnostics)
 
 
 def export_error(to: str, what: str, span: Span | None, help: str = "") -> SpnError:

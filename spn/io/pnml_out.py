@@ -1,7 +1,7 @@
 """Export to PNML (ISO/IEC 15909-2) with PIPE's timing labels.
 
 Standard PNML has no timing or arc types. Immediate and constant-rate exponential transitions get
-PIPE's labels, which other tools ignore. Other timing is omitted with a warning. Inhibitor arcs
+PIPE's labels, which other tools ignore. Only a lossy export omits other timing. Inhibitor arcs
 use ``type``, as in PIPE and TAPAAL. Test arcs become self-loops and capacities inhibitor arcs.
 """
 
@@ -10,16 +10,16 @@ from __future__ import annotations
 from xml.sax.saxutils import escape, quoteattr
 
 from spn.core.distributions.exponential import Exponential
-from spn.core.errors import Diagnostic
 from spn.core.expr.nodes import ONE, Exact, constant, exact
 from spn.core.expr.text import decimal
 from spn.core.model import Model
-from spn.core.net.model import INFINITE, Immediate, Net, Timed, Transition
+from spn.core.net.model import INFINITE, Immediate, Net, Transition
 from spn.io.plain import (
     ExportedModel,
     capacities,
+    clock_losses,
     constant_arcs,
-    export_warning,
+    describe_loss,
     identifiers,
     omission_warnings,
     reject_transfers,
@@ -60,7 +60,13 @@ def write(model: Model) -> ExportedModel:
     lines += ["    </page>", "  </net>", "</pnml>", ""]
     return ExportedModel(
         files={"": "\n".join(lines)},
-        warnings=(*omission_warnings(model, NAME), *_timing_warnings(net)),
+        warnings=tuple(omission_warnings(model, NAME)),
+        losses=(
+            *describe_loss(
+                NAME, "timing or weight", [t for t in net.transitions if _rate(t) is None]
+            ),
+            *clock_losses(net, NAME),
+        ),
     )
 
 
@@ -128,27 +134,3 @@ def _decimal(x: Exact) -> str:
     """Format a decimal, rounding long expansions to double precision."""
     text = decimal(x)
     return text if "/" not in text and len(text) <= 30 else repr(float(x))
-
-
-def _timing_warnings(net: Net) -> list[Diagnostic]:
-    untimed = [t.name for t in net.transitions if _rate(t) is None]
-    clashing = [
-        t.name
-        for t in net.transitions
-        if isinstance(t, Timed) and (t.priority != 1 or t.weight != ONE)
-    ]
-    warnings = (
-        [export_warning(f"{NAME}: the times or weights of {', '.join(untimed)} are left out")]
-        if untimed
-        else []
-    )
-    return warnings + (
-        [
-            export_warning(
-                f"{NAME}: priority and weight of timed transitions are left out: "
-                f"{', '.join(clashing)}"
-            )
-        ]
-        if clashing
-        else []
-    )

@@ -73,7 +73,9 @@ def write(model: Model) -> ExportedModel:
     lines += _reward("time", "true : 1;") if net.passages else []
     lines += [f'label "{name}" = {condition(body, names)};' for name, body in net.passages.items()]
     return ExportedModel(
-        files={"": "\n".join(lines) + "\n", ".props": properties(net)}, warnings=net.warnings
+        files={"": "\n".join(lines) + "\n", ".props": properties(net)},
+        warnings=net.warnings,
+        losses=net.losses,
     )
 
 

@@ -11,7 +11,7 @@ import numpy as np
 
 from spn.core.distributions.base import Floats
 from spn.core.errors import DataError, ModelError, make_error
-from spn.core.model import RECORDED_STEPS
+from spn.core.model import RECORDED_STEPS, FileSetting
 from spn.core.source import Source
 from spn.io.loading import Setting
 from spn.lang import ast
@@ -150,12 +150,6 @@ def _fit(seconds: Floats) -> Fit:
     )
 
 
-class _FittedText(str):
-    """The text of a fitted distribution, with the size of its sample."""
-
-    sample_size = 0
-
-
 def read_settings(path: str | Path) -> dict[str, Setting]:
     """Read a parameter file as overrides for :func:`spn.load`, or raise DataError."""
     try:
@@ -168,13 +162,13 @@ def read_settings(path: str | Path) -> dict[str, Setting]:
 
 
 def _parse_settings(source: Source) -> dict[str, Setting]:
-    values: dict[str, _FittedText] = {}
+    values: dict[str, FileSetting] = {}
     for s in parse(source).statements:
         match s:
             case ast.Dist(distribution=value) | ast.Param(default=value) if (
                 value and s.name.text not in values
             ):
-                values[s.name.text] = _FittedText(value.span.text)
+                values[s.name.text] = FileSetting(value.span.text)
             case _:
                 message = (
                     "a parameter file must have only param and dist statements with values, "
@@ -186,7 +180,7 @@ def _parse_settings(source: Source) -> dict[str, Setting]:
         message = f"{RECORDED_STEPS} in {source.name} must be a non-negative integer, got {size}"
         raise make_error(DataError, "E0802", message)
     if int(size) and {"host", "compute"} <= values.keys():
-        values["compute"] = _FittedText(f"({values['compute']}) + ({values.pop('host')})")
+        values["compute"] = FileSetting(f"({values['compute']}) + ({values.pop('host')})")
     for name in values.keys() - _PARAMETERS.keys():
         values[name].sample_size = int(size)
     return dict(values)

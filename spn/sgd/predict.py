@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import math
 import os
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from functools import partial
 from itertools import product
 from typing import Any, Literal
 
@@ -15,7 +17,7 @@ from spn.core import budget
 from spn.core.distributions.base import Floats
 from spn.core.errors import DataError, ModelError, RunInterruptedError, make_error, suggest
 from spn.core.formatting import count, join_names
-from spn.core.model import Parameter
+from spn.core.model import Model, Override, Parameter, override_warnings
 from spn.core.result import Estimate
 from spn.core.result_table import ResultTable, Row
 from spn.experiments.runner import Context, run
@@ -138,6 +140,7 @@ def predict(  # noqa: PLR0913
         if measured:
             work.runs, work.warnings = read_runs(measured, mechanisms, work.declared())
         counts = work.resolve_workers(workers, "size" in params)
+        work.warn_unused(counts)
         replay = work.replay()
         if measured:
             work.fit(unknown, counts)
@@ -199,6 +202,21 @@ class _Predictor:
                 )
                 raise make_error(ModelError, "E0212", message, help='import "library/workers.spn"')
 
+    def warn_unused(self, counts: list[int]) -> None:
+        """Warn about each given parameter that changes none of the predicted models."""
+        given = self.inputs.params
+
+        def build(mechanism: str, workers: int, params: Mapping[str, Setting]) -> Model:
+            return configure(replace(self.inputs, params=params), mechanism, workers).load()
+
+        def overrides(name: str) -> Iterator[Override]:
+            for n, m in product(reversed(counts), self.mechanisms):
+                with suppress(ModelError):  # The table reports an invalid configuration.
+                    if name in parameter_names(m):
+                        yield Override(name, given, partial(build, m, n), build(m, n, given))
+
+        self.warnings += [w.headline() for w in override_warnings(map(overrides, given))]
+
     def resolve_workers(self, workers: int | Iterable[int] | None, has_size: bool) -> list[int]:
         job = self.inputs.job
         traced, node = job.workers if job else 1, self.inputs.per_node
@@ -211,8 +229,8 @@ class _Predictor:
             counts = list(dict.fromkeys(workers)) if isinstance(workers, Iterable) else [workers]
         valid = all(isinstance(n, int | np.integer) and n > 0 for n in counts)
         require(valid and bool(counts), "workers", "positive integers", workers)
-        partial = [n for n in counts if n > node and n % node]
-        require(not partial, "workers beyond one node", f"multiples of per_node ({node})", partial)
+        uneven = [n for n in counts if n > node and n % node]
+        require(not uneven, "workers beyond one node", f"multiples of per_node ({node})", uneven)
         if (
             job
             and job.size is None
@@ -507,7 +525,9 @@ def _add_interval(row: Row, job: Job | None, observed: int, error: float, ambigu
     }
     if load:
         measures["link_load"] = Estimate(value=load.value, kind="approximate", method="predict")
-    notes = () if row.result.converged else row.result.notes  # the others concern the simulator
+    notes = tuple(  # the others concern the simulator
+        n for n in row.result.notes if n.startswith("warning[") or not row.result.converged
+    )
     return replace(row, result=replace(row.result, measures=measures, notes=notes))
 
 

@@ -165,7 +165,7 @@ class Prediction(ResultTable):
         yield from self.summary
         if self.replay:
             yield str(self.replay)
-        yield from (f"warning: {warning}" for warning in self.warnings())
+        yield from (w if w.startswith("warning[") else f"warning: {w}" for w in self.warnings())
         yield self.to_table()
         if self.breakdowns:
             yield self._breakdown_table()

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
 from os import PathLike
 
+from spn.core import budget
 from spn.core.errors import AnalysisError, closest_match, make_error
 from spn.core.keywords import strict_keywords
 from spn.core.measure import (
@@ -14,7 +15,7 @@ from spn.core.measure import (
     Quantile,
     Reward,
 )
-from spn.core.model import Model, tabulation_notes, validate_model
+from spn.core.model import Model, check_overrides, tabulation_notes, validate_model
 from spn.core.provenance import provenance
 from spn.core.result import Result
 from spn.simulation.checkpoint import Identity, identity, open_checkpoint, read_seed
@@ -176,6 +177,8 @@ def simulate(  # noqa: PLR0913
         estimator=estimator,
     )
     check_options(options)
+    with budget.limit(max_seconds):
+        model = check_overrides(model)
     store = (
         None
         if checkpoint is None
@@ -209,7 +212,7 @@ def simulate(  # noqa: PLR0913
         *(backend.notes if backend is not None else ()),
         *(store.notes(done=result.converged) if store is not None else ()),
     )
-    return replace(result, notes=(*result.notes, *notes)) if notes else result
+    return replace(result, notes=(*result.notes, *notes)).with_warnings(model.warnings)
 
 
 def resolve_seed(requested: int | None, checkpoint: str | PathLike[str] | None) -> int:

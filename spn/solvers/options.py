@@ -96,8 +96,6 @@ def with_notes(result: Result, model: Model, options: Mapping[str, Any]) -> Resu
         is_simulated = any(e.confidence for e in result.measures.values())
         unused += ["tolerance"] * (is_simulated or (result.residual or 0.0) > tolerance)
     notes = [unused_option_note(name, result.method) for name in unused]
-    if model.extrapolation is not None:
-        notes.append(model.extrapolation.message)
     if result.method != Simulation.name:  # the simulator adds them itself
         notes += tabulation_notes(model)
     return replace(result, notes=tuple(dict.fromkeys((*result.notes, *notes)))) if notes else result

@@ -19,7 +19,7 @@ from spn.core.errors import (
 )
 from spn.core.keywords import check_keywords
 from spn.core.measure import Measure
-from spn.core.model import Model, validate_model
+from spn.core.model import Model, check_overrides, validate_model
 from spn.core.net.model import ArcKind, Net, timed_transitions
 from spn.core.result import Result
 from spn.solvers import components, counters, joint, simulation
@@ -137,7 +137,9 @@ def solve(
     if isinstance(method, Solver):
         options = method.changed_options() | options
     with budget.limit(max_seconds):
-        return add_properties(solve_measures(model, method, options), model, options)
+        model = check_overrides(validate_model(model))
+        result = add_properties(solve_measures(model, method, options), model, options)
+    return result.with_warnings(model.warnings)
 
 
 def solve_measures(model: Model, method: str | Solver, options: Mapping[str, Any]) -> Result | None:

@@ -138,7 +138,7 @@ def test_pnml_without_times() -> None:
     written = write_pnml(
         parse("units none\nplace p = 1, `a<b>&`\ntimed t : p -> `a<b>&` ~ det(2)\n")
     )
-    assert "times or weights of t are left out" in written.warnings[0].message
+    assert "timing or weight of t" in written.losses[0].message
     assert parse(written.files[""]).net.places[1].name == "a<b>&"
 
 
@@ -149,7 +149,7 @@ def test_pnml_keeps_immediates() -> None:
             "exp(rate = 1)\n"
         )
     )
-    assert "weights of i are left out" in written.warnings[0].message
+    assert "timing or weight of i" in written.losses[0].message
     assert isinstance(parse(written.files[""]).net.transitions[0], Immediate)
 
 

@@ -10,6 +10,7 @@ import spn
 from spn.core import budget
 from spn.experiments import guarantees
 from spn.experiments.guarantees import derive_guarantees
+from spn.statespace.properties import Verdict
 from spn.structural.marked_graph import dominates
 from tests.models.shipped import FOLDER, MECHANISMS
 
@@ -243,7 +244,9 @@ def test_guarantees_are_for_the_requested_cluster(name, params, expected):
 
 
 def test_fresh_is_proved_without_the_details_of_tcp(monkeypatch):
-    monkeypatch.setattr(guarantees, "_survives_stopped_worker", lambda _: True)  # slow
+    monkeypatch.setattr(
+        guarantees, "_survives_stopped_worker", lambda _: Verdict(holds=None)
+    )  # slow
     assert derive_guarantees(load("backup_workers", layers=3))["max staleness"] == "0"
 
 
@@ -295,7 +298,7 @@ def test_a_measure_that_misses_the_gradient_is_explained(tmp_path):
     assert "none of the places that staleness counts before optimize[1]" in " ".join(table.summary)
 
 
-@pytest.mark.parametrize("stage", ["_holds", "_Mechanism", "dominates"])
+@pytest.mark.parametrize("stage", ["_verdict", "_Mechanism", "dominates"])
 def test_results_survive_a_time_limit_in_the_guarantees(monkeypatch, stage):
     def expire(*_):
         monkeypatch.setattr(budget.time, "monotonic", lambda: float(10**12))
@@ -319,3 +322,48 @@ def test_a_redeclaration_needs_its_parameters_above_the_import():
     with pytest.raises(spn.ModelError) as error:
         spn.parse(text)
     assert "above the import" in error.value.diagnostics[0].help
+
+
+CONSTANT = {"sharing": "ideal", "step": "det(180 ms)", "apply": "det(12 ms)"}
+
+
+@pytest.mark.parametrize(
+    ("name", "params", "expected"),
+    [
+        ("async_server", CONSTANT, "yes, no bound (untimed), -, yes"),
+        ("async_ps", {"step": "uniform(1 s, 2 s)"}, "yes, no bound (untimed), -, yes"),
+        ("async_ps", {"step": "empirical([1 s, 9 s])"}, "yes, no bound (untimed), -, yes"),
+        ("async_ps", {"step": "shift(exp(mean = 1 s), 1 s)"}, "yes, no bound, -, yes"),
+        ("ssp", {"bound": 1, **CONSTANT}, "yes, at most 6, -, no"),
+        ("sync_server", CONSTANT, "yes, 0, -, no"),
+    ],
+)
+def test_guarantees_with_bounded_delays(name, params, expected):
+    assert ", ".join(derive_guarantees(load(name, workers=3, **params)).values()) == expected
+
+
+def test_an_untimed_guarantee_is_explained():
+    table = spn.compare(
+        ["sgd/async_ps.spn"], params={"step": "det(1 s)"}, guarantees=True, n_jobs=1, seed=1
+    )
+    assert "Untimed for (async_ps): max staleness." in " ".join(table.summary)
+
+
+RACE = """param interference : number = 0  param limit : time = 2 s
+place idle = 1, lost
+timed step : idle -> idle ~ det(1 s * (1 + interference)) resets timeout
+timed timeout : idle -> lost ~ det(limit)
+measure steps = throughput(step)"""
+
+
+@pytest.mark.parametrize(
+    ("params", "expected"),
+    [
+        ({}, "yes"),
+        ({"interference": 2}, "undecided"),  # the step takes 3 s, so the timeout wins
+        ({"interference": -0.9, "limit": 0.5}, "no (untimed)"),  # it takes 0.1 s, and wins
+        ({"interference": 2, "limit": 0.5}, "no"),
+    ],
+)
+def test_a_verdict_on_simpler_timing_is_not_that_of_the_solved_net(params, expected):
+    assert derive_guarantees(spn.parse(RACE, **params))["deadlock-free"] == expected

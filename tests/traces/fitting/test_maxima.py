@@ -65,7 +65,7 @@ def test_calibration_keeps_the_mean_and_warns_beyond_the_sample(tmp_path):
         assert spn.load("sgd/ring.spn", step=step, workers=19).extrapolation is None
         model = spn.load("sgd/ring.spn", step=step, workers=21)
         assert "W0403" in [w.code for w in model.warnings]
-    assert model.extrapolation.message in spn.solve(model).notes
+    assert "".join(spn.solve(model).notes).count("extrapolate the tail") == 1
     assert "W0403" in "".join(
         spn.compare(
             ["sgd/ring.spn"], {"workers": [2, 32]}, params={"step": distribution}

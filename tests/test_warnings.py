@@ -1,0 +1,125 @@
+"""Warnings about a model, and parameters without effect, reach the user of every analysis once."""
+
+import json
+import pickle
+import re
+
+import pytest
+
+import spn
+from spn.cli.main import main
+
+TEXT = """param mean : time = 1 s  param on : bool = false  param factor : number = 2
+dist work = exp(mean = mean)  dist extra = exp(mean = 1 s)
+place p = 1
+timed t : p -> p ~ work servers 1
+if on { timed u : p -> p ~ scale(extra, factor) servers 1 }
+measure rate = throughput(t)
+expect rate > 0/s
+"""
+ANALYSES = {
+    "solve": spn.solve,
+    "simulate": lambda m: spn.simulate(m, seed=1, precision=0.1, n_jobs=1),
+    "solve by simulation": lambda m: spn.solve(m, "simulate", seed=1, precision=0.1, n_jobs=1),
+    "sweep": lambda m: spn.sweep(m, {"mean": [1, 2, 3]}, n_jobs=1),
+    "compare": lambda m: spn.compare(m, {"mean": [1, 2, 3]}, n_jobs=1),
+    "sensitivity": lambda m: spn.sensitivity(m, n_jobs=1),
+}
+
+
+def unused(result):
+    return re.findall(r"parameters? (.*) ha(?:s|ve) no effect", "\n".join(result.warnings()))
+
+
+@pytest.mark.parametrize("analysis", ANALYSES.values(), ids=ANALYSES)
+def test_analyses_report_each_warning_once(analysis):
+    assert unused(analysis(spn.parse(TEXT, factor=3))) == ["factor"]
+    assert unused(analysis(spn.parse(TEXT, factor=3, on=True))) == []
+    model = spn.parse(TEXT.replace("p = 1", "p = 2").replace("work servers 1", "work"))
+    assert str(analysis(model)).count("W0303") == 1
+
+
+@pytest.mark.parametrize(
+    ("params", "expected"),
+    [
+        ({"work": "det(1 s)", "mean": 2}, ["mean"]),
+        ({"extra": "det(1 s)"}, ["extra"]),
+        ({"work": "exp(mean = 1 s)", "factor": 2}, []),  # the defaults
+    ],
+)
+def test_overrides_without_effect(params, expected):
+    model = pickle.loads(pickle.dumps(spn.parse(TEXT, params=params)))
+    assert unused(spn.solve(model)) == expected
+
+
+@pytest.mark.parametrize("analysis", [spn.sweep, spn.compare])
+def test_a_parameter_needs_an_effect_at_only_one_point(analysis):
+    off, on = spn.parse(TEXT), spn.parse(TEXT, on=True)
+    assert unused(analysis(off, {"factor": [2, 3]}, n_jobs=1)) == ["factor"]
+    assert unused(analysis([off, on], {"factor": [2, 3]}, n_jobs=1)) == []
+    assert unused(analysis(off, {"on": [False, True]}, params={"factor": 3}, n_jobs=1)) == []
+
+
+def test_sensitivity_names_the_parameters_that_the_model_ignores():
+    table = spn.sensitivity(spn.parse(TEXT, work="det(1 s)"), n_jobs=1)
+    assert unused(table) == ["mean and factor"]
+
+
+def test_predict():
+    params = {"step": "det(1 s)", "compute": "2 s", "size": "1 MB", "slow_factor": 3}
+    options = {"detail": "coarse", "explain": False, "seed": 1, "n_jobs": 1}
+    table = spn.predict(workers=[1, 2], params=params, **options)
+    assert unused(table) == ["compute and slow_factor"]
+
+
+def test_predict_reports_the_warnings_of_a_mechanism(tmp_path):
+    (tmp_path / "own.spn").write_text("""import "library/workers.spn"
+timed send : computed[1] -> idle[1] ~ det(1 s)""")
+    options = {"explain": False, "seed": 1, "precision": 0.1, "n_jobs": 1}
+    table = spn.predict(
+        mechanism=tmp_path / "own.spn", workers=[2, 3], params={"compute": 1}, **options
+    )
+    assert str(table).count("W0303") == 1
+
+
+def test_calibrated_values_are_not_reported(tmp_path, capsys):
+    (tmp_path / "net.spn").write_text(TEXT)
+    (tmp_path / "job.spn").write_text("param mean : time = 2 s\ndist work = det(2 s)")
+    common = [str(tmp_path / "net.spn"), "--params", str(tmp_path / "job.spn")]
+    assert main(["solve", *common]) == 0 and "no effect" not in "".join(capsys.readouterr())
+    assert main(["compare", *common, "--over", "mean=3s,4s", "-On_jobs=1", "--json"]) == 0
+    assert json.loads(capsys.readouterr().out)["notes"] == [
+        "warning[W0202]: parameter mean has no effect with these settings"
+    ]
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "check",
+        "solve",
+        "simulate --precision 10% -On_jobs=1",
+        "compare --over mean=1s,2s -On_jobs=1",
+        "sensitivity -On_jobs=1",
+        "states",
+        "structure",
+        "test",
+        "draw -o net.dot",
+        "export -o net.jani",
+        "format --unroll",
+    ],
+)
+def test_commands_warn_once(tmp_path, monkeypatch, capsys, command):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "net.spn").write_text(TEXT)
+    assert main([*command.split(), "net.spn", "-pfactor=3"]) == 0
+    assert "".join(capsys.readouterr()).count("parameter factor has no effect") == 1
+
+
+@pytest.mark.parametrize(
+    ("sweep", "count"), [("on in [false, true]", 0), ("mean in [1 s, 2 s]", 1)]
+)
+def test_a_declared_sweep_is_checked_as_a_whole(tmp_path, capsys, sweep, count):
+    (tmp_path / "net.spn").write_text(f"{TEXT}sweep {sweep}")
+    assert main(["solve", str(tmp_path / "net.spn"), "-pfactor=3", "-On_jobs=1"]) == 0
+    assert "".join(capsys.readouterr()).count("has no effect") == count
