@@ -16,7 +16,7 @@ from spn.core.measure import Average, Measure, Throughput
 from spn.core.model import Model
 from spn.core.net.model import Immediate, Timed
 from spn.io.greatspn import write
-from spn.io.loading import load, overridable_names, parse
+from spn.io.loading import load, overridable_names, parse, serialize_model
 from spn.solvers import solve
 from tests.datasets import DATA, THIRD_PARTY, needs_third_party
 
@@ -219,7 +219,7 @@ def test_round_trip() -> None:
 )
 def test_unsupported_export_is_rejected(line: str) -> None:
     with pytest.raises(ModelError) as caught:
-        write(parse(f"units none\nplace a = 1, b\n{line}\n"))
+        serialize_model(parse(f"units none\nplace a = 1, b\n{line}\n"), "pnpro")
     assert caught.value.diagnostics[0].code == "E0851"
 
 

@@ -62,7 +62,7 @@ def test_calibration_keeps_the_mean_and_warns_beyond_the_sample(tmp_path):
         read_settings(tmp_path / "p.spn")["step"],
         f'fit("{TRACE.as_posix()}", name = "compute")',
     ):
-        assert spn.load("sgd/ring.spn", step=step, workers=19).extrapolation is None
+        assert not spn.load("sgd/ring.spn", step=step, workers=19).warnings
         model = spn.load("sgd/ring.spn", step=step, workers=21)
         assert "W0403" in [w.code for w in model.warnings]
     assert "".join(spn.solve(model).notes).count("extrapolate the tail") == 1
@@ -113,7 +113,7 @@ def test_draws_of_a_maximum_count_as_workers(tmp_path, delay, tokens, warns):
     np.savetxt(tmp_path / "x.csv", np.arange(1.0, 41), header="duration_s", comments="")
     (tmp_path / "m.spn").write_text(f"""dist work = empirical("x.csv")
         place p = {tokens}  timed t : p -> p ~ {delay} servers inf""")
-    assert (spn.load(tmp_path / "m.spn").extrapolation is not None) == warns
+    assert ("W0403" in [w.code for w in spn.load(tmp_path / "m.spn").warnings]) == warns
 
 
 def test_a_heavy_tail_must_explain_the_straggler():
