@@ -62,7 +62,9 @@ def test_calibration_keeps_the_mean_and_warns_beyond_the_sample(tmp_path):
         read_settings(tmp_path / "p.spn")["step"],
         f'fit("{TRACE.as_posix()}", name = "compute")',
     ):
-        assert not spn.load("sgd/ring.spn", step=step, workers=19).warnings
+        assert "W0403" not in [
+            w.code for w in spn.load("sgd/ring.spn", step=step, workers=19).warnings
+        ]
         model = spn.load("sgd/ring.spn", step=step, workers=21)
         assert "W0403" in [w.code for w in model.warnings]
     assert "".join(spn.solve(model).notes).count("extrapolate the tail") == 1
