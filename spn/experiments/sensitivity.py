@@ -101,7 +101,7 @@ def sensitivity(
         assert base is not None
         nearby = [
             (f.name, p)
-            for f in _factors(origin, exact=False)
+            for f in _factors(origin, SIMULATED_STEP, (-1, 1))
             for p in f.points.values()
             if f.kind != "speed"
         ]

@@ -24,6 +24,7 @@ NEGLIGIBLE = 1e-18  # smaller probabilities are dropped
 BATCH_SIZE = 64  # times evaluated together
 FACTORIALS = 16  # Stirling's series is used from here on
 TOLERANCE = 1e-9  # relative error of a mean of known distributions
+FAR = 1000  # multiple of the mean up to which the integral is never cut
 LATE = 1e-4  # expected number of arrivals beyond the range of integration
 ROUNDING = 1e-13  # rounding error of a probability
 
@@ -149,7 +150,7 @@ def mean_queueing_delay(arrivals: Arrivals, points: Floats, size: float) -> tupl
     # Waiting needs two late arrivals. Beyond the cut only rounding errors would be integrated, which
     # add up over a heavy tail.
     late = np.dot(arrivals.counts, [1 - cdf(points) for cdf in arrivals.distributions])
-    points = points[: np.count_nonzero(late > LATE) + 1]
+    points = points[: np.count_nonzero((late > LATE) | (points < FAR * size)) + 1]
     together = arrivals.needs[0][1]
     both = np.unique([*(points + alone), *(points + together)])
     total, error = integrate(waits, both, TOLERANCE, size)

@@ -173,8 +173,8 @@ def test_heavy_tail_before_a_link(alpha: float, seconds: float) -> None:
     n, samples = 64, 20_000
     text = f"""units none  link wire(capacity = 1)  place a = {n}, m, b
         timed work : a -> m ~ pareto(alpha = {alpha}, scale = 0.1) servers inf
-        timed send : m -> b ~ {seconds} over wire  immediate join : {n}*b -> {n}*a
-        measure x = 1 / throughput(join)"""
+        timed send : m -> b ~ {seconds} over wire  immediate meet : {n}*b -> {n}*a
+        measure x = 1 / throughput(meet)"""
     arrivals = np.sort(0.1 * (1 + np.random.default_rng(1).pareto(alpha, (samples, n))))
     waits = (arrivals + seconds * np.arange(n, 0, -1)).max(axis=1) - arrivals[:, -1]
     last = 0.1 * math.gamma(n + 1) * math.gamma(1 - 1 / alpha) / math.gamma(n + 1 - 1 / alpha)
@@ -191,9 +191,9 @@ def test_heavy_tail_before_a_link(alpha: float, seconds: float) -> None:
     ],
 )
 def test_error_covers_a_negligible_second_step(first: str, n: int, expected: float) -> None:
-    text = f"""units none  place a = {n}, m, b  measure x = 1 / throughput(join)
+    text = f"""units none  place a = {n}, m, b  measure x = 1 / throughput(meet)
         timed work : a -> m ~ {first} servers inf
-        timed log : m -> b ~ exp(mean = 1e-9) servers inf  immediate join : {n}*b -> {n}*a"""
+        timed log : m -> b ~ exp(mean = 1e-9) servers inf  immediate meet : {n}*b -> {n}*a"""
     result = solve(parse(text), "fork-join")
     error = 0 if result.converged else result.measures["x"].error
     assert result["x"] == pytest.approx(expected, abs=error + 1e-7)
