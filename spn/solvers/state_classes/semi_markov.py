@@ -36,6 +36,7 @@ from spn.solvers.ctmc import solver as ctmc
 from spn.solvers.markov import LongRun, long_run
 from spn.solvers.markov.longrun import count_tiny_exits
 from spn.solvers.mrp import solver as mrp
+from spn.solvers.mrp.renewal import reachable
 from spn.solvers.state_classes.race import TINY
 from spn.solvers.state_classes.semi_markov_space import (
     CODE,
@@ -242,6 +243,8 @@ class _Solution:
                 then = solution[Fraction(exact(q.within))]
                 self._record(q, target.astype(np.float64), then.at, then.at_error)
         if means:
+            # Markings behind a race that is always lost must not count as missing the target.
+            target = target | ~reachable(process.space.rates, process.space.initial > 0)
             rewards: dict[Reward, Floats] = {TimeAverage(condition): target.astype(np.float64)}
             queries.passages(means, process.space, rewards, self.results, self.options.tolerance)
             is_finite = math.isfinite(self.results.values[means[0]])

@@ -227,13 +227,13 @@ def test_a_condition_that_may_never_be_met_has_an_infinite_mean() -> None:
     assert any("could never be met" in note for note in result.notes)
 
 
-def test_auto_is_exact_with_one_general_clock_and_simulates_with_two() -> None:
+def test_auto_is_exact_with_one_or_two_general_clocks() -> None:
     one = "units none place a = 1, b timed d : a -> b ~ uniform(1, 3)"
     two = "units none place a = 1, b, c timed d : a -> b ~ det(2) timed e : a -> c ~ uniform(3, 4)"
-    for net, method in ((one, "mrp"), (two, "simulate")):
+    for net, method in ((one, "mrp"), (two, "state-classes")):
         result = solve(parse(f"{net} measure x = E(time until #b == 1)"), seed=1)
         assert result.method == method
-        assert result["x"] == pytest.approx(2, rel=0.05 if method == "simulate" else 1e-9)
+        assert result["x"] == pytest.approx(2, rel=1e-9)
 
 
 # --- errors -------------------------------------------------------------------------------------

@@ -312,7 +312,7 @@ def test_auto_selects_product_form_for_large_chains():
     big = parse(ROUND, params={"n": 200})
     result = solve(big)
     assert result.method == "product-form"
-    assert result["rate"] < 2
+    assert result["rate"] == pytest.approx(2, rel=1e-12)  # the bottleneck is saturated
     assert math.isfinite(result["sq"])
     assert solve(parse(ROUND)).method == "ctmc"
 
