@@ -13,12 +13,14 @@ from fractions import Fraction
 from typing import Any
 
 from spn.core import budget
-from spn.structural.algebra import product
+from spn.structural.algebra import StepBudget, product
 from spn.structural.incidence import Vector
 
 DENOMINATORS = (1, 60, 2520, 10**6)  # tried in this order when a number is made a fraction
 MAX_VARIABLES = 20_000
 SECONDS = 10.0
+ROUNDING = 1e-12  # error of a floating-point sum, relative to the sizes of its terms
+CONSTANT = -1  # key of the constant term in a row of the exact simplex method
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +37,8 @@ class Solution:
     prices: tuple[float, ...] = ()
 
 
-Rows = Sequence[Mapping[int, float]]
+Real = float | Fraction
+Rows = Sequence[Mapping[int, Real]]
 
 
 def minimum(  # noqa: PLR0913
@@ -43,9 +46,9 @@ def minimum(  # noqa: PLR0913
     n: int,
     *,
     at_most: Rows = (),
-    limits: Sequence[float] = (),
+    limits: Sequence[Real] = (),
     equal: Rows = (),
-    values: Sequence[float] = (),
+    values: Sequence[Real] = (),
     low: float | Sequence[float] = 0.0,
     high: float | Sequence[float] = math.inf,
 ) -> Solution:
@@ -101,6 +104,84 @@ def _sparse(rows: Rows, n: int) -> Any:
         data += [float(v) for v in row.values()]
         starts.append(len(columns))
     return csr_array((data, columns, starts), shape=(len(rows), n))
+
+
+def is_optimal(solution: Solution, cost: Mapping[int, float], rows: Rows, ends: list[Real]) -> bool:
+    """Check a solution with x >= 0; ``rows`` and ``ends`` list inequalities, then equations.
+
+    HiGHS drops small coefficients and has absolute tolerances. Here each primal constraint, each
+    dual constraint and the duality gap must hold relative to its own terms, whatever the scaling.
+    """
+    import numpy as np
+
+    if solution.x is None:
+        return False
+    x, y = np.maximum(solution.x, 0.0), np.r_[np.minimum(solution.duals, 0.0), solution.prices]
+    a, b, c = (
+        _sparse(rows, len(x)),
+        np.array(ends, dtype=float),
+        _sparse([cost], len(x)).toarray()[0],
+    )
+    excess = np.where(np.arange(len(b)) < len(solution.duals), a @ x - b, abs(a @ x - b))
+    return bool(
+        np.all(excess <= ROUNDING * (abs(a) @ x))
+        and np.all(a.T @ y - c <= ROUNDING * (abs(a.T) @ abs(y)))
+        and abs(c @ x - b @ y) <= ROUNDING * abs(c @ x)
+    )
+
+
+class ExactSimplex:
+    """The simplex method in fractions for ``rows x <= ends``, x >= 0, with ``n`` variables.
+
+    Least-index pivoting prevents cycling (Bland 1977, Math. Oper. Res. 2, 103). Each call of
+    :meth:`minimum` starts from the last basis, and all calls share one budget of steps.
+    """
+
+    def __init__(self, rows: Rows, ends: Sequence[Real], n: int) -> None:
+        self.slacks, self.clock = range(n, n + len(rows)), StepBudget(SECONDS / 2)
+        # Each basic variable as an affine function of the others.
+        self.basic = {
+            k: {j: -Fraction(v) for j, v in {**row, CONSTANT: -end}.items() if v}
+            for k, row, end in zip(self.slacks, rows, ends, strict=True)
+        }
+
+    def minimum(self, cost: Mapping[int, float]) -> Solution:
+        """Return the minimum and the duals. Raise StepLimitError if that takes too long."""
+        while negative := [k for k, row in self.basic.items() if row.get(CONSTANT, 0) < 0]:
+            if not (raising := [j for j, v in self.basic[min(negative)].items() if v > 0]):
+                return Solution("infeasible")
+            self._pivot(min(negative), min(raising))
+        goal = {j: Fraction(v) for j, v in cost.items()}
+        while True:
+            self._substitute(goal, goal.keys() & self.basic.keys())
+            j = min((j for j, v in goal.items() if v < 0 and j != CONSTANT), default=None)
+            if j is None:
+                duals = tuple(-float(goal.get(k, 0)) for k in self.slacks)
+                return Solution("optimal", None, float(goal.get(CONSTANT, 0)), duals)
+            ratios = [
+                (row.get(CONSTANT, 0) / -row[j], k)
+                for k, row in self.basic.items()
+                if j in row and row[j] < 0
+            ]
+            if not ratios:
+                return Solution("unbounded")
+            self._pivot(min(ratios)[1], j)
+
+    def _pivot(self, leaving: int, entering: int) -> None:
+        self.clock.spend(len(self.basic))
+        row = self.basic.pop(leaving) | {leaving: Fraction(-1)}
+        self.basic[entering] = {j: -v / row[entering] for j, v in row.items() if j != entering}
+        for other in [r for r in self.basic.values() if entering in r]:
+            self._substitute(other, (entering,))
+
+    def _substitute(self, row: dict[int, Fraction], variables: Iterable[int]) -> None:
+        """Replace basic variables in a row by their affine functions."""
+        for k in variables:
+            factor = row.pop(k)
+            self.clock.spend(len(self.basic[k]) * (30 + factor.denominator.bit_length() // 8))
+            for j, v in self.basic[k].items():
+                if total := row.pop(j, 0) + factor * v:
+                    row[j] = total
 
 
 def integer_candidates(x: Iterable[float]) -> Iterable[dict[int, int]]:

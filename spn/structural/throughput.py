@@ -19,13 +19,18 @@ Anglano, Campos, Colom and Silva 1993, PNPM, 212; Campos and Silva 1992, IEEE Tr
 - In a deadlock-free net with constant positive speeds, at least one clock runs.
 
 With several recurrent classes, the constraints hold for their mixture from the initial marking.
+
+A badly scaled program is solved in fractions. If that takes too long, its badly scaled rows are
+dropped. A floating-point solution counts only if it passes a check that does not depend on scaling.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+from fractions import Fraction
+from functools import cached_property
 
 from spn.core.distributions.joint import columns_of
 from spn.core.errors import AnalysisError, closest_match, make_error
@@ -40,13 +45,14 @@ from spn.core.net.model import (
     Transition,
     place_index,
 )
+from spn.structural.algebra import StepLimitError
 from spn.structural.bounds import bounds as quick_bounds
 from spn.structural.bounds import place_bounds
 from spn.structural.conflicts import condition
 from spn.structural.incidence import Incidence, constant, incidence
-from spn.structural.lp import Solution, minimum
+from spn.structural.lp import ExactSimplex, Real, Solution, is_optimal, minimum
 
-STIFF = 1e6  # ratio of mean times beyond which a program in floating point is not relied upon
+STIFF = 1e6  # ratio of coefficients beyond which a program in floating point is not relied upon
 MAX_SIZE = 2_000  # places and transitions together
 MAX_CHECKED = 300  # largest net for which solver results are checked
 
@@ -64,32 +70,72 @@ class ThroughputBound:
     limits: tuple[str, ...] = ()
 
 
-@dataclass(slots=True)
+@dataclass
 class _Program:
     """Linear constraints, with times measured in multiples of ``unit``.
 
-    Variables are keyed ("M", place), ("z" or "a", column) and ("x" or "u", transition).
+    Variables are keyed ("M", place), ("z" or "a", column) and ("x" or "u", transition). Ratios of
+    integers must be fractions, since rounding could make a tight constraint infeasible.
     """
 
     unit: float
     number: dict[tuple[str, int], int] = field(default_factory=dict)
-    at_most: list[dict[int, float]] = field(default_factory=list)
-    limits: list[float] = field(default_factory=list)
+    at_most: list[dict[int, Real]] = field(default_factory=list)
+    limits: list[Real] = field(default_factory=list)
     names: list[str] = field(default_factory=list)
-    equal: list[dict[int, float]] = field(default_factory=list)
-    values: list[float] = field(default_factory=list)
+    equal: list[dict[int, Real]] = field(default_factory=list)
+    values: list[Real] = field(default_factory=list)
 
     def variable(self, kind: str, k: int) -> int:
         return self.number.setdefault((kind, k), len(self.number))
 
-    def below(self, row: Mapping[tuple[str, int], float], limit: float, name: str = "") -> None:
+    def below(self, row: Mapping[tuple[str, int], Real], limit: Real, name: str = "") -> None:
         self.at_most.append({self.variable(*v): c for v, c in row.items()})
         self.limits.append(limit)
         self.names.append(name)
 
-    def equals(self, row: Mapping[tuple[str, int], float], value: float) -> None:
+    def equals(self, row: Mapping[tuple[str, int], Real], value: Real) -> None:
         self.equal.append({self.variable(*v): c for v, c in row.items()})
         self.values.append(value)
+
+    def minimum(self, cost: Mapping[int, float]) -> Solution:
+        return minimum(
+            cost,
+            len(self.number),
+            at_most=self.at_most,
+            limits=self.limits,
+            equal=self.equal,
+            values=self.values,
+        )
+
+    @cached_property
+    def relaxed(self) -> _Program:
+        """The finished program, with 0 in place of the rows that floating point cannot resolve."""
+        return replace(
+            self,
+            at_most=[{} if _is_stiff([r]) else r for r in self.at_most],
+            limits=[
+                0 if _is_stiff([r]) else v for r, v in zip(self.at_most, self.limits, strict=True)
+            ],
+            equal=[{} if _is_stiff([r]) else r for r in self.equal],
+            values=[
+                0 if _is_stiff([r]) else v for r, v in zip(self.equal, self.values, strict=True)
+            ],
+        )
+
+    @cached_property
+    def exact(self) -> ExactSimplex:
+        """The finished program, with each equation as two inequalities."""
+        return ExactSimplex(
+            [*self.at_most, *self.equal, *({j: -v for j, v in e.items()} for e in self.equal)],
+            [*self.limits, *self.values, *(-v for v in self.values)],
+            len(self.number),
+        )
+
+
+def _is_stiff(rows: list[dict[int, Real]]) -> bool:
+    sizes = [abs(v) for row in rows for v in row.values() if v]
+    return max(sizes, default=1) > STIFF * min(sizes, default=1)
 
 
 def throughput_bounds(
@@ -98,7 +144,7 @@ def throughput_bounds(
     """Bound the throughput of the named transitions (default all), in firings per second.
 
     Set ``deadlock_free`` if that has been proved, to tighten the bounds. Raises AnalysisError E0681
-    for an unknown transition, an oversized net or an unsolved program.
+    for an unknown transition, an oversized net or a net in which time cannot advance.
     """
     index = {t.name: k for k, t in enumerate(net.transitions)}
     chosen = tuple(index) if transitions is None else transitions
@@ -117,33 +163,34 @@ def throughput_bounds(
 
 def _bound(program: _Program, net: Net, name: str, t: int) -> ThroughputBound:
     x = program.variable("x", t)
-    low = _solve(program, {x: 1.0}, name)
-    high = _solve(program, {x: -1.0}, name)
-    upper = math.inf if high.status == "unbounded" else max(0.0, -high.value) / program.unit
-    binding = [n for n, d in zip(program.names, high.duals, strict=False) if n and d < -1e-9]
+    low = _solve(program, {x: 1.0})
+    high = _solve(program, {x: -1.0})
+    upper = max(0.0, -high.value) / program.unit if high.status == "optimal" else math.inf
+    lower = max(0.0, low.value) / program.unit if low.status == "optimal" else 0.0
+    small = 1e-9 * min(1.0, upper * program.unit)
+    binding = [n for n, d in zip(program.names, high.duals, strict=False) if n and d < -small]
     binding += [
         f"the tokens in {p.name}"
         for p, d in zip(net.places, high.prices, strict=False)
-        if p.initial and d < -1e-9
+        if d * p.initial < -small
     ]
-    limits = tuple(dict.fromkeys(binding))
     return ThroughputBound(
-        transition=name, lower=max(0.0, low.value) / program.unit, upper=upper, limits=limits
+        transition=name, lower=lower, upper=upper, limits=tuple(dict.fromkeys(binding))
     )
 
 
-def _solve(program: _Program, cost: Mapping[int, float], name: str) -> Solution:
-    n = len(program.number)
-    solution = minimum(
-        cost,
-        n,
-        at_most=program.at_most,
-        limits=program.limits,
-        equal=program.equal,
-        values=program.values,
+def _solve(program: _Program, cost: Mapping[int, float]) -> Solution:
+    relaxed = program.relaxed
+    solution = relaxed.minimum(cost)
+    valid = is_optimal(
+        solution, cost, relaxed.at_most + relaxed.equal, relaxed.limits + relaxed.values
     )
-    if solution.status in ("optimal", "unbounded"):
+    if valid and relaxed == program:
         return solution
+    try:
+        solution = program.exact.minimum(cost)
+    except StepLimitError:
+        return solution if valid else Solution("failed")
     if solution.status == "infeasible":
         help = "`spn solve` names the loop; let time pass in it, or give it an exit"
         message = (
@@ -151,12 +198,9 @@ def _solve(program: _Program, cost: Mapping[int, float], name: str) -> Solution:
             "immediate transitions enable each other for ever"
         )
         raise make_error(AnalysisError, "E0681", message, help=help)
-    raise make_error(
-        AnalysisError,
-        "E0681",
-        f"the linear program that bounds the throughput of {name} was not solved: "
-        f"{solution.status}",
-    )
+    sides = solution.duals[len(program.at_most) :]
+    pairs = zip(sides, sides[len(program.equal) :], strict=False)
+    return replace(solution, prices=tuple(a - b for a, b in pairs))
 
 
 def violation(net: Net, means: Mapping[str, float], tokens: Mapping[str, float]) -> float | None:
@@ -165,10 +209,12 @@ def violation(net: Net, means: Mapping[str, float], tokens: Mapping[str, float])
     This is 0, up to rounding, for correct values. Returns None if the net is too large or too
     stiff, or if the program cannot be solved.
     """
-    if len(net.places) + len(net.transitions) > MAX_CHECKED or _spread(net) > STIFF:
+    if len(net.places) + len(net.transitions) > MAX_CHECKED:
         return None
     token_bounds = quick_bounds(net).most
     program = constraints(net, bounds=tuple(token_bounds.get(p.name) for p in net.places))
+    if _is_stiff(program.at_most + program.equal):
+        return None
     slack = program.variable("slack", 0)
     places = place_index(net)
     for k, t in enumerate(net.transitions):
@@ -176,15 +222,7 @@ def violation(net: Net, means: Mapping[str, float], tokens: Mapping[str, float])
             _near(program, ("x", k), means[t.name] * program.unit, slack)
     for name, value in tokens.items():
         _near(program, ("M", places[name]), value, slack)
-    n = len(program.number)
-    solution = minimum(
-        {slack: 1.0},
-        n,
-        at_most=program.at_most,
-        limits=program.limits,
-        equal=program.equal,
-        values=program.values,
-    )
+    solution = program.minimum({slack: 1.0})
     return solution.value if solution.status == "optimal" else None
 
 
@@ -245,18 +283,18 @@ def constraints(
 def _state_equation(program: _Program, matrix: Incidence, bounds: tuple[int | None, ...]) -> None:
     for p, row in enumerate(matrix.by_place()):
         program.equals(
-            {("M", p): 1.0, **{("z", c): -float(v) for c, v in row.items()}},
-            float(matrix.initial[p]),
+            {("M", p): 1.0, **{("z", c): -v for c, v in row.items()}},
+            matrix.initial[p],
         )
         limit = bounds[p]
         if limit is not None:
-            program.below({("M", p): 1.0}, float(limit), f"the capacity of {matrix.places[p]}")
+            program.below({("M", p): 1.0}, limit, f"the capacity of {matrix.places[p]}")
 
 
 def _balance(program: _Program, matrix: Incidence, bounds: tuple[int | None, ...]) -> None:
     """Add flow balance, as an inequality for places without a bound."""
     for p, row in enumerate(matrix.by_place()):
-        flow = {_flow(matrix, c): v / matrix.columns[c].scale for c, v in row.items()}
+        flow = {_flow(matrix, c): Fraction(v, matrix.columns[c].scale) for c, v in row.items()}
         if bounds[p] is not None:
             program.equals(flow, 0.0)
         else:
@@ -277,9 +315,7 @@ def _conflicts(program: _Program, net: Net) -> None:
                 other = net.transitions[first].weight
                 assert isinstance(other, Number)
                 if first != k:
-                    program.equals(
-                        {("x", k): float(other.value), ("x", first): -float(t.weight.value)}, 0.0
-                    )
+                    program.equals({("x", k): other.value, ("x", first): -t.weight.value}, 0.0)
             continue
         first = alike.setdefault((condition(net, t), t.servers), k)
         if first != k:
@@ -302,11 +338,11 @@ def _clocks(program: _Program, net: Net, k: int, t: Timed, bounds: tuple[int | N
     if max_clocks < math.inf:
         program.below(
             {u: 1.0},
-            float(max_clocks),
+            max_clocks,
             f"the servers of {t.name}" if max_clocks == t.servers else f"the clocks of {t.name}",
         )
     for p, (a, _) in constant_inputs.items():
-        program.below({u: float(a), ("M", p): -1.0}, 0.0)
+        program.below({u: a, ("M", p): -1.0}, 0.0)
     if _only_inputs(net, t):
         _add_clock_lower_bound(program, u, constant_inputs, max_clocks)
     _little(program, net, k, t)
@@ -319,8 +355,8 @@ def _add_clock_lower_bound(
     max_clocks: float,
 ) -> None:
     """Add a linear lower bound on min(max_clocks, floor(m / a) over the inputs)."""
-    row: dict[tuple[str, int], float] = {u: -1.0}
-    total = (len(constant_inputs) - 1) * max_clocks if len(constant_inputs) > 1 else 0.0
+    row: dict[tuple[str, int], Real] = {u: -1.0}
+    total: Real = (len(constant_inputs) - 1) * max_clocks if len(constant_inputs) > 1 else 0
     if not constant_inputs:
         program.below(row, -1.0)
         return
@@ -328,22 +364,22 @@ def _add_clock_lower_bound(
         slope = _slope(a, b, max_clocks)
         if slope is None:
             return
-        row[("M", p)] = row.get(("M", p), 0.0) + slope
+        row[("M", p)] = slope
         total += slope * (a - 1)
     if total < math.inf:
         program.below(row, total)
 
 
-def _slope(a: int, b: int | None, max_clocks: float) -> float | None:
+def _slope(a: int, b: int | None, max_clocks: float) -> Fraction | None:
     """Return the slope of a line through (a - 1, 0) below min(max_clocks, floor(m / a)).
 
     The line is valid for 0 <= m <= b. Returns None if no positive slope exists.
     """
     if b is None:
-        return 1 / a if max_clocks == math.inf else None
+        return Fraction(1, a) if max_clocks == math.inf else None
     if b < a:
         return None
-    return min(1 / a, min(max_clocks, b // a) / (b - a + 1))
+    return min(Fraction(1, a), Fraction(min(max_clocks, b // a)) / (b - a + 1))
 
 
 def _little(program: _Program, net: Net, k: int, t: Timed) -> None:
@@ -383,25 +419,25 @@ def _vanishing(program: _Program, net: Net, t: Immediate, bounds: tuple[int | No
     needs = inputs(t, place_index(net))
     if not needs or not _only_inputs(net, t):
         return
-    row: dict[tuple[str, int], float] = {}
-    total = float(len(needs) - 1)
+    row: dict[tuple[str, int], Real] = {}
+    total = Fraction(len(needs) - 1)
     for p, a in needs.items():
         b = bounds[p]
         assert a is not None
         if len(needs) == 1:
-            program.below({("M", p): 1.0}, float(a - 1))
+            program.below({("M", p): 1.0}, a - 1)
             return
         if b is None or b < a:
             return
-        row[("M", p)] = 1 / (b - a + 1)
-        total += (a - 1) / (b - a + 1)
+        row[("M", p)] = Fraction(1, b - a + 1)
+        total += Fraction(a - 1, b - a + 1)
     program.below(row, total)
 
 
 def _links(program: _Program, net: Net) -> None:
     """Add link capacity constraints over transfers that send at least their mean size."""
     for link in net.links:
-        row: dict[tuple[str, int], float] = {}
+        row: dict[tuple[str, int], Real] = {}
         for k, t in enumerate(net.transitions):
             if (
                 isinstance(t, Timed)
@@ -502,16 +538,3 @@ def _is_positive(speed: object) -> bool:
 
 def _is_one(speed: object) -> bool:
     return isinstance(speed, Number) and speed.value == 1
-
-
-def _spread(net: Net) -> float:
-    means = list(_means(net))
-    return max(means) / min(means) if means else 1.0
-
-
-def _means(net: Net) -> Iterator[float]:
-    return (
-        s
-        for t in net.transitions
-        if isinstance(t, Timed) and (s := mean_time(t)) is not None and 0 < s < math.inf
-    )

@@ -15,6 +15,7 @@ from spn.core.model import Model
 from spn.core.net.model import Net, timed_transitions
 from spn.io.loading import load, parse
 from spn.solvers import may_solve, solve
+from spn.structural import lp
 from spn.structural.analysis import bounds
 from spn.structural.bottleneck import asymptotic
 from spn.structural.throughput import throughput_bounds, violation
@@ -170,6 +171,50 @@ def test_a_result_outside_its_bounds_is_an_internal_error(monkeypatch: pytest.Mo
         AnalysisError, match="internal error: the values found lie outside their bounds"
     ):
         solve(load("models/basics/central_server.spn"), method="ctmc")
+
+
+# --- badly scaled nets ----------------------------------------------------------------------------
+
+RARE = """place a = 1, b, c timed t : a -> b ~ det(1 ms) timed r : c -> a ~ det(1 d)
+immediate ok : b -> a weight 1 - {p} immediate no : b -> c weight {p}"""
+
+
+@pytest.mark.parametrize("p", [1e-6, 1e-9, 1e-15])
+def test_rare_branches_count(p: float) -> None:
+    actual, rate = of(RARE.format(p=p)), 1 / (1e-3 + p * 86400)
+    assert actual["t"] == pytest.approx((rate, rate), rel=1e-12)
+    assert actual["r"] == pytest.approx((p * rate, p * rate), rel=1e-12, abs=0)
+
+
+def test_bounds_are_weaker_if_fractions_take_too_long(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(lp, "SECONDS", 0.0)
+    actual = of(RARE.format(p=1e-9))
+    assert actual["t"][0] <= 920.47 <= actual["t"][1] and actual["r"][1] >= 9.2e-7
+
+
+def test_microseconds_beside_months() -> None:
+    actual = of(
+        "place up = 1, down timed t : up -> up ~ exp(mean = 10 us) "
+        "timed f : up -> down ~ exp(mean = 30 d) timed r : down -> up ~ exp(mean = 4 h)"
+    )
+    assert actual["t"] == pytest.approx((1e5 * 720 / 724,) * 2, rel=1e-12)
+
+
+def test_small_transfers_beside_huge_ones() -> None:
+    actual = of(
+        "link l(capacity = 10 Gbit/s) place a = 30, a1, b = 3, b1 "
+        "timed ta : a -> a1 ~ exp(mean = 1 us) servers inf timed sa : a1 -> a ~ 1 kB over l "
+        "timed tb : b -> b1 ~ exp(mean = 1 d) servers inf timed sb : b1 -> b ~ 20 TB over l"
+    )
+    assert actual["sa"][1] == pytest.approx(1.25e6)
+
+
+@pytest.mark.parametrize("k", [10**9, 10**12, 10**15])
+def test_large_multiplicities(k: int) -> None:
+    low, high = of(
+        f"place a = {k}, b timed t : {k}*a -> b ~ det(1 s) timed u : b -> {k}*a ~ det(3 s)"
+    )["t"]
+    assert low <= 0.25 == pytest.approx(high)
 
 
 # --- asymptotic bounds ----------------------------------------------------------------------------

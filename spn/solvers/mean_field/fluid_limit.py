@@ -10,7 +10,8 @@ Van Houdt, Proc. ACM Meas. Anal. Comput. Syst. 1 (2017) 28, DOI 10.1145/3152542)
 by N here: the formulas are the same in tokens, where V is the whole correction.
 
 Linear invariants of the net make A singular, so all this is done in coordinates of the space that
-the changes span.
+the changes span. The coordinates are ordered from fast to slow, so that rounding errors of fast
+transitions do not reach slow ones (see `Fluid.coordinates`).
 """
 
 from __future__ import annotations
@@ -42,8 +43,11 @@ from spn.solvers.mean_field.autodiff import Floats, Jet, NotSmoothError, Point, 
 if TYPE_CHECKING:
     from scipy.integrate import LSODA
 
-SETTLED = 1e-9  # ratio of net to gross flow that counts as equilibrium
+SETTLED = 1e-6  # relative Newton step of each place that counts as equilibrium
+EMPTY = 1e-9  # tokens that count as none
+ROUNDING = 1e-13  # relative size of rounding errors
 MAX_CALLS = 20_000  # evaluations of the drift along one trajectory
+GROWTH = 8.0  # of the time between two tests for equilibrium
 RTOL = 1e-9  # of the integration
 ROUGH = 1e-5  # tolerance when searching for other fixed points
 STARTS = 5  # initial points of that search
@@ -182,7 +186,7 @@ class Fluid:
     flows: tuple[Timed, ...] = field(init=False)
     changes: Floats = field(init=False)
     start: Floats = field(init=False)
-    basis: Floats = field(init=False)
+    dimensions: int = field(init=False)
     capacity: Mapping[str, float] = field(init=False)
     # of each transition the tokens of each place that a clock takes
     needs: Mapping[str, Mapping[str, float]] = field(init=False)
@@ -198,12 +202,7 @@ class Fluid:
             len(self.flows), len(self.start)
         )
         self.capacity = {link.name: float(link.capacity) for link in self.net.links}
-        _, s, v = (
-            np.linalg.svd(self.changes, full_matrices=False)
-            if self.changes.size
-            else (0, np.zeros(0), np.zeros((0, len(self.start))))
-        )
-        self.basis = v[s > 1e-9 * s.max(initial=1.0)].T  # (places, dimensions)
+        self.dimensions = _orthonormalise(self.changes).shape[1]
 
     def _change(self, t: Timed) -> Floats:
         change = np.zeros(len(self.start))
@@ -260,26 +259,41 @@ class Fluid:
             part = at.least(part, at.number(float(t.transfer.cap)))
         return running * part
 
-    def drift(self, x: Floats) -> Floats:
-        """F(x), in places."""
+    def rates(self, x: Floats) -> Floats:
+        """Return the firings per second (transitions,)."""
         at = self.point(x, plain=True)
-        return np.array([self.rate(t, at).value for t in self.flows]) @ self.changes
+        return np.array([self.rate(t, at).value for t in self.flows])
 
-    def gross(self, x: Floats) -> float:
-        """Return the total absolute token flow per second."""
-        at = self.point(x, plain=True)
-        return float(
-            sum(
-                self.rate(t, at).value * np.abs(c).sum()
-                for t, c in zip(self.flows, self.changes, strict=True)
-            )
-        )
-
-    def jacobian(self, x: Floats) -> Floats:
-        """DF(x) (places, places)."""
+    def gradients(self, x: Floats) -> Floats:
+        """Return the derivatives of the rates (transitions, places)."""
         at = self.point(x)
-        derivatives = np.array([self.rate(t, at).gradient for t in self.flows])
-        return np.asarray(self.changes.T @ derivatives)
+        return np.array([self.rate(t, at).gradient for t in self.flows]).reshape(self.changes.shape)
+
+    def fastest(self, x: Floats) -> float:
+        """Return the norm of DF(x), or 1 if that is 0."""
+        return float(np.linalg.norm(self.changes.T @ self.gradients(x))) or 1.0
+
+    def coordinates(self, x: Floats) -> tuple[Floats, Floats]:
+        """Return a basis (places, dimensions) and the changes in it (dimensions, transitions).
+
+        The basis is built from the transitions that are fastest at `x` first, and these are exactly
+        0 in later coordinates. Sums per place would round a yearly rate away beside a fast one.
+        """
+        speed = self.rates(x) + np.abs(self.gradients(x)).sum(axis=1)
+        u = _orthonormalise(self.changes[np.argsort(-speed, kind="stable")])
+        c = (self.changes @ u).T
+        return u, np.where(np.abs(c) > ROUNDING * np.abs(self.changes).sum(axis=1), c, 0.0)
+
+
+def _orthonormalise(rows: Floats) -> Floats:
+    """Return orthonormal columns that span the rows in their order (Gram-Schmidt, twice)."""
+    u = np.zeros((rows.shape[1], 0))
+    for row in rows:
+        rest = row - u @ (row @ u)
+        rest -= u @ (rest @ u)
+        if np.linalg.norm(rest) > ROUNDING * np.abs(row).sum():
+            u = np.column_stack([u, rest / np.linalg.norm(rest)])
+    return u
 
 
 def _needs(t: Timed) -> dict[str, float]:
@@ -315,7 +329,6 @@ class Endpoint:
     """The last point of a trajectory. `settled` says whether it is an equilibrium."""
 
     x: Floats
-    time: float
     settled: bool
 
 
@@ -327,50 +340,62 @@ def follow(
     rtol: float = RTOL,
 ) -> Endpoint:
     """Integrate until a new or known equilibrium, or for at most `calls` evaluations."""
-    u = fluid.basis
-    if not u.shape[1]:
-        return Endpoint(start, 0.0, True)
-    gross = fluid.gross(start)
-    norm = float(np.linalg.norm(fluid.jacobian(start), 2)) or 1.0
-    y, at, span, left = np.zeros(u.shape[1]), 0.0, 1.0 / norm, calls
+    x, span, left = start, 1.0 / fluid.fastest(start), calls
     while left > 0:
-        x = start + u @ y
-        if any(np.abs(x - point).max() <= CLOSE * _size(start) for point in equilibria):
-            return Endpoint(x, at, True)
-        gross = max(gross * 1e-6, fluid.gross(x))
-        if float(np.abs(fluid.drift(x)).sum()) <= SETTLED * gross or gross == 0:
-            return Endpoint(np.maximum(x, 0.0), at, True)
-        y, used = _advance(fluid, start, y, span, left, rtol)
-        at, span, left = at + span, 2.0 * span, left - used
-    return Endpoint(np.maximum(start + u @ y, 0.0), at, False)
+        if is_settled(fluid, x) or any(
+            np.abs(x - point).max() <= CLOSE * _size(point) for point in equilibria
+        ):
+            return Endpoint(np.maximum(x, 0.0), True)
+        solver, u = _solver(fluid, x, span, rtol)
+        while solver.status == "running" and solver.nfev < left:
+            _step(solver, fluid.start)
+        x, span, left = x + u @ solver.y, GROWTH * span, left - solver.nfev - 1
+    return Endpoint(np.maximum(x, 0.0), False)
 
 
-def _advance(
-    fluid: Fluid, start: Floats, y: Floats, span: float, calls: int, rtol: float = RTOL
-) -> tuple[Floats, int]:
-    """Integrate over `span`, within `calls`. Return the coordinates and the calls used."""
-    solver, used = _solver(fluid, start, y, span, rtol), 0
-    while solver.status == "running":
-        budget.check()
-        _step(solver, start)
-        if solver.nfev > calls:
-            return np.asarray(solver.y), solver.nfev + 1
-        used = solver.nfev
-    return np.asarray(solver.y), used + 1
+def _newton_step(fluid: Fluid, x: Floats) -> tuple[Floats, bool]:
+    """Return the Newton step in places, and whether it balances the flow in every coordinate."""
+    (u, c), rates = fluid.coordinates(x), fluid.rates(x)
+    a = c @ fluid.gradients(x) @ u
+    scale = np.abs(a).max(axis=1, initial=0.0)
+    weights = 1.0 / np.where(scale > 0, scale, np.inf)
+    step = np.linalg.lstsq(a * weights[:, None], -(c @ rates) * weights, rcond=ROUNDING / 10)[0]
+    noise = ROUNDING * (np.abs(c) @ rates + scale * np.abs(step).sum())
+    return u @ step, bool(np.all(np.abs(c @ rates + a @ step) <= noise))
 
 
-def _solver(fluid: Fluid, start: Floats, y: Floats, span: float, rtol: float = RTOL) -> LSODA:
+def is_settled(fluid: Fluid, x: Floats) -> bool:
+    """Return whether `x` is next to a fixed point.
+
+    A small drift does not show that, since a slow mode may have far to go. The Newton step does.
+    """
+    step, balances = _newton_step(fluid, x)
+    return balances and bool(np.all(np.abs(step) <= SETTLED * np.abs(x) + EMPTY))
+
+
+def imbalance(fluid: Fluid, x: Floats, rates: Floats) -> float:
+    """Return the largest ratio of net to gross flow among the coordinates at `x`."""
+    _, c = fluid.coordinates(x)
+    gross = np.abs(c) @ (rates + EMPTY * np.abs(fluid.gradients(x)).sum(axis=1))
+    return float((np.abs(c @ rates) / np.where(gross > 0, gross, 1.0)).max(initial=0.0))
+
+
+def _solver(fluid: Fluid, start: Floats, span: float, rtol: float = RTOL) -> tuple[LSODA, Floats]:
+    """Return an integrator of the displacement from `start`, and the basis of its coordinates."""
     from scipy.integrate import LSODA
 
-    u = fluid.basis
-
-    def f(_: float, z: Floats) -> Floats:
-        return np.asarray(u.T @ fluid.drift(start + u @ z))
-
-    def jacobian(_: float, z: Floats) -> Floats:
-        return np.asarray(u.T @ fluid.jacobian(start + u @ z) @ u)
-
-    return LSODA(f, 0.0, y, span, rtol=rtol, atol=rtol / 100 * _size(start), jac=jacobian)
+    (u, c), slopes = fluid.coordinates(start), fluid.gradients(start)
+    return LSODA(
+        # Rates continue linearly below 0 tokens, where a kink would stall the implicit steps.
+        lambda _, z: c @ (fluid.rates(x := start + u @ z) + slopes @ np.minimum(x, 0.0)),
+        0.0,
+        np.zeros(fluid.dimensions),
+        span,
+        first_step=min(span, 1.0 / fluid.fastest(start)) / 100,
+        rtol=rtol,
+        atol=rtol / 100 * _size(start),
+        jac=lambda _, z: c @ fluid.gradients(start + u @ z) @ u,
+    ), u
 
 
 def _size(start: Floats) -> float:
@@ -379,6 +404,7 @@ def _size(start: Floats) -> float:
 
 def _step(solver: LSODA, start: Floats) -> None:
     """Take one step. Raise IntegrationError on failure or divergence."""
+    budget.check()
     with np.errstate(all="ignore"), warnings.catch_warnings():
         warnings.simplefilter("ignore")
         solver.step()
@@ -390,11 +416,9 @@ def _step(solver: LSODA, start: Floats) -> None:
 
 def sample_trajectory(fluid: Fluid, start: Floats, times: Floats) -> list[Floats]:
     """Return the markings at ascending times. Raise IntegrationError if too costly."""
-    u = fluid.basis
-    solver = _solver(fluid, start, np.zeros(u.shape[1]), float(times[-1]))
+    solver, u = _solver(fluid, start, float(times[-1]))
     markings: list[Floats] = [start for t in times.tolist() if t <= 0]
     while len(markings) < len(times):
-        budget.check()
         _step(solver, start)
         dense = solver.dense_output()
         while len(markings) < len(times) and times[len(markings)] <= solver.t:
@@ -406,32 +430,22 @@ def sample_trajectory(fluid: Fluid, start: Floats, times: Floats) -> list[Floats
 
 def state_at(fluid: Fluid, time: float) -> Floats:
     """Return the marking at `time`."""
-    if not fluid.basis.shape[1] or time <= 0:
+    if not fluid.dimensions or time <= 0:
         return fluid.start
-    y, _ = _advance(fluid, fluid.start, np.zeros(fluid.basis.shape[1]), time, 50 * MAX_CALLS)
-    return np.maximum(fluid.start + fluid.basis @ y, 0.0)
+    return sample_trajectory(fluid, fluid.start, np.array([time]))[0]
 
 
 def polish_fixed_point(fluid: Fluid, x: Floats) -> Floats:
     """Refine a fixed point by Newton's method. Return `x` if the iteration moves away."""
-    u, size = fluid.basis, max(1.0, float(np.abs(x).sum()))
-    y = np.zeros(u.shape[1])
-    for _ in range(30):
-        at = x + u @ y
-        try:
-            step = np.linalg.solve(u.T @ fluid.jacobian(at) @ u, u.T @ fluid.drift(at))
-        except np.linalg.LinAlgError:
+    y = x
+    for _ in range(8):
+        step, _ = _newton_step(fluid, y)
+        y = y + step
+        if not np.abs(y - x).max(initial=0.0) <= CLOSE * _size(x) or np.any(y < -EMPTY * _size(x)):
             return x
-        y = y - step
-        if (
-            not np.all(np.isfinite(y))
-            or np.abs(u @ y).max(initial=0.0) > 1e-3 * size
-            or (x + u @ y).min() < -1e-9 * size
-        ):
-            return x
-        if np.abs(step).max(initial=0.0) <= 1e-14 * size:
+        if np.all(np.abs(step) <= ROUNDING * np.abs(y)):
             break
-    return np.maximum(x + u @ y, 0.0)
+    return np.maximum(y, 0.0)
 
 
 def other_fixed_points(fluid: Fluid, end: Endpoint) -> list[Floats]:
@@ -443,7 +457,6 @@ def other_fixed_points(fluid: Fluid, end: Endpoint) -> list[Floats]:
     if is_compartmental(fluid.net):
         return []
     rng = np.random.default_rng(20171)
-    size = max(1.0, float(np.abs(fluid.start).sum()))
     fixed_points: list[Floats] = []
     for _ in range(STARTS):
         factors = np.exp(rng.normal(0.0, 2.0, len(fluid.flows)))
@@ -454,7 +467,9 @@ def other_fixed_points(fluid: Fluid, end: Endpoint) -> list[Floats]:
         except (IntegrationError, NotSmoothError):
             continue
         x = polish_fixed_point(fluid, endpoint.x)
-        if endpoint.settled and all(np.abs(x - other).max() > CLOSE * size for other in equilibria):
+        if endpoint.settled and all(
+            np.abs(x - other).max() > CLOSE * _size(other) for other in equilibria
+        ):
             fixed_points.append(x)
     return fixed_points
 
@@ -483,27 +498,26 @@ class Correction:
 
 
 class UnstableError(Exception):
-    """A fixed point does not attract, or is not isolated."""
+    """A fixed point does not attract measurably, or is not isolated."""
 
 
 def compute_correction(fluid: Fluid, x: Floats) -> Correction:
     """Compute the 1/N correction. Raise UnstableError unless `x` is linearly stable."""
     from scipy.linalg import solve_continuous_lyapunov
 
-    u, places = fluid.basis, len(x)
+    (u, c), places = fluid.coordinates(x), len(x)
     if not u.shape[1]:
         return Correction(np.zeros(places), np.zeros((places, places)), math.inf)
     at = fluid.point(x)
     rates = [fluid.rate(t, at) for t in fluid.flows]
-    c = fluid.changes
-    a = u.T @ (c.T @ np.array([r.gradient for r in rates])) @ u
-    slowest = -float(np.linalg.eigvals(a).real.max())
-    if slowest <= 1e-12 * float(np.abs(a).max()):
+    a = c @ np.array([r.gradient for r in rates]) @ u
+    slowest, scale = -float(np.linalg.eigvals(a).real.max()), np.abs(a).max(axis=1)
+    if slowest <= max(1e-12 * scale.min(), 1e-15 * scale.max()):
         raise UnstableError
-    q = u.T @ np.einsum("t,ti,tj->ij", np.array([r.value for r in rates]), c, c) @ u
+    q = (c * np.array([r.value for r in rates])) @ c.T
     w = u @ solve_continuous_lyapunov(a, -q) @ u.T
-    bend = np.array([float(np.sum(r.hessian * w)) for r in rates]) @ c
-    return Correction(-0.5 * u @ np.linalg.solve(a, u.T @ bend), w, slowest)
+    bend = c @ np.array([float(np.sum(r.hessian * w)) for r in rates])
+    return Correction(-0.5 * u @ np.linalg.solve(a, bend), w, slowest)
 
 
 def refined_mean(h: Jet, correction: Correction) -> float:

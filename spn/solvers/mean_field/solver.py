@@ -266,9 +266,11 @@ class _Solution:
         self.cycle: list[Floats] = []
         self.refined: Correction | None = None
         self.failures: dict[str, str] = {}
+        self.kinks: dict[Reward, float] = {}  # standard deviations to the nearest switch
         try:
             self.end = fluid.follow(self.fluid, self.fluid.start)
             self._find_attractor()
+            self.plain = self._measures(None)
         except IntegrationError:
             message = "the fluid limit cannot be integrated: it grows without limit, or too fast"
             raise make_error(
@@ -279,7 +281,6 @@ class _Solution:
             raise make_error(
                 AnalysisError, "E0650", message, help="solve or simulate the net"
             ) from None
-        self.plain = self._measures(None)
         self.best = self._measures(self.refined) if self.refined is not None else self.plain
 
     # --- attractor
@@ -290,8 +291,7 @@ class _Solution:
             self._cycle()
             return
         self.end = replace(self.end, x=fluid.polish_fixed_point(self.fluid, self.end.x))
-        gross = self.fluid.gross(self.end.x)
-        self.residual = float(np.abs(self.fluid.drift(self.end.x)).sum()) / gross if gross else 0.0
+        self.residual = fluid.imbalance(self.fluid, self.end.x, self.fluid.rates(self.end.x))
         for other in fluid.other_fixed_points(self.fluid, self.end):
             where = self._format_marking(other)
             self.notes.append(
@@ -305,8 +305,8 @@ class _Solution:
             correction = fluid.compute_correction(self.fluid, self.end.x)
         except UnstableError:
             self.notes.append(
-                "the fixed point is not isolated or not attractive: no correction for finite "
-                "populations is given"
+                "the fixed point is not isolated, or attracts too slowly or not at all: no "
+                "correction for finite populations is given"
             )
             return
         if any(
@@ -347,9 +347,12 @@ class _Solution:
         self.refined = correction
 
     def _cycle(self) -> None:
-        """Average over growing windows until both halves of a window agree."""
+        """Average over growing windows until both halves agree and the mean flows balance.
+
+        The halves also agree if a slow mode has yet to move, but its flows do not balance.
+        """
         size = max(1.0, float(np.abs(self.fluid.start).sum()))
-        rate = float(np.linalg.norm(self.fluid.jacobian(self.end.x), 2)) or 1.0
+        rate = self.fluid.fastest(self.end.x)
         for span in STRETCHES:
             self.cycle = fluid.sample_trajectory(
                 self.fluid, self.end.x, np.linspace(0.0, span / rate, SAMPLES)
@@ -358,7 +361,11 @@ class _Solution:
                 _weighted_average(np.array(part))
                 for part in (self.cycle[: SAMPLES // 2], self.cycle[SAMPLES // 2 :])
             ]
-            self.converged = bool(np.abs(halves[0] - halves[1]).max() <= AGREE * size)
+            rates = _weighted_average(np.array([self.fluid.rates(x) for x in self.cycle]))
+            self.converged = bool(
+                np.abs(halves[0] - halves[1]).max() <= AGREE * size
+                and fluid.imbalance(self.fluid, halves[1], rates) <= AGREE
+            )
             if self.converged:
                 break
         what = (
@@ -403,6 +410,16 @@ class _Solution:
             causes = [why[p] for p in measure_rewards(m.body, self.model.net) if p in why]
             if causes:
                 self.failures[m.name] = causes[0]
+            near = min(
+                (self.kinks.get(p, math.inf) for p in measure_rewards(m.body, self.model.net)),
+                default=math.inf,
+            )
+            if near < fluid.NEAR:
+                self.notes.append(
+                    f"the fixed point lies {near:.1f} standard deviations from where a minimum or "
+                    f"condition in {m.name} switches: its value is unreliable; solve or simulate "
+                    "the net"
+                )
         return values
 
     def _value(self, p: Reward, correction: Correction | None) -> float:
@@ -423,6 +440,12 @@ class _Solution:
             at = self.fluid.point(x)
             h = fluid.reward(self.fluid, q, at)
             total += weight * (h.value if correction is None else fluid.refined_mean(h, correction))
+            # The switches of rates have their own note.
+            if correction is not None and isinstance(q, TimeAverage | FiringRate):
+                own = self.fluid.point(x)
+                own.jet(q.value)
+                near = fluid.nearest_switch(own.switches, correction)
+                self.kinks[p] = min(near, self.kinks.get(p, math.inf))
         return total
 
     def _terms(self, p: Reward) -> list[tuple[float, Reward]]:
@@ -453,7 +476,7 @@ class _Solution:
 
     def details(self, exact: Result | None) -> Mapping[str, object]:
         details: dict[str, object] = {
-            "equations": int(self.fluid.basis.shape[1]),
+            "equations": self.fluid.dimensions,
             "solver": "LSODA and Newton",
         }
         if self.refined is not None and math.isfinite(self.refined.slowest):

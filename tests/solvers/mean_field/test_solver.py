@@ -218,6 +218,53 @@ def test_stable_variant_reaches_a_fixed_point():
     assert not any("limit cycle" in note for note in r.notes)
 
 
+# --- badly scaled nets ----------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(("step", "life", "repair"), [(1e-3, 30, 1), (0.1, 365, 7), (1e-6, 365, 1)])
+def test_slow_failures_beside_fast_steps(step: float, life: int, repair: int):
+    """Tokens are independent, and the balance equations of one give its probability of c."""
+    r = fluid(
+        f"""place a = 5000, b, c
+        timed t : a -> b ~ exp(mean = {step} s) servers inf
+        timed u : b -> a ~ exp(mean = {step} s) servers inf
+        timed f : b -> c ~ exp(mean = {life} d) servers inf
+        timed r : c -> a ~ exp(mean = {repair} d) servers inf
+        measure n = E(#c) measure square = E(#c^2)"""
+    )
+    p = repair / (repair + 2 * life + step / 86400)
+    assert r.converged and r["n"] == pytest.approx(5000 * p, rel=1e-9)
+    assert r["square"] - r["n"] ** 2 == pytest.approx(5000 * p * (1 - p), rel=1e-3)
+
+
+def test_slow_arrivals_beside_fast_ones():
+    r = fluid(
+        """place q, stored
+        timed a : -> q ~ exp(rate = 1000000/s) timed u : q -> ~ exp(mean = 1 ms) servers inf
+        timed b : -> stored ~ exp(rate = 10/d) timed e : stored -> ~ exp(mean = 365 d) servers inf
+        measure n = E(#stored) measure early = E(#stored) at 365 d"""
+    )
+    assert r.converged and r["n"] == pytest.approx(3650, rel=1e-9)
+    assert r["early"] == pytest.approx(3650 * (1 - math.exp(-1)), rel=1e-6)
+    assert not any("several fixed points" in note for note in r.notes)
+
+
+@pytest.mark.slow
+def test_a_limit_cycle_does_not_hide_a_slow_mode():
+    slow = "place z timed come : -> z ~ exp(rate = 1e-9) timed go : z -> ~ exp(rate = 1e-12) servers inf"
+    assert not fluid(f"{BRUSSELATOR} {slow} measure mz = E(#z)").converged
+
+
+def test_a_kink_in_a_measure_is_noted():
+    r = fluid(
+        """place a = 1000, b
+        timed t : a -> b ~ exp(mean = 1 s) servers inf timed u : b -> a ~ exp(mean = 1 s) servers inf
+        measure short = E(max(490 - #a, 0)) measure gap = E(abs(#a - #b)) measure far = E(min(#a, 900))"""
+    )
+    short, gap = (note for note in r.notes if "unreliable" in note)
+    assert "0.6 standard deviations" in short and "in short" in short and "in gap" in gap
+
+
 # --- errors -------------------------------------------------------------------------------------
 
 
@@ -367,7 +414,7 @@ def test_delays_and_shared_links_are_insensitive() -> None:
         "models/sgd/async_ps.spn",
         params={**at, "step": "exp(mean = 180 ms)", "message": "exp(mean = 97.5 MiB)"},
     )
-    assert solve(same, method="meanfield")["steps"] == pytest.approx(result["steps"], rel=1e-12)
+    assert solve(same, method="meanfield")["steps"] == pytest.approx(result["steps"], rel=1e-10)
 
 
 def test_a_million_workers() -> None:
