@@ -147,21 +147,21 @@ class ExactSimplex:
 
     def minimum(self, cost: Mapping[int, float]) -> Solution:
         """Return the minimum and the duals. Raise StepLimitError if that takes too long."""
-        while negative := [k for k, row in self.basic.items() if row.get(CONSTANT, 0) < 0]:
-            if not (raising := [j for j, v in self.basic[min(negative)].items() if v > 0]):
-                return Solution("infeasible")
-            self._pivot(min(negative), min(raising))
-        goal = {j: Fraction(v) for j, v in cost.items()}
+        objective = {j: Fraction(v) for j, v in cost.items()}
         while True:
-            self._substitute(goal, goal.keys() & self.basic.keys())
+            self._substitute(objective, objective.keys() & self.basic.keys())
+            # Negative variables are first raised to 0, one by one, keeping the others feasible.
+            negative = [k for k, row in self.basic.items() if row.get(CONSTANT, 0) < 0]
+            goal = {j: -v for j, v in self.basic[min(negative)].items()} if negative else objective
             j = min((j for j, v in goal.items() if v < 0 and j != CONSTANT), default=None)
             if j is None:
                 duals = tuple(-float(goal.get(k, 0)) for k in self.slacks)
-                return Solution("optimal", None, float(goal.get(CONSTANT, 0)), duals)
+                status = "infeasible" if negative else "optimal"
+                return Solution(status, None, float(goal.get(CONSTANT, 0)), duals)
             ratios = [
                 (row.get(CONSTANT, 0) / -row[j], k)
                 for k, row in self.basic.items()
-                if j in row and row[j] < 0
+                if j in row and (row[j] < 0) != (k in negative)
             ]
             if not ratios:
                 return Solution("unbounded")

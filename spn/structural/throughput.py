@@ -134,7 +134,7 @@ class _Program:
 
 
 def _is_stiff(rows: list[dict[int, Real]]) -> bool:
-    sizes = [abs(v) for row in rows for v in row.values() if v]
+    sizes = [abs(float(v)) for row in rows for v in row.values() if v]
     return max(sizes, default=1) > STIFF * min(sizes, default=1)
 
 
