@@ -156,8 +156,12 @@ class ExactSimplex:
             j = min((j for j, v in goal.items() if v < 0 and j != CONSTANT), default=None)
             if j is None:
                 duals = tuple(-float(goal.get(k, 0)) for k in self.slacks)
-                status = "infeasible" if negative else "optimal"
-                return Solution(status, None, float(goal.get(CONSTANT, 0)), duals)
+                return Solution(
+                    "infeasible" if negative else "optimal",
+                    None,
+                    float(goal.get(CONSTANT, 0)),
+                    duals,
+                )
             ratios = [
                 (row.get(CONSTANT, 0) / -row[j], k)
                 for k, row in self.basic.items()
@@ -168,7 +172,6 @@ class ExactSimplex:
             self._pivot(min(ratios)[1], j)
 
     def _pivot(self, leaving: int, entering: int) -> None:
-        self.clock.spend(len(self.basic))
         row = self.basic.pop(leaving) | {leaving: Fraction(-1)}
         self.basic[entering] = {j: -v / row[entering] for j, v in row.items() if j != entering}
         for other in [r for r in self.basic.values() if entering in r]:

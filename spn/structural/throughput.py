@@ -166,7 +166,6 @@ def _bound(program: _Program, net: Net, name: str, t: int) -> ThroughputBound:
     low = _solve(program, {x: 1.0})
     high = _solve(program, {x: -1.0})
     upper = max(0.0, -high.value) / program.unit if high.status == "optimal" else math.inf
-    lower = max(0.0, low.value) / program.unit if low.status == "optimal" else 0.0
     small = 1e-9 * min(1.0, upper * program.unit)
     binding = [n for n, d in zip(program.names, high.duals, strict=False) if n and d < -small]
     binding += [
@@ -175,13 +174,15 @@ def _bound(program: _Program, net: Net, name: str, t: int) -> ThroughputBound:
         if d * p.initial < -small
     ]
     return ThroughputBound(
-        transition=name, lower=lower, upper=upper, limits=tuple(dict.fromkeys(binding))
+        transition=name,
+        lower=max(0.0, low.value) / program.unit if low.status == "optimal" else 0.0,
+        upper=upper,
+        limits=tuple(dict.fromkeys(binding)),
     )
 
 
 def _solve(program: _Program, cost: Mapping[int, float]) -> Solution:
-    relaxed = program.relaxed
-    solution = relaxed.minimum(cost)
+    solution = (relaxed := program.relaxed).minimum(cost)
     valid = is_optimal(
         solution, cost, relaxed.at_most + relaxed.equal, relaxed.limits + relaxed.values
     )

@@ -370,7 +370,12 @@ def is_settled(fluid: Fluid, x: Floats) -> bool:
     A small drift does not show that, since a slow mode may have far to go. The Newton step does.
     """
     step, balances = _newton_step(fluid, x)
-    return balances and bool(np.all(np.abs(step) <= SETTLED * np.abs(x) + EMPTY))
+    # A step to negative tokens points at a repelling root: a tiny population is about to grow.
+    return (
+        balances
+        and bool(np.all(np.abs(step) <= SETTLED * np.abs(x) + EMPTY))
+        and bool(np.all(np.maximum(x, 0.0) + step >= -SETTLED * np.abs(step).sum()))
+    )
 
 
 def imbalance(fluid: Fluid, x: Floats, rates: Floats) -> float:

@@ -442,10 +442,10 @@ class _Solution:
             total += weight * (h.value if correction is None else fluid.refined_mean(h, correction))
             # The switches of rates have their own note.
             if correction is not None and isinstance(q, TimeAverage | FiringRate):
-                own = self.fluid.point(x)
-                own.jet(q.value)
-                near = fluid.nearest_switch(own.switches, correction)
-                self.kinks[p] = min(near, self.kinks.get(p, math.inf))
+                (own := self.fluid.point(x)).jet(q.value)
+                self.kinks[p] = min(
+                    fluid.nearest_switch(own.switches, correction), self.kinks.get(p, math.inf)
+                )
         return total
 
     def _terms(self, p: Reward) -> list[tuple[float, Reward]]:

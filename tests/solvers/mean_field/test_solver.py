@@ -255,6 +255,12 @@ def test_a_limit_cycle_does_not_hide_a_slow_mode():
     assert not fluid(f"{BRUSSELATOR} {slow} measure mz = E(#z)").converged
 
 
+def test_a_rare_seed_starts_fast_growth():
+    """The endemic state of an epidemic with R0 = 2 has half of the population ill."""
+    text = INFECTION.replace("0.2 + 2*#ill/n", "1e-17 + 2*#ill/n")
+    assert fluid(text, n=1000)["ill"] == pytest.approx(500, rel=0.01)
+
+
 def test_a_kink_in_a_measure_is_noted():
     r = fluid(
         """place a = 1000, b
