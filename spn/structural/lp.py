@@ -149,6 +149,8 @@ class ExactSimplex:
         """Return the minimum and the duals. Raise StepLimitError if that takes too long."""
         objective = {j: Fraction(v) for j, v in cost.items()}
         while True:
+            # Once the budget has interrupted a pivot, the rows are invalid and must not be read.
+            self.clock.spend(len(self.basic))
             self._substitute(objective, objective.keys() & self.basic.keys())
             # Negative variables are first raised to 0, one by one, keeping the others feasible.
             negative = [k for k, row in self.basic.items() if row.get(CONSTANT, 0) < 0]

@@ -199,9 +199,8 @@ def _solve(program: _Program, cost: Mapping[int, float]) -> Solution:
             "immediate transitions enable each other for ever"
         )
         raise make_error(AnalysisError, "E0681", message, help=help)
-    sides = solution.duals[len(program.at_most) :]
-    pairs = zip(sides, sides[len(program.equal) :], strict=False)
-    return replace(solution, prices=tuple(a - b for a, b in pairs))
+    sides, n = solution.duals[len(program.at_most) :], len(program.equal)
+    return replace(solution, prices=tuple(sides[k] - sides[k + n] for k in range(len(sides) // 2)))
 
 
 def violation(net: Net, means: Mapping[str, float], tokens: Mapping[str, float]) -> float | None:

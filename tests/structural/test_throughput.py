@@ -16,6 +16,7 @@ from spn.core.net.model import Net, timed_transitions
 from spn.io.loading import load, parse
 from spn.solvers import may_solve, solve
 from spn.structural import lp
+from spn.structural.algebra import StepBudget
 from spn.structural.analysis import bounds
 from spn.structural.bottleneck import asymptotic
 from spn.structural.throughput import throughput_bounds, violation
@@ -187,7 +188,7 @@ def test_rare_branches_count(p: float) -> None:
 
 
 def test_bounds_are_weaker_if_fractions_take_too_long(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(lp, "SECONDS", 0.0)
+    monkeypatch.setattr(lp, "StepBudget", lambda _: StepBudget(1e-4))
     actual = of(RARE.format(p=1e-9))
     assert actual["t"][0] <= 920.47 <= actual["t"][1] and actual["r"][1] >= 9.2e-7
 
