@@ -14,6 +14,7 @@ from typing import ClassVar
 
 import numpy as np
 
+from spn.core import budget
 from spn.core.distributions.base import Distribution, Floats, PhaseType, Style, to_floats
 from spn.core.distributions.family import Role, assign, format_call, positive, probabilities
 from spn.core.distributions.random import Source
@@ -74,6 +75,7 @@ class Acyclic(Distribution):
         p, total, left = np.array(self.alpha), np.zeros(len(flat)), 1.0
         steps, max_steps = 0, _steps(fastest * float(flat.max(initial=0.0)))
         while steps < max_steps and left > 1e-15:
+            budget.check()
             out = p * (1 - stay)
             p = p * stay
             p[1:] += out[:-1]

@@ -10,6 +10,7 @@ from functools import lru_cache
 
 import numpy as np
 
+from spn.core import budget
 from spn.core.distributions.base import Distribution, Floats, PhaseType, to_floats
 from spn.core.distributions.inversion import invert_unbounded
 
@@ -100,6 +101,7 @@ def _uniformise(chain: PhaseType, x: Floats) -> Floats:
     for size in np.unique(sizes).tolist():
         k, group = np.arange(size)[:, None], np.flatnonzero(sizes == size)
         for part in np.array_split(group, 1 + len(group) * size // BLOCK):
+            budget.check()
             logs = k * log_mean[part] - gammaln(k + 1.0)
             sums[:, part] = outcomes[:, :size] @ np.exp(logs - logs.max(axis=0))
     return np.asarray(sums / sums.sum(axis=0))

@@ -466,7 +466,11 @@ class Estimation:
                 unobserved = tuple(
                     p
                     for p in measure_rewards(m.body, self.model.net)
-                    if p in constants and self._may_vary(p, constants[p])
+                    if (
+                        self._may_vary(p, constants[p])
+                        if p in constants
+                        else i.half_width == 0 and self.proofs.varies_at_firings(p)
+                    )
                 )
                 if unobserved:
                     self.unseen[m.name] = unobserved

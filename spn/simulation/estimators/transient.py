@@ -209,7 +209,8 @@ def _read(
     end = float(q.end)
     if q.start is None:
         return float(rates[end][column])
-    increment = float(totals[end][column] - totals[float(q.start)][column])
+    # An interval that starts at 0 includes the firings after a delay of 0.
+    increment = float(totals[end][column] - (totals[float(q.start)][column] if q.start else 0.0))
     return increment if q.total else increment / length(q)
 
 

@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable
+from contextlib import suppress
 
 from spn.core.errors import SpnError
+from spn.core.expr.nodes import constant
 from spn.core.measure import FiringRate, LinkRate, Reward, RunningClocks, TimeAverage
 from spn.core.net import semantics
 from spn.core.net.model import Marking, Timed, transition_index
@@ -36,13 +38,25 @@ class ValueRanges:
 
     def unseen(self, p: Reward, value: float) -> bool:
         """Return whether a reward that was always ``value`` could have taken other values."""
-        if isinstance(p, FiringRate) and value != 0:
-            return False
+        if isinstance(p, FiringRate):
+            return value == 0 and self.range(p) != (0, 0)
         limits = self.range(p)
         if limits is None:
             return math.isclose(value, round(value), rel_tol=CLOSE)
         low, high = limits
         return low < high and any(math.isclose(value, end, rel_tol=CLOSE) for end in limits)
+
+    def varies_at_firings(self, p: Reward) -> bool:
+        """Return whether a reward may earn different amounts at the firings of its transition."""
+        if not isinstance(p, FiringRate) or constant(p.value) is not None:
+            return False
+        if (r := self._rules) is None:
+            return True
+        t = transition_index(r.net)[p.transition]
+        with suppress(SpnError):
+            values = {evaluate_reward(r, p.value, m) for m in self._markings if _fires(r, t, m)}
+            return len(values) > 1
+        return True
 
     def range(self, p: Reward) -> Range | None:
         """Return the minimum and maximum of a reward, or None if they are unknown."""
@@ -59,8 +73,11 @@ class ValueRanges:
         index = transition_index(r.net)
         tangible = (m for m in self._markings if not semantics.is_vanishing(r, m))
         match p:
-            case FiringRate(transition=name):
-                return (float(_fires(r, index[name], m)) for m in self._markings)
+            case FiringRate(transition=name, value=v):
+                fires = (
+                    _fires(r, index[name], m) and evaluate_reward(r, v, m) for m in self._markings
+                )
+                return (float(bool(x)) for x in fires)
             case TimeAverage(value=v):
                 return (evaluate_reward(r, v, m) for m in tangible)
             case RunningClocks(transition=name):

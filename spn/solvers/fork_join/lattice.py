@@ -19,6 +19,7 @@ from itertools import pairwise
 
 import numpy as np
 
+from spn.core import budget
 from spn.core.distributions.base import Distribution, Floats
 from spn.core.distributions.leaves import Leaf, leaves
 from spn.core.expr.nodes import Exact
@@ -198,6 +199,7 @@ class _Lattice:
         return self._of(time)[0]
 
     def _of(self, time: Time) -> tuple[Floats, float]:
+        budget.check()
         if time not in self._cache:
             self._cache[time] = (
                 self._sum(time)

@@ -21,6 +21,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
+from spn.core import budget
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.leaves import Leaf, leaves
 from spn.core.distributions.triangular import Triangular
@@ -110,12 +111,10 @@ def _continuous(leaf: Leaf, q: float) -> tuple[Floats, float]:
     low = shift + unit * float(leaf.distribution.quantile(0.0))
     cutoff = max(MAX_COUNTS, MEANS * (shift + unit * leaf.distribution.mean()))
     high = min(shift + unit * float(leaf.distribution.quantile(1.0 - TAIL)), cutoff)
-    inner = (
-        [shift + unit * float(leaf.distribution.mode)]
-        if isinstance(leaf.distribution, Triangular)
-        else []
-    )
-    edges = [low, *(e for e in inner if low < e < high), high]
+    # A narrow distribution could otherwise fall between two nodes.
+    inner = [float(leaf.distribution.quantile(TAIL))]
+    inner += [float(leaf.distribution.mode)] if isinstance(leaf.distribution, Triangular) else []
+    edges = [low, *(e for x in inner if low < (e := shift + unit * x) < high), high]
     before = _poisson_tails(low)
     if high <= low:
         return before, 0.0
@@ -179,6 +178,7 @@ def _poisson_sums(points: Floats, weights: Floats) -> Floats:
     total = np.zeros((len(weights), int(top + 22 * math.sqrt(top) + 80)))
     at = 0
     while at < len(points):
+        budget.check()
         y = float(points[at])
         end = max(at + 1, int(np.searchsorted(points, y + 0.25 * math.sqrt(y) + 0.25)))
         last = float(points[end - 1])

@@ -11,6 +11,8 @@ from dataclasses import dataclass
 from fractions import Fraction
 from itertools import chain
 
+from spn.core.distributions.base import Distribution
+from spn.core.distributions.leaves import leaves
 from spn.core.errors import (
     Diagnostic,
     NotApplicableError,
@@ -44,6 +46,7 @@ from spn.solvers.state_classes import semi_markov
 from spn.solvers.state_classes.semi_markov_space import count_markings, non_exponential
 from spn.solvers.state_classes.state_space import CODE, HELP, AgeClasses, age_classes
 from spn.solvers.state_classes.steady_state import (
+    BEYOND,
     MAX_POINTS,
     ClassSolution,
     SteadyState,
@@ -212,11 +215,8 @@ def _reason(model: Model) -> str:
 def _firing_times(a: AgeClasses) -> list[FiringTime | None]:
     """Return the firing time of each general transition, or None if it never runs."""
     for t, speed in zip(a.general, a.speed, strict=True):
-        if float(t.distribution.quantile(0.99)) * float(mrp.clock_of(t).scale) < RESOLUTION * speed:
-            message = (
-                f"the delay of {t.name} is almost always below {RESOLUTION:g} s, the time "
-                "resolution of state classes"
-            )
+        if reason := speed and _check_delay(t.distribution, float(mrp.clock_of(t).scale) / speed):
+            message = f"the delay of {t.name} {reason}"
             raise NotApplicableError(Diagnostic(code=CODE, message=message, span=t.span, help=HELP))
     return [
         firing_time(
@@ -226,6 +226,18 @@ def _firing_times(a: AgeClasses) -> list[FiringTime | None]:
         else None
         for t, v in zip(a.general, a.speed, strict=True)
     ]
+
+
+def _check_delay(distribution: Distribution, factor: float) -> str:
+    """Return why a grid of ages cannot represent `factor` times a distribution, or ""."""
+    for leaf in leaves(distribution):
+        atoms = leaf.distribution.atoms()
+        short = min(v for v, _ in atoms) if atoms else float(leaf.distribution.quantile(0.99))
+        if factor * (leaf.shift + leaf.scale * short) < RESOLUTION:
+            return f"can be below {RESOLUTION:g} s, the time resolution of state classes"
+    if BEYOND * float(distribution.quantile(1 - BEYOND)) > ACCURACY * distribution.mean():
+        return "has a tail that is too heavy for a grid of clock ages"
+    return ""
 
 
 def _mean(a: AgeClasses, p: Reward, pi: Floats, expiries: Floats) -> float:

@@ -310,3 +310,17 @@ def test_delays_of_rare_tokens_are_not_rounded(service: str, measure: str, expec
     result = spn.simulate(parse(text), seed=1, n_jobs=1, max_firings=3e5)
     assert result["x"] == pytest.approx(expected, abs=2 * result.measures["x"].error + 1e-9)
     assert result.measures["x"].error < 0.01
+
+
+@pytest.mark.parametrize(
+    ("measure", "is_constant"),
+    [("P(#off > 0 | t)", False), ("E(#on | t)", False), ("E(#a | t)", True)],
+)
+def test_average_at_firings_is_exact_only_if_it_cannot_vary(
+    measure: str, is_constant: bool
+) -> None:
+    """A firing sees the token in `off` with probability 5e-6."""
+    text = f"""place a = 1, on = 1, off  measure x = {measure}  timed t : a -> a ~ exp(mean = 100)
+        timed down : on -> off ~ exp(mean = 6)  timed up : off -> on ~ exp(mean = 3e-5)"""
+    result = spn.simulate(parse(text), seed=1, n_jobs=1, max_firings=2e5)
+    assert result.measures["x"].error == (0 if is_constant else math.inf)
