@@ -44,8 +44,8 @@ class Calibrate(TraceCommand):
         if self.output:
             write(f"{calibration}\n".encode(), self.output)
             print_note(f"wrote {self.output}; use it with `spn solve MODEL --params {self.output}`")
-            for warning in calibration.warnings:
-                print_note(f"warning: {warning}")
+            for remark in calibration.remarks():
+                print_note(remark.removeprefix("note: "))
         if self.json:
             print_json(calibration.to_dict())
         elif not self.output:

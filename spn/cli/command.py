@@ -215,7 +215,7 @@ class ModelCommand(Command):
             raise make_error(
                 ModelError, "E0201", f"{source} sets no parameter of the model", help=help
             )
-        if unused := [name for name in available if name not in declared]:
+        if unused := [n for n, v in available.items() if n not in declared and v.needs != n]:
             print_note(f"no model uses {', '.join(unused)} from {source}")
         return {n: v for n, v in available.items() if n in declared} | explicit
 

@@ -216,6 +216,18 @@ class FileSetting(str):
     """A value from a parameter file, which serves many models and so need not affect each."""
 
     sample_size = 0  # of the data behind a fitted distribution
+    needs = (
+        ""  # a parameter; a model without it gets `fallback` instead, or no value if that is empty
+    )
+    fallback = ""
+
+
+UNKNOWN_PASSES = Diagnostic(
+    code="W0405",
+    message="the recording does not show its passes, so accumulation multiplies the whole recorded step",
+    help="leave it out if that step already includes all passes",
+    severity=Severity.WARNING,
+)
 
 
 @dataclass(frozen=True, eq=False)

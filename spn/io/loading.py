@@ -29,7 +29,14 @@ from spn.core.errors import (
 )
 from spn.core.expr.nodes import Exact, Node
 from spn.core.keywords import strict_keywords
-from spn.core.model import RECORDED_STEPS, FileSetting, Model, Override, check_overrides
+from spn.core.model import (
+    RECORDED_STEPS,
+    UNKNOWN_PASSES,
+    FileSetting,
+    Model,
+    Override,
+    check_overrides,
+)
 from spn.core.net.model import timed_transitions
 from spn.core.source import Source
 from spn.io import TARGETS, Format, as_bytes, format_of, target_of
@@ -308,7 +315,21 @@ def _build_model(
     bootstrap_seed: int | None = None,
 ) -> Model:
     files = Files(base, bootstrap_seed)
+    if needed := {v.needs for v in settings.values() if isinstance(v, FileSetting) and v.needs}:
+        lacking = needed - set(names(resolve_includes(file, Files(base))))
+        fallbacks = {
+            n: v.fallback
+            for n, v in settings.items()
+            if isinstance(v, FileSetting) and v.needs in lacking
+        }
+        settings = {n: fallbacks.get(n, v) for n, v in settings.items() if fallbacks.get(n, True)}
     model = elaborate(file, name=name, given=settings, resolver=files, reader=files)
+    if "accumulation" in settings and (
+        isinstance(step := settings.get("step"), FileSetting)
+        and step.sample_size
+        and not step.needs
+    ):
+        model = replace(model, warnings=(*model.warnings, UNKNOWN_PASSES))
     model = _flag_extrapolation(
         model,
         [*files.sample_sizes, *(getattr(value, "sample_size", 0) for value in settings.values())],

@@ -198,20 +198,27 @@ def find_caveats(
             f"{assumed['bandwidth']}: "
             "give --bandwidth, or add the output of nccl-tests or iperf3 as a file"
         )
+    links = inputs.links()
+    for benchmark in inputs.benchmarks:
+        yield from (
+            benchmark.warnings
+            if benchmark in links.values()
+            else [f"{benchmark.source} is within one machine and is not used: give -p per_node=N"]
+        )
+    if (
+        inputs.may_be_local()
+        and "bandwidth" not in inputs.params
+        and workers > (job.workers if job else 1)
+    ):
+        yield (
+            "added workers get links as fast as the measured ones; if those were within one "
+            "machine, give -p per_node=N and the --bandwidth between machines"
+        )
     if job is None:
         if unknown := [name for name in ("compute", "size") if name in assumed]:
             yield f"without a trace, the model's default is used for {' and '.join(unknown)}"
         return
     yield from job.warnings
-    link = inputs.links().get("")
-    # Devices in one machine have much faster links than machines, and a trace does not tell which.
-    between_devices = link not in inputs.benchmarks and any(step.idle for step in job.steps)
-    maybe_local = link and (between_devices or (link in inputs.benchmarks and link.within_node))
-    if maybe_local and "bandwidth" not in inputs.params and workers > job.workers:
-        yield (
-            "added workers get links as fast as the measured ones; if those were within one "
-            "machine, give -p per_node=N and the --bandwidth between machines"
-        )
     if (
         job.schedule
         and len(job.runs) < job.workers

@@ -16,25 +16,38 @@ from spn.core.source import Source
 from spn.io.loading import Setting
 from spn.lang import ast
 from spn.lang.parse import parse
+from spn.sgd.configuration import NEGLIGIBLE
 from spn.sgd.inputs import Files, Inputs, read_inputs
-from spn.sgd.job import PIPELINES
-from spn.sgd.workload import other_communication
+from spn.sgd.job import PIPELINES, Job, reduces_every_pass
+from spn.sgd.prediction import format_time
+from spn.sgd.workload import build_workload, other_communication
 from spn.traces.fitting import Fit, fit
 from spn.traces.fitting.clean import equal
 from spn.traces.fitting.files import RESOLUTION
 from spn.traces.fitting.select import LEAST
 
+MAX_LOST_VARIATION = 0.05  # standard deviation, relative to the mean of a pass
+# Parameters that a model may lack without a note, since they belong to certain mechanisms.
+_OPTIONAL = ("accumulation", "microbatches", "period", "bound", "local_bandwidth", "local_delay")
 # name: type, unit, its size in base units, meaning
 _PARAMETERS = {
-    "compute": ("time", "ms", 1e-3, "forward and backward passes of a step"),
+    "compute": ("time", "ms", 1e-3, "forward and backward pass"),
     "host": ("time", "ms", 1e-3, "the device waits for the host; added to compute when read"),
-    "spread": ("number", "", 1, "coefficient of variation of the step"),
+    "spread": ("number", "", 1, "coefficient of variation of a pass"),
+    "accumulation": ("count", "", 1, "passes per step"),
+    "microbatches": ("count", "", 1, "the same passes, for a pipeline"),
+    "period": ("count", "", 1, "local steps between averages"),
+    "bound": ("count", "", 1, "steps that a worker may be ahead"),
+    "compression": ("number", "", 1, "fraction sent; if a model lacks it, multiply size by it"),
     "update": ("time", "ms", 1e-3, "optimizer step"),
     "size": ("bytes", "B", 1, "all gradients"),
     "bandwidth": ("bytes/s", "B/s", 1, "payload rate of a link"),
     "delay": ("time", "us", 1e-6, "latency of a message"),
+    "local_bandwidth": ("bytes/s", "B/s", 1, "within a node; used with -p per_node=N"),
+    "local_delay": ("time", "us", 1e-6, "within a node; used with -p per_node=N"),
     RECORDED_STEPS: ("count", "", 1, "for the warning about extrapolated tails"),
 }
+_CONSTANT_UPDATE = "det(update)"  # as in predict, if no update was recorded
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -57,7 +70,58 @@ class Calibration:
         """Limits of the recording, and the parameters that it does not determine."""
         missing = [name for name in ("compute", "size", "bandwidth") if name not in self.parameters]
         defaults = [f"not measured, so models keep their defaults: {', '.join(missing)}"]
-        return [*(self.inputs.job.warnings if self.inputs.job else ()), *defaults[: len(missing)]]
+        job, link = self.inputs.job, self.inputs.links().get("")
+        warnings = [*job.warnings, *self._check_summary(job)] if job else []
+        warnings += [
+            warning for benchmark in self.inputs.benchmarks for warning in benchmark.warnings
+        ]
+        if link in self.inputs.benchmarks and link and link.within_node:
+            warnings.append(
+                f"{link.source} is within one machine, but all links get its rate: for several "
+                "machines, give -p per_node=N and the -p bandwidth between them"
+            )
+        return warnings + defaults[: len(missing)]
+
+    def _check_summary(self, job: Job) -> Iterator[str]:
+        """Yield warnings about unusual jobs that the parameters misrepresent."""
+        if job.settings["accumulation"] > 1 and job.schedule and reduces_every_pass(job.schedule):
+            yield "models reduce once per step, unlike the traced job: use spn predict"
+        if len(job.runs) > 1:
+            (mean, deviation), spread = (
+                build_workload(job, 1).times.total(),
+                self.parameters["spread"],
+            )
+            if spread - deviation / mean > MAX_LOST_VARIATION:
+                yield (
+                    f"passes vary by {spread:.0%}, but only by {deviation / mean:.0%} without "
+                    "lasting differences between ranks and steps that are slow on all; models take "
+                    "all variation as independent: use spn predict"
+                )
+
+    def remarks(self) -> list[str]:
+        """Return the warnings, and notes on what else :func:`spn.predict` takes from the inputs."""
+        job, link = self.inputs.job, self.inputs.links().get("")
+        notes = {
+            "bandwidth may have been measured within one machine": self.inputs.may_be_local()
+            and link not in self.inputs.benchmarks,
+            "bandwidth is that of a ring over all devices: set per_node only for a single node": link
+            and link.of_ring
+            and not link.within_node
+            and "local_bandwidth" in self.parameters,
+        }
+        if job:
+            overhead = job.overheads.sum() / (job.schedule.period if job.schedule else 1)
+            notes |= {
+                "unlike spn predict, this omits layers and buckets, so communication does not "
+                "overlap computation": job.shows_passes or job.steps[0].transfers,
+                f"unlike spn predict, this omits {format_time(overhead)} per step that collectives "
+                "take beyond their transfer time": overhead > NEGLIGIBLE * job.step_time,
+                f"update is the time for one of {job.workers} shards; spn predict rescales it for "
+                "other numbers": job.mechanism in ("zero1", "fsdp") and job.workers > 1,
+            }
+        return [f"warning: {' '.join(warning.split())}" for warning in self.warnings] + [
+            f"note: {note}" for note, applies in notes.items() if applies
+        ]
 
     def _lines(self) -> Iterator[str]:
         trace, job = self.inputs.trace, self.inputs.job
@@ -71,14 +135,19 @@ class Calibration:
                 for problem in trace.problems
                 if not any(warning.startswith(problem.what) for warning in job.warnings)
             )
-        yield from (f"// network: {link.source}" for link in self.inputs.links().values())
-        yield from (f"// warning: {' '.join(warning.split())}" for warning in self.warnings)
+        yield from (
+            f"// network: {link.source}"
+            for link in dict.fromkeys([*self.inputs.links().values(), *self.inputs.benchmarks])
+        )
+        yield from (f"// {remark}" for remark in self.remarks())
         for name, value in self.parameters.items():
             kind, unit, factor, meaning = _PARAMETERS[name]
             digits = f"{value:.0f}" if unit.startswith("B") else f"{value / factor:.7g}"
             yield f"param {name} : {kind} = {f'{digits} {unit}'.strip()}  // {meaning}"
         for name, fitted in self.distributions.items():
             yield f"dist {name} = {fitted.distribution.literal('s')}"
+        if job and "apply" not in self.distributions:
+            yield f"dist apply = {_CONSTANT_UPDATE}"
 
     def __repr__(self) -> str:
         return "\n".join(self._lines())
@@ -95,7 +164,7 @@ class Calibration:
             "size": self.parameters.get("size"),
             "link": link and {"capacity": link.bandwidth, "latency": link.delay, "of": link.source},
             "problems": [asdict(problem) for problem in trace.problems] if trace else [],
-            "notes": self.warnings,
+            "notes": [remark.partition(": ")[2] for remark in self.remarks()],
         }
 
 
@@ -137,13 +206,29 @@ def calibrate(traces: Files, **options: Any) -> Calibration:
             )
             raise make_error(DataError, "E0840", message, help="use spn predict")
         times = np.array([s.local - s.update + other_communication(s, job) for s in job.steps])
+        # Independent passes that add up to the mean and variance of the recorded steps.
+        passes = job.settings["accumulation"]
+        if passes > 1:
+            varied = np.maximum(times.mean() + (times - times.mean()) * np.sqrt(passes), RESOLUTION)
+            times = varied * times.mean() / varied.mean() / passes
         updates = np.array([s.update + s.server_update for s in job.steps])
         distributions = {"step": _fit(times)} | ({"apply": _fit(updates)} if updates.any() else {})
-        host = float(np.mean([step.idle for step in job.steps]))
+        host = float(np.mean([step.idle for step in job.steps])) / passes
         parameters = {"compute": times.mean() - host} | ({"host": host} if host else {})
         parameters |= {"spread": distributions["step"].distribution.cv(), "update": updates.mean()}
+        parameters |= {
+            name: value
+            for name, value in job.settings.items()
+            if name in _PARAMETERS and (name != "accumulation" or job.shows_passes)
+        }
         parameters |= ({"size": job.size} if job.size else {}) | {RECORDED_STEPS: len(times)}
     parameters |= {name: value for name, (value, _) in inputs.network().items()}
+    parameters |= {
+        name: value
+        for name, (value, _) in Inputs(benchmarks=inputs.benchmarks, params={"per_node": 2})
+        .network()
+        .items()
+    }
     return Calibration(parameters, distributions, inputs)
 
 
@@ -187,4 +272,25 @@ def _parse_settings(source: Source) -> dict[str, Setting]:
         values["compute"] = FileSetting(f"({values['compute']}) + ({values.pop('host')})")
     for name in values.keys() - _PARAMETERS.keys():
         values[name].sample_size = int(size)
+    if int(size):
+        _add_fallbacks(values)
     return dict(values)
+
+
+def _add_fallbacks(values: dict[str, FileSetting]) -> None:
+    """Adapt a calibration to models with fewer parameters; one without passes gets whole steps."""
+    fallbacks = {name: (name, "") for name in _OPTIONAL}
+    if passes := values.get("accumulation"):
+        step = "{}" if passes == "1" else f"total({passes}: {{}})"
+        whole = {
+            "compute": f"({passes}) * ({{}})",
+            "spread": f"({{}}) / sqrt({passes})",
+            "step": step,
+        }
+        fallbacks |= {name: ("accumulation", text) for name, text in whole.items()}
+    if values.get("apply") == _CONSTANT_UPDATE:
+        fallbacks["apply"] = "update", f"det({values.get('update', '0 s')})"
+    for name in fallbacks.keys() & values.keys():
+        value, (needs, template) = values[name], fallbacks[name]
+        fallback = FileSetting(template.format(value))
+        fallback.sample_size, value.needs, value.fallback = value.sample_size, needs, fallback

@@ -79,7 +79,7 @@ class Configuration:
             {"mechanism": self.mechanism, "workers": self.workers},
             self.file,
             self.params,
-            transform=_keep_throughput,
+            transform=keep_throughput,
         )
 
     def outline(self) -> Configuration:
@@ -134,7 +134,8 @@ class Configuration:
         return list(files)
 
 
-def _keep_throughput(model: Model) -> Model:
+def keep_throughput(model: Model) -> Model:
+    """Drop the measures that a prediction does not report."""
     measures = tuple(m for m in model.measures if m.name in ("steps", *LINK_LOADS))
     if not any(m.name == "steps" for m in measures):
         help = (

@@ -47,6 +47,14 @@ class Inputs:
             links.sort(key=lambda link: (link in self.benchmarks, not link.within_node))
         return {"local_" if link.within_node and per_node > 1 else "": link for link in links}
 
+    def may_be_local(self) -> bool:
+        """Return whether the network between nodes may have been measured within one."""
+        link = self.links().get("")
+        if link is None or link in self.benchmarks:
+            return bool(link and link.within_node)
+        # Devices in one machine have much faster links than machines, and a trace does not tell which.
+        return bool(self.job and any(step.idle for step in self.job.steps))
+
     def network(self) -> dict[str, tuple[float, str]]:
         """Return the measured parameters of the network, each with its source."""
         return {

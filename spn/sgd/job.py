@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
-from itertools import groupby
+from itertools import groupby, pairwise
 from pathlib import Path
 
 import numpy as np
@@ -26,6 +26,7 @@ from spn.traces.steps import members, skip_warmup
 
 DEFAULT_BUCKET = 25 * 2**20  # bytes, as in DistributedDataParallel
 MIN_WAIT = 1e-3  # seconds; shorter pauses separate any two operators of a Python program
+MAX_UNMARKED = 0.05  # time between steps that may be lost, relative to the time within them
 SERVER_MECHANISMS = ("async-ps", "sync-ps", "ssp")
 PIPELINES = ("gpipe", "1f1b")
 
@@ -71,6 +72,11 @@ class Job:
         """Mean seconds per step, over whole cycles if steps differ periodically."""
         period = self.schedule.period if self.schedule else 1
         return float(np.mean([s.duration for run in self.runs for s in run[len(run) % period :]]))
+
+    @property
+    def shows_passes(self) -> bool:
+        """Whether the recording shows how many backward passes a step has."""
+        return any(step.gradient_times.size for step in self.steps)
 
     @property
     def runs(self) -> list[list[Step]]:
@@ -237,6 +243,25 @@ def _check_recording(trace: Trace, job: Job) -> list[str]:
         warnings.append(
             "no optimizer call was recorded, so gradients are taken to be exchanged in every "
             "profiler step: if they are accumulated for longer, set -p accumulation=N"
+        )
+    if select_typical(job.steps)[0].early_updates:
+        warnings.append(
+            f"the optimizer runs between the {passes} passes of a profiler step, but they are "
+            "modelled as accumulation with one exchange: call profiler.step() after each optimizer "
+            "step"
+        )
+    gaps = [
+        b.start - a.start - a.duration
+        for run in job.runs
+        for a, b in pairwise(run)
+        if b.number == a.number + 1
+    ]
+    # Between files, the profiler itself takes time.
+    if gaps and len(trace.parts) <= len(job.runs) and np.mean(gaps) > MAX_UNMARKED * job.step_time:
+        warnings.append(
+            f"{np.mean(gaps) * 1e3:,.1f} ms per step pass between the step marks and are not "
+            "counted: unless the profiler caused them, mark the whole iteration, or name its first "
+            "operation with --mark"
         )
     if trace.named("CheckpointFunctionBackward").any() and job.schedule is None:
         warnings.append(

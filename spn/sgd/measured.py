@@ -12,13 +12,18 @@ from pathlib import Path
 import numpy as np
 
 from spn.core.distributions.base import Floats
-from spn.core.errors import DataError, SpnError, make_error
+from spn.core.errors import DataError, SpnError, closest_match, make_error
 from spn.sgd.configuration import canonical_name
 from spn.traces.files import open_sources
 from spn.traces.readers.csv_rows import numbered_rows
 
 THROUGHPUT_COLUMNS = ("worker_steps_per_s", "steps_per_s", "throughput", "value", "steps")
 TIME_COLUMNS = {"step_time": 1.0, "step_s": 1.0, "step_ms": 1e-3}
+# Columns that label a run or report another of its results, and so are not settings.
+_DESCRIPTIVE = re.compile(
+    r"(?i)(.*[\W_])?(run|id|name|label|note|comment|description|date|timestamp|seed|trial|repeat"
+    r"|repetition|job|case|host|file|path|url|loss|std)s?|(mean|median|std|p\d\d|run)[\W_].*|"
+)
 MAX_DISAGREEMENT = 1.05  # between the columns of one run, which may be rounded
 NOISE = 0.03  # assumed standard deviation of a measurement, relative to its value
 CHI_SQUARED = 2.71  # 90 % quantile with one degree of freedom
@@ -118,17 +123,32 @@ def read_runs(
         )
     warnings += [f"measured runs of {', '.join(sorted(skipped))} are not used"] if skipped else []
     unused = [n for n in header if n not in (*parameters, *names, "mechanism")]
+    closest = {n: _match_parameter(n, parameters) for n in unused if not _DESCRIPTIVE.fullmatch(n)}
     warnings += [
         f"column {column} of the measured runs is ignored: name it {name} to set that parameter"
-        for column in unused
-        if (name := re.split(r"[\W_]", column.lower())[0]) in parameters and name != "step"
+        for column, name in closest.items()
+        if name
     ]
+    if others := [column for column, name in closest.items() if not name]:
+        warnings.append(
+            f"the measured runs have columns that are not parameters and are ignored: {', '.join(others)}"
+        )
     if any(max(rates) > 1.15 * min(rates) for rates in repeats.values()):
         warnings.append(
             "measured runs that differ by over 15 % were averaged as repetitions: name what differs "
-            f"in a column such as bucket (ignored columns: {', '.join(unused) or 'none'})"
+            "in a column such as bucket"
         )
     return [Run(*key, float(np.mean(rates))) for key, rates in repeats.items()], warnings
+
+
+def _match_parameter(column: str, parameters: Collection[str]) -> str | None:
+    """Return the parameter that a word of the column names or abbreviates, or a similar one."""
+    names = sorted(set(parameters) - {"step", "workers"})
+    words = re.findall(r"[a-z]{4,}", column.lower())
+    return next(
+        (n for word in words for n in names if n.startswith(word) and "_" not in n),
+        closest_match(column, names),
+    )
 
 
 def _error(path: str | os.PathLike[str], problem: str, help: str = "") -> SpnError:

@@ -14,10 +14,12 @@ from spn.core.distributions.base import Floats
 from spn.core.errors import DataError, SpnError, make_error
 
 MAX_REPORT_BYTES = 32 * 2**20
+MAX_DISAGREEMENT = 1.05  # between repetitions of a benchmark
 _PREFIXES = {"": 1.0, "K": 1e3, "M": 1e6, "G": 1e9, "T": 1e12}
 _NCCL_HEADER = re.compile(r"#\s+(size\s+count\s.*busbw.*)")
 _NCCL_ROW = re.compile(r"\b\d+[ \t]+\d+[ \t]+[a-z]\w+[ \t].*")  # a launcher may prefix it
 _NCCL_RANK = re.compile(r"#\s+Rank\s+(\d+)\s.*?\son\s+(\S+)")
+_IPERF_UDP = re.compile(r"Datagrams|\d/\s*\d+ +\(\S+%\)")  # the column of lost datagrams
 _IPERF_TOTAL = re.compile(r"\[\s*(SUM|\d+)\].*?([\d.]+) ([KMGT]?)(bits|Bytes)/sec.*receiver")
 
 
@@ -30,6 +32,7 @@ class Link:
     source: str
     within_node: bool = False
     of_ring: bool = False  # measured by collectives over all devices, not between two nodes
+    warnings: tuple[str, ...] = ()
 
 
 def collective_cost(pattern: str, workers: int) -> tuple[float, int]:
@@ -127,9 +130,26 @@ def _read_nccl_tests(text: str, columns: list[str], file: Path) -> Link:
     ranks, ratio = max(map(int, hosts)) + 1, bus_rate.sum() / algorithm_rate.sum()
     costs = [collective_cost(p, ranks) for p in ("all_reduce", "all_gather", "broadcast")]
     volume, messages = min(costs, key=lambda cost: abs(cost[0] - ratio))
+    # sendrecv has the ratio of a broadcast but no root. With two ranks, so has all-reduce, but only
+    # sendrecv leaves its in-place results unchecked.
+    has_root = "root" in columns and not re.search(r"[a-z] +-1 ", text)
+    is_named = re.search(r"sendrecv_perf| 0( +[\d.]+){3} +N/A", text)
+    if (algorithm_rate == bus_rate).all() and not has_root and (ranks > 2 or is_named):
+        volume, messages = collective_cost("exchange", ranks)
     source = f"nccl-tests on {ranks} ranks in {file.name}"
     link = fit_link(size * volume, np.full(len(size), messages), microseconds * 1e-6, source)
-    return replace(link, within_node=len(set(hosts.values())) == 1, of_ring=True)
+    warnings = [
+        f"the times in {file.name} are too similar to separate latency from bandwidth, which may "
+        "be higher: run nccl-tests with -b 8 -e 1G -f 2"
+    ] * bool(microseconds.max() < 4 * microseconds.min())
+    if (runs := len(_NCCL_HEADER.findall(text))) > 1:
+        warnings.append(
+            f"{file.name} has {runs} runs, which are pooled: unless they are of the same "
+            "collective and ranks, keep one"
+        )
+    return replace(
+        link, within_node=len(set(hosts.values())) == 1, of_ring=True, warnings=tuple(warnings)
+    )
 
 
 def _read_iperf_json(text: str, file: Path) -> Link:
@@ -143,13 +163,19 @@ def _read_iperf_json(text: str, file: Path) -> Link:
 
 
 def _read_iperf_text(text: str, file: Path) -> Link:
-    totals = _IPERF_TOTAL.findall(text)
-    if not totals or "Datagrams" in text:
-        return _iperf_link(0.0, file)
-    _, number, prefix, unit = ([t for t in totals if t[0] == "SUM"] or totals)[-1]
     # iperf3 uses decimal prefixes for bits and binary ones for bytes.
-    factor = _PREFIXES[prefix] / 8 if unit == "bits" else 1024 ** list(_PREFIXES).index(prefix)
-    return _iperf_link(float(number) * factor, file)
+    rates = [
+        float(number)
+        * (_PREFIXES[prefix] / 8 if unit == "bits" else 1024 ** list(_PREFIXES).index(prefix))
+        for totals in map(_IPERF_TOTAL.findall, text.split("ID]"))  # one table at a time
+        for _, number, prefix, unit in [t for t in totals if t[0] == "SUM"] or totals
+    ]
+    link = _iperf_link(rates[-1] if rates and not _IPERF_UDP.search(text) else 0.0, file)
+    warning = (
+        f"{file.name} has {len(rates)} results from {min(rates) / 125e3:,.0f} to "
+        f"{max(rates) / 125e3:,.0f} Mbit/s, of which the last is used: keep one test in one direction"
+    )
+    return replace(link, warnings=(warning,) * (max(rates) > MAX_DISAGREEMENT * min(rates)))
 
 
 def _iperf_link(rate: float, file: Path) -> Link:

@@ -17,7 +17,7 @@ from spn.core import budget
 from spn.core.distributions.base import Floats
 from spn.core.errors import DataError, ModelError, RunInterruptedError, make_error, suggest
 from spn.core.formatting import count, join_names
-from spn.core.model import Model, Override, Parameter, override_warnings
+from spn.core.model import UNKNOWN_PASSES, Model, Override, Parameter, override_warnings
 from spn.core.result import Estimate
 from spn.core.result_table import ResultTable, Row
 from spn.experiments.runner import Context, run
@@ -29,6 +29,7 @@ from spn.sgd.configuration import (
     as_traced,
     canonical_name,
     configure,
+    keep_throughput,
     parameter_names,
 )
 from spn.sgd.diagnosis import break_down, local_time, parameter_values, suggest_changes
@@ -204,18 +205,24 @@ class _Predictor:
 
     def warn_unused(self, counts: list[int]) -> None:
         """Warn about each given parameter that changes none of the predicted models."""
-        given = self.inputs.params
+        given, job = self.inputs.params, self.inputs.job
+        cases = [(m, n, given) for n in reversed(counts) for m in self.mechanisms]
+        cases += [(r.mechanism, r.workers, {**given, **dict(r.params)}) for r in self.runs]
+        names = dict.fromkeys(name for *_, params in cases for name in params)
+        if job and "accumulation" in names and not job.shows_passes:
+            self.warnings.append(f"{UNKNOWN_PASSES.message}: {UNKNOWN_PASSES.help}")
 
         def build(mechanism: str, workers: int, params: Mapping[str, Setting]) -> Model:
-            return configure(replace(self.inputs, params=params), mechanism, workers).load()
+            inputs = replace(self.inputs, params=params)
+            return keep_throughput(configure(inputs, mechanism, workers).load())
 
         def overrides(name: str) -> Iterator[Override]:
-            for n, m in product(reversed(counts), self.mechanisms):
+            for m, n, params in cases:
                 with suppress(ModelError):  # The table reports an invalid configuration.
-                    if name in parameter_names(m):
-                        yield Override(name, given, partial(build, m, n), build(m, n, given))
+                    if name in params and name in parameter_names(m):
+                        yield Override(name, params, partial(build, m, n), build(m, n, params))
 
-        self.warnings += [w.headline() for w in override_warnings(map(overrides, given))]
+        self.warnings += [w.headline() for w in override_warnings(map(overrides, names))]
 
     def resolve_workers(self, workers: int | Iterable[int] | None, has_size: bool) -> list[int]:
         job = self.inputs.job

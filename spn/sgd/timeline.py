@@ -67,6 +67,8 @@ class Step:
         Start and end of the optimizer on the local clock.
     operators : int
         Number of operators or kernels.
+    early_updates : int
+        Number of optimizer calls between the backward passes.
     server_update : float
         Time that a parameter server spent on the update.
     backward : ndarray, shape (passes,)
@@ -87,6 +89,7 @@ class Step:
     idle: float = 0.0
     optimizer: tuple[float, float]
     operators: int = 0
+    early_updates: int = 0
     server_update: float = 0.0
     backward: Floats = field(default_factory=lambda: np.zeros(1))
     gradient_times: Floats = field(default_factory=lambda: np.zeros((1, 0)))
@@ -173,6 +176,7 @@ class _Worker:
         self.work_done = np.append(NO_TIME, np.maximum.accumulate(self.end[self.work]))
         self.gradients = np.flatnonzero(self.host & trace.named(GRADIENT))
         self.updates = np.flatnonzero(self.host & (trace.kind == Kind.UPDATE))
+        self.optimizer_calls = self.updates[trace.matching(r"^Optimizer\.step")[self.updates]]
         self.server_updates = np.flatnonzero(servers & (trace.kind == Kind.UPDATE))
         self.remote = servers
         self.backward = self._union(self.host & trace.matching(_BACKWARD))
@@ -384,6 +388,7 @@ class _Worker:
             idle=max(idle, 0.0) if self.on_device else 0.0,
             optimizer=tuple(local(optimizer).tolist()),
             operators=len(self._within(self.work, begin, end)),
+            early_updates=len(self._within(self.optimizer_calls, pass_ends[0], pass_ends[-1])),
             server_update=self._union(self._within(self.server_updates, begin, end)).length() * NS,
             backward=local(self.reach(backward)),
             gradient_times=local(self.reach(self.end[gradients])),

@@ -1,0 +1,199 @@
+"""Calibration keeps what a prediction measures, and no input is dropped silently."""
+
+import json
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+import spn
+from spn.core.errors import DataError
+from spn.sgd.calibrate import read_settings
+from spn.sgd.measured import read_runs
+from spn.sgd.network import read_benchmark
+from tests.sgd.synthetic import step_time, write_job
+
+QUICK = {"explain": False, "n_jobs": 1, "seed": 1}
+
+
+def solve(model, calibration, **params):
+    """Return the step time of a library model with two workers and 250 MB/s."""
+    params = calibration.settings() | {"workers": 2, "bandwidth": 250e6} | params
+    return 2 / spn.solve(spn.load(f"sgd/{model}.spn", params=params))["steps"]
+
+
+def edit(file, change):
+    trace = json.loads(file.read_text())
+    change(trace["traceEvents"])
+    file.write_text(json.dumps(trace))
+    return file
+
+
+def write_nccl(file, hosts, sizes=tuple(4**k for k in range(2, 15)), root=-1, hops=None):
+    """Write an all-reduce, or `hops` messages of the whole size, at 1 GB/s and 10 us."""
+    n = len(hosts)
+    volume, hops = (1, hops) if hops else (2 * (n - 1) / n, 2 * (n - 1))
+    lines = [f"#  Rank {k} Group 0 Pid 1 on {host} device 0" for k, host in enumerate(hosts)]
+    lines.append("#  size count type redop root time algbw busbw #wrong time algbw busbw #wrong")
+    for size in sizes:
+        us = 10 * hops + volume * size / 1e3
+        cells = f"{us:.2f} {size / us / 1e3:.2f} {volume * size / us / 1e3:.2f}"
+        lines.append(
+            f"{size} {size // 4} float sum {root} {cells} 0 {cells} {'N/A' if hops == 1 else 0}"
+        )
+    file.write_text("\n".join(lines))
+    return file
+
+
+@pytest.fixture
+def table(tmp_path):
+    (tmp_path / "steps.csv").write_text("step_ms\n" + "200\n" * 20)
+    return tmp_path / "steps.csv"
+
+
+def test_compression_is_kept(tmp_path):
+    def halve(events):
+        for event in events:
+            if event["args"].get("dtype") == "Float":
+                event["args"]["dtype"] = "BFloat16"
+
+    calibration = spn.calibrate([edit(file, halve) for file in write_job(tmp_path, 2)])
+    measured = calibration.parameters["bandwidth"]
+    assert calibration.parameters["compression"] == 0.5
+    assert solve("all_reduce", calibration, bandwidth=measured) == pytest.approx(step_time(2), 1e-3)
+
+
+@pytest.mark.parametrize(
+    ("model", "params", "passes"),
+    [
+        ("all_reduce", {}, 4),
+        ("all_reduce", {"accumulation": 4}, 4),
+        ("all_reduce", {"accumulation": 2}, 2),
+        ("ring", {}, 4),
+    ],
+)
+def test_accumulation_replaces_the_traced_passes(tmp_path, model, params, passes):
+    calibration = spn.calibrate(write_job(tmp_path, passes=4))
+    assert solve(model, calibration, **params) == pytest.approx(step_time(2, passes=passes), 1e-3)
+    loaded = spn.load(f"sgd/{model}.spn", params=calibration.settings() | params)
+    assert "W0405" not in [warning.code for warning in loaded.warnings]
+
+
+def test_passes_add_up_to_the_mean_and_variance_of_a_step(tmp_path):
+    calibration = spn.calibrate(write_job(tmp_path, passes=4, evaluation=30))
+    times = np.array([step.local - step.update for step in calibration.inputs.job.steps])
+    (tmp_path / "p.spn").write_text(str(calibration))
+    model = spn.load("sgd/ring.spn", params=read_settings(tmp_path / "p.spn"))
+    values = {p.name: float(p.value) for p in model.parameters}
+    assert values["compute"] == pytest.approx(times.mean(), 1e-4)
+    assert values["spread"] == pytest.approx(times.std() / times.mean(), 0.12)
+
+
+def test_accumulation_of_a_log_is_unknown(table):
+    params = {"accumulation": 4, "size": "1 MB"}
+    model = spn.load("sgd/all_reduce.spn", params=spn.calibrate(table).settings() | params)
+    assert "W0405" in [warning.code for warning in model.warnings]
+    assert "multiplies" in str(spn.predict(table, workers=1, params=params, **QUICK))
+
+
+def test_update_of_a_log_is_constant(table):
+    seconds = solve("all_reduce", spn.calibrate(table), update="100 ms", size="25 MB")
+    assert seconds == pytest.approx(0.2 + 0.1 + 0.1)
+    spn.parse("dist apply = det(1 s)\nplace a = 1\ntimed t : a -> a ~ apply",
+              params={"apply": spn.calibrate(table).settings()["apply"]})  # fmt: skip
+
+
+@pytest.mark.parametrize(
+    ("job", "warning"),
+    [({"late": 60}, "lasting differences"), ({"passes": 2, "no_sync": False}, "once per step"),
+     ({"passes": 2}, "")],
+)  # fmt: skip
+def test_calibration_says_what_it_loses(tmp_path, job, warning):
+    text = " ".join(spn.calibrate(write_job(tmp_path, 2, **job)).warnings)
+    assert warning in text and bool(text) == bool(warning)
+
+
+def test_benchmark_within_a_node(tmp_path):
+    trace, local = write_job(tmp_path), write_nccl(tmp_path / "local.txt", "aaaa")
+    both = [*trace, local, write_nccl(tmp_path / "nodes.txt", "abcd")]
+    calibration = spn.calibrate(both)
+    assert calibration.parameters["local_bandwidth"] == pytest.approx(1e9, 0.01)
+    assert not calibration.warnings
+    assert "within one machine" in spn.calibrate([*trace, local]).warnings[0]
+    assert "local.txt is within one machine and is not" in str(
+        spn.predict(both, workers=2, **QUICK)
+    )
+
+
+@pytest.mark.parametrize(
+    ("hosts", "options"),
+    [("abcd", {"hops": 1}), ("ab", {"hops": 1}), ("ab", {}), ("abcd", {"hops": 3, "root": 0})],
+    ids=["sendrecv", "sendrecv of two", "all-reduce of two", "broadcast"],
+)
+def test_collectives_with_equal_rates(tmp_path, hosts, options):
+    link = read_benchmark(write_nccl(tmp_path / "out.txt", hosts, **options))
+    assert (link.bandwidth, link.delay) == pytest.approx((1e9, 1e-5), 0.01)
+    assert not link.warnings
+
+
+def test_doubtful_nccl_tests(tmp_path):
+    file = write_nccl(tmp_path / "out.txt", "abcd", sizes=[2**20])
+    assert "separate latency" in spn.calibrate(file).warnings[0]
+    file.write_text(2 * f"{write_nccl(file, 'abcd').read_text()}\n")
+    assert "2 runs" in spn.calibrate(file).warnings[0]
+
+
+def test_doubtful_iperf(tmp_path):
+    def read(*results):
+        line = "[ ID] Interval Transfer Bitrate\n[  5] 0.00-10.00 sec 1 GBytes {} receiver\n"
+        (tmp_path / "out.txt").write_text("".join(map(line.format, results)))
+        return read_benchmark(tmp_path / "out.txt")
+
+    assert not read("940 Mbits/sec", "941 Mbits/sec").warnings
+    assert "from 1,000 to 8,000 Mbit/s" in read("1 Gbits/sec", "8 Gbits/sec").warnings[0]
+    with pytest.raises(DataError, match="TCP"):
+        read("1.05 Mbits/sec 0.010 ms 0/906 (0%)")
+
+
+@pytest.mark.parametrize(
+    ("column", "warning"),
+    [
+        ("grad_accum", "name it accumulation"),
+        ("gradient_accumulation_steps", "name it accumulation"),
+        ("bucket_cap_mb", "name it bucket"),
+        ("precision", "ignored: precision"),
+        ("run_id", None),
+        ("Notes", None),
+    ],
+)
+def test_ignored_columns_are_named(tmp_path, column, warning):
+    (tmp_path / "runs.csv").write_text(f"workers,step_time,{column}\n2,0.5,4\n")
+    names = {"workers", "step", "accumulation", "bucket"}
+    _, warnings = read_runs(tmp_path / "runs.csv", ["all-reduce"], names)
+    assert [warning in text for text in warnings] == [True] * bool(warning)
+
+
+def test_two_optimizer_steps_within_one_mark(tmp_path):
+    def merge(events):
+        marks = [event for event in events if event["name"].startswith("ProfilerStep")]
+        for k, (first, second) in enumerate(zip(marks[::2], marks[1::2], strict=True)):
+            first |= {"name": f"ProfilerStep#{k}", "dur": first["dur"] + second["dur"]}
+            events.remove(second)
+
+    file = edit(write_job(tmp_path, steps=8)[0], merge)
+    assert "between the 2 passes" in spn.calibrate(file).warnings[0]
+
+
+def test_time_between_marks(tmp_path):
+    def shorten(events):
+        for event in events:
+            if event["name"].startswith("ProfilerStep"):
+                event |= {"ts": event["ts"] + 50e3, "dur": event["dur"] - 50e3}
+
+    file = edit(write_job(tmp_path, gap=51)[0], shorten)
+    assert "50.0 ms per step pass between" in spn.calibrate(file).warnings[0]
+
+
+def test_batch_does_not_change_a_prediction(table: Path):
+    params = {"batch": 64, "size": "1 MB"}
+    assert "batch has no effect" in str(spn.predict(table, workers=2, params=params, **QUICK))
