@@ -42,7 +42,7 @@ from spn.core.source import Source
 from spn.io import TARGETS, Format, as_bytes, format_of, target_of
 from spn.io.importer import Choice
 from spn.io.plain import ExportedModel, export_warning, omission_warnings
-from spn.lang.ast import File
+from spn.lang.ast import File, Param
 from spn.lang.distributions import Fitted, Resolver
 from spn.lang.elaborate import elaborate
 from spn.lang.include import Reader, resolve_includes
@@ -316,13 +316,20 @@ def _build_model(
 ) -> Model:
     files = Files(base, bootstrap_seed)
     if needed := {v.needs for v in settings.values() if isinstance(v, FileSetting) and v.needs}:
-        lacking = needed - set(names(resolve_includes(file, Files(base))))
+        resolved = resolve_includes(file, Files(base))
+        lacking = needed - set(names(resolved))
         fallbacks = {
             n: v.fallback
             for n, v in settings.items()
             if isinstance(v, FileSetting) and v.needs in lacking
         }
-        settings = {n: fallbacks.get(n, v) for n, v in settings.items() if fallbacks.get(n, True)}
+        # A model without passes gets whole steps, which process the batches of all passes.
+        settings = {
+            s.name.text: FileSetting(f"({settings['accumulation']}) * {s.default.span.text}")
+            for s in resolved.statements
+            if "accumulation" in fallbacks and isinstance(s, Param) and s.name.text == "batch"
+            if s.default and not s.derived and s.default.span.text.isdecimal()
+        } | {n: fallbacks.get(n, v) for n, v in settings.items() if fallbacks.get(n, True)}
     model = elaborate(file, name=name, given=settings, resolver=files, reader=files)
     if "accumulation" in settings and (
         isinstance(step := settings.get("step"), FileSetting)

@@ -101,7 +101,7 @@ class Calibration:
     def remarks(self) -> list[str]:
         """Return the warnings, and notes on what else :func:`spn.predict` takes from the inputs."""
         job, link = self.inputs.job, self.inputs.links().get("")
-        notes = {
+        notes: dict[str, object] = {
             "bandwidth may have been measured within one machine": self.inputs.may_be_local()
             and link not in self.inputs.benchmarks,
             "bandwidth is that of a ring over all devices: set per_node only for a single node": link

@@ -316,7 +316,7 @@ def _detect_collectives(job: Job, given_size: float | None) -> Job:
         warnings += [
             f"gradients are reduced in every pass; -p accumulation={job.settings['accumulation']} "
             "predicts the job with no_sync(), which reduces them once"
-        ] * (mechanism == "all-reduce")
+        ] * (mechanism == "all-reduce" and job.settings["accumulation"] > 1)
     settings, size = dict(job.settings), reduced or job.size
     if job.size and min(abs(reduced / job.size / ratio - 1) for ratio in (0.5, 0.25)) < 0.02:
         settings["compression"], size = reduced / job.size, job.size

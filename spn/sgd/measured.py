@@ -144,9 +144,13 @@ def read_runs(
 def _match_parameter(column: str, parameters: Collection[str]) -> str | None:
     """Return the parameter that a word of the column names or abbreviates, or a similar one."""
     names = sorted(set(parameters) - {"step", "workers"})
-    words = re.findall(r"[a-z]{4,}", column.lower())
     return next(
-        (n for word in words for n in names if n.startswith(word) and "_" not in n),
+        (
+            n
+            for word in re.findall(r"[a-z]{4,}", column.lower())
+            for n in names
+            if n.startswith(word) and "_" not in n
+        ),
         closest_match(column, names),
     )
 

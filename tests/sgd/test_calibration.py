@@ -76,6 +76,8 @@ def test_accumulation_replaces_the_traced_passes(tmp_path, model, params, passes
     calibration = spn.calibrate(write_job(tmp_path, passes=4))
     assert solve(model, calibration, **params) == pytest.approx(step_time(2, passes=passes), 1e-3)
     loaded = spn.load(f"sgd/{model}.spn", params=calibration.settings() | params)
+    result = spn.solve(loaded)
+    assert result["examples"] == pytest.approx(32 * passes * result["steps"])
     assert "W0405" not in [warning.code for warning in loaded.warnings]
 
 
