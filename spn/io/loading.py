@@ -29,13 +29,20 @@ from spn.core.errors import (
 )
 from spn.core.expr.nodes import Exact, Node
 from spn.core.keywords import strict_keywords
-from spn.core.model import RECORDED_STEPS, FileSetting, Model, Override, check_overrides
+from spn.core.model import (
+    RECORDED_STEPS,
+    UNKNOWN_PASSES,
+    FileSetting,
+    Model,
+    Override,
+    check_overrides,
+)
 from spn.core.net.model import timed_transitions
 from spn.core.source import Source
 from spn.io import TARGETS, Format, as_bytes, format_of, target_of
 from spn.io.importer import Choice
 from spn.io.plain import ExportedModel, export_warning, omission_warnings
-from spn.lang.ast import File
+from spn.lang.ast import File, Param
 from spn.lang.distributions import Fitted, Resolver
 from spn.lang.elaborate import elaborate
 from spn.lang.include import Reader, resolve_includes
@@ -308,7 +315,28 @@ def _build_model(
     bootstrap_seed: int | None = None,
 ) -> Model:
     files = Files(base, bootstrap_seed)
+    if needed := {v.needs for v in settings.values() if isinstance(v, FileSetting) and v.needs}:
+        resolved = resolve_includes(file, Files(base))
+        lacking = needed - set(names(resolved))
+        fallbacks = {
+            n: v.fallback
+            for n, v in settings.items()
+            if isinstance(v, FileSetting) and v.needs in lacking
+        }
+        # A model without passes gets whole steps, which process the batches of all passes.
+        settings = {
+            s.name.text: FileSetting(f"({settings['accumulation']}) * {s.default.span.text}")
+            for s in resolved.statements
+            if "accumulation" in fallbacks and isinstance(s, Param) and s.name.text == "batch"
+            if s.default and not s.derived and s.default.span.text.isdecimal()
+        } | {n: fallbacks.get(n, v) for n, v in settings.items() if fallbacks.get(n, True)}
     model = elaborate(file, name=name, given=settings, resolver=files, reader=files)
+    if "accumulation" in settings and (
+        isinstance(step := settings.get("step"), FileSetting)
+        and step.sample_size
+        and not step.needs
+    ):
+        model = replace(model, warnings=(*model.warnings, UNKNOWN_PASSES))
     model = _flag_extrapolation(
         model,
         [*files.sample_sizes, *(getattr(value, "sample_size", 0) for value in settings.values())],
