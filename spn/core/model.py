@@ -216,9 +216,8 @@ class FileSetting(str):
     """A value from a parameter file, which serves many models and so need not affect each."""
 
     sample_size = 0  # of the data behind a fitted distribution
-    needs = (
-        ""  # a parameter; a model without it gets `fallback` instead, or no value if that is empty
-    )
+    # A model without the parameter `needs` gets `fallback` instead, or no value if that is empty.
+    needs = ""
     fallback = ""
 
 

@@ -307,6 +307,26 @@ def elaborate_file(file: File, base: Path) -> Model:
     return _build_model(file, _title(file.source.name), base, {})
 
 
+def _apply_fallbacks(
+    file: File, base: Path, settings: Mapping[str, Setting]
+) -> Mapping[str, Setting]:
+    """Replace the values from a calibration that need a parameter which the model lacks."""
+    conditional = {n: v for n, v in settings.items() if isinstance(v, FileSetting) and v.needs}
+    if not conditional:
+        return settings
+    resolved = resolve_includes(file, Files(base))
+    declared = names(resolved)
+    fallbacks = {n: v.fallback for n, v in conditional.items() if v.needs not in declared}
+    adapted = {n: v for n, v in settings.items() if n not in fallbacks}
+    adapted |= {n: v for n, v in fallbacks.items() if v}
+    # A model without passes gets whole steps, which process the batches of all passes.
+    for s in resolved.statements if "accumulation" in fallbacks else ():
+        if isinstance(s, Param) and s.name.text == "batch" and s.default and not s.derived:
+            batch = FileSetting(f"({settings['accumulation']}) * {s.default.span.text}")
+            adapted = ({"batch": batch} if s.default.span.text.isdecimal() else {}) | adapted
+    return adapted
+
+
 def _build_model(
     file: File,
     name: str,
@@ -315,21 +335,7 @@ def _build_model(
     bootstrap_seed: int | None = None,
 ) -> Model:
     files = Files(base, bootstrap_seed)
-    if needed := {v.needs for v in settings.values() if isinstance(v, FileSetting) and v.needs}:
-        resolved = resolve_includes(file, Files(base))
-        lacking = needed - set(names(resolved))
-        fallbacks = {
-            n: v.fallback
-            for n, v in settings.items()
-            if isinstance(v, FileSetting) and v.needs in lacking
-        }
-        # A model without passes gets whole steps, which process the batches of all passes.
-        settings = {
-            s.name.text: FileSetting(f"({settings['accumulation']}) * {s.default.span.text}")
-            for s in resolved.statements
-            if "accumulation" in fallbacks and isinstance(s, Param) and s.name.text == "batch"
-            if s.default and not s.derived and s.default.span.text.isdecimal()
-        } | {n: fallbacks.get(n, v) for n, v in settings.items() if fallbacks.get(n, True)}
+    settings = _apply_fallbacks(file, base, settings)
     model = elaborate(file, name=name, given=settings, resolver=files, reader=files)
     if "accumulation" in settings and (
         isinstance(step := settings.get("step"), FileSetting)
