@@ -106,15 +106,24 @@ def list_assumptions(
             job.mechanism,
             job.mechanism,
             "measured" if job.schedule or job.workers > 1 else "assumed",
-            f"of the trace, with {count(job.workers, 'worker')}",
+            f"of the trace, with {count(job.logged_workers or job.workers, 'worker')}",
         )
-        sources["compute"] = "per pass, with data loading and host gaps"
+        sources["compute"] = (
+            "the whole step, assumed to contain no communication"
+            if job.logged_workers
+            else "per pass, with data loading and host gaps"
+        )
         mechanisms = {job.mechanism, *(c.mechanism for c in configurations)}
         if mechanisms & {"zero1", "fsdp"} and "update" in parameters.keys() - inputs.params.keys():
             # The models hold the time of one shard, which depends on the number of workers.
             traced = float(np.mean([step.update + step.server_update for step in job.steps]))
             parameters = {**parameters, "update": replace(parameters["update"], value=traced)}
             sources["update"] = "on a traced worker; sharding divides it"
+    is_one_layer = (
+        "operations" in parameters
+        and parameters["operations"].value == 1
+        and not (job and job.has_layers)
+    )
     for name in dict.fromkeys([*_LISTED, *unusual, *sources, *inputs.params]):
         if name not in parameters:
             if name in inputs.params:
@@ -131,9 +140,17 @@ def list_assumptions(
             yield Assumption(*entry, "fitted", fitted[name])
         elif name in inputs.params:
             yield Assumption(*entry, "given", "taken as the payload rate" * (name == "bandwidth"))
+        elif is_one_layer and name in ("prefetch", "overlap"):
+            yield Assumption(
+                "overlap",
+                "false",
+                "false",
+                "assumed",
+                "the step is one layer; set -p layers=N to overlap it",
+            )
         elif name == "size" and job and job.size is None:
             yield Assumption(name, "unknown", "unknown", "assumed", "not recorded")
-        else:
+        elif not (is_one_layer and name == "bucket"):
             yield Assumption(
                 *entry, "measured" if name in detected else "assumed", sources.get(name, "")
             )

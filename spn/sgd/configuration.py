@@ -186,6 +186,7 @@ def configure(
 
     Unless the result has to be `editable`, layers that share a bucket are merged to save time.
     """
+    inputs = replace(inputs, coarse=inputs.coarse or "layers" in inputs.params)
     job, traced = inputs.job, follows_schedule(inputs, mechanism)
     file, declared = (
         mechanism_file(_TRACED if traced else mechanism),

@@ -15,7 +15,7 @@ from spn.core.result import Result
 from spn.experiments.pool import LocalPool
 from spn.experiments.runner import Context
 from spn.io.loading import Setting
-from spn.sgd.configuration import Configuration, configure, parameter_names
+from spn.sgd.configuration import COARSE_LAYERS, Configuration, configure, parameter_names
 from spn.sgd.inputs import Inputs
 from spn.sgd.job import PIPELINES
 from spn.sgd.prediction import Breakdown, Change, format_quantity
@@ -208,6 +208,18 @@ def _candidates(
         )
     if values.get("compression") == 1:
         yield "compression", 0.5, "compress gradients to half their size", "rounding error"
+    if (
+        inputs.job
+        and not inputs.job.has_layers
+        and values.get("layers") == 1
+        and "bucket" in values
+    ):
+        yield (
+            "layers",
+            COARSE_LAYERS,
+            f"overlap the backward pass (-p layers={COARSE_LAYERS})",
+            "none; the job may do so already",
+        )
     if "bucket" in values:
         current = min(values["bucket"], values["size"]) or values["size"] / 64
         for bucket in (2 ** round(math.log2(current * factor)) for factor in (0.25, 0.0625, 4)):

@@ -16,18 +16,20 @@ from spn.core.formatting import count
 from spn.sgd.network import Link, weighted_rate
 from spn.sgd.schedule import Schedule, estimate_costs, find_schedule, is_gradient
 from spn.sgd.timeline import NS, POINT_TO_POINT, Step, Transfer, measure_steps
+from spn.sgd.variation import find_level_change
 from spn.traces import steps as find_steps
 from spn.traces.classify import GRADIENT
 from spn.traces.fitting import durations
 from spn.traces.fitting.clean import outlier_warnings
 from spn.traces.intervals import union
-from spn.traces.records import OVERLAPPING_MARKS, Collective, Kind, Trace
+from spn.traces.records import OVERLAPPING_MARKS, Collective, Ints, Kind, Trace
 from spn.traces.steps import members, skip_warmup
 
 DEFAULT_BUCKET = 25 * 2**20  # bytes, as in DistributedDataParallel
 MIN_WAIT = 1e-3  # seconds; shorter pauses separate any two operators of a Python program
 SERVER_MECHANISMS = ("async-ps", "sync-ps", "ssp")
 PIPELINES = ("gpipe", "1f1b")
+_WHOLE_STEP = ("step", "step_time", "train")  # names of a table's operations
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
@@ -42,6 +44,9 @@ class Job:
         Name of the traced mechanism. A single process counts as ``all-reduce`` with one worker.
     workers : int
         Number of data-parallel workers or pipeline stages, traced or not.
+    logged_workers : int
+        For a log or table of whole steps, the number of workers in its run, and otherwise 0. Such
+        steps do not show their communication, so ``workers`` is 1.
     size : float or None
         Bytes of all gradients, if recorded.
     settings : dict
@@ -59,6 +64,7 @@ class Job:
     steps: list[Step]
     mechanism: str = "all-reduce"
     workers: int = 1
+    logged_workers: int = 0
     size: float | None = None
     settings: dict[str, float] = field(default_factory=dict)
     link: Link | None = None
@@ -71,6 +77,11 @@ class Job:
         """Mean seconds per step, over whole cycles if steps differ periodically."""
         period = self.schedule.period if self.schedule else 1
         return float(np.mean([s.duration for run in self.runs for s in run[len(run) % period :]]))
+
+    @property
+    def has_layers(self) -> bool:
+        """Whether the recording shows when gradients are ready or sent."""
+        return any(step.gradient_times.size or step.transfers for step in self.steps)
 
     @property
     def runs(self) -> list[list[Step]]:
@@ -106,7 +117,7 @@ def detect_job(
     if any(problem.what == OVERLAPPING_MARKS for problem in trace.problems):
         message = f"the steps in {trace.origin.path} overlap, as if several ranks had been merged"
         raise make_error(DataError, "E0840", message, help="give one file for each rank")
-    steps = _read_steps(trace, mark, warmup)
+    steps, warnings = _read_steps(trace, mark, warmup)
     if _is_tensor_parallel(steps[-1]):
         steps = measure_steps(trace, find_steps(trace, mark, warmup), mark, one_replica=True)
         steps = [step for step in steps if step.worker == steps[0].worker]
@@ -125,7 +136,12 @@ def detect_job(
     patterns = {t.pattern for step in steps for t in step.transfers}
     if not patterns:
         sharded = trace.matching("^FSDP::|^FullyShardedDataParallel").any()
-        job = replace(job, workers=1, mechanism="fsdp" if sharded else job.mechanism)
+        job = replace(
+            job,
+            workers=1,
+            logged_workers=_count_logged_workers(trace),
+            mechanism="fsdp" if sharded else job.mechanism,
+        )
     elif patterns <= set(POINT_TO_POINT) and len(typical.backward) > 1:
         job = _detect_pipeline(job)
     elif patterns <= set(POINT_TO_POINT):
@@ -133,7 +149,13 @@ def detect_job(
     else:
         job = _detect_collectives(job, size)
     _check_one_model(trace, job)
-    return replace(job, warnings=(*_check_recording(trace, job), *job.warnings))
+    if job.logged_workers > 1 and size is None:
+        warnings.append(
+            f"the steps are of a run with {job.logged_workers} workers, so they already contain "
+            "communication, which a model adds again: use spn predict with -p size=BYTES and "
+            "--bandwidth to subtract it"
+        )
+    return replace(job, warnings=(*_check_recording(trace, job), *warnings, *job.warnings))
 
 
 def select_typical(steps: Sequence[Step]) -> list[Step]:
@@ -142,7 +164,29 @@ def select_typical(steps: Sequence[Step]) -> list[Step]:
     return [step for step in steps if step.gradient_times.shape == shape]
 
 
-def _read_steps(trace: Trace, mark: str | None, warmup: int | None) -> list[Step]:
+def _count_logged_workers(trace: Trace) -> int:
+    """Return the workers that a log or table of whole steps mentions, or 0 for other traces."""
+    names = set(trace.operations)
+    is_whole = "compute" not in names and (len(names) == 1 or names & set(_WHOLE_STEP))
+    counts = [len(np.unique(trace.rank)), *(part.about.get("workers", 1) for part in trace.parts)]
+    return max(counts) if trace.is_table() and is_whole else 0
+
+
+def _check_level(times: Ints, numbers: Ints) -> list[str]:
+    """Warn if a worker's step times change. `numbers` also covers the dropped warm-up steps."""
+    if not (start := find_level_change(times * NS)):
+        return []
+    before, after = (np.median(part) * NS for part in np.split(times, [start]))
+    start += len(numbers) - len(times)
+    return [
+        f"the step time changes from about {before:.3g} s to {after:.3g} s at step "
+        f"{numbers[start]}, which the model mistakes for random variation: keep only the later "
+        f"steps with --warmup {start}, or give a recording of one steady phase"
+    ]
+
+
+def _read_steps(trace: Trace, mark: str | None, warmup: int | None) -> tuple[list[Step], list[str]]:
+    """Return the complete steps, and a warning if their time changes during the run."""
     if (
         (trace.timed() & (trace.kind == Kind.COMPUTE)).any()
         or (trace.mark_duration_ns > 0).any()
@@ -158,19 +202,26 @@ def _read_steps(trace: Trace, mark: str | None, warmup: int | None) -> list[Step
             message = f"no step of {trace.origin.path} contains its backward pass"
             help = "call profiler.step() after each step, or name its first operation with --mark"
             raise make_error(DataError, "E0805", message, help=help)
+        own = np.isin(complete.rank, complete.rank[:1]) & np.isin(complete.part, complete.part[:1])
+        earlier = np.unique(trace.mark_number[trace.mark_number < complete.number[:1].sum()])
+        drift = _check_level(
+            complete.local[own],
+            np.append(np.arange(warmup) if warmup else earlier, complete.number[own]),
+        )
         if len(complete) and trace.timed().any():
-            return measure_steps(trace, complete, mark)
+            return measure_steps(trace, complete, mark), drift
         compute, update = complete.step * NS, np.zeros(1)
     else:  # a table of durations
-        name = next(
-            (n for n in ("compute", "step", "step_time", "train") if n in trace.operations), None
-        )
+        name = next((n for n in ("compute", *_WHOLE_STEP) if n in trace.operations), None)
         if name is None and len(trace.operations) > 1:
             find_steps(trace)
         compute, label = durations(trace, name)
-        compute, update = compute[warmup:], np.zeros(1)
+        compute, update, drift = compute[warmup:], np.zeros(1), []
         if label in trace.operations:
-            compute = skip_warmup(trace, trace.select(label), warmup) * NS
+            rows = trace.select(label)
+            compute = skip_warmup(trace, rows, warmup) * NS
+            own = rows & (trace.rank == trace.rank[rows][0]) & (trace.part == trace.part[rows][0])
+            drift = _check_level(skip_warmup(trace, own, warmup), np.arange(own.sum()) + 1)
         if name == "compute" and trace.select("update").any():
             update = skip_warmup(trace, trace.select("update"), warmup) * NS
     if not len(compute):
@@ -181,7 +232,7 @@ def _read_steps(trace: Trace, mark: str | None, warmup: int | None) -> list[Step
         for i, (c, u) in enumerate(
             zip(compute.tolist(), np.resize(update, len(compute)).tolist(), strict=True)
         )
-    ]
+    ], drift
 
 
 def _is_tensor_parallel(step: Step) -> bool:

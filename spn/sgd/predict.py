@@ -34,7 +34,7 @@ from spn.sgd.configuration import (
 from spn.sgd.diagnosis import break_down, local_time, parameter_values, suggest_changes
 from spn.sgd.inputs import Files, Inputs, read_inputs
 from spn.sgd.job import SERVER_MECHANISMS, Job
-from spn.sgd.measured import Run, fit_parameters, read_runs
+from spn.sgd.measured import NOISE, Run, fit_parameters, read_runs
 from spn.sgd.prediction import Prediction, Replay, format_quantity, format_rate, format_time
 from spn.simulation.options import require
 from spn.solvers import Simulation
@@ -139,10 +139,14 @@ def predict(  # noqa: PLR0913
         work.check_parameters(params)
         if measured:
             work.runs, work.warnings = read_runs(measured, mechanisms, work.declared())
+        logged = work.add_logged_run(unknown) if "size" in params else None
         counts = work.resolve_workers(workers, "size" in params)
         work.warn_unused(counts)
         replay = work.replay()
-        if measured:
+        if logged:
+            work.fit(list(dict.fromkeys([*(unknown or work.undetermined()), "compute"])), counts)
+            replay = work.replay(logged)
+        elif measured:
             work.fit(unknown, counts)
         prediction = work.predict(counts, replay)
         out_of_time = any(isinstance(row.error, budget.TimeLimitError) for row in prediction.rows)
@@ -182,12 +186,16 @@ class _Predictor:
         return {name for m in self.mechanisms for name in parameter_names(m)}
 
     def check_parameters(self, params: Mapping[str, Setting]) -> None:
-        declared = self.declared()
+        declared, job = self.declared(), self.inputs.job
         for name in params:
             if name not in declared:
                 message = f"{name} is not a parameter of {' or '.join(self.mechanisms)}"
                 raise make_error(ModelError, "E0212", message, help=suggest(name, declared))
-            if name in ("spread", "step", "layers") and self.inputs.job and not self.inputs.coarse:
+            if (
+                job
+                and not self.inputs.coarse
+                and (name in ("spread", "step") or (name == "layers" and job.has_layers))
+            ):
                 message = f"{name} has no effect on operations taken from a trace"
                 raise make_error(ModelError, "E0212", message, help="add --detail coarse")
             if name in ("local_bandwidth", "local_delay") and not {"per_node", "colocated"} & set(
@@ -201,6 +209,40 @@ class _Predictor:
                     f"{mechanism} has no parameter compute or step, so it cannot use the trace"
                 )
                 raise make_error(ModelError, "E0212", message, help='import "library/workers.spn"')
+
+    def add_logged_run(self, unknown: list[str]) -> Run | None:
+        """Count a log of several workers as a measured run, if `compute` can be fitted to it."""
+        job, mechanism = self.inputs.job, self.mechanisms[0]
+        if job is None or not job.logged_workers or "compute" in self.inputs.params:
+            return None
+        workers, seconds = job.logged_workers, job.step_time
+        if workers == 1:
+            self.warnings += [
+                f"the run with {r.workers} workers is no slower than the recorded steps: if these "
+                "already contain communication, give --bandwidth and -p compute=fit"
+                for r in self.runs
+                if r.workers > 1
+                and r.workers / r.value < (1 + NOISE) * seconds
+                and not r.params
+                and "compute" not in unknown
+            ][:1]
+            return None
+        facts = f"the steps are of a run with {workers} workers and already contain communication"
+        idle = configure(self.inputs.with_params({"compute": 1e-6 * seconds}), mechanism, workers)
+        is_known = "bandwidth" in {*self.inputs.params, *self.inputs.network()}
+        if is_known and (network := workers / self.solve([idle])[0]) > (1 + NOISE) * seconds:
+            self.warnings.append(
+                f"{facts}, but this network alone needs {format_time(network)} for a step of "
+                f"{format_time(seconds)}, so nothing is subtracted and predictions are too "
+                "slow: give the size, --bandwidth and -p per_node of that run, or -p compute=TIME"
+            )
+            return None
+        self.warnings.append(
+            f"{facts}, so compute is fitted as if that run had used {mechanism} with the inputs "
+            "below: to predict a change of these, also give the fitted value as -p compute=TIME"
+        )
+        self.runs.insert(0, Run(mechanism, workers, (), workers / seconds))  # --measured follows
+        return self.runs[0]
 
     def warn_unused(self, counts: list[int]) -> None:
         """Warn about each given parameter that changes none of the predicted models."""
@@ -266,19 +308,20 @@ class _Predictor:
         budget.check()
         return np.where(np.greater(table["steps"], 0), table["steps"], math.nan)
 
-    def replay(self) -> Replay | None:
+    def replay(self, logged: Run | None = None) -> Replay | None:
         job = self.inputs.job
         if job is None:
             return None
-        self.replayed = configure(as_traced(self.inputs, job), job.mechanism, job.workers)
+        inputs, origin = (self.inputs, logged) if logged else (as_traced(self.inputs, job), job)
+        self.replayed = configure(inputs, origin.mechanism, origin.workers)
         result = self.run([self.replayed]).rows[0].result
         assert result is not None
         return Replay(
-            mechanism=job.mechanism,
-            workers=job.workers,
+            mechanism=origin.mechanism,
+            workers=origin.workers,
             steps=max(map(len, job.runs)),
             measured=job.step_time,
-            modelled=job.workers / result["steps"],
+            modelled=origin.workers / result["steps"],
             measured_local=float(np.mean([s.local + s.server_update for s in job.steps])),
             modelled_local=local_time(result),
             tolerance=float(np.fmax(REPLAY_TOLERANCE, accuracy.sampling_error(job, "duration"))),

@@ -22,6 +22,9 @@ SIGNIFICANCE = 0.01  # of each test that adds structure to the model
 # Operations often compensate each other, because a host catches up while its device is blocked.
 COMPENSATION = 0.1  # significance of the test for this
 MAX_MISFIT = 0.01  # of the mean step
+# A change of level must be significant, large, and explain a part of the variance. The last
+# condition keeps the mild serial correlation of most long runs from counting as one.
+LEVEL_SIGNIFICANCE, MIN_LEVEL_RATIO, MIN_EXPLAINED, MIN_LEVEL_STEPS = 1e-3, 1.1, 0.2, 3
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,6 +90,25 @@ def _cluster(values: Floats, count: int) -> Ints:
         labels = np.searchsorted((centres[1:] + centres[:-1]) / 2, values)
         centres = np.array([values[labels == label].mean() for label in np.unique(labels)])
     return labels
+
+
+def find_level_change(times: Floats) -> int:
+    """Return the index at which the last level of positive `times`, shape (steps,), begins, or 0.
+
+    This is binary segmentation (Scott and Knott, Biometrics 30 (1974) 507) of the logarithms, with
+    an F test that is Bonferroni-corrected for the choice of the split.
+    """
+    n = len(times)
+    if n < 2 * MIN_LEVEL_STEPS or times.min() <= 0 or times.max() < MIN_LEVEL_RATIO * times.min():
+        return 0
+    x, k = np.log(times) - np.log(times).mean(), np.arange(MIN_LEVEL_STEPS, n - MIN_LEVEL_STEPS + 1)
+    shares = np.cumsum(x)[k - 1] ** 2 * n / (k * (n - k)) / (x @ x)
+    split, explained = int(k[shares.argmax()]), min(shares.max(), 1.0)
+    p_value = len(k) * special.betainc(n / 2 - 1, 0.5, 1 - explained)
+    low, high = sorted(map(np.median, np.split(times, [split])))
+    if p_value > LEVEL_SIGNIFICANCE or explained < MIN_EXPLAINED or high < MIN_LEVEL_RATIO * low:
+        return 0
+    return split + find_level_change(times[split:])
 
 
 def group_effects(totals: Floats, groups: Ints) -> Floats:

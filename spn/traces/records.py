@@ -195,13 +195,16 @@ class Trace(Tabular):
             "operations": self.to_records(),
         }
 
+    def is_table(self) -> bool:
+        """Return whether all files are tables or logs, as opposed to the output of a profiler."""
+        return {part.format for part in self.parts} <= {"CSV", "Parquet", "training log"}
+
     def warnings(self) -> list[str]:
         """Describe the problems that may change a result: in a table or log, all of them."""
-        is_table = {part.format for part in self.parts} <= {"CSV", "Parquet", "training log"}
         return [
             f"{p.what}: {p.example}" + (f", and {p.count - 1:,} more" if p.count > 1 else "")
             for p in self.problems
-            if p.severe or is_table
+            if p.severe or self.is_table()
         ]
 
     def timed(self) -> Flags:

@@ -49,3 +49,44 @@ def test_batch_size_of_tf_cnn_benchmarks_is_per_gpu(tmp_path: Path) -> None:
     trace = spn.read_trace(path)
     assert (trace.duration_ns / 1e9).tolist() == [0.5] * 3
     assert not trace.problems
+
+
+@pytest.mark.parametrize(
+    ("lines", "seconds"),
+    [
+        (["500/500 [====] - 100s 201ms/step", "313/313 [====] - 6s 20ms/step"], 0.201),
+        (["500/500 [====] - 100s 201ms/step", "500/500 [====] - 10s 20ms/step"], 0.201),
+        (["500/500 [====] - 100s 201ms/step", *["1/1 [====] - 0s 24ms/step"] * 9], 0.201),
+        (["500/500 - 100s - loss: 0.3 - 100s/epoch - 201ms/step"], 0.201),
+        (["50/100 ━━━━ 69s 1s/step", "100/100 ━━━━ 139s 1s/step - loss: 0.3"], 1.39),
+        (["100/100 [====] - 60s 20ms/step"], 0.02),  # the epoch includes compilation
+    ],
+)
+def test_keras(tmp_path: Path, lines: list[str], seconds: float) -> None:
+    path = tmp_path / "train.log"
+    path.write_text("\n".join(["Epoch 1/3", *lines] * 3), "utf-8")
+    assert (spn.read_trace(path).duration_ns / 1e9).tolist() == [seconds] * 3
+
+
+@pytest.mark.parametrize(("time", "is_coarse"), [("1 s", True), ("0.2 s", True), ("1.0 s", False)])
+def test_coarse_times_are_reported(tmp_path: Path, time: str, is_coarse: bool) -> None:
+    path = tmp_path / "train.log"
+    path.write_text("".join(f"step {i} took {time}\n" for i in range(8)))
+    assert ("too few digits" in str(spn.read_trace(path).problems)) == is_coarse
+
+
+@pytest.mark.parametrize(("label", "seconds"), [("", 0.5), (r"\w+ ", 0.5), ("eval ", 0.15)])
+def test_pattern_keeps_evaluation_apart(tmp_path: Path, label: str, seconds: float) -> None:
+    path = tmp_path / "train.log"
+    path.write_text("".join(f"train step {i}: 0.50\neval step {i}: 0.15\n" for i in range(8)))
+    trace = spn.read_trace(path, pattern=label + "step {step}: {time}")
+    assert (trace.duration_ns / 1e9).tolist() == [seconds] * 8
+
+
+@pytest.mark.parametrize("seconds", [0.3, 1.3])
+def test_timestamps_in_whole_seconds(tmp_path: Path, seconds: float) -> None:
+    path, line = tmp_path / "train.log", "2025-03-01 10:{:02}:{:02} step: {} loss: 7 tps: 6\n"
+    path.write_text("".join(line.format(*divmod(int(i * seconds), 60), i) for i in range(301)))
+    trace = spn.read_trace(path)
+    assert trace.duration_ns / 1e9 == pytest.approx([seconds] * 300)
+    assert "whole seconds" in str(trace.problems)

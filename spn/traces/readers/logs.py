@@ -17,6 +17,7 @@ from statistics import median
 from typing import Final, NamedTuple
 
 import numpy as np
+from numpy.typing import NDArray
 
 from spn.core.errors import DataError, make_error
 from spn.traces.files import UTF16, Source
@@ -75,6 +76,12 @@ FORMATS: Final = tuple(
         ),
         ("DeepSpeed", r"(?:global_step=|\] \d+/){step},.* (?:Curr)?SamplesPerSec={samples}"),
         ("torchvision", r"\[ *{step}/\d+\].* eta: .*\btime: {time}", _SMOOTHED),
+        # A finished bar also gives the time of its epoch; the others give the time left.
+        (
+            "Keras",
+            r"\b(?P<label>[1-9]\d*)/(?P=label) [-\[━].*? (?P<epoch>[1-9]\d*)s .*?{time}{unit}/step",
+        ),
+        ("Keras", r"\b\d+/(?P<label>\d+) [-\[━].* {time}{unit}/step"),
         (
             "tqdm",
             r"\| *{step}/(?P<label>\d+) \[(?P<clock>\d+(?::\d\d)+)<[\d:?]+, *"
@@ -100,7 +107,11 @@ _COMPOUND_TIME: Final = re.compile(r"\b(?:(\d+) ?h ?)?(\d+) ?m(?:in)? ?(\d+(?:\.
 _COLOUR: Final = re.compile(r"\x1b\[[\d;]*[A-Za-z]")
 _STEP_NUMBER: Final = _compile(r"\b(?:global_)?(?:step|iter(?:ation)?)s?[ :=#\[]*{step}(?!\.\d)")
 _TIMESTAMP: Final = re.compile(r"\d{4}-\d\d-\d\d[ T]\d\d:\d\d:\d\d(?:[.,]\d+)?")
-_RANK: Final = _compile(r"\[(?:rank ?|default)\d+\]|^\[\d+,\d+\]<")
+_RANK: Final = _compile(r"(?:\[(?:rank ?|default)|^\[\d+,(?=\d+\]<))(\d{1,6})\]")
+_WORKERS: Final = _compile(
+    r"\b(data.parallel.size|world.?size|num.processes|nproc.per.node|nranks"
+    r"|(?:starting with|training on)(?= \d+ (?:processes|devices|gpus)))[\"' .:=]+(\d{1,6})\b"
+)
 _NOT_TRAINING: Final = _compile(
     r"\b(?:eval|valid|val\b|test|predict|sanity|(?:down)?loading|fetching|map\b)"
 )
@@ -184,6 +195,17 @@ class _Series:
                 example = f"every {median(gaps):g}: perhaps a mean, whose spread is smaller"
                 self.problems["step time logged only every few steps"] = example
             self._check_timestamps()
+        # The rounding error of a total is relative to the time since the previous line.
+        errors = [
+            _rounding_error(line) * (value / (gap * seconds) if cumulative and gap > 0 else 1)
+            for line, value, gap, seconds in zip(
+                lines, values, self._gaps(), self.seconds, strict=True
+            )
+            if value > 0 and seconds > 0
+        ]
+        if errors and self.format.name != "tf_cnn_benchmarks" and median(errors) > TOLERANCE:
+            example = f"rounding errors of up to {median(errors):.0%}; log more digits"
+            self.problems["step time printed with too few digits"] = example
 
     def _gaps(self) -> list[int]:
         """Return the steps since the previous line, assuming 1 if they are not numbered."""
@@ -201,9 +223,8 @@ class _Series:
     def _check_timestamps(self) -> None:
         """Compare the step times with the timestamps, which also stand in for missing times."""
         wall = self._per_step([line.clock for line in self.lines])
-        # Timestamps that repeat are too coarse to time single steps.
-        if not self.valid() and self.lines[0].step >= 0 and 0 not in wall:
-            self.seconds = wall
+        if not self.valid() and self.lines[0].step >= 0:
+            self.seconds = self._smooth_whole_seconds(np.array(wall))
         rows = [
             r for r in zip(self._gaps(), self.seconds, wall, strict=True) if math.isfinite(sum(r))
         ]
@@ -213,6 +234,21 @@ class _Series:
             self.problems["step time that disagrees with the timestamps"] = (
                 f"{stated / steps:.4g} s is logged, but {elapsed / steps:.4g} s pass per step"
             )
+
+    def _smooth_whole_seconds(self, wall: NDArray[np.float64]) -> list[float]:
+        """Average the step times whose differences may be only the rounding of timestamps."""
+        gaps = np.array(self._gaps())
+        intervals = np.round(wall * gaps, 6)
+        known = intervals[np.isfinite(intervals)]
+        if not len(known) or (known % 1).any() or np.median(known) >= 1 / TOLERANCE:
+            return self.seconds if 0 in known and (known % 1).any() else list(wall)
+        usual = intervals <= np.median(known) + 1  # longer ones are pauses, and stay visible
+        seconds, steps = intervals[usual].sum(), gaps[usual].sum()
+        self.problems["timestamps in whole seconds, which hide the variation of steps"] = (
+            f"{steps} steps in {seconds:g} s are given their mean"
+        )
+        is_too_short = 0 in known and seconds < 1 / TOLERANCE
+        return self.seconds if is_too_short else list(np.where(usual, seconds / steps, wall))
 
     def valid(self) -> list[float]:
         return [s for s in self.seconds if 0 < s < 2**62 / 1e9]
@@ -225,11 +261,13 @@ class _Series:
             if specific
             else len(FORMATS) + ("samples" in self.lines[0].fields)
         )
+        fields = self.lines[0].fields
+        steps_per_line = float(fields["label"]) if "epoch" in fields else 1
         return (
             self.training,
-            len(self.valid()) > 1,
+            len(self.valid()) * steps_per_line > 1,
             -order,
-            median(self.valid()) * sum(max(gap, 1) for gap in self._gaps()),
+            median(self.valid()) * steps_per_line * sum(max(gap, 1) for gap in self._gaps()),
         )
 
 
@@ -251,7 +289,7 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
     pattern is invalid (E0806).
     """
     formats = [_user_format(options["pattern"])] if "pattern" in options else FORMATS
-    candidates, n_lines = _collect(source.lines(), formats)
+    candidates, n_lines, workers = _collect(source.lines(), formats)
     if not candidates:
         what = "has no line that matches the pattern" if options else "is of no known format"
         help = "for a training log, give a --pattern such as 'step {step} took {time}{unit}'"
@@ -259,7 +297,7 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
     for series in candidates:
         series.evaluate()
     usable = sorted((s for s in candidates if s.valid()), key=_Series.preference, reverse=True)
-    if not usable or not usable[0].training:
+    if not usable or not (usable[0].training or "pattern" in options):
         line = max(candidates, key=lambda s: s.training).lines[0]
         raise make_error(
             DataError,
@@ -275,7 +313,9 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
     chosen = next(
         s
         for s in candidates
-        if s.lines[0].position == position and s.training and s.valid() and _agree(s, usable[0])
+        if (s.lines[0].position, s.training) == (position, usable[0].training)
+        and s.valid()
+        and _agree(s, usable[0])
     )
     table, first = Table(), chosen.lines[0]
     for what, example in chosen.problems.items():
@@ -287,7 +327,7 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
             table.problem("line of another timer, left out", example, len(other.lines))
     about = {
         "matched": f"{chosen.format.name} format, line {first.position + 1}: {first.text[:200]}"
-    }
+    } | ({"workers": workers} if workers > 1 else {})
     origin = Origin(
         path=source.path, format="training log", events=n_lines, sha256=source.sha256, about=about
     )
@@ -308,13 +348,16 @@ def _user_format(pattern: str) -> LogFormat:
     return LogFormat("user-defined", compiled)
 
 
-def _collect(lines: Iterable[str], formats: Sequence[LogFormat]) -> tuple[list[_Series], int]:
-    """Group the matching lines into series, and count all lines."""
+def _collect(lines: Iterable[str], formats: Sequence[LogFormat]) -> tuple[list[_Series], int, int]:
+    """Group the matching lines into series, and count all lines and the job's workers."""
     groups: dict[tuple[object, ...], _Series] = {}
-    batch, position = _BatchSize(), -1
+    batch, position, sizes, in_epoch = _BatchSize(), -1, {"": 1}, False
     for position, raw in enumerate(lines):
         text = _COLOUR.sub("", raw[:_MAX_LINE_LENGTH]).rstrip()
         batch.update(text)
+        sizes |= {name[:4].lower(): int(size) for name, size in _WORKERS.findall(text)}
+        sizes |= {rank: int(rank) + 1 for rank in _RANK.findall(text)}
+        in_epoch = in_epoch or text.startswith("Epoch ")
         if formats is FORMATS and not _KEYWORD.search(text):
             continue
         for occurrence, (kind, match) in enumerate(_find_timers(text, formats)):
@@ -322,7 +365,9 @@ def _collect(lines: Iterable[str], formats: Sequence[LogFormat]) -> tuple[list[_
             number = match if "step" in fields else _STEP_NUMBER.search(match.string)
             step = int(_number(number["step"])) if number else -1
             training = _is_training(kind, match, number or match)
-            key = (kind, occurrence, training, fields.get("label"), *_RANK.findall(text))
+            # In Keras, only the first bar that finishes after the heading of an epoch is training.
+            is_fit, in_epoch = (in_epoch, False) if "epoch" in fields else (False, in_epoch)
+            key = (kind, occurrence, training, is_fit, fields.get("label"), *_RANK.findall(text))
             series = groups.setdefault(key, _Series(kind, training))
             # Several ranks, or a redrawn progress bar, repeat a step.
             if step < 0 or not series.lines or series.lines[-1].step != step:
@@ -330,7 +375,8 @@ def _collect(lines: Iterable[str], formats: Sequence[LogFormat]) -> tuple[list[_
                 series.lines.append(
                     _Line(position, text.strip(), fields, step, clock, batch.value(), is_global)
                 )
-    return list(groups.values()), position + 1
+    # Ranks beyond the data-parallel size hold parts of the same replicas.
+    return list(groups.values()), position + 1, sizes.get("data") or max(sizes.values())
 
 
 def _find_timers(text: str, formats: Sequence[LogFormat]) -> list[tuple[LogFormat, re.Match[str]]]:
@@ -350,10 +396,11 @@ def _as_seconds(match: re.Match[str]) -> str:
 
 def _is_training(kind: LogFormat, timer: re.Match[str], step: re.Match[str]) -> bool:
     """Check the words before the step number and the timer; a metric such as val_loss is no label."""
-    if kind.name not in (_GENERIC, "tqdm", "torchvision", "torchtitan"):
+    if kind in FORMATS and kind.name not in (_GENERIC, "tqdm", "torchvision", "torchtitan"):
         return True
     label = re.split(r"[\d,|]", timer.string[: timer.start()])[-1]
-    return not _NOT_TRAINING.search(f"{step.string[: step.start()]} {label}")
+    first_field = min((step.start(n) for n, text in step.groupdict().items() if text), default=0)
+    return not _NOT_TRAINING.search(f"{step.string[:first_field]} {label}")
 
 
 def _agree(a: _Series, b: _Series) -> bool:
@@ -377,9 +424,21 @@ def _clock(text: str, fields: Mapping[str, str]) -> float:
         return math.nan
 
 
+def _rounding_error(line: _Line) -> float:
+    """Return the largest relative error of the most precise time or rate on a line."""
+    figures = [line.fields.get(key, "") for key in ("total", "time", "rate", "samples", "epoch")]
+    return 0.5 / max(1, *(float(re.sub(r"[eE].*|\D", "", figure) or 0) for figure in figures))
+
+
 def _seconds(line: _Line) -> float:
     """Return the time that a line states or that its rate implies, or NaN."""
     fields = line.fields
+    if "epoch" in fields:
+        # The time of the epoch can be the more precise, unless it includes compilation.
+        stated, unit = _number(fields["time"]), UNITS.get(fields["unit"].lower(), math.nan) / 1e9
+        mean = float(fields["epoch"]) / float(fields["label"])
+        if float(fields["epoch"]) > stated and abs(mean / unit - stated) < 1:
+            return mean
     keys = ("total",) if "total" in fields else ("time", "backward", "update")
     if parts := [_number(fields[key]) for key in keys if key in fields]:
         # A negative phase must not hide in a positive sum.

@@ -1,0 +1,92 @@
+"""Predictions from logs and tables, which show only the time of whole steps."""
+
+import numpy as np
+import pytest
+
+import spn
+from spn.sgd.job import detect_job
+from spn.sgd.variation import find_level_change
+from tests.sgd.test_predict import inputs_of, predict
+
+# A ring of 4 workers sends 2 * 3/4 of the gradients, which takes 150 ms.
+RING = {"bandwidth": "1 GB/s", "params": {"size": "100 MB"}}
+
+
+def write_log(tmp_path, times=(0.5,) * 8, prefixes=("",), header=""):
+    lines = [f"{p}step {i + 1} took {t:.4f} s" for i, t in enumerate(times) for p in prefixes]
+    (path := tmp_path / "train.log").write_text("\n".join([header, *lines]))
+    return path
+
+
+@pytest.mark.parametrize(
+    ("header", "prefixes", "workers"),
+    [
+        ("", ["[Rank 0] "], 1),
+        ("", ["[rank0]: ", "[rank1]: ", "[rank2]: "], 3),
+        ("", ["[1,0]<stdout>: ", "[1,1]<stdout>: "], 2),
+        ("world_size ... 8", [""], 8),
+        ("using world size: 64, data-parallel size: 8, tensor-model-parallel size: 8", [""], 8),
+        ("All distributed processes registered. Starting with 4 processes", [""], 4),
+        ("training on 50000 examples, world_size=-1", [""], 1),
+    ],
+)
+def test_workers_of_a_log(tmp_path, header, prefixes, workers):
+    job = detect_job(spn.read_trace(write_log(tmp_path, prefixes=prefixes, header=header)))
+    assert job.logged_workers == workers
+    assert ("already contain communication" in str(job.warnings)) == (workers > 1)
+
+
+@pytest.mark.parametrize(("operation", "workers"), [("step", 2), ("compute", 0)])
+def test_workers_of_a_table(tmp_path, operation, workers):
+    rows = "".join(f"{operation},{i % 2},500\n" for i in range(12))
+    (path := tmp_path / "steps.csv").write_text(f"op,rank,duration_ms\n{rows}")
+    assert detect_job(spn.read_trace(path)).logged_workers == workers
+
+
+def test_communication_is_not_counted_twice(tmp_path):
+    prediction = predict(write_log(tmp_path, header="world size: 4"), workers=[1, 4], **RING)
+    assert list(prediction["step_time"]) == pytest.approx([0.35, 0.5], rel=0.01)
+    assert prediction.replay.workers == 4
+
+
+def test_network_too_slow_for_the_logged_run(tmp_path):
+    path = write_log(tmp_path, [0.1] * 8, header="world size: 4")
+    assert "network alone needs 150 ms" in str(predict(path, workers=4, **RING))
+
+
+def test_measured_run_as_fast_as_the_log(tmp_path):
+    (runs := tmp_path / "runs.csv").write_text("workers,step_time\n4,0.5\n")
+    assert "-p compute=fit" in str(predict(write_log(tmp_path), workers=4, measured=runs, **RING))
+
+
+def test_overlap_needs_layers(tmp_path):
+    prediction = predict(path := write_log(tmp_path), workers=4, **RING)
+    assert prediction["step_time"][0] == pytest.approx(0.65, rel=1e-3)
+    assert inputs_of(prediction)["overlap"] == ("false", "assumed")
+    assert "bucket" not in inputs_of(prediction)
+    params = {"size": "100 MB", "layers": 10, "bucket": "1 MB"}
+    layered = predict(path, workers=4, bandwidth="1 GB/s", params=params)
+    assert layered["step_time"][0] == pytest.approx(0.515, rel=1e-3)  # the last bucket is exposed
+
+
+@pytest.mark.parametrize("is_table", [False, True])
+def test_change_of_level_names_the_warmup(tmp_path, is_table):
+    times = np.repeat([9, 0.5, 1, 2], [1, 19, 20, 20]) * np.random.default_rng(1).normal(
+        1, 0.02, 60
+    )
+    path = write_log(tmp_path, times)
+    if is_table:
+        (path := tmp_path / "steps.csv").write_text("\n".join(["duration_s", *map(str, times)]))
+    warnings = str(spn.calibrate(path).warnings)
+    assert "at step 41" in warnings
+    assert "--warmup 40" in warnings
+    steady = spn.calibrate(path, warmup=40)
+    assert "changes" not in str(steady.warnings)
+    assert steady.parameters["compute"] == pytest.approx(2, rel=0.02)
+
+
+def test_noise_is_no_change_of_level():
+    """At most 0.1 % of samples may raise an alarm, so 5 of 600 have a probability below 1e-3."""
+    random = np.random.default_rng(1)
+    samples = [random.lognormal(0, 0.5, n) for n in (8, 30, 200) * 200]
+    assert sum(find_level_change(x) > 0 for x in samples) < 5
