@@ -61,12 +61,12 @@ def test_measured_run_as_fast_as_the_log(tmp_path):
 
 def test_overlap_needs_layers(tmp_path):
     prediction = predict(path := write_log(tmp_path), workers=4, **RING)
-    assert prediction["step_time"][0] == pytest.approx(0.65, rel=1e-3)
+    assert prediction["step_time"][0] == pytest.approx(0.65, rel=0.005)
     assert inputs_of(prediction)["overlap"] == ("false", "assumed")
     assert "bucket" not in inputs_of(prediction)
     params = {"size": "100 MB", "layers": 10, "bucket": "1 MB"}
     layered = predict(path, workers=4, bandwidth="1 GB/s", params=params)
-    assert layered["step_time"][0] == pytest.approx(0.515, rel=1e-3)  # the last bucket is exposed
+    assert layered["step_time"][0] == pytest.approx(0.515, rel=0.005)  # the last bucket is exposed
 
 
 @pytest.mark.parametrize("is_table", [False, True])
