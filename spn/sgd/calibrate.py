@@ -113,7 +113,7 @@ class Calibration:
             overhead = job.overheads.sum() / (job.schedule.period if job.schedule else 1)
             notes |= {
                 "unlike spn predict, this omits layers and buckets, so communication does not "
-                "overlap computation": job.shows_passes or job.steps[0].transfers,
+                "overlap computation": job.has_layers,
                 f"unlike spn predict, this omits {format_time(overhead)} per step that collectives "
                 "take beyond their transfer time": overhead > NEGLIGIBLE * job.step_time,
                 f"update is the time for one of {job.workers} shards; spn predict rescales it for "
