@@ -27,12 +27,13 @@ from spn.core.distributions.joint import Column
 from spn.core.distributions.leaves import leaves
 from spn.core.errors import AnalysisError
 from spn.core.expr.evaluate import fold
-from spn.core.expr.nodes import conditional, constant, has_power
+from spn.core.expr.nodes import as_node, conditional, constant, exact, has_power
 from spn.core.model import Model, Property
 from spn.core.net import semantics
 from spn.core.net.joint import correlated_rows
 from spn.core.net.model import (
     Marking,
+    Memory,
     Net,
     Timed,
     initial_marking,
@@ -45,7 +46,7 @@ from spn.core.result import PropertyResult, Result
 from spn.solvers.deterministic.steps import SETTLING, TANGIBLE, State, Steps
 from spn.solvers.deterministic.unboundedness import repeatable_from
 from spn.statespace.packing import pack_markings
-from spn.statespace.properties import SAFETY, GraphChecker, Monitor, Verdict, decide
+from spn.statespace.properties import FULL_SUPPORT, SAFETY, GraphChecker, Monitor, Verdict, decide
 from spn.statespace.space import TINY_SPEED, Graph, Ints, Limits
 from spn.statespace.unboundedness import path_to, sequence
 
@@ -70,7 +71,7 @@ def check_properties(
 ) -> tuple[Verdict, ...]:
     """Return the verdict on every property. Those that run out of time are undecided."""
     with budget.limit(DEFAULT_SECONDS if math.isinf(budget.remaining()) else None):
-        verdicts = decide(net, properties, limits, (_check_schedule, _check_runs))
+        verdicts = decide(net, properties, limits, _TIMED_CHECKS)
     underflow = Verdict(holds=None, reason="a speed becomes too small to represent")
     return tuple(underflow if _rests_on_underflow(net, v) else v for v in verdicts)
 
@@ -88,6 +89,77 @@ def _rests_on_underflow(net: Net, verdict: Verdict) -> bool:
             return True
         marking = semantics.fire(rules, index[name], marking)
     return False
+
+
+def _check_races(
+    net: Net, properties: dict[int, Property], limits: Limits, checker: GraphChecker | None
+) -> Iterator[tuple[int, Verdict]]:
+    """Decide properties on the net without the transitions that lose every race."""
+    if checker is None or correlated_rows(net):
+        return
+    if losers := dict(_find_losers(net, checker.graph)):
+        rest = (replace(t, guard=as_node(0)) if t.name in losers else t for t in net.transitions)
+        reduced = replace(net, transitions=tuple(rest))
+        races = ", ".join(f"{winner} always precedes {loser}" for loser, winner in losers.items())
+        verdicts = decide(reduced, list(properties.values()), limits, _TIMED_CHECKS)
+        for i, verdict in zip(properties, verdicts, strict=True):
+            if verdict.holds is not None:
+                yield i, replace(verdict, reason=f"{verdict.reason}; {races}")
+
+
+def _find_losers(net: Net, graph: Graph) -> Iterator[tuple[str, str]]:
+    """Yield (b, a) if, with probability 1, transition a ends each clock of b before it expires.
+
+    The single clock of a must run whenever one of b does, and be shorter. Its firing must disable
+    or reset b, and nothing may reset a alone.
+    """
+    index = transition_index(net)
+    ranges = [(t, r) for t in timed_transitions(net) if (r := _delay_range(t))]
+    for b, (shortest, _) in ranges:
+        winners = [a for a, (_, longest) in ranges if a.servers == 1 and longest < shortest]
+        running = np.zeros(len(graph.vanishing), dtype=bool)
+        running[graph.source[graph.transition == index[b.name]]] = True
+        if not winners or b.memory is not Memory.RESTART or not running.any():
+            continue
+        survives = running.copy()  # a clock of b outlasts the vanishing markings on the way
+        passing = graph.vanishing[graph.source]
+        while (new := passing & survives[graph.target] & ~survives[graph.source]).any():
+            budget.check()
+            survives[graph.source[new]] = True
+        for a in winners:
+            budget.check()
+            races = (graph.transition == index[a.name]) & running[graph.source]
+            if (
+                len(np.unique(graph.source[races])) == running.sum()
+                and (b.name in a.resets or not survives[graph.target[races]].any())
+                and all(
+                    b.name in t.resets for t in net.transitions if a.name in t.resets and t != a
+                )
+            ):
+                yield b.name, a.name
+
+
+def _delay_range(t: Timed) -> tuple[tuple[float | Fraction, int], ...] | None:
+    """Return the shortest and longest delay, or None if they are unknown.
+
+    Each has a second entry that moves it inwards if its probability is 0.
+    """
+    scale, speed = constant(fold(t.scale)), constant(fold(t.speed))
+    if t.transfer or not scale or not speed:
+        return None
+    ends: list[tuple[float | Fraction, int]] = []
+    for leaf in leaves(t.distribution):
+        if (atoms := leaf.distribution.atoms()) is not None:
+            own = [(value, 0) for value, _ in atoms]
+        elif leaf.distribution.family in (*FULL_SUPPORT, "uniform", "triangular") and leaf.scale:
+            low, high = (
+                float(f"{x:.15g}") for x in leaf.distribution.quantile(np.array([0.0, 1.0]))
+            )
+            own = [(exact(low), 1), (exact(high) if high < math.inf else high, -1)]
+        else:
+            return None
+        ends += [((leaf.shift + leaf.scale * x) * scale / speed, side) for x, side in own]
+    return min(ends), max(ends)
 
 
 def _check_schedule(
@@ -245,6 +317,9 @@ def _check_runs(
                 if not monitors:
                     return
                 firings.append(fired)
+
+
+_TIMED_CHECKS = (_check_schedule, _check_races, _check_runs)
 
 
 def _perturb(net: Net, names: frozenset[str], sign: int) -> Net:

@@ -58,7 +58,7 @@ JOBS = (
         (race(EXP, f"{EXP} memory repeat"), "leads(#b > 0, #c > 0)", True),
         (race("det(2 s)", "empirical([1 s, 3 s]) memory repeat", back="det(1 s)"), "live", False),
         (race("det(2 s)", "empirical([1 s, 3 s])", back="det(1 s)"), "live", True),
-        (race("det(0 s)", EXP), "always #c == 0", None),
+        (race("det(0 s)", EXP), "always #c == 0", True),
         (race(f"{EXP} scaled #b", EXP), "live", None),
         (race("det(1 s)", "det(2 s)", back=""), "deadlock_free", True),
         (race("det(1 s)", "det(2 s) memory resume", back=""), "deadlock_free", False),
@@ -160,8 +160,8 @@ def test_rounding_of_a_paused_clock_gives_no_counterexample() -> None:
 @pytest.mark.parametrize(
     ("first", "second", "holds"),
     [
-        ("1", "1.0000000000000000001", None),
-        ("1.0000000000000000001", "1.0000000000000000002", None),
+        ("1", "1.0000000000000000001", True),
+        ("1.0000000000000000001", "1.0000000000000000002", True),
         ("1.0000000000000000001", "0.9000000000000000001", False),
         ("1.0000000000000000001", "1.0000000000000000001", False),
     ],
@@ -171,3 +171,35 @@ def test_counterexample_does_not_rest_on_rounding(
 ) -> None:
     model = parse(race(f"det({first} s)", f"det({second} s)") + " property p : always #c == 0")
     assert check_properties(model.net, model.properties, Limits(states=500))[0].holds is holds
+
+
+RACE = """place idle = {tokens}, done, late
+timed work : idle -> done ~ {work} servers 1
+timed timeout : idle -> late ~ {timeout} servers 1
+{back}
+property punctual : always #late == 0
+property running : deadlock_free"""
+BACK = "timed back : done -> idle ~ exp(mean = 1 s) servers 1"
+RESET = " timed tick : -> ~ exp(mean = 1 s) resets work"
+
+
+@pytest.mark.parametrize(
+    ("work", "timeout", "tokens", "back", "holds"),
+    [
+        ("det(1 s)", "shift(exp(mean = 1 s), 1 s)", 1, BACK, True),
+        ("uniform(1 s, 2 s)", "det(2 s)", 1, BACK, True),
+        ("uniform(0.1 s, 0.3 s)", "uniform(0.3 s, 1 s)", 1, BACK, True),
+        ("uniform(1 s, 2 s)", "det(1.9 s)", 1, BACK, False),
+        ("det(1 s)", "mix(0.5: det(1 s), 0.5: uniform(1 s, 2 s))", 1, BACK, False),  # a tie
+        ("uniform(1 s, 2 s)", "det(2 s) speed 2", 1, BACK, False),
+        ("uniform(1 s, 2 s)", "det(2 s) memory resume", 1, BACK, False),
+        ("uniform(1 s, 2 s)", "det(2 s)", 2, BACK, False),  # the timeout keeps running
+        ("uniform(1 s, 2 s)", "det(2 s)", 1, "immediate back : done -> idle", False),
+        ("uniform(1 s, 2 s) resets timeout", "det(2 s)", 1, "immediate back : done -> idle", True),
+        ("uniform(1 s, 2 s)", "det(2 s)", 1, BACK + RESET, False),
+    ],
+)
+def test_races_of_delays_that_do_not_overlap(work, timeout, tokens, back, holds):
+    model = spn.parse(RACE.format(work=work, timeout=timeout, tokens=tokens, back=back))
+    verdicts = spn.solve(model).properties
+    assert verdicts["punctual"].holds is holds and (verdicts["running"].holds or not holds)
