@@ -45,7 +45,7 @@ class Calibrate(TraceCommand):
             write(f"{calibration}\n".encode(), self.output)
             print_note(f"wrote {self.output}; use it with `spn solve MODEL --params {self.output}`")
             for remark in calibration.remarks():
-                print_note(remark.removeprefix("note: "))
+                print_note(remark)
         if self.json:
             print_json(calibration.to_dict())
         elif not self.output:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
@@ -230,7 +231,7 @@ class ModelCommand(Command):
             model = model if self.sweeps(model) else check_overrides(model)
         if warn:
             print_diagnostics(*model.warnings)
-            self._printed |= {f"note: {w.headline()}" for w in model.warnings}
+            self._printed |= {w.headline() for w in model.warnings}
         return model
 
     def sweeps(self, model: Model) -> bool:
@@ -309,12 +310,20 @@ class AnalysisCommand(ModelCommand):
             raise DataError(
                 *(replace(d, notes=(*d.notes, note)) for d in error.diagnostics)
             ) from None
-        print_note(
-            f"{calibration}\n// Results describe this coarse model. For the cluster itself, use spn predict."
-        )
+        given = frozenset({*values, *parse_assignments(self.parameter), *self.varied_names()})
+        for line in str(replace(calibration, given=given)).splitlines():
+            if line.startswith("// "):
+                print_note(line.removeprefix("// "))
+            else:
+                status.print(f"  {line}", sys.stderr)
+        print_note("results describe this coarse model; for the cluster itself, use spn predict")
         if replaced := [name for name in calibration.settings() if name in values]:
             print_note(f"--trace overrides {', '.join(replaced)} of {self.params}")
         return values | calibration.settings()
+
+    def varied_names(self) -> list[str]:
+        """Return the parameters that the command varies with --over."""
+        return [text.partition("=")[0].strip() for text in getattr(self, "over", None) or ()]
 
     def ensure_measures(self, model: Model) -> Model:
         """Give a model without measures the default ones."""

@@ -10,6 +10,7 @@ from spn.cli.codes import Code
 from spn.cli.command import Json, Lossy, ModelCommand, ModelFile, option
 from spn.cli.draw import Theme
 from spn.cli.terminal import print_blocks, print_json, print_note, status
+from spn.core.formatting import label_note
 
 
 @dataclass(kw_only=True)
@@ -54,7 +55,7 @@ class CountStates(ModelCommand):
             tables = [never_left_grid(summary), summary.to_table()]
             if self.listed:
                 tables.append(markings_grid(summary, self.listed))
-            notes = (f"note: {note}" for note in states_notes(summary, self.listed))
+            notes = map(label_note, states_notes(summary, self.listed))
             print_blocks([states_headline(summary), *(t for t in tables if t.rows), *notes])
         if self.draw:
             draw(summary, self.draw, theme=self.theme)

@@ -20,6 +20,7 @@ from spn.cli.codes import Code
 from spn.core import budget
 from spn.core.display import format_blocks, format_json
 from spn.core.errors import Diagnostic, render
+from spn.core.formatting import label_note
 from spn.core.table import Table
 
 REFRESH = 0.1  # seconds between updates of the progress line
@@ -156,7 +157,7 @@ def print_error(message: str, help: str = "") -> None:
 
 def print_note(text: str) -> None:
     """Print a remark on stderr."""
-    status.print(f"note: {text}", sys.stderr)
+    status.print(label_note(text), sys.stderr)
 
 
 @contextmanager

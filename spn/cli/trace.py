@@ -40,6 +40,7 @@ class ShowTrace(TraceCommand):
     def run(self) -> int:
         from spn.traces.export import write_records
         from spn.traces.readers.registry import read, sound
+        from spn.traces.records import Problem
         from spn.traces.summary import summary
 
         paths = [existing_file(name) for name in self.files]
@@ -59,8 +60,7 @@ class ShowTrace(TraceCommand):
             *data["steps"]["left_out"],
             *data["collectives"]["problems"],
         ):
-            example = f", for instance {problem['example']}" if problem.get("example") else ""
-            print_note(f"{problem['count']:,} x {problem['what']}{example}")
+            print_note(str(Problem(**problem)))
         print_blocks([*_overview(data), *_steps(data["steps"]), *_communication(data)])
         return Code.OK
 

@@ -8,6 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from itertools import tee
+from types import MappingProxyType
 from typing import Any
 
 from spn.core import budget
@@ -219,6 +220,18 @@ class FileSetting(str):
     # A model without the parameter `needs` gets `fallback` instead, or no value if that is empty.
     needs = ""
     fallback = ""
+    # Other values of the file that this one refers to, for models without such a parameter.
+    constants: Mapping[str, str] = MappingProxyType({})
+    passes = ""  # how many passes this value adds up, for a model without accumulation
+
+    def substitute(self, values: Mapping[str, str]) -> FileSetting:
+        """Return a copy in which the named parameters are replaced by expressions."""
+        text = str(self)
+        for name, value in values.items():
+            text = f"({value})".join(re.split(rf'(?<![\w".]){name}\b(?![".]| *=[^=])', text))
+        copy = FileSetting(text)
+        vars(copy).update(vars(self))
+        return copy
 
 
 UNKNOWN_PASSES = Diagnostic(

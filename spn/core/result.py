@@ -15,6 +15,7 @@ from spn.core.formatting import (
     count,
     duration,
     estimate,
+    label_note,
     label_with_unit,
     marking_text,
     number,
@@ -330,7 +331,7 @@ class Result(Tabular):
         for name, p in self.properties.items():
             if not (p.holds or p.counterexample() or verbose) and len(p.reason) > MAX_REASON:
                 yield f"note: {name} {'is undecided' if p.holds is None else 'fails'}: {p.reason}"
-        yield from (f"note: {warning}" for warning in self.warnings())
+        yield from map(label_note, self.warnings())
         model = f"{self.provenance.model}: " if self.provenance else ""
         accuracy = describe_accuracy(self.measures.values(), self.seed) or self.method
         yield f"{model}{accuracy}; {duration(self.seconds)}"

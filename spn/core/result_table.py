@@ -10,7 +10,7 @@ from typing import Any
 
 from spn.core.display import Tabular
 from spn.core.errors import SpnError
-from spn.core.formatting import duration, label_with_unit, number, with_unit
+from spn.core.formatting import duration, label_note, label_with_unit, number, with_unit
 from spn.core.result import Estimate, Result, describe_accuracy, value_to_json
 from spn.core.table import Align, Column, Table, width
 
@@ -230,7 +230,7 @@ class ResultTable(Tabular):
             yield _from_columns(
                 ((Column(h), [row[h] for row in proved]) for h in proved[0]), "guarantees"
             )
-        yield from (f"note: {warning}" for warning in self.warnings())
+        yield from map(label_note, self.warnings())
         for row in self.rows:
             if verbose and (r := row.result):
                 yield f"{self.label(row.coordinates)}: {r.method}: {r.reason} ({r.statistics()})"

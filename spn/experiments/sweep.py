@@ -136,7 +136,9 @@ def grid_points(
                 raise make_error(
                     ModelError, "E0201", message, help=suggest(name, declared[lacking[0]])
                 )
-            notes.append(f"{message}, so it affects only the other models")
+            # A calibration has its own way to adapt to models without this parameter.
+            if getattr(params.get(name), "needs", "") != name:
+                notes.append(f"{message}, so it affects only the other models")
     combinations = [
         dict(zip(grid, values, strict=True))
         for values in product(*map(dict.fromkeys, grid.values()))

@@ -311,18 +311,24 @@ def _apply_fallbacks(
     file: File, base: Path, settings: Mapping[str, Setting]
 ) -> Mapping[str, Setting]:
     """Replace the values from a calibration that need a parameter which the model lacks."""
-    conditional = {n: v for n, v in settings.items() if isinstance(v, FileSetting) and v.needs}
-    if not conditional:
+    from_file = {n: v for n, v in settings.items() if isinstance(v, FileSetting)}
+    if not any(v.needs or v.constants for v in from_file.values()):
         return settings
     resolved = resolve_includes(file, Files(base))
     declared = names(resolved)
-    fallbacks = {n: v.fallback for n, v in conditional.items() if v.needs not in declared}
+    fallbacks = {n: v.fallback for n, v in from_file.items() if v.needs and v.needs not in declared}
     adapted = {n: v for n, v in settings.items() if n not in fallbacks}
     adapted |= {n: v for n, v in fallbacks.items() if v}
+    passes = ""
+    for name, value in adapted.items():
+        if isinstance(value, FileSetting):
+            lacking = {n: v for n, v in value.constants.items() if n not in declared}
+            adapted[name] = value.substitute(lacking)
+            passes = passes or value.passes
     # A model without passes gets whole steps, which process the batches of all passes.
-    for s in resolved.statements if "accumulation" in fallbacks else ():
+    for s in resolved.statements if passes else ():
         if isinstance(s, Param) and s.name.text == "batch" and s.default and not s.derived:
-            batch = FileSetting(f"({settings['accumulation']}) * {s.default.span.text}")
+            batch = FileSetting(f"({passes}) * {s.default.span.text}")
             adapted = ({"batch": batch} if s.default.span.text.isdecimal() else {}) | adapted
     return adapted
 
@@ -481,7 +487,10 @@ def serialize_model(
     exported = target.write(model)
     if exported.losses and not lossy:
         raise ModelError(*exported.losses)
-    omitted = (export_warning(f"{d.message}, which is left out", d.span) for d in exported.losses)
+    omitted = (
+        export_warning(f"{d.message}, so the exported net can behave differently", d.span)
+        for d in exported.losses
+    )
     return replace(exported, warnings=(*exported.warnings, *omitted))
 
 

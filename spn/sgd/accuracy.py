@@ -101,10 +101,13 @@ def list_assumptions(
     if "per_node" in inputs.params:
         unusual.append("local_bandwidth")
     if job:
+        # A log of several workers is fitted as a run of the first mechanism.
+        is_fitted_log = job.logged_workers > 1 and "compute" in fitted
+        mechanism = configurations[0].mechanism if is_fitted_log else job.mechanism
         yield Assumption(
             "mechanism",
-            job.mechanism,
-            job.mechanism,
+            mechanism,
+            mechanism,
             "measured" if job.schedule or job.workers > 1 else "assumed",
             f"of the trace, with {count(job.logged_workers or job.workers, 'worker')}",
         )

@@ -28,17 +28,26 @@ from spn.traces.fitting.select import LEAST
 
 MAX_LOST_VARIATION = 0.05  # standard deviation, relative to the mean of a pass
 # Parameters that a model may lack without a note, since they belong to certain mechanisms.
-_OPTIONAL = ("accumulation", "microbatches", "period", "bound", "local_bandwidth", "local_delay")
+_OPTIONAL = (
+    "accumulation",
+    "compression",
+    "microbatches",
+    "period",
+    "bound",
+    "local_bandwidth",
+    "local_delay",
+)
+_MEANS = {"step": "compute", "apply": "update"}  # each distribution is scaled to this parameter
 # name: type, unit, its size in base units, meaning
 _PARAMETERS = {
     "compute": ("time", "ms", 1e-3, "forward and backward pass"),
     "host": ("time", "ms", 1e-3, "the device waits for the host; added to compute when read"),
-    "spread": ("number", "", 1, "coefficient of variation of a pass"),
+    "spread": ("number", "", 1, "coefficient of variation; informative only if a model has step"),
     "accumulation": ("count", "", 1, "passes per step"),
     "microbatches": ("count", "", 1, "the same passes, for a pipeline"),
     "period": ("count", "", 1, "local steps between averages"),
     "bound": ("count", "", 1, "steps that a worker may be ahead"),
-    "compression": ("number", "", 1, "fraction sent; if a model lacks it, multiply size by it"),
+    "compression": ("number", "", 1, "fraction sent; a model without it gets size * compression"),
     "update": ("time", "ms", 1e-3, "optimizer step"),
     "size": ("bytes", "B", 1, "all gradients"),
     "bandwidth": ("bytes/s", "B/s", 1, "payload rate of a link"),
@@ -54,12 +63,14 @@ _CONSTANT_UPDATE = "det(update)"  # as in predict, if no update was recorded
 class Calibration:
     """Parameters in seconds and bytes, and the fitted distributions ``step`` and ``apply``.
 
-    ``str()`` gives a parameter file.
+    ``str()`` gives a parameter file, in which the distributions are scaled to the means ``compute``
+    and ``update``. Parameters named in ``given`` are set elsewhere, and not reported as missing.
     """
 
     parameters: dict[str, float]
     distributions: dict[str, Fit]
     inputs: Inputs
+    given: frozenset[str] = frozenset()
 
     def settings(self) -> dict[str, Setting]:
         """Return the values as overrides for :func:`spn.load`."""
@@ -68,7 +79,8 @@ class Calibration:
     @property
     def warnings(self) -> list[str]:
         """Limits of the recording, and the parameters that it does not determine."""
-        missing = [name for name in ("compute", "size", "bandwidth") if name not in self.parameters]
+        known = {*self.parameters, *self.given}
+        missing = [name for name in ("compute", "size", "bandwidth") if name not in known]
         defaults = [f"not measured, so models keep their defaults: {', '.join(missing)}"]
         job, link = self.inputs.job, self.inputs.links().get("")
         warnings = [*job.warnings, *self._check_summary(job)] if job else []
@@ -127,7 +139,8 @@ class Calibration:
         trace, job = self.inputs.trace, self.inputs.job
         if trace and job:
             yield (
-                f"// {Path(trace.origin.path).name}: {job.mechanism}, workers = {job.workers}, "
+                f"// {Path(trace.origin.path).name}: {job.mechanism}, "
+                f"workers = {job.logged_workers or job.workers}, "
                 f"{job.step_time * 1e3:.6g} ms per step"
             )
             yield from (
@@ -145,7 +158,8 @@ class Calibration:
             digits = f"{value:.0f}" if unit.startswith("B") else f"{value / factor:.7g}"
             yield f"param {name} : {kind} = {f'{digits} {unit}'.strip()}  // {meaning}"
         for name, fitted in self.distributions.items():
-            yield f"dist {name} = {fitted.distribution.literal('s')}"
+            shape, mean = fitted.distribution.literal("s"), fitted.distribution.mean()
+            yield f"dist {name} = scale({shape}, {_MEANS[name]} / {mean * 1e3:.7g} ms)"
         if job and "apply" not in self.distributions:
             yield f"dist apply = {_CONSTANT_UPDATE}"
 
@@ -279,18 +293,30 @@ def _parse_settings(source: Source) -> dict[str, Setting]:
 
 def _add_fallbacks(values: dict[str, FileSetting]) -> None:
     """Adapt a calibration to models with fewer parameters; one without passes gets whole steps."""
-    fallbacks = {name: (name, "") for name in _OPTIONAL}
+    for name, mean in _MEANS.items():
+        if name in values and mean in values:
+            values[name].constants = {mean: str(values[mean])}
+    for name in values.keys() & _OPTIONAL:
+        values[name].needs = name
+    if "compression" in values and "size" in values:
+        sent = FileSetting(f"({values['size']}) * ({values['compression']})")
+        values["size"].needs, values["size"].fallback = "compression", sent
     if passes := values.get("accumulation"):
-        step = "{}" if passes == "1" else f"total({passes}: {{}})"
-        whole = {
-            "compute": f"({passes}) * ({{}})",
-            "spread": f"({{}}) / sqrt({passes})",
-            "step": step,
-        }
-        fallbacks |= {name: ("accumulation", text) for name, text in whole.items()}
-    if values.get("apply") == _CONSTANT_UPDATE:
-        fallbacks["apply"] = "update", f"det({values.get('update', '0 s')})"
-    for name in fallbacks.keys() & values.keys():
-        value, (needs, template) = values[name], fallbacks[name]
-        fallback = FileSetting(template.format(value))
-        fallback.sample_size, value.needs, value.fallback = value.sample_size, needs, fallback
+        _add_whole_steps(values, passes)
+
+
+def _add_whole_steps(values: dict[str, FileSetting], passes: str) -> None:
+    """Give a model without accumulation the sum of all passes in place of one."""
+    templates = {
+        "compute": f"({passes}) * ({{}})",
+        "spread": f"({{}}) / sqrt({passes})",
+        "step": "{}" if passes == "1" else f"total({passes}: {{}})",
+    }
+    for name in templates.keys() & values.keys():
+        value = values[name]
+        # In such a model, compute is the time of the whole step.
+        one_pass = value.substitute({"compute": f"compute / ({passes})"})
+        whole = FileSetting(templates[name].format(one_pass))
+        whole.constants = {n: f"({passes}) * ({v})" for n, v in value.constants.items()}
+        whole.sample_size, whole.passes = value.sample_size, str(passes)
+        value.needs, value.fallback = "accumulation", whole

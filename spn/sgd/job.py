@@ -22,15 +22,14 @@ from spn.traces.classify import GRADIENT
 from spn.traces.fitting import durations
 from spn.traces.fitting.clean import outlier_warnings
 from spn.traces.intervals import union
-from spn.traces.records import OVERLAPPING_MARKS, Collective, Ints, Kind, Trace
-from spn.traces.steps import members, skip_warmup
+from spn.traces.records import OVERLAPPING_MARKS, WARMUP_STEP, Collective, Ints, Kind, Trace
+from spn.traces.steps import WHOLE_STEP, find_step_operation, members, skip_warmup
 
 DEFAULT_BUCKET = 25 * 2**20  # bytes, as in DistributedDataParallel
 MIN_WAIT = 1e-3  # seconds; shorter pauses separate any two operators of a Python program
 MAX_UNMARKED = 0.05  # time between steps that may be lost, relative to the time within them
 SERVER_MECHANISMS = ("async-ps", "sync-ps", "ssp")
 PIPELINES = ("gpipe", "1f1b")
-_WHOLE_STEP = ("step", "step_time", "train")  # names of a table's operations
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
@@ -173,7 +172,7 @@ def select_typical(steps: Sequence[Step]) -> list[Step]:
 def _count_logged_workers(trace: Trace) -> int:
     """Return the workers that a log or table of whole steps mentions, or 0 for other traces."""
     names = set(trace.operations)
-    is_whole = "compute" not in names and (len(names) == 1 or names & set(_WHOLE_STEP))
+    is_whole = "compute" not in names and (len(names) == 1 or names & set(WHOLE_STEP))
     counts = [len(np.unique(trace.rank)), *(part.about.get("workers", 1) for part in trace.parts)]
     return max(counts) if trace.is_table() and is_whole else 0
 
@@ -192,7 +191,7 @@ def _check_level(times: Ints, numbers: Ints) -> list[str]:
 
 
 def _read_steps(trace: Trace, mark: str | None, warmup: int | None) -> tuple[list[Step], list[str]]:
-    """Return the complete steps, and a warning if their time changes during the run."""
+    """Return the complete steps, and warnings about a changing step time and skipped rows."""
     if (
         (trace.timed() & (trace.kind == Kind.COMPUTE)).any()
         or (trace.mark_duration_ns > 0).any()
@@ -217,15 +216,17 @@ def _read_steps(trace: Trace, mark: str | None, warmup: int | None) -> tuple[lis
         if len(complete) and trace.timed().any():
             return measure_steps(trace, complete, mark), drift
         compute, update = complete.step * NS, np.zeros(1)
+        skipped = sum(problem.count for problem in complete.problems if problem.what == WARMUP_STEP)
     else:  # a table of durations
-        name = next((n for n in ("compute", *_WHOLE_STEP) if n in trace.operations), None)
+        name = find_step_operation(trace)
         if name is None and len(trace.operations) > 1:
             find_steps(trace)
         compute, label = durations(trace, name)
-        compute, update, drift = compute[warmup:], np.zeros(1), []
+        compute, update, drift, skipped = compute[warmup:], np.zeros(1), [], 0
         if label in trace.operations:
             rows = trace.select(label)
             compute = skip_warmup(trace, rows, warmup) * NS
+            skipped = int(rows.sum()) - len(compute)
             own = rows & (trace.rank == trace.rank[rows][0]) & (trace.part == trace.part[rows][0])
             drift = _check_level(skip_warmup(trace, own, warmup), np.arange(own.sum()) + 1)
         if name == "compute" and trace.select("update").any():
@@ -233,6 +234,10 @@ def _read_steps(trace: Trace, mark: str | None, warmup: int | None) -> tuple[lis
     if not len(compute):
         help = "record at least three steps, and call profiler.step() after each"
         raise make_error(DataError, "E0805", f"{trace.origin.path} has no complete step", help=help)
+    if skipped and warmup is None:
+        drift.append(
+            f"skipped {count(skipped, 'slow step')} at the start as warm-up: --warmup 0 keeps all"
+        )
     return [
         Step(number=i, duration=c + u, local=c + u, optimizer=(c, c + u))
         for i, (c, u) in enumerate(

@@ -323,10 +323,14 @@ class _Predictor:
         self.replayed = configure(inputs, origin.mechanism, origin.workers)
         result = self.run([self.replayed]).rows[0].result
         assert result is not None
+        trace = self.inputs.trace
+        # Without start times, the steps of all ranks are pooled.
+        ranks = len(np.unique(trace.rank)) if trace and not trace.timed().any() else 1
         return Replay(
             mechanism=origin.mechanism,
             workers=origin.workers,
-            steps=max(map(len, job.runs)),
+            steps=math.ceil(max(map(len, job.runs)) / ranks),
+            as_local_work=job.logged_workers > origin.workers,
             measured=job.step_time,
             modelled=origin.workers / result["steps"],
             measured_local=float(np.mean([s.local + s.server_update for s in job.steps])),
@@ -395,7 +399,9 @@ class _Predictor:
                 format_quantity(x, parameters[name].dimension, 2)
                 for x in (min(values), max(values))
             )
-            self.fitted[name] = f"{low} to {high} fit the {count(len(self.runs), 'run')}"
+            self.fitted[name] = (
+                f"values from {low} to {high} agree with {count(len(self.runs), 'measured run')}"
+            )
             if max(values) > 2 * min(values):
                 self.fitted[name] = f"not identified: {self.fitted[name]}"
                 vague.append(name)

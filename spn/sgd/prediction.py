@@ -33,7 +33,8 @@ class Replay:
     """The traced configuration as recorded and as simulated, in seconds per step.
 
     ``local`` is the time not blocked by communication. ``tolerance`` is the larger of 5 % and the
-    relative sampling error of the recorded mean.
+    relative sampling error of the recorded mean. With ``as_local_work``, the logged steps of several
+    workers were replayed on one, because their communication could not be separated.
     """
 
     mechanism: str
@@ -44,6 +45,7 @@ class Replay:
     measured_local: float
     modelled_local: float
     tolerance: float
+    as_local_work: bool = False
 
     @property
     def error(self) -> float:
@@ -56,8 +58,9 @@ class Replay:
         return abs(self.error) <= self.tolerance
 
     def __str__(self) -> str:
+        setup = f"{self.mechanism}, {count(self.workers, 'worker')}"
         text = (
-            f"Replay of the trace ({self.mechanism}, {count(self.workers, 'worker')}, "
+            f"Replay of the trace ({'whole steps taken as local work' if self.as_local_work else setup}, "
             f"{count(self.steps, 'step')}): "
             f"{format_time(self.measured)} per step measured, {format_time(self.modelled)} "
             f"modelled ({_signed(self.error)})."

@@ -19,6 +19,7 @@ Ints = NDArray[Any]  # 8, 32 or 64 bits, to keep large tables small
 Flags = NDArray[np.bool_]
 NO_TIME = -(2**63)  # unknown start time
 INCOMPLETE = "trace that is not complete"
+WARMUP_STEP = "warm-up step, left out"
 OVERLAPPING_MARKS = "trace whose step marks overlap"
 MIXED_CLOCKS = "start years away from the others: of another clock?"
 NEGATIVE_DURATION = "negative duration"
@@ -75,7 +76,9 @@ class Problem:
         return self.what in (INCOMPLETE, OVERLAPPING_MARKS, MIXED_CLOCKS, NEGATIVE_DURATION)
 
     def __str__(self) -> str:
-        return f"{self.count} x {self.what}" + (
+        if self.count == 1:
+            return f"{self.what}: {self.example}" if self.example else self.what
+        return f"{self.count:,} x {self.what}" + (
             f", for instance {self.example}" if self.example else ""
         )
 

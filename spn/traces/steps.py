@@ -14,8 +14,19 @@ from spn.core.errors import DataError, SpnError, closest_match, make_error
 from spn.traces.classify import GRADIENT, TIMELINE
 from spn.traces.intervals import Intervals, beyond, clip, merge, union, without
 from spn.traces.periodicity import first_of_period
-from spn.traces.records import NO_TIME, Collective, Flags, Ints, Kind, Layer, Problem, Trace
+from spn.traces.records import (
+    NO_TIME,
+    WARMUP_STEP,
+    Collective,
+    Flags,
+    Ints,
+    Kind,
+    Layer,
+    Problem,
+    Trace,
+)
 
+WHOLE_STEP = ("step", "step_time", "train")  # names of a table's operations
 PHASES = ("step", "compute", "communication", "exposed", "update", "local", "wait")
 MARKS = "marks"
 MIN_STEPS = 5  # steps needed before any is dropped for missing transfers
@@ -404,8 +415,10 @@ def _find_boundaries(trace: Trace, mark: str | None) -> _Boundaries:
         return _profiler_boundaries(trace)
     if not trace.timed().any():
         help = (
-            "execution graphs have no timestamps: record a profile; a table needs a column of "
-            "starts, or an operation called step"
+            "add up the rows of each step and call that operation step, or compute without the "
+            "optimizer and update for it; or add a column such as start_ms"
+            if trace.is_table()
+            else "execution graphs have no timestamps: record a profile"
         )
         raise make_error(
             DataError,
@@ -543,7 +556,7 @@ def _select_complete(
     problems = []
     if warm:
         example = f"step {int(boundaries.number[warm[0]])}, of {formatting.duration(boundaries.duration[warm[0]] / 1e9)}"
-        problems.append(Problem(what="warm-up step, left out", count=len(warm), example=example))
+        problems.append(Problem(what=WARMUP_STEP, count=len(warm), example=example))
     if truncated:
         example = f"the last, of {formatting.duration(boundaries.duration[truncated[0]] / 1e9)}"
         problems.append(
@@ -567,19 +580,21 @@ def _runs(boundaries: _Boundaries, ranks: Ints) -> list[Ints]:
     return [run for run in np.split(order, new) if len(run)]
 
 
-def skip_warmup(trace: Trace, records: Flags, warmup: int | None = None) -> Ints:
-    """Return the durations of a table's records, without the warm-up of each run.
+def find_step_operation(trace: Trace) -> str | None:
+    """Return the operation whose durations stand for steps if there are no start times."""
+    if len(trace.operations) == 1:
+        return trace.operations[0]
+    return next((name for name in ("compute", *WHOLE_STEP) if name in trace.operations), None)
 
-    A run is one rank of one file, and ends where the step numbers start again. See :func:`steps`
-    for ``warmup``.
+
+def skip_warmup(trace: Trace, records: Flags, warmup: int | None = None) -> Ints:
+    """Return the durations of a table's records, without the warm-up of each file and rank.
+
+    Slow steps that recur, as at the start of each epoch, are kept. See :func:`steps` for ``warmup``.
     """
     at = np.flatnonzero(records)
     at = at[np.lexsort((trace.rank[at], trace.part[at]))]
-    numbers = np.append(trace.mark_number, -1)[trace.step[at]]
-    restarts = np.diff(numbers) < 0
     is_new = (np.diff(trace.part[at]) != 0) | (np.diff(trace.rank[at]) != 0)
-    # Rows that are not in the order of their steps do not start new runs.
-    is_new |= restarts & (4 * restarts.sum() < len(at))
     runs = np.split(trace.duration_ns[at], np.flatnonzero(is_new) + 1)
     return np.concatenate([run[count_warmup(run) if warmup is None else warmup :] for run in runs])
 

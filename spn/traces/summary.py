@@ -9,8 +9,16 @@ import numpy as np
 from spn.core.errors import DataError
 from spn.traces.collectives import collectives
 from spn.traces.intervals import union
-from spn.traces.records import NO_TIME, Flags, Ints, Kind, Layer, Trace
-from spn.traces.steps import PHASES, Steps, busy, steps, transferred_bytes
+from spn.traces.records import NO_TIME, WARMUP_STEP, Flags, Ints, Kind, Layer, Trace
+from spn.traces.steps import (
+    PHASES,
+    Steps,
+    busy,
+    find_step_operation,
+    skip_warmup,
+    steps,
+    transferred_bytes,
+)
 from spn.traces.transfers import Phases, phases, receptions
 
 NS = 1e9
@@ -52,7 +60,9 @@ def summary(trace: Trace, mark: str | None = None) -> dict[str, Any]:
         "span": trace.span_ns() / NS,
         "durations": bool((trace.duration_ns > 0).any()),
         "kinds": _kinds(trace),
-        "steps": _steps(complete_steps, reason),
+        "steps": _steps(complete_steps)
+        if complete_steps is not None
+        else _row_steps(trace, reason),
         "exposed": busy(trace).exposed() / NS,
         "collectives": _collectives(trace),
         "links": _links(trace, complete_steps),
@@ -117,16 +127,25 @@ def _try_steps(trace: Trace, mark: str | None) -> tuple[Steps | None, str]:
         return None, error.diagnostics[0].message
 
 
-def _steps(complete_steps: Steps | None, reason: str) -> dict[str, Any]:
-    if complete_steps is None:
-        return {
-            "count": 0,
-            "why": reason,
-            "phases": [],
-            "device_period": None,
-            "bytes": None,
-            "left_out": [],
-        }
+def _row_steps(trace: Trace, reason: str) -> dict[str, Any]:
+    """Summarise the rows of a table that a prediction reads as steps, or say why there are none."""
+    empty = {"count": 0, "phases": [], "device_period": None, "bytes": None, "left_out": []}
+    name = find_step_operation(trace) if trace.is_table() and not trace.timed().any() else None
+    if name is None or not (rows := trace.select(name)).any():
+        return empty | {"why": reason}
+    kept = skip_warmup(trace, rows)
+    skipped = int(rows.sum()) - len(kept)
+    return empty | {
+        "count": len(kept),
+        "marked_by": f"the rows of {name}",
+        "on_device": False,
+        "numbers": [],
+        "phases": [_phase("compute" if name == "compute" else "step", kept)],
+        "left_out": [{"what": WARMUP_STEP, "count": skipped, "example": ""}] if skipped else [],
+    }
+
+
+def _steps(complete_steps: Steps) -> dict[str, Any]:
     size = complete_steps.bytes[complete_steps.bytes >= 0]
     return {
         "count": len(complete_steps),

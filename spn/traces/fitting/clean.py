@@ -188,12 +188,12 @@ def outlier_warnings(x: Floats, numbers: Ints | None = None) -> list[str]:
     out = np.flatnonzero(log - centre > (OUTLIER_THRESHOLD * width or math.log(WARMUP_RATIO) * 2))
     if not 0 < len(out) <= max(MAX_OUTLIER_FRACTION * len(x), count_warmup(x), 1):
         return []
-    first = ", the first of all among them: a warm-up?" if out[0] == 0 else ""
+    first = "; the first duration may be a warm-up" if out[0] == 0 else ""
     largest = out[np.argsort(-x[out], kind="stable")][:MAX_LISTED_OUTLIERS]
-    listing = ", ".join(f"number {numbers[i]}: {x[i]:.4g} s" for i in largest.tolist()) + (
+    listing = ", ".join(f"{x[i]:.4g} s at position {numbers[i]}" for i in largest.tolist()) + (
         ", …" if len(out) > MAX_LISTED_OUTLIERS else ""
     )
     return [
-        f"{count(len(out), 'outlier')}, up to {x.max():.6g} s against a median of "
-        f"{math.exp(centre):.6g} s{first}; kept ({listing})"
+        f"kept {count(len(out), 'outlier')} far above the median of {math.exp(centre):.4g} s "
+        f"({listing}){first}"
     ]

@@ -681,8 +681,8 @@ def _check_integrity(events: Events) -> None:
     if events.coarsest >= MAX_PRECISE_US:
         step = float(np.spacing(events.coarsest))
         problem(
-            "trace whose starts are rounded",
-            f"microseconds written as floats this late are {step:g} us apart",
+            "start times are rounded",
+            f"the timestamps are so large that they are accurate only to {step:g} us",
         )
 
 

@@ -31,6 +31,7 @@ from spn.traces.readers.csv_rows import (
     OPERATION_COLUMNS,
     SAMPLE_ROWS,
     STEP_COLUMN,
+    THOUSANDS,
     Report,
     Row,
     detect_delimiter,
@@ -75,6 +76,7 @@ _WEIGHT = re.compile(
 )
 _MISSING = frozenset({"", "NA", "N/A", "#N/A", "[N/A]", "null", "NULL", "None"})
 _RANK = ("rank", "global_rank", "worker", "worker_id", "node", "local_rank", "gpu_id")
+_WORKERS = ("world_size", "workers", "num_gpus", "n_gpus", "gpus")
 _GROUP = ("group_size", "comm_group_size")
 _BARE = ("duration", "dur", "time", "latency", "elapsed", "elapsed_time", "step_time")
 # Limits for error messages, since prose may be mistaken for a header.
@@ -112,6 +114,7 @@ class Layout:
     step: Column | None
     bytes: Column | None
     device: Column | None = None
+    workers: int = 1  # of the run that the table describes
 
 
 def recognises(head: bytes) -> bool:
@@ -260,7 +263,9 @@ def interpret(
     )
     is_stated = units is None or duration.scale is not None or "unit" in options
     scale = scale_of(duration, options if is_stated else {"unit": "ns"}, path)
-    layout = _find_roles(cells, duration, minus, scale)
+    layout = replace(
+        _find_roles(cells, duration, minus, scale), workers=_count_workers(cells, report)
+    )
     rows = _convert_cells(chain(sample, rows), layout, units, is_stated, path)
     if minus:
         return layout, rows
@@ -275,6 +280,18 @@ def interpret(
             raise make_error(DataError, "E0806", message, help=help)
         report("column of counts or weights, ignored", weights.text)
     return _check_series(cells, layout, rows, path, report) if units is None else (layout, rows)
+
+
+def _count_workers(cells: Mapping[Column, list[str]], report: Report) -> int:
+    """Return the number in a column such as world_size, or 1 without one."""
+    column = next((c for name in _WORKERS for c in cells if c.text.lower() == name), None)
+    if column is None:
+        return 1
+    counts = {n for n in map(_parse_integer, set(cells[column])) if n > 0}
+    if len(counts) > 1:
+        example = f"{column.text} is {min(counts)} to {max(counts)}; give one run per file"
+        report("runs of different sizes, all read as the largest", example)
+    return max(counts, default=1)
 
 
 def _check_series(
@@ -314,7 +331,10 @@ def _check_series(
         _report_groups(cells, values, duration, report)
     if len(gaps) > _MIN_GROUP and has_one_operation and not layout.start:
         if (gap := np.median(gaps[1:])) > 1:
-            example = f"every {gap:g}: a sum must be divided, and a mean has a smaller spread"
+            example = (
+                f"rows are {gap:g} steps apart, but each is read as one step; divide sums by {gap:g}, "
+                "and note that means vary less than single steps"
+            )
             report("step time logged only every few steps", example)
         elif 3 * (gaps == 0).sum() > len(gaps):
             report("several rows per step, not added up", "name them in a column op or rank")
@@ -572,7 +592,8 @@ def build_trace(
             entry,
         )
         ranks_and_steps.extend((rank, step))
-    origin = Origin(path=path, format=format_, events=entry + 1, sha256=digest())
+    about = {"workers": layout.workers} if layout.workers > 1 else {}
+    origin = Origin(path=path, format=format_, events=entry + 1, sha256=digest(), about=about)
     return with_ranks_and_steps(
         table, np.array(ranks_and_steps, dtype=np.int64).reshape(-1, 2), origin
     )
@@ -719,6 +740,10 @@ def _nanoseconds(
 
 
 def _bad_cell(text: str, column: Column, line: int, path: str) -> SpnError:
+    if THOUSANDS.fullmatch(text):
+        message = f"{path}, line {line}: the comma in {text!r} in column {column.text} is ambiguous"
+        help = f"write {text.replace(',', '.')} for a decimal comma, or {text.replace(',', '')} if it separates thousands"
+        return make_error(DataError, "E0807", message, help=help)
     hint = (
         "write numbers with a decimal point and no thousands separator"
         if "," in text

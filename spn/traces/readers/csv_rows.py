@@ -33,7 +33,7 @@ _SUMMARY = re.compile(
     r"st\.?d\.? ?(d?ev)?|count|\d\d%|p\d\d)( time| duration)?:?"
 )
 _COMMA_NUMBER = re.compile(r"(?i)-?(\d+|\d{1,3}(\.\d{3})+)(,\d+)?(e[+-]?\d+)?")
-_THOUSANDS = re.compile(r"-?[1-9]\d{0,2},\d{3}")
+THOUSANDS = re.compile(r"-?[1-9]\d{0,2},\d{3}")
 _DOTTED_THOUSANDS = re.compile(r"[1-9]\d{0,2}\.\d{3}")
 
 
@@ -68,7 +68,7 @@ def numbered_rows(source: Source, report: Report) -> Iterator[Row]:
         i
         for _, cells in sample[1:]
         for i, cell in enumerate(cells)
-        if "," in cell and _COMMA_NUMBER.fullmatch(cell) and not _THOUSANDS.fullmatch(cell)
+        if "," in cell and _COMMA_NUMBER.fullmatch(cell) and not THOUSANDS.fullmatch(cell)
     }
     # Spreadsheets that separate cells by semicolons separate thousands by points.
     for name, *column in zip(*(cells for _, cells in sample), strict=False):

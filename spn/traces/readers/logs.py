@@ -192,7 +192,10 @@ class _Series:
             self.problems[self.format.caveat] = first.text[:80]
         if gaps := [gap for gap in self._gaps() if gap > 0]:
             if median(gaps) > 1:
-                example = f"every {median(gaps):g}: perhaps a mean, whose spread is smaller"
+                example = (
+                    f"lines are {median(gaps):g} steps apart; if their times are means, the "
+                    "variation between steps is underestimated"
+                )
                 self.problems["step time logged only every few steps"] = example
             self._check_timestamps()
         # The rounding error of a total is relative to the time since the previous line.
