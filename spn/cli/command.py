@@ -310,7 +310,8 @@ class AnalysisCommand(ModelCommand):
             raise DataError(
                 *(replace(d, notes=(*d.notes, note)) for d in error.diagnostics)
             ) from None
-        given = frozenset({*values, *parse_assignments(self.parameter), *self.varied_names()})
+        varied = [text.partition("=")[0].strip() for text in getattr(self, "over", None) or ()]
+        given = frozenset({*values, *parse_assignments(self.parameter), *varied})
         for line in str(replace(calibration, given=given)).splitlines():
             if line.startswith("// "):
                 print_note(line.removeprefix("// "))
@@ -320,10 +321,6 @@ class AnalysisCommand(ModelCommand):
         if replaced := [name for name in calibration.settings() if name in values]:
             print_note(f"--trace overrides {', '.join(replaced)} of {self.params}")
         return values | calibration.settings()
-
-    def varied_names(self) -> list[str]:
-        """Return the parameters that the command varies with --over."""
-        return [text.partition("=")[0].strip() for text in getattr(self, "over", None) or ()]
 
     def ensure_measures(self, model: Model) -> Model:
         """Give a model without measures the default ones."""

@@ -319,13 +319,14 @@ def _apply_fallbacks(
     fallbacks = {n: v.fallback for n, v in from_file.items() if v.needs and v.needs not in declared}
     adapted = {n: v for n, v in settings.items() if n not in fallbacks}
     adapted |= {n: v for n, v in fallbacks.items() if v}
-    passes = ""
     for name, value in adapted.items():
         if isinstance(value, FileSetting):
             lacking = {n: v for n, v in value.constants.items() if n not in declared}
             adapted[name] = value.substitute(lacking)
-            passes = passes or value.passes
     # A model without passes gets whole steps, which process the batches of all passes.
+    passes = next(
+        (v.passes for v in fallbacks.values() if isinstance(v, FileSetting) and v.passes), ""
+    )
     for s in resolved.statements if passes else ():
         if isinstance(s, Param) and s.name.text == "batch" and s.default and not s.derived:
             batch = FileSetting(f"({passes}) * {s.default.span.text}")

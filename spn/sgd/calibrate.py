@@ -42,7 +42,12 @@ _MEANS = {"step": "compute", "apply": "update"}  # each distribution is scaled t
 _PARAMETERS = {
     "compute": ("time", "ms", 1e-3, "forward and backward pass"),
     "host": ("time", "ms", 1e-3, "the device waits for the host; added to compute when read"),
-    "spread": ("number", "", 1, "coefficient of variation; informative only if a model has step"),
+    "spread": (
+        "number",
+        "",
+        1,
+        "coefficient of variation; informative only, since step overrides it",
+    ),
     "accumulation": ("count", "", 1, "passes per step"),
     "microbatches": ("count", "", 1, "the same passes, for a pipeline"),
     "period": ("count", "", 1, "local steps between averages"),

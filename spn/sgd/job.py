@@ -209,12 +209,12 @@ def _read_steps(trace: Trace, mark: str | None, warmup: int | None) -> tuple[lis
             raise make_error(DataError, "E0805", message, help=help)
         own = np.isin(complete.rank, complete.rank[:1]) & np.isin(complete.part, complete.part[:1])
         earlier = np.unique(trace.mark_number[trace.mark_number < complete.number[:1].sum()])
-        drift = _check_level(
+        warnings = _check_level(
             complete.local[own],
             np.append(np.arange(warmup) if warmup else earlier, complete.number[own]),
         )
         if len(complete) and trace.timed().any():
-            return measure_steps(trace, complete, mark), drift
+            return measure_steps(trace, complete, mark), warnings
         compute, update = complete.step * NS, np.zeros(1)
         skipped = sum(problem.count for problem in complete.problems if problem.what == WARMUP_STEP)
     else:  # a table of durations
@@ -222,20 +222,20 @@ def _read_steps(trace: Trace, mark: str | None, warmup: int | None) -> tuple[lis
         if name is None and len(trace.operations) > 1:
             find_steps(trace)
         compute, label = durations(trace, name)
-        compute, update, drift, skipped = compute[warmup:], np.zeros(1), [], 0
+        compute, update, warnings, skipped = compute[warmup:], np.zeros(1), [], 0
         if label in trace.operations:
             rows = trace.select(label)
             compute = skip_warmup(trace, rows, warmup) * NS
             skipped = int(rows.sum()) - len(compute)
             own = rows & (trace.rank == trace.rank[rows][0]) & (trace.part == trace.part[rows][0])
-            drift = _check_level(skip_warmup(trace, own, warmup), np.arange(own.sum()) + 1)
+            warnings = _check_level(skip_warmup(trace, own, warmup), np.arange(own.sum()) + 1)
         if name == "compute" and trace.select("update").any():
             update = skip_warmup(trace, trace.select("update"), warmup) * NS
     if not len(compute):
         help = "record at least three steps, and call profiler.step() after each"
         raise make_error(DataError, "E0805", f"{trace.origin.path} has no complete step", help=help)
     if skipped and warmup is None:
-        drift.append(
+        warnings.append(
             f"skipped {count(skipped, 'slow step')} at the start as warm-up: --warmup 0 keeps all"
         )
     return [
@@ -243,7 +243,7 @@ def _read_steps(trace: Trace, mark: str | None, warmup: int | None) -> tuple[lis
         for i, (c, u) in enumerate(
             zip(compute.tolist(), np.resize(update, len(compute)).tolist(), strict=True)
         )
-    ], drift
+    ], warnings
 
 
 def _is_tensor_parallel(step: Step) -> bool:

@@ -85,7 +85,7 @@ def test_strict_rejects_invalid_records(spn: Run, ranks: tuple[str, str]) -> Non
     Path("cut.json").write_text(text[:-40])
     assert spn("trace", ranks[0], "--strict").code == 0
     completed = spn("trace", "cut.json")
-    assert (completed.code, "1 x event cut off at the end of the file" in completed.err) == (
+    assert (completed.code, "note: event cut off at the end of the file" in completed.err) == (
         0,
         True,
     )

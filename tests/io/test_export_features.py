@@ -129,5 +129,5 @@ def test_a_lossy_export_warns(tmp_path, capsys, to):
     assert "--lossy" in capsys.readouterr().err
     assert main(["export", str(source), "-o", str(target), "--lossy"]) == 0 and target.exists()
     errors = capsys.readouterr().err
-    assert "memory repeat of t, which is left out" in errors and "no effect" not in errors
+    assert "memory repeat of t, so the exported net can" in errors and "no effect" not in errors
     assert spn.export(spn.load(source), target, lossy=True)[-1].code == "W0504"

@@ -61,6 +61,30 @@ def test_compression_is_kept(tmp_path):
     measured = calibration.parameters["bandwidth"]
     assert calibration.parameters["compression"] == 0.5
     assert solve("all_reduce", calibration, bandwidth=measured) == pytest.approx(step_time(2), 1e-3)
+    assert solve("ring", calibration, bandwidth=measured) == pytest.approx(step_time(2), 1e-3)
+
+
+@pytest.mark.parametrize(("model", "passes"), [("all_reduce", 4), ("ring", 1)])
+def test_distributions_follow_their_means(tmp_path, model, passes):
+    calibration = spn.calibrate(write_job(tmp_path, passes=4))
+    seconds = solve(model, calibration, compute="100 ms", update="30 ms", size="25 MB")
+    assert seconds == pytest.approx(passes * 0.1 + 0.03 + 0.1, 1e-3)
+
+
+@pytest.mark.parametrize(("header", "passes"), [("", 4), ("param accumulation : count = 1", 1)])
+def test_model_without_means(tmp_path, header, passes):
+    calibration = spn.calibrate(write_job(tmp_path, passes=4))
+    text = f"{header}\ndist step = det(1 s)\nplace a = 1\ntimed t : a -> a ~ step"
+    model = spn.parse(text, params={"step": calibration.settings()["step"]})
+    mean = model.net.transitions[0].distribution.mean()
+    assert mean == pytest.approx(passes * calibration.parameters["compute"])
+
+
+def test_whole_steps_have_the_batch_of_all_passes(tmp_path):
+    settings = spn.calibrate(write_job(tmp_path, passes=4)).settings()
+    del settings["accumulation"]  # as on the command line, since the model lacks it
+    result = spn.solve(spn.load("sgd/ring.spn", params=settings))
+    assert result["examples"] == pytest.approx(4 * 32 * result["steps"])
 
 
 @pytest.mark.parametrize(

@@ -6,6 +6,7 @@ import pytest
 import spn
 from spn.sgd.job import detect_job
 from spn.sgd.variation import find_level_change
+from spn.traces.summary import summary
 from tests.sgd.test_predict import inputs_of, predict
 
 # A ring of 4 workers sends 2 * 3/4 of the gradients, which takes 150 ms.
@@ -41,6 +42,26 @@ def test_workers_of_a_table(tmp_path, operation, workers):
     rows = "".join(f"{operation},{i % 2},500\n" for i in range(12))
     (path := tmp_path / "steps.csv").write_text(f"op,rank,duration_ms\n{rows}")
     assert detect_job(spn.read_trace(path)).logged_workers == workers
+
+
+@pytest.mark.parametrize("column", ["world_size", "workers", "num_gpus", "n_gpus"])
+def test_column_of_workers(tmp_path, column):
+    (path := tmp_path / "steps.csv").write_text(f"{column},duration_ms\n" + "4,500\n" * 8)
+    assert "workers = 4" in str(spn.calibrate(path))
+    assert predict(path, workers=1, **RING)["step_time"][0] == pytest.approx(0.35, rel=0.01)
+
+
+@pytest.mark.parametrize("is_table", [False, True])
+def test_slow_steps_that_recur_are_kept(tmp_path, is_table):
+    times = [3.0, *[0.2] * 9, *[2.0, *[0.2] * 9] * 3]
+    path = write_log(tmp_path, times)
+    if is_table:
+        rows = "".join(f"{i % 10},{t}\n" for i, t in enumerate(times))
+        (path := tmp_path / "steps.csv").write_text(f"step,duration_s\n{rows}")
+    trace = spn.read_trace(path)
+    assert detect_job(trace).step_time == pytest.approx(np.mean(times[1:]))
+    assert "skipped 1 slow step" in str(detect_job(trace).warnings)
+    assert summary(trace)["steps"]["count"] == 39
 
 
 def test_communication_is_not_counted_twice(tmp_path):

@@ -233,7 +233,7 @@ def test_a_nearly_constant_sample_keeps_a_simple_distribution() -> None:
         (np.abs(np.cumsum(RNG(15).normal(0, 1, 200))) + 1, "consecutive durations are correlated"),
         (
             [5.0, *RNG(16).gamma(100, 0.001, 100)],
-            r"1 outlier, up to 5 s .* the first of all among them",
+            r"1 outlier .*\(5 s at position 1\); the first duration may be a warm-up",
         ),
         (
             [0.0, 0.0, *RNG(17).gamma(100, 0.001, 60)],

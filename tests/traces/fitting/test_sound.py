@@ -215,7 +215,7 @@ def test_zeros_are_a_mass_or_rejected_or_dropped() -> None:
 def test_outliers_are_counted() -> None:
     x = np.concatenate(([0.0], RNG(12).gamma(100, 0.001, 60)))
     x[17] = 7.0
-    assert any("number 18: 7 s" in w for w in fit(x, "lognormal", samples=0).warnings)
+    assert any("7 s at position 18" in w for w in fit(x, "lognormal", samples=0).warnings)
 
 
 # --- smoothing, cross-validation, bootstrap -------------------------------------------------------

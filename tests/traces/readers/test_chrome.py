@@ -158,7 +158,7 @@ def test_control_characters_and_bad_utf8_do_not_stop_the_reading(tmp_path: Path)
 
 def test_late_microseconds_promise_no_nanoseconds(tmp_path: Path) -> None:
     late = read(write(tmp_path, [event("k", 1712195495502094.8, 0.301)]))
-    assert "0.25 us apart" in late.problems[0].example
+    assert "only to 0.25 us" in late.problems[0].example
     assert late.duration_ns.tolist() == [301]
     assert read(write(tmp_path, [event("k", 4458676524648.797, 0.5)])).problems == ()
 

@@ -73,7 +73,7 @@ READABLE: dict[str, tuple[str, dict[str, str], Any, str]] = {
     ),
     "TensorBoard value": (
         rows("Wall time,Step,Value", lambda i: f"{1.7e9 + i},{10 * i},{S[i]}"),
-        {"column": "Value", **SECONDS}, S, "every 10",
+        {"column": "Value", **SECONDS}, S, "10 steps apart",
     ),
     "W&B chart": (
         rows('"Step","a - t_s","a - t_s__MIN"', lambda i: f'"{i}","{S[i]}","{S[i]}"'), {}, S, ""
@@ -109,7 +109,7 @@ RATES = ("samples_per_s", "tokens_s", "it/s", "img_per_sec", "throughput", "mb_s
     [
         ("duration_s\n1,52\n1,48\n", {}, "line 2: 2 cells"),
         ("step,duration_ms\n0,998\n1,1,057\n", {}, "line 3: 3 cells"),
-        ("step;duration_ms\n0;1,057\n", {}, "no thousands separator"),
+        ("step;duration_ms\n0;1,057\n", {}, "comma .* is ambiguous"),
         *((f"step,{name}\n0,3\n", {}, "is a rate") for name in RATES),
         ("Throughput (img/s)\n3\n", SECONDS, "is a rate"),
         ("step,latency_min\n0,3\n", {}, "names no unit"),
@@ -139,7 +139,7 @@ def test_histogram_is_weighted(tmp_path: Path) -> None:
     ("text", "options", "expected"),
     [
         (WARM, {}, S[1:]),
-        (WARM * 2, {}, S[1:]),
+        (WARM * 2, {}, [5, *S[1:]]),
         (WARM, {"warmup": 0}, [5, *S[1:]]),
         (
             rows("rank,ms", lambda i: f"0,{MS[i] if i else 5000}\n1,{MS[i] if i else 5100}"),
@@ -153,7 +153,7 @@ def test_histogram_is_weighted(tmp_path: Path) -> None:
             S,
         ),
     ],
-    ids=["one run", "two runs", "kept", "ranks", "given", "MLflow"],
+    ids=["one run", "two epochs", "kept", "ranks", "given", "MLflow"],
 )
 def test_steps_of_a_job(tmp_path: Path, text: str, options: dict[str, Any], expected: Any) -> None:
     calibration = spn.calibrate(write(tmp_path, text), **options)
