@@ -77,7 +77,8 @@ def test_model_without_means(tmp_path, header, passes):
     text = f"{header}\ndist step = det(1 s)\nplace a = 1\ntimed t : a -> a ~ step"
     model = spn.parse(text, params={"step": calibration.settings()["step"]})
     mean = model.net.transitions[0].distribution.mean()
-    assert mean == pytest.approx(passes * calibration.parameters["compute"])
+    one_pass = calibration.parameters["compute"] + calibration.parameters["host"]
+    assert mean == pytest.approx(passes * one_pass)
 
 
 def test_whole_steps_have_the_batch_of_all_passes(tmp_path):
