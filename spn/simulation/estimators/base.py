@@ -394,8 +394,11 @@ class Estimation:
         problems = self.checker.check_replications(
             counters, duration, count, improbable, open_ended=mean_time
         )
-        if not any(p.severity >= Severity.UNSAMPLED for p in problems):
-            problems += self.checker.improbable.check(counters, self.intervals, self._run_pilot)
+        if self.terminating and not any(p.severity >= Severity.UNSAMPLED for p in problems):
+            horizon = math.inf if any(isinstance(p, Passage) for p in self.rewards) else duration
+            problems += self.checker.improbable.check(
+                counters, count, horizon, self.intervals, self._run_pilot
+            )
         return problems
 
     def _run_pilot(self, net: Net, count: int, control: Control) -> Pilot | None:

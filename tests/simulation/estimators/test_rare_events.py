@@ -324,3 +324,34 @@ def test_average_at_firings_is_exact_only_if_it_cannot_vary(
         timed down : on -> off ~ exp(mean = 6)  timed up : off -> on ~ exp(mean = 3e-5)"""
     result = spn.simulate(parse(text), seed=1, n_jobs=1, max_firings=2e5)
     assert result.measures["x"].error == (0 if is_constant else math.inf)
+
+
+RETRY = """place waiting = 1, failures, failed, answered, done
+    timed request : waiting -> answered ~ lognormal(mean = 0.01, cv = 0.3)
+    immediate pass : answered -> done weight 0.99
+    immediate fail : answered -> failed, failures weight 0.01
+    timed retry : failed -> waiting """
+PASSAGE = " measure x = E(time until #done > 0)"
+BACKOFF = "~ det(0.01) scaled if(#failures >= n, 360000, 1)"
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        BACKOFF + PASSAGE,
+        BACKOFF + " measure x = P(#done == 0) total over 0..7200",
+        "~ det(0.01) speed if(#failures < n, 1, 1 / 360000)" + PASSAGE,
+        "~ det(0.01) scaled 80^min(#failures - 1, n)" + PASSAGE,
+        "~ det(0.01) when #failures < n  timed park : failed -> waiting ~ det(3600) when #failures >= n"
+        + PASSAGE,
+    ],
+)
+def test_long_backoff_after_several_failures_prevents_convergence(text: str) -> None:
+    """A wait of an hour has probability 1e-6, which adds a third to the mean time."""
+    result = spn.simulate(parse(RETRY + text, 3), seed=1, n_jobs=1, max_firings=1e5)
+    assert not result.converged and "large effect on x" in " ".join(result.notes)
+
+
+def test_backoff_after_many_failures_is_negligible() -> None:
+    result = spn.simulate(parse(RETRY + BACKOFF + PASSAGE, 6), seed=1, n_jobs=1)
+    assert_covers(result, 0.01 / 0.99 + 0.01 * 0.01 / 0.99)

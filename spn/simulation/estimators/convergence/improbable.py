@@ -3,15 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import replace
 from itertools import islice
 
 import numpy as np
 
 from spn.core.distributions.exponential import Exponential
-from spn.core.expr.evaluate import fold
-from spn.core.net.model import Net, Timed
-from spn.simulation.control import Control
+from spn.core.errors import SpnError
+from spn.core.expr.evaluate import evaluate, fold
+from spn.core.expr.nodes import Node, Unary, UnaryOp
+from spn.core.expr.text import to_text
+from spn.core.net.enabling import enabling_condition
+from spn.core.net.model import Net, Timed, initial_marking, with_marking
+from spn.simulation.control import Control, SimulationStoppedError
 from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.convergence.facts import (
     MAX_PILOTED,
@@ -22,9 +27,12 @@ from spn.simulation.estimators.convergence.facts import (
     Problem,
     Severity,
 )
+from spn.simulation.estimators.convergence.rare_events import RareEventPilot, find_conditions
 from spn.simulation.estimators.intervals import Interval
 
 PILOT_REPLICATIONS = 32
+PILOT_FIRINGS = PATIENCE // 64  # splitting takes a small multiple of them for each condition
+LONG = 30  # multiple of the usual delay from which an unseen one is examined
 UNFINISHED = 1e6  # relative effect assumed for a firing that keeps a pilot from finishing
 
 # The estimates of a pilot, and its mean firings per replication by transition.
@@ -39,6 +47,8 @@ class ImprobableChecks:
         self.facts = facts
         self._effects: dict[int, dict[str, float]] = {}  # by transition and measure
         self._rates: dict[int, float] = {}
+        # The description, probability and effects of each condition that leads to a long delay.
+        self._conditions: list[tuple[str, float, dict[str, float]]] | None = None
 
     def find(self, counters: Floats, count: int) -> dict[int, float]:
         """Return one of each family of transitions that `count` replications hardly fire, with the
@@ -74,41 +84,97 @@ class ImprobableChecks:
     def check(
         self,
         counters: Floats,
+        count: int,
+        horizon: float,
         intervals: Mapping[str, Interval],
         run_pilot: PilotRunner,
     ) -> Iterator[Problem]:
-        """Report the transitions of :meth:`find` whose rate times their effect is significant."""
+        """Report the transitions of :meth:`find`, and the conditions that `count` replications of
+        `horizon` seconds hardly meet, whose rate times their effect is significant.
+        """
+        if self._conditions is None:
+            try:
+                self._conditions = list(
+                    self._reach_conditions(counters, horizon, intervals, run_pilot)
+                )
+            except SimulationStoppedError:
+                message = "the check for rare long delays did not finish; allow more seconds"
+                yield Problem(Severity.UNCHECKED, message, frozenset(intervals))
+        events = [event for event in self._conditions or () if event[1] * count < MIN_RARE_EVENTS]
         for i, rate in self._rates.items():
             if i not in self._effects:
-                self._effects[i] = self._measure_effects(i, counters, intervals, run_pilot)
+                self._effects[i] = self._measure_effects(
+                    self._boost(i, counters), i, counters, intervals, run_pilot
+                )
+            events.append((f"{self.facts.net.transitions[i].name} fires", rate, self._effects[i]))
+        for event, rate, effects in events:
             names = [
                 name
                 for name, interval in intervals.items()
-                if rate * self._effects[i][name]
+                if rate * effects[name]
                 > max(self.facts.precision / 10 * abs(interval.value), interval.half_width / 4)
             ]
             if names:
                 yield Problem(
                     Severity.UNSAMPLED,
-                    f"{self.facts.net.transitions[i].name} fires only about once in {1 / rate:.3g} "
-                    f"replications, but then has a large effect on {', '.join(names)}; "
-                    f"run more than {MIN_RARE_EVENTS / rate:,.0f}",
+                    f"{event} only about once in {1 / rate:.3g} replications, but then has a large "
+                    f"effect on {', '.join(names)}; run more than {MIN_RARE_EVENTS / rate:,.0f}",
                     frozenset(names),
                 )
 
+    def _reach_conditions(
+        self,
+        counters: Floats,
+        horizon: float,
+        intervals: Mapping[str, Interval],
+        run_pilot: PilotRunner,
+    ) -> Iterator[tuple[str, float, dict[str, float]]]:
+        """Yield rare conditions, such as several failures in a row, with probability and effects."""
+        net = self.facts.net
+        conditions = dict(self._find_conditions(counters))
+        for condition, event in islice(conditions.items(), MAX_PILOTED):
+            pilot = RareEventPilot(net, condition, PILOT_FIRINGS, self.facts.check_time, horizon)
+            if (reached := pilot.reach()) is not None and reached[0] < RARE:
+                displaced = with_marking(net, reached[1])
+                effects = self._measure_effects(displaced, None, counters, intervals, run_pilot)
+                yield event, reached[0], effects
+
+    def _find_conditions(self, counters: Floats) -> Iterator[tuple[Node, str]]:
+        """Yield the conditions under which a delay may be far longer than those of the runs."""
+        facts = self.facts
+        active, firings = facts.active_time(counters), counters[Counter.FIRINGS]
+        usual = active[firings > 0].sum() / max(1.0, firings.sum())
+        marking = initial_marking(facts.net)
+        tokens = {place.name: k for place, k in zip(facts.net.places, marking, strict=True)}
+        firable = facts.graph.potentially_firable(marking)
+        for i in {facts.families[i]: i for i in facts.timed if i in firable}.values():
+            t = facts.timed[i]
+            if not facts.affected(("transition", t.name)):
+                continue
+            if not counters[Counter.CLOCK_TIME, i] and facts.mean_delay(i) > LONG * usual:
+                yield fold(enabling_condition(t, facts.net)), f"{t.name} is enabled"
+            for condition in find_conditions(t.speed * t.scale, tokens):
+                with suppress(SpnError, ArithmeticError):
+                    holds = evaluate(condition, tokens)
+                    rare = Unary(UnaryOp.NOT, condition) if holds else condition
+                    yield rare, f"the condition {to_text(rare)} in {t.name} holds"
+
     def _measure_effects(
-        self, i: int, counters: Floats, intervals: Mapping[str, Interval], run_pilot: PilotRunner
+        self,
+        net: Net,
+        i: int | None,
+        counters: Floats,
+        intervals: Mapping[str, Interval],
+        run_pilot: PilotRunner,
     ) -> dict[str, float]:
-        """Estimate by how much one firing changes each measure, from a pilot in which it is common."""
+        """Estimate by how much each measure differs in another net, per firing of `i` if given."""
         limit = PATIENCE + 4 * PILOT_REPLICATIONS * counters[Counter.FIRINGS].sum()
         control = Control(1, self.facts.remaining_seconds(), limit)
-        if (pilot := run_pilot(self._boost(i, counters), PILOT_REPLICATIONS, control)) is None:
+        if (pilot := run_pilot(net, PILOT_REPLICATIONS, control)) is None:
             return {name: UNFINISHED * abs(x.value) for name, x in intervals.items()}
-        boosted, firings = pilot
-        return {
-            name: abs(x.value - intervals[name].value) / max(firings[i], 1 / PILOT_REPLICATIONS)
-            for name, x in boosted.items()
-        }
+        changed, firings = pilot
+        events = 1.0 if i is None else max(firings[i], 1 / PILOT_REPLICATIONS)
+        return {name: abs(x.value - intervals[name].value) / events for name, x in changed.items()}
 
     def _boost(self, i: int, counters: Floats) -> Net:
         """Return a copy of the net in which a transition fires in about every other replication."""

@@ -35,7 +35,16 @@ from spn.core.expr.nodes import (
 )
 from spn.core.measure import TimeAverage
 from spn.core.net.enabling import enabling_condition
-from spn.core.net.model import Arc, ArcKind, Net, Place, Timed, place_index, timed_transitions
+from spn.core.net.model import (
+    Arc,
+    ArcKind,
+    Marking,
+    Net,
+    Place,
+    Timed,
+    place_index,
+    timed_transitions,
+)
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.direct import clock_rates, obstacle
 from spn.simulation.engines.protocol import Counter, StopReason
@@ -162,11 +171,19 @@ class RareEventPilot:
         Length of the plain pilot run. Splitting and the recoveries take a small multiple of it.
     check : callable
         May raise to stop.
+    horizon : float, optional
+        Seconds of a replication, for :meth:`reach`. By default the net runs into its steady state.
     """
 
     def __init__(
-        self, net: Net, event: int | Node, firings: int, check: Callable[[], None]
+        self,
+        net: Net,
+        event: int | Node,
+        firings: int,
+        check: Callable[[], None],
+        horizon: float | None = None,
     ) -> None:
+        self._horizon = horizon
         self._net, self._firings, self._check = net, firings, check
         self._budget, self._memoryless = 16 * firings, not obstacle(net)
         self._watched = frozenset() if isinstance(event, int) else places_of(event)
@@ -190,7 +207,9 @@ class RareEventPilot:
         compiled = compile_net(net, [TimeAverage(level)])
         rates = clock_rates(compiled) if self._memoryless else None
         self._engine = CompiledTrajectory(compiled, np.random.default_rng(0), rates, self._check)
-        self._markings = []
+        self._markings: list[Marking] = []
+        if self._horizon is not None:
+            return 0
         for length in self._block_lengths()[: BLOCKS // 4]:
             self._advance(-math.inf, math.inf, length)
             self._markings.append(self._engine.marking[:-1])
@@ -227,6 +246,20 @@ class RareEventPilot:
         at_ceiling = largest == typical and probability * MAX_TRIALS > 1
         return None if at_ceiling else RareEvent(rate=rate)
 
+    def reach(self) -> tuple[float, Marking] | None:
+        """Return the probability of the event in a replication, and a marking in which it occurs."""
+        engine, states = self._engine, []
+        start = engine.snapshot()
+        for _ in range(TRIALS):
+            engine.restore(start, draws=False)
+            engine.run(0, math.inf)
+            states.append(engine.kernel.save())
+        probability, hits = self._split(states, -math.inf)
+        if not hits:
+            return None
+        engine.kernel.load(hits[0])
+        return probability, engine.marking[:-1]
+
     def _block_lengths(self) -> list[int]:
         # Random lengths cannot match a cycle of the net.
         return list(map(int, np.random.default_rng(0).poisson(self._firings / BLOCKS, BLOCKS)))
@@ -239,7 +272,7 @@ class RareEventPilot:
         self._check()
         before = self._engine.firings
         self._engine.kernel.set_bounds(math.nextafter(low, math.inf), high)
-        stop = self._engine.run(firings, math.inf)
+        stop = self._engine.run(firings, self._horizon or math.inf)
         self._budget -= self._engine.firings - before + RESTART_COST
         return stop is StopReason.CROSSED
 
