@@ -55,7 +55,8 @@ SCHEDULE_WORK = 200_000  # timed states times (transitions + clocks)
 SHORT_RUNS_WORK = 500_000  # firings times transitions
 SHORTEST_RUN = 10  # firings per transition
 FIRST_RUNS = 100  # short runs before the long one
-CORNERS = 16  # runs in which every delay stays at one end of its range
+CORNERS = 32  # runs in which every delay stays at one end of its range
+FAR = 30  # ratio of a delay in a far tail to the shortest or longest mean delay of the net
 UNCHANGED = -1  # the variant of a net that is the net itself
 LONG_RUN_WORK = 200_000_000  # firings times (places + transitions)
 LONGEST_RUN = 10_000_000  # firings, all of which a counterexample lists
@@ -357,8 +358,13 @@ def _common_prefix(first: Iterator[Segment], second: Iterator[Segment]) -> Itera
             return
 
 
-def _extremes(distribution: Distribution, *, atoms_only: bool) -> list[Distribution]:
-    """Return the shortest and longest delays of each mixture component, in increasing order."""
+def _extremes(
+    distribution: Distribution, *, atoms_only: bool, tails: Sequence[float]
+) -> list[Distribution]:
+    """Return the shortest and longest delays of each mixture component, in increasing order.
+
+    A component that can take any positive value also takes those in ``tails``, however unlikely.
+    """
     parts: list[Distribution] = []
     for leaf in leaves(distribution):
         if isinstance(leaf.distribution, Column):  # its values depend on other draws
@@ -367,15 +373,14 @@ def _extremes(distribution: Distribution, *, atoms_only: bool) -> list[Distribut
             values = [leaf.shift + leaf.scale * value for value, p in atoms if p > 0]
             parts += [Deterministic(value=x) for x in sorted({min(values), max(values)})]
             continue
-        if atoms_only:
-            continue
-        ends = float(leaf.shift) + float(leaf.scale) * leaf.distribution.quantile(
-            np.array([1e-9, 2e-9, 1 - 2e-9, 1 - 1e-9])
-        )
+        levels = np.array([] if atoms_only else [1e-9, 2e-9, 1 - 2e-9, 1 - 1e-9])
+        ends = float(leaf.scale) * leaf.distribution.quantile(levels)
+        if leaf.distribution.family in FULL_SUPPORT and leaf.scale:
+            ends = np.append(ends, np.outer(tails, [1, 2]))
         # A narrower range would round to a few values, which could tie.
         parts += [
             Uniform(low=low, high=high)
-            for low, high in ends.reshape(2, 2).tolist()
+            for low, high in (float(leaf.shift) + ends).reshape(-1, 2).tolist()
             if low * (1 + 1e-11) < high < math.inf
         ]
     return sorted(parts, key=lambda part: part.mean())
@@ -385,12 +390,16 @@ def _favour_extremes(net: Net, corner: int) -> Net:
     """Return a net whose runs are feasible in ``net``, but in which rare ones are likely.
 
     Choices get equal weights. Delays are often extreme if ``corner`` is 0. Otherwise it is the seed
-    that makes each transition either always shortest or always longest.
+    that makes each transition either always shortest or always longest. For even seeds, these
+    delays are extreme compared to all others in the net.
     """
     # The simulator rounds the lifetime of a clock of variable speed to a nearby tick. With a delay
     # at the very end of its range, that could create a tie which the net excludes.
     rounds = any(t.transfer or constant(fold(t.speed)) is None for t in timed_transitions(net))
-    extremes = lru_cache(maxsize=None)(partial(_extremes, atoms_only=rounds))
+    delays = {t.distribution for t in timed_transitions(net) if not t.transfer}
+    means = [mean for d in delays if 0 < (mean := float(d.mean())) < math.inf]
+    tails = (min(means) / FAR, max(means) * FAR) if means and corner and corner % 2 == 0 else ()
+    extremes = lru_cache(maxsize=None)(partial(_extremes, atoms_only=rounds, tails=tails))
     rng = np.random.default_rng(corner)
     transitions = []
     for original in net.transitions:

@@ -28,6 +28,7 @@ def race(first: str, second: str, *, back: str = EXP) -> str:
     return f"{text} timed w : c -> a ~ {back}" if back else text
 
 
+LINK = "link net(capacity = 1 MB/s) "
 # Thirty independent jobs have 2^30 markings, and every run ends in a deadlock.
 JOBS = (
     "place s[i in 1..30] = 1, a[i in 1..30] for i in 1..30 { immediate g[i] : s[i] -> a[i] "
@@ -52,6 +53,16 @@ JOBS = (
         (queue("det(2 s)", EXP), "bounded", False),
         (queue(EXP, "det(0.001 s)"), "always #q < 9", False),
         (queue("uniform(1 s, 2 s)", "det(3 s)"), "always #q < 50", False),
+        # The violations of the next four have a probability below 1e-30 per race.
+        (race("shift(exp(mean = 100 ms), 3 s)", "det(10 s)"), "always #c == 0", False),
+        (race("det(1 s)", "lognormal(mean = 9 s, cv = 0.05)"), "always #c == 0", False),
+        (
+            race("normal(mean = 1 s, sd = 1 ms)", "uniform(5 s, 6 s)", back=""),
+            "deadlock_free",
+            False,
+        ),
+        (LINK + race("1 MB over net", "erlang(400, mean = 9 s)"), "always #c == 0", False),
+        (race("det(1 s)", "shift(lognormal(mean = 9 s, cv = 0.05), 1 s)"), "always #c == 0", True),
         (race("det(1 s)", f"{EXP} memory repeat"), "live", None),
         (race("det(1 s)", f"{EXP} memory repeat"), "leads(#b > 0, #c > 0)", None),
         (race("det(1 s)", f"{EXP} memory resume"), "live", True),
