@@ -49,6 +49,7 @@ class ImprobableChecks:
         self._rates: dict[int, float] = {}
         # The description, probability and effects of each condition that leads to a long delay.
         self._conditions: list[tuple[str, float, dict[str, float]]] | None = None
+        self._unsampled_conditions: list[tuple[str, float, dict[str, float]]] = []
 
     def find(self, counters: Floats, count: int) -> dict[int, float]:
         """Return one of each family of transitions that `count` replications hardly fire, with the
@@ -70,7 +71,7 @@ class ImprobableChecks:
         return self._rates
 
     def moments(self, name: str, value: float) -> tuple[float, float]:
-        """Bound the mean and the variance that the improbable firings add to one replication.
+        """Bound the mean and the variance that improbable events add to one replication.
 
         Without a pilot, a firing is assumed to change a measure by its whole `value`.
         """
@@ -79,6 +80,7 @@ class ImprobableChecks:
             (rate, 2 * self._effects[i][name] if i in self._effects else abs(value))
             for i, rate in self._rates.items()
         ]
+        effects += [(probability, x[name]) for _, probability, x in self._unsampled_conditions]
         return sum(rate * x for rate, x in effects), sum(rate * x * x for rate, x in effects)
 
     def check(
@@ -101,6 +103,7 @@ class ImprobableChecks:
                 message = "the check for rare long delays did not finish; allow more seconds"
                 yield Problem(Severity.UNCHECKED, message, frozenset(intervals))
         events = [event for event in self._conditions or () if event[1] * count < MIN_RARE_EVENTS]
+        self._unsampled_conditions = events.copy()
         for i, rate in self._rates.items():
             if i not in self._effects:
                 self._effects[i] = self._measure_effects(
