@@ -70,6 +70,9 @@ _WHOLE_STEP = re.compile(r"(?i)((step|iter(ation)?|batch|total)[ _]?)?(time|dur(
 _STATISTIC = re.compile(
     r"(?i)(?<![a-z])(mean|avg|average|med|median|std|stddev|min|max|p\d\d|ema|smoothed)(?![a-z])"
 )
+_EPOCH = re.compile(
+    rf"(?i)^(?!.*(step|iter|batch)).*(epoch[ _]?{_TIME_WORD}|(per[ _]|/)epoch|^epoch)"
+)
 _WEIGHT = re.compile(
     r"(?i)(# of |num[ _]|n_?)?(counts?|calls|instances|occurrences|freq(uency)?|weight|"
     r"prob(ability)?)|n"
@@ -271,6 +274,8 @@ def interpret(
         return layout, rows
     if _STATISTIC.search(duration.base) and options.get("unit") != "min":
         report("column of statistics, which hides the variation between steps", duration.text)
+    if _EPOCH.search(duration.text) and "column" not in options:
+        report("column that seems to time whole epochs, not steps", duration.text)
     if weights := _find_weights(cells, layout):
         if len(header) == 2 and all(map(str.isdecimal, cells[weights])):
             return layout, _expand_histogram(list(rows), weights, path)

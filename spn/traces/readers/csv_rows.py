@@ -102,6 +102,10 @@ def numbered_rows(source: Source, report: Report) -> Iterator[Row]:
                 help="write numbers with a decimal point and no thousands separator, and name "
                 "every column",
             )
+        # The decimals may have moved into a last column that is otherwise empty.
+        if len(cells) > len(header) > 1 and "".join(cells[len(header) - 2 :]).isdecimal():
+            example = f"line {line}: {','.join(cells)[-60:]}"
+            report("extra comma, which may be a decimal comma but is read as a separator", example)
         for i in comma_columns:
             if i < len(cells) and _COMMA_NUMBER.fullmatch(cells[i]):
                 cells[i] = cells[i].replace(".", "").replace(",", ".")

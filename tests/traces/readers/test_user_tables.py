@@ -40,6 +40,9 @@ GERMAN = rows("Schritt;Dauer (ms)", lambda i: f"{i};{MS[i]}".replace(".", ","))
 READABLE: dict[str, tuple[str, dict[str, str], Any, str]] = {
     "pandas index": (rows(",duration_ms", lambda i: f"{i},{MS[i]}"), {}, S, ""),
     "trailing comma": (rows("duration_ms", lambda i: f"{MS[i]},"), {}, S, ""),
+    "decimals in an empty column": ("ms,note\n12,5,\n13,\n", {}, [0.012, 0.013], "decimal comma"),
+    "epochs": (rows("epoch,epoch_time_s", lambda i: f"{i},{S[i]}"), {}, S, "whole epochs"),
+    "steps of an epoch": (rows("epoch,step_time_s", lambda i: f"{i},{S[i]}"), {}, S, ""),
     "concatenated": (f"{PLAIN}\ufeff{PLAIN}", {}, [*S, *S], ""),
     "Excel": (f"sep=;\n{GERMAN}Summe;4000,5\n;\n", {}, S, "line 43: Summe"),
     "quoted comma": (rows("ms", lambda i: f'"{MS[i]}"'.replace(".", ",")), {}, S, ""),
