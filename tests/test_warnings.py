@@ -8,6 +8,7 @@ import pytest
 
 import spn
 from spn.cli.main import main
+from spn.core.model import LARGE_NET, check_overrides
 
 TEXT = """param mean : time = 1 s  param on : bool = false  param factor : number = 2
 dist work = exp(mean = mean)  dist extra = exp(mean = 1 s)
@@ -50,6 +51,14 @@ def test_analyses_report_each_warning_once(analysis):
 def test_overrides_without_effect(params, expected):
     model = pickle.loads(pickle.dumps(spn.parse(TEXT, params=params)))
     assert unused(spn.solve(model)) == expected
+
+
+@pytest.mark.parametrize(("on", "expected"), [("false", ["factor"]), ("true", []), ("n > 9", [])])
+def test_overrides_of_a_large_net(on, expected):
+    text = "param n : count = 2 " + TEXT.replace("if on", f"if {on}")
+    text += "for i in 1..n { timed idle[i] : !p -> ~ det(1 s) }"
+    warnings = check_overrides(spn.parse(text, n=LARGE_NET, factor=3)).warnings
+    assert re.findall(r"parameter (\w+) has no effect", str(warnings)) == expected
 
 
 @pytest.mark.parametrize("analysis", [spn.sweep, spn.compare])

@@ -36,7 +36,7 @@ from spn.core.net.model import INPUT, Net, cached_by_net, timed_transitions
 from spn.core.source import Source, Span
 
 RECORDED_STEPS = "recorded_steps"  # the parameter in which generated files state their sample size
-MAX_RELOADED = 1000  # transitions of a model that is built again to test each override
+LARGE_NET = 1000  # transitions from which overrides are first tested on a net of the default size
 RELOAD_SECONDS = 5.0  # for the tests of all overrides
 
 
@@ -260,11 +260,20 @@ class Override:
         # A given distribution may equal the default, so it is compared with an unusual one.
         probe = {} if own else {self.name: Deterministic(value=exact(0.1234567))}
         with suppress(ModelError):
-            if len(self.model.net.transitions) <= MAX_RELOADED:
-                other = self.build(others | probe)
-                if replace(other, parameters=self.model.parameters) == self.model:
-                    return None if own & {(p.name, p.value) for p in other.parameters} else False
+            if len(self.model.net.transitions) > LARGE_NET and self._affects_default_size():
+                return True
+            other = self.build(others | probe)
+            if replace(other, parameters=self.model.parameters) == self.model:
+                return None if own & {(p.name, p.value) for p in other.parameters} else False
         return True
+
+    def _affects_default_size(self) -> bool:
+        """Return whether the value matters if the other counts have their defaults."""
+        counts = {p.name for p in self.model.parameters if p.kind == "count"} - {self.name}
+        settings = {n: v for n, v in self.settings.items() if n not in counts}
+        return len(settings) < len(self.settings) and (
+            replace(self, settings=settings, model=self.build(settings)).has_effect is not False
+        )
 
 
 def override_warnings(groups: Iterable[Iterable[Override]]) -> list[Diagnostic]:
