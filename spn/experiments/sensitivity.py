@@ -109,34 +109,7 @@ def sensitivity(
         ranked: dict[str, list[Row]] = {}
         for exact in (True, False):  # They need different steps.
             if names := [n for n, e in base.measures.items() if (e.kind == "exact") == exact]:
-                selected = replace(origin, measures=names)
-                steps = (EXACT_STEP, FINE_OFFSETS) if exact else (SIMULATED_STEP, (-1, 1))
-                factors = list(_factors(selected, *steps))
-                methods = {base.measures[name].method for name in names}
-                solver, own = method, context
-                if exact and method == AUTO and len(methods) == 1 and methods <= METHODS.keys():
-                    # A fallback to simulation could not resolve such small steps.
-                    (solver,) = methods
-                    accepted = context.options.keys() & METHODS[solver].option_names()
-                    own = replace(context, options={n: context.options[n] for n in accepted})
-                neighbours = _solve_neighbours(factors, solver, own)
-                # Only a kink remains at a smaller step.
-                rough = [
-                    k
-                    for k, (f, near) in enumerate(zip(factors, neighbours, strict=True))
-                    if any(_is_rough(_differentiate(base, near, f, name)) for name in names)
-                ]
-                if rough:
-                    fine = list(_factors(selected, EXACT_STEP / REFINEMENT, FINE_OFFSETS))
-                    nearer = _solve_neighbours([fine[k] for k in rough], solver, own)
-                    for k, near in zip(rough, nearer, strict=True):
-                        factors[k], neighbours[k] = fine[k], near
-                for name in names:
-                    rows = [
-                        _differentiate(base, near, f, name)
-                        for f, near in zip(factors, neighbours, strict=True)
-                    ]
-                    ranked[name] = sorted(rows, key=_strength, reverse=True)
+                ranked |= _rank_factors(replace(origin, measures=names), base, method, context)
     bottlenecks = {}
     for name in base.measures:
         for row in ranked[name]:
@@ -156,6 +129,33 @@ def sensitivity(
         notes=tuple(notes),
         seconds=time.perf_counter() - started,
     )
+
+
+def _rank_factors(
+    origin: Point, base: Result, method: str | Solver, context: Context
+) -> dict[str, list[Row]]:
+    """Return the rows by decreasing strength, for measures that are all exact or all inexact."""
+    names = origin.measures or ()
+    exact = base.measures[names[0]].kind == "exact"
+    methods = {base.measures[name].method for name in names}
+    if exact and method == AUTO and len(methods) == 1 and methods <= METHODS.keys():
+        # A fallback to simulation could not resolve such small steps.
+        (method,) = methods
+        accepted = context.options.keys() & METHODS[method].option_names()
+        context = replace(context, options={n: context.options[n] for n in accepted})
+
+    def differentiate(factors: Sequence[_Factor]) -> list[dict[str, Row]]:
+        pairs = zip(factors, _solve_neighbours(factors, method, context), strict=True)
+        return [{name: _differentiate(base, near, f, name) for name in names} for f, near in pairs]
+
+    steps = (EXACT_STEP, FINE_OFFSETS) if exact else (SIMULATED_STEP, (-1, 1))
+    rows = differentiate(list(_factors(origin, *steps)))
+    # Only a kink remains at a smaller step.
+    if rough := [k for k, by_name in enumerate(rows) if any(map(_is_rough, by_name.values()))]:
+        fine = list(_factors(origin, EXACT_STEP / REFINEMENT, FINE_OFFSETS))
+        for k, refined in zip(rough, differentiate([fine[k] for k in rough]), strict=True):
+            rows[k] = refined
+    return {name: sorted((r[name] for r in rows), key=_strength, reverse=True) for name in names}
 
 
 def _solve_neighbours(
