@@ -122,7 +122,7 @@ class CompiledTrajectory:
             self.kernel.limit_firings_at_instant(self._limit + LOOP_FIRINGS)
             self._run(MAX_FIRINGS, self.time)
             fired = np.flatnonzero(self.counters()[Counter.FIRINGS] != before).tolist()
-            raise zero_time_loop(net, self.marking, fired, self.time)
+            raise zero_time_loop(net, self.marking, fired, self.time, self._limit)
         raise explain(net, self.marking, culprit, self.compiled.rewards)
 
     def totals(self) -> Floats:

@@ -413,7 +413,7 @@ class Trajectory:
         self._at_instant.append(t)
         if len(self._at_instant) > self._limit:
             raise zero_time_loop(
-                self.compiled.net, self.marking, self._at_instant[-1000:], self.time
+                self.compiled.net, self.marking, self._at_instant[-1000:], self.time, self._limit
             )
         if counted:
             self.firings += 1
