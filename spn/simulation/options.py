@@ -8,6 +8,8 @@ from dataclasses import dataclass
 from numbers import Integral, Real
 from typing import get_args
 
+import numpy as np
+
 from spn.core.errors import AnalysisError, make_error
 from spn.simulation.estimators.intervals import Interval
 from spn.simulation.estimators.regenerative import REGENERATIVE, Estimator
@@ -58,8 +60,11 @@ def check_types(*, whole: Mapping[str, object], real: Mapping[str, object]) -> N
         if name == "n_jobs" and isinstance(value, Integral):
             require(int(value) > 0, name, "positive", value)
     for name, value in real.items():
+        # NumPy registers a timedelta as an integer, whatever its unit.
         is_number = (
-            isinstance(value, Real) and not isinstance(value, bool) and not math.isnan(value)
+            not isinstance(value, bool | np.timedelta64)
+            and isinstance(value, Real)
+            and not math.isnan(value)
         )
         unit = " of seconds" if name in ("horizon", "warmup", "max_seconds") else ""
         require(value is None or is_number, name, f"a number{unit}", value)

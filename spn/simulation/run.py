@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import math
+import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
 from os import PathLike
 
 from spn.core import budget
-from spn.core.errors import AnalysisError, closest_match, make_error
+from spn.core.errors import AnalysisError, SpnError, closest_match, make_error
+from spn.core.formatting import join_names
 from spn.core.keywords import strict_keywords
 from spn.core.measure import (
     Delay,
@@ -17,7 +19,7 @@ from spn.core.measure import (
 )
 from spn.core.model import Model, check_overrides, tabulation_notes, validate_model
 from spn.core.provenance import provenance
-from spn.core.result import Result
+from spn.core.result import Estimate, Result
 from spn.simulation.checkpoint import Identity, identity, open_checkpoint, read_seed
 from spn.simulation.control import Control, Progress, SimulationStoppedError, available_cores
 from spn.simulation.engines.protocol import StopReason
@@ -135,8 +137,8 @@ def simulate(  # noqa: PLR0913
     SemanticsError
         If an expression is undefined in a reached marking, or the net has a zero-time loop.
     AnalysisError
-        If an option is invalid, a measure is not supported, a limit is reached before the first
-        estimate, or a cluster loses all its workers.
+        If an option is invalid, a measure is not supported, a limit is reached before any measure
+        has an estimate, or a cluster loses all its workers.
     DataError
         If the checkpoint is damaged or belongs to another simulation.
 
@@ -187,26 +189,39 @@ def simulate(  # noqa: PLR0913
     backend = None if executor is None else make_backend(executor)
     parts = split_by_kind(model) or {LONG_RUN: model}
     results: list[Result] = []
+    errors: list[Exception] = []  # of the parts that stopped before their first estimate
+    started = time.monotonic()
     try:
-        for kind, part in parts.items():
-            left = max_seconds - sum(r.seconds for r in results)
+        for done, (kind, part) in enumerate(parts.items()):
+            left = max_seconds - (time.monotonic() - started)
             control = Control(
                 n_jobs=n_jobs or available_cores(),
-                max_seconds=max(max_seconds / len(parts), left / (len(parts) - len(results))),
+                max_seconds=max(max_seconds / len(parts), left / (len(parts) - done)),
                 max_firings=max_firings / len(parts),
                 progress=progress,
                 record=None if store is None else store.record,
                 backend=backend,
             )
-            results.append(_estimation_class(kind)(part, options, control, until, engine).result())
+            try:
+                estimation = _estimation_class(kind)(part, options, control, until, engine)
+                results.append(estimation.result())
+            except SimulationStoppedError:
+                errors.append(no_estimate_error(control))
+            except SpnError as error:
+                if error.diagnostics[0].code != "E0706":
+                    raise
+                errors.append(error)
             if control.interrupted:
                 break
-    except SimulationStoppedError:  # during a pilot run
-        raise no_estimate_error(control) from None
     finally:
         if store is not None:
             store.record.write()
-    result = results[0] if len(results) == 1 else merge_results(model, results)
+    if not results:
+        raise errors[-1]
+    result = results[0] if len(parts) == 1 else merge_results(model, results)
+    if errors:
+        details = {**result.details, "interrupted": control.interrupted}
+        result = replace(result, details=details, seconds=time.monotonic() - started)
     notes = (
         *tabulation_notes(model),
         *(backend.notes if backend is not None else ()),
@@ -267,23 +282,32 @@ def _estimation_class(kind: MeasureKind) -> type[Estimation]:
 
 
 def merge_results(model: Model, results: Sequence[Result]) -> Result:
-    """Merge the results of the runs for different kinds of measures."""
+    """Merge the results of the runs for different kinds of measures.
+
+    Measures that are in none of them are NaN, and the result has then not converged.
+    """
     values = {name: value for r in results for name, value in r.measures.items()}
     counts = {k: sum(r.details[k] for r in results) for k in ("firings", "replications", "batches")}
-    first = results[0]
+    first, notes = results[0], [n for r in results for n in r.notes]
+    if unfinished := [m.name for m in model.measures if m.name not in values]:
+        notes.append(f"{join_names(unfinished)}: the run was stopped before the first estimate")
+    confidence = next(iter(values.values())).confidence
+    missing = Estimate(
+        value=math.nan, kind="statistical", confidence=confidence, note="no estimate"
+    )
     assert first.provenance is not None
     return replace(
         first,
         reason="; ".join(dict.fromkeys(part for r in results for part in r.reason.split("; "))),
-        measures={m.name: values[m.name] for m in model.measures if m.name in values},
-        converged=all(r.converged for r in results),
+        measures={m.name: values.get(m.name, missing) for m in model.measures},
+        converged=not unfinished and all(r.converged for r in results),
         classes=next((r.classes for r in results if r.classes), ()),
         details={
             **first.details,
             **counts,
             "interrupted": any(r.details["interrupted"] for r in results),
         },
-        notes=tuple(dict.fromkeys(n for r in results for n in r.notes)),
+        notes=tuple(dict.fromkeys(notes)),
         seconds=sum(r.seconds for r in results),
         provenance=provenance(model, first.provenance.options, first.provenance.seed),
     )

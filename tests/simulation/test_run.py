@@ -24,6 +24,7 @@ from spn.core.measure import (
 )
 from spn.core.model import Model
 from spn.core.net.model import INFINITE, Immediate, Net, Place, Timed, Transition
+from spn.io.loading import parse
 from spn.simulation import simulate, trajectory
 from spn.simulation.control import Progress
 from spn.simulation.engines.protocol import Engine, StopReason
@@ -427,6 +428,23 @@ def test_undefined_measures_are_rejected(make: Any) -> None:
 def test_options_out_of_range(options: dict[str, Any]) -> None:
     with pytest.raises(SpnError, match="E0705"):
         simulate(mm1k(), seed=1, **options)
+
+
+@pytest.mark.parametrize("unit", ["s", "ns"])
+def test_timedelta_is_not_a_number_of_seconds(unit: str) -> None:
+    with pytest.raises(SpnError, match="horizon must be a number of seconds"):
+        simulate(mm1k(), seed=1, horizon=np.timedelta64(5, unit))
+
+
+def test_endless_passage_keeps_the_other_measures() -> None:
+    model = parse("""place a = 1, b  timed t : a -> a ~ uniform(1 s, 3 s) resets u
+        timed u : a -> b ~ shift(exp(mean = 1 s), 4 s)
+        measure wait = E(time until #b > 0)  measure first = throughput(t) total over 0 s..3 s""")
+    result = simulate(model, seed=1, max_firings=1e6, n_jobs=1)
+    assert math.isnan(result["wait"]) and not result.converged
+    assert "wait: the run was stopped before the first estimate" in result.notes
+    # The first firing is certain, and the second has probability 1/8.
+    assert result["first"] == pytest.approx(9 / 8, abs=2 * result.measures["first"].error)
 
 
 def test_nothing_estimated_is_an_error() -> None:

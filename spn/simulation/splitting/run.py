@@ -162,7 +162,7 @@ def splitting(  # noqa: PLR0913
         results.append(run(part, options, control, engine, sort, how, request.thresholds).result())
         if control.interrupted:
             break
-    return results[0] if len(results) == 1 else _merge_with_levels(model, results)
+    return results[0] if len(parts) == 1 else _merge_with_levels(model, results)
 
 
 @dataclass(frozen=True, slots=True)
