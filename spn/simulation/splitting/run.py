@@ -28,9 +28,16 @@ from spn.core.model import Model, validate_model
 from spn.core.net.absorbing import make_absorbing
 from spn.core.result import Result
 from spn.simulation.control import Control, Progress, SimulationStoppedError
-from spn.simulation.engines.protocol import Engine, Floats
+from spn.simulation.engines.protocol import Counter, Engine, Floats
 from spn.simulation.estimators.base import Estimation
-from spn.simulation.estimators.batch_means import Batches, NotErgodicError, Outcome, Replications
+from spn.simulation.estimators.batch_means import (
+    Batches,
+    NotErgodicError,
+    Outcome,
+    Replications,
+    Sample,
+)
+from spn.simulation.estimators.convergence.facts import MIN_RARE_EVENTS
 from spn.simulation.estimators.intervals import unobserved_probability_bound
 from spn.simulation.estimators.transient import (
     check_measures_supported,
@@ -41,6 +48,7 @@ from spn.simulation.estimators.value_ranges import ValueRanges
 from spn.simulation.options import SimulationOptions, check_engine, check_options, check_types
 from spn.simulation.record import FinalState
 from spn.simulation.run import merge_results
+from spn.simulation.splitting.blind_spots import find_blind_spots
 from spn.simulation.splitting.importance import Importance, derive_importance, parse_importance
 from spn.simulation.splitting.pilot import MAX_LEVELS, Pilot
 from spn.simulation.splitting.restart import Restart, Tally
@@ -315,10 +323,27 @@ class _Split(Estimation):
     def _judge(self, sample: Outcome) -> Sequence[float]:
         """Extend the stopping rule to continue while few roots carry an estimate."""
         factors = super()._judge(sample)
-        if max(factors) <= 1 and any(self._doubts()):
+        if any(self._doubts()) or self.unseen.keys() & self._relevant():
             self.settled = False
-            return [2.0]
+            return factors if max(factors) > 1 else [2.0]
         return factors
+
+    def _assess(self, sample: Outcome) -> None:
+        """Add the problems that matter only for an event that the main paths hardly reach."""
+        super()._assess(sample)
+        simulator = self._split_simulator()
+        # If the pilot did not reach the event, the highest region is far more likely than it.
+        visits = simulator.tally.hits[-1:].sum() * simulator.levels.weights()[-1]
+        if simulator.levels.thresholds and (self.remarks or visits < MIN_RARE_EVENTS):
+            assert isinstance(sample, Sample)
+            if sample.mean_activity is None:
+                counters = np.sum([run.counters for run in sample.activity[0]], axis=0)
+                duration = sum(run.duration for run in sample.activity[0])
+            else:
+                totals = sample.replications * sample.mean_activity
+                duration, counters = totals[0], totals[1:].reshape(len(Counter), -1)
+            problems = find_blind_spots(self.checker.facts, counters, duration)
+            self.problems += [p for p in problems if p.measures]
 
     def _doubts(self) -> Iterable[str]:
         """Yield the reasons why estimates are unreliable."""

@@ -247,3 +247,27 @@ def test_absorbing_net_rejects_steady_state_splitting() -> None:
 def test_first_passage_of_a_short_queue() -> None:
     model = spn.parse(QUEUE + "measure x = P(time until #q >= 7 <= 20)")
     assert near(splitting(model, seed=4, precision=0.3), "x", spn.solve(model, method="ctmc")["x"])
+
+
+SLOW_MODE = """speed if(#ok > 0, 1, 0.2)
+timed degrade : ok -> slow ~ exp(mean = 1e7)  timed recover : slow -> ok ~ exp(mean = 100)"""
+
+
+@pytest.mark.parametrize(
+    "measure", ["P(#q == 12)", pytest.param("P(time until #q == 12 <= 50)", marks=pytest.mark.slow)]
+)
+@pytest.mark.parametrize(
+    ("service", "note"),
+    [
+        ("exp(rate = 1) " + SLOW_MODE, "degrade is often enabled but hardly ever fires"),
+        ("hyperexp(probs = [0.999999, 0.000001], rates = [1, 0.02])", "very long delay of serve"),
+        ("mix(0.99999: exp(rate = 1), 0.00001: det(100))", "very long delay of serve"),
+        ("lognormal(mean = 1, cv = 0.7)", "very long delay of serve"),
+    ],
+)
+def test_routes_that_splitting_cannot_favour(service: str, note: str, measure: str) -> None:
+    """The rare route multiplies the probability of a full queue, by 20 for the second service."""
+    model = spn.parse(f"""units none  place q capacity 12, ok = 1, slow timed arrive : -> q ~ exp(rate = 0.3)
+        timed serve : q -> ~ {service}  measure p = {measure}""")
+    result = splitting(model, seed=2, precision=0.5, max_firings=3e6)
+    assert not result.converged and note in " ".join(result.notes)

@@ -55,7 +55,7 @@ LONG_QUEUE = 256  # tokens at which the growth of a reward is measured
 MAX_DEGREE = 4  # stands for all faster growth
 
 
-def _longest_branch_probability(distribution: Distribution) -> float:
+def longest_branch_probability(distribution: Distribution) -> float:
     """Return the probability of the longest value or component if it is far above the mean, else 1.
 
     Repetition can prolong such work without limit, so its share of the mean says nothing.
@@ -289,7 +289,7 @@ class DrawChecks:
 
     def _repeated_probability(self, i: int, time_share: float, seconds: float) -> float:
         """Return the probability of the work that decides a mean time of ``seconds`` per firing."""
-        probability = _longest_branch_probability(self.facts.timed[i].distribution)
+        probability = longest_branch_probability(self.facts.timed[i].distribution)
         if i in self.facts.varying_speed or not (delay := self.facts.mean_delay(i)):
             return probability
         slowdown = round(seconds / delay, 1)  # coarse, so that sampling noise is no slowdown

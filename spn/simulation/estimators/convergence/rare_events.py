@@ -90,7 +90,7 @@ def find_conditions(expression: Node, highest: Mapping[str, int]) -> Iterator[No
                     yield from (Tokens(place) >= highest[place] + k for k in (1, 2, 4, 8))
 
 
-def _has_heavy_tail(distribution: Distribution) -> bool:
+def has_heavy_tail(distribution: Distribution) -> bool:
     """Return whether the tail is clearly heavier than exponential, for which this ratio is 2."""
     return bool(distribution.quantile(1 - 1e-12) > 2.2 * distribution.quantile(1 - 1e-6))
 
@@ -237,9 +237,7 @@ class RareEventPilot:
         if not self._memoryless:
             # Splitting keeps the delays that were already drawn, so it misses a very long one.
             heights = np.array([typical, largest, EVENT]) - usual + 1
-            heavy = any(
-                map(_has_heavy_tail, {t.distribution for t in timed_transitions(self._net)})
-            )
+            heavy = any(map(has_heavy_tail, {t.distribution for t in timed_transitions(self._net)}))
             rate = max(rate, extrapolate_tail(*np.log(heights) if heavy else heights) / firings)
         if hits:
             return self._time_recovery(rate, hits, rare, saturation)
