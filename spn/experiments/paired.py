@@ -9,6 +9,7 @@ from dataclasses import dataclass, replace
 import numpy as np
 
 from spn.core import budget
+from spn.core.distributions.base import Floats
 from spn.core.errors import Diagnostic
 from spn.core.model import Model
 from spn.core.result import Estimate, Result
@@ -18,12 +19,13 @@ from spn.simulation.common_random_numbers import (
 )
 from spn.simulation.control import Control
 from spn.simulation.estimators.base import PRECISION
+from spn.simulation.estimators.convergence.facts import MIN_RARE_EVENTS, RULE_OF_THREE
 from spn.simulation.estimators.intervals import interval, student
 from spn.simulation.options import SimulationOptions, check_options, check_types, require
 from spn.solvers import Simulation, Solver
 
 DEFAULT_SECONDS = 60.0  # per point, as for any simulation
-NEVER_VARIED = "a difference did not vary between replications, so a rare one may have been missed"
+SELDOM_VARIED = "few replications differ, so the interval is conservative; use more replications"
 ROUNDING = 1e-9  # relative difference below which values count as equal
 
 
@@ -100,14 +102,34 @@ def linear_combination(
     elif len({len(sample) for sample in samples}) > 1:  # cut short: assume the worst correlation
         error = sum(map(abs, errors))
     else:
-        error = _half_width(np.dot([w for w, _ in terms], samples).tolist(), level)
+        weights = [w for w, _ in terms]
+        error = _half_width(np.dot(weights, samples).tolist(), level)
+        observations = np.array([result.details["observations"][measure] for _, result in terms])
+        if variance := unseen_variance(observations, weights):
+            n = observations.shape[1]
+            error = math.hypot(error, student(level, n - 1) * math.sqrt(variance / n))
+            total = replace(total, note=SELDOM_VARIED)
         # Pairing cancels the usual noise, so firings that no replication contains can dominate.
         error += sum(abs(w) * result.details["unsampled"][measure][0] for w, result in terms)
-        if not error and any(errors):
-            total = replace(total, note=NEVER_VARIED)
     return replace(
         total, kind="statistical", method=Simulation.name, error=error, confidence=confidence
     )
+
+
+def unseen_variance(observations: Floats, weights: Sequence[float]) -> float:
+    """Return the variance that a weighted sum of paired observations may have beyond the sample's.
+
+    `observations` has shape (models, replications). Models that differ only in a rare situation,
+    such as a full buffer, agree in most replications. By the rule of three, up to three more
+    replications could then have differed, and by as much as independent ones.
+    """
+    if not np.isfinite(observations).all():
+        return 0.0
+    differences, n = observations - observations[0], observations.shape[1]
+    deviations = np.abs(differences - np.median(differences, axis=1, keepdims=True)).max(axis=0)
+    if (deviations > ROUNDING * np.abs(observations).max()).sum() >= min(MIN_RARE_EVENTS, n // 2):
+        return 0.0
+    return float(RULE_OF_THREE / n * (np.square(weights) @ observations.var(axis=1)))
 
 
 def significant_difference(

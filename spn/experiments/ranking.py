@@ -20,7 +20,7 @@ from spn.core.errors import AnalysisError, RunInterruptedError, make_error
 from spn.core.formatting import number, percent, with_unit
 from spn.core.result_table import ResultTable, Row
 from spn.experiments.derived import leaders
-from spn.experiments.paired import DEFAULT_SECONDS
+from spn.experiments.paired import DEFAULT_SECONDS, unseen_variance
 from spn.experiments.runner import Context, Point, run
 
 
@@ -55,6 +55,8 @@ def kim_nelson(
     eta = ((2 * (1 - confidence) / (k - 1)) ** (-2 / (n - 1)) - 1) / 2
     variances = (first_stage[:, :, None] - first_stage[:, None, :]).var(axis=0, ddof=1)
     variances += np.reshape(unsampled, (-1, 1)) + unsampled
+    columns = first_stage.T
+    variances += [[unseen_variance(np.array([a, b]), (1, -1)) for b in columns] for a in columns]
     np.fill_diagonal(variances, 0.0)
     last_stage = 2 * eta * (n - 1) * variances / indifference**2
     active, sums, pending = np.arange(k), first_stage.sum(axis=0), first_stage[:0]

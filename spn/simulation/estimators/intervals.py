@@ -199,6 +199,8 @@ def jackknife(
         return VarianceComponent(variance=math.inf, freedom=1)
     others = rows.sum(axis=0) - rows
     leave_one_out = np.array([function(means) for means in others[:, 1:] / others[:, :1]])
+    if not np.isfinite(leave_one_out).all() or not math.isfinite(centre):
+        return VarianceComponent(variance=math.nan, freedom=n - 1)
     pseudo = n * centre - (n - 1) * leave_one_out
     variance = float(np.var(pseudo, ddof=1)) / n
     if later is not None:
