@@ -4,7 +4,8 @@ A barrier waits for the slowest of many workers, so resampling the few steps of 
 would underestimate it. Instead, each step is one of a few *variants*, and within a variant the
 operations have independent gamma distributions (a latent class model). The fit preserves the mean
 and variance of each operation and the variance of the whole step. Variants carry the correlation,
-and also the shape of the distribution, such as occasional stalls of a data loader.
+and also the shape of the distribution, such as occasional stalls of a data loader. Their number
+grows until the model has the expected maxima of the recorded steps.
 """
 
 from __future__ import annotations
@@ -15,13 +16,17 @@ import numpy as np
 from scipy import special
 
 from spn.core.distributions.base import Floats
+from spn.core.distributions.factory import distribution
+from spn.core.distributions.mixture import Mixture
+from spn.traces.fitting.maxima import find_mismatch
 from spn.traces.records import Ints
 
-MAX_VARIANTS = 3
+USUAL_VARIANTS, MAX_VARIANTS = 3, 8
 SIGNIFICANCE = 0.01  # of each test that adds structure to the model
 # Operations often compensate each other, because a host catches up while its device is blocked.
 COMPENSATION = 0.1  # significance of the test for this
 MAX_MISFIT = 0.01  # of the mean step
+MAXIMA_MISFIT = 0.02  # relative error of an expected maximum that justifies another variant
 # A change of level must be significant, large, and explain a part of the variance. The last
 # condition keeps the mild serial correlation of most long runs from counting as one.
 LEVEL_SIGNIFICANCE, MIN_LEVEL_RATIO, MIN_EXPLAINED, MIN_LEVEL_STEPS = 1e-3, 1.1, 0.2, 3
@@ -62,9 +67,14 @@ def fit_variation(times: Floats) -> Variation:
     # With few steps, the sum of the variances is the better estimate, unless the data reject it.
     ratio = totals.var(ddof=1) / variance.sum()
     below = special.chdtr(n - 1, (n - 1) * ratio)
-    if below < 1 - SIGNIFICANCE and _gamma_fits(totals):
+    if below < 1 - SIGNIFICANCE and _gamma_fits(totals) and _keeps_maxima(totals, np.zeros(n, int)):
         return Variation(np.ones(1), mean, variance * (ratio if below < COMPENSATION else 1.0))
-    labels = _cluster(totals, min(MAX_VARIANTS, max(2, n // 4)))
+    labels = _cluster(totals, min(USUAL_VARIANTS, max(2, n // 4)))
+    for _ in range(USUAL_VARIANTS, min(MAX_VARIANTS, n // 4)):
+        slowest = labels == labels.max()  # the variant that decides the maxima
+        if not np.ptp(totals[slowest]) or _keeps_maxima(totals, labels):
+            break
+        labels[slowest] += _cluster(totals[slowest], 2)
     groups = [times[labels == label] for label in np.unique(labels)]
     frequency = np.array([len(group) / n for group in groups])
     shifts = np.array([group.mean(axis=0) for group in groups]).T - mean
@@ -81,6 +91,15 @@ def _gamma_fits(totals: Floats) -> bool:
     expected = scale * special.gammaincinv(totals.mean() / scale, (np.arange(n) + 0.5) / n)
     misfit = np.abs(np.sort(totals) - expected).mean()
     return bool(misfit < max(MAX_MISFIT * totals.mean(), 1.5 * totals.std() / np.sqrt(n)))
+
+
+def _keeps_maxima(totals: Floats, labels: Ints) -> bool:
+    """Return whether one gamma distribution per label gives the expected maxima of step times."""
+    parts = []
+    for group in (totals[labels == label] for label in np.unique(labels)):
+        cv = round(group.std() / (group.mean() or 1.0), 6)  # 0 for equal times, despite rounding
+        parts.append((len(group) / len(totals), distribution("gamma", mean=group.mean(), cv=cv)))
+    return find_mismatch(Mixture(parts=tuple(parts)), totals, MAXIMA_MISFIT) is None
 
 
 def _cluster(values: Floats, count: int) -> Ints:

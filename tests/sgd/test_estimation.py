@@ -78,6 +78,22 @@ def test_correlated_operations_keep_the_variance_of_the_step():
     assert fit_variation(times).total() == pytest.approx((totals.mean(), totals.std()), rel=0.01)
 
 
+@pytest.mark.parametrize(
+    "shape",
+    [lambda x: np.minimum(x, 1.6), lambda x: np.minimum(x, 1.1), lambda x: np.log(x) % 1 + 0.5],
+    ids=["capped", "mostly capped", "uniform"],
+)
+def test_variants_keep_the_expected_maximum_of_bounded_steps(shape):
+    """Both means have a standard error below 0.3 %; three variants were 5 to 12 % too slow."""
+    rng = np.random.default_rng(1)
+    steps = shape(rng.lognormal(0, 0.5, 1000))
+    fit = fit_variation(steps[:, None])
+    variant = rng.choice(len(fit.frequency), (500, 200), p=fit.frequency)
+    mean, variance = fit.mean[0, variant], np.maximum(fit.variance[0, variant], 1e-18)
+    slowest = rng.gamma(mean**2 / variance, variance / mean).max(axis=1).mean()
+    assert slowest == pytest.approx(rng.choice(steps, (500, 200)).max(axis=1).mean(), rel=0.025)
+
+
 def test_calibration_agrees_with_prediction():
     trace = ROOT / "examples/training_trace.json.gz"
     parameters = spn.calibrate(trace).parameters

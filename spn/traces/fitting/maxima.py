@@ -52,12 +52,15 @@ def estimate_maximum(x: Floats, k: int) -> tuple[float, float]:
     return float(x[-1] - gaps @ all_below), float(influence.std(ddof=1)) / math.sqrt(n)
 
 
-def find_mismatch(distribution: Distribution, x: Floats) -> str | None:
+def find_mismatch(
+    distribution: Distribution, x: Floats, negligible: float = NEGLIGIBLE
+) -> str | None:
     """Describe the first expected maximum in which ``distribution`` differs from the durations
     ``x``.
 
     Group sizes double from 2 to the largest that the sample supports. Returns None if all agree
-    within sampling error and the longest duration is possible under ``distribution``.
+    within sampling error or the relative difference ``negligible``, and the longest duration is
+    possible under ``distribution``.
     """
     x, largest = np.sort(x), largest_supported_group(len(x))
     if (upper := float(distribution.quantile(1.0))) < x[-1] * (1 - NEGLIGIBLE):
@@ -76,7 +79,7 @@ def find_mismatch(distribution: Distribution, x: Floats) -> str | None:
         # A fitted tail can be heavy enough to excuse itself, and still not explain the straggler.
         if misses_longest:
             tolerance = min(tolerance, SHORTFALL * estimate)
-        if not abs(expected - estimate) <= max(tolerance, NEGLIGIBLE * estimate):
+        if not abs(expected - estimate) <= max(tolerance, negligible * estimate):
             return f"its expected maximum of {k} is {expected:.4g} s, the sample's {estimate:.4g} s"
     return None
 
