@@ -23,6 +23,7 @@ WARMUP_STEP = "warm-up step, left out"
 OVERLAPPING_MARKS = "trace whose step marks overlap"
 MIXED_CLOCKS = "start years away from the others: of another clock?"
 NEGATIVE_DURATION = "negative duration"
+CENSORING_IGNORED = "censored durations, read as complete"
 ZERO_DURATION = "duration of 0"
 
 

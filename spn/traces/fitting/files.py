@@ -17,7 +17,7 @@ from spn.traces.fitting.result import Fit
 from spn.traces.fitting.select import fit
 from spn.traces.readers.csv_durations import flags
 from spn.traces.readers.registry import read
-from spn.traces.records import ZERO_DURATION, Trace
+from spn.traces.records import CENSORING_IGNORED, ZERO_DURATION, Trace
 from spn.traces.steps import PHASES, steps, unknown_operation
 
 # Seconds. A phase accumulates the nanosecond rounding of several records.
@@ -160,7 +160,8 @@ def _fit_cached(
         resolution=RESOLUTION,
         source=f"{label} in {path.name}",
     )
-    problems = (w for w in trace.warnings() if not w.startswith(ZERO_DURATION))
+    handled = (ZERO_DURATION, CENSORING_IGNORED) if request.censored else ZERO_DURATION
+    problems = (w for w in trace.warnings() if not w.startswith(handled))
     return replace(fitted, warnings=(*problems, *fitted.warnings))
 
 

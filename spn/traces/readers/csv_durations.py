@@ -38,7 +38,17 @@ from spn.traces.readers.csv_rows import (
     is_number,
     numbered_rows,
 )
-from spn.traces.records import NO_TIME, ZERO_DURATION, Collective, Ints, Kind, Layer, Origin, Trace
+from spn.traces.records import (
+    CENSORING_IGNORED,
+    NO_TIME,
+    ZERO_DURATION,
+    Collective,
+    Ints,
+    Kind,
+    Layer,
+    Origin,
+    Trace,
+)
 from spn.traces.statistics import is_running_total
 from spn.traces.table import BLOCK, Marks, Table, finish
 
@@ -74,9 +84,12 @@ _EPOCH = re.compile(
     rf"(?i)^(?!.*(step|iter|batch)).*(epoch[ _]?{_TIME_WORD}|(per[ _]|/)epoch|^epoch)"
 )
 _WEIGHT = re.compile(
-    r"(?i)(# of |num[ _]|n_?)?(counts?|calls|instances|occurrences|freq(uency)?|weight|"
-    r"prob(ability)?)|n"
+    r"(?i)(# of |num[ _]|n_?|cum(ulative)?[ _]?)?(counts?|calls|instances|occurrences|freq(uency)?|"
+    r"weight|prob(ability)?)|n"
 )
+_BIN = re.compile(r"(?i)bucket|(?<![a-z])(bin|le|upper)(?![a-z])")
+_CUMULATIVE = re.compile(r"(?i)(?<![a-z])(le|upper|cum(ulative)?)(?![a-z])")
+_CENSORED = re.compile(r"(?i)(is|was|right)?[ _-]?(censored|censor|timed[ _]?out)")
 _MISSING = frozenset({"", "NA", "N/A", "#N/A", "[N/A]", "null", "NULL", "None"})
 _RANK = ("rank", "global_rank", "worker", "worker_id", "node", "local_rank", "gpu_id")
 _WORKERS = ("world_size", "workers", "num_gpus", "n_gpus", "gpus")
@@ -276,8 +289,12 @@ def interpret(
         report("column of statistics, which hides the variation between steps", duration.text)
     if _EPOCH.search(duration.text) and "column" not in options:
         report("column that seems to time whole epochs, not steps", duration.text)
+    for column in header:
+        if _CENSORED.fullmatch(column.text) and set(cells[column]) - {"0", "False", "false"}:
+            report(CENSORING_IGNORED, f"pass {column.text} as the option censored of a fit")
     if weights := _find_weights(cells, layout):
         if len(header) == 2 and all(map(str.isdecimal, cells[weights])):
+            _check_counts(duration, weights, _parse_floats(cells[weights]), path, report)
             return layout, _expand_histogram(list(rows), weights, path)
         if "column" not in options:
             message = f"{path} seems to be a summary, since it has the column {weights.text!r}"
@@ -372,16 +389,29 @@ def _find_weights(cells: Mapping[Column, list[str]], layout: Layout) -> Column |
     """Find a column that says how often each row occurred, unless rows are single events."""
     if layout.start or layout.bytes or any(STEP_COLUMN.fullmatch(c.text) for c in cells):
         return None
+    has_bins = len(cells) == 2 and _BIN.search(layout.duration.base)
     return next(
         (
             column
             for column, texts in cells.items()
-            if _WEIGHT.fullmatch(column.text)
+            if (_WEIGHT.fullmatch(column.text) or (has_bins and column is not layout.duration))
             and set(texts) - {"1"}
             and not (len(texts) > 2 and (np.diff(_parse_floats(texts)) == 1).all())  # an index
         ),
         None,
     )
+
+
+def _check_counts(
+    bins: Column, weights: Column, counts: NDArray[np.float64], path: str, report: Report
+) -> None:
+    """Reject or report a histogram whose counts seem to be cumulative, as those of Prometheus."""
+    if len(counts) > 1 and counts[0] < counts[-1] and (np.diff(counts) >= 0).all():
+        if _CUMULATIVE.search(f"{bins.base} {weights.text}"):
+            message = f"the counts in {path} are cumulative"
+            help = "give the midpoint of each bin and the number of durations in that bin alone"
+            raise make_error(DataError, "E0806", message, help=help)
+        report("counts that keep rising, not read as cumulative", weights.text)
 
 
 def _expand_histogram(rows: Sequence[Row], weights: Column, path: str) -> Iterator[Row]:
