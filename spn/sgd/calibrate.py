@@ -252,6 +252,7 @@ def calibrate(traces: Files, **options: Any) -> Calibration:
 
 
 def _fit(seconds: Floats) -> Fit:
+    seconds = np.round(seconds, 12)  # An empirical distribution would show the rounding errors.
     can_choose = len(seconds) >= LEAST or equal(seconds[seconds > 0], RESOLUTION)
     return (
         fit(seconds, seed=0, resolution=RESOLUTION) if can_choose else fit(seconds, "gamma", seed=0)

@@ -287,7 +287,10 @@ def _check_recording(trace: Trace, job: Job) -> list[str]:
     warnings = trace.warnings()
     if not trace.timed().any():
         warnings += outlier_warnings(np.array([step.duration for step in job.steps]))
-    timed = {*np.unique(trace.part[trace.timed()]).tolist(), *trace.mark_part.tolist()}
+    timed = {
+        *np.unique(trace.part[trace.timed()]).tolist(),
+        *trace.mark_part[trace.mark_duration_ns > 0].tolist(),
+    }
     warnings += [
         f"{part.path} is not used: unlike the other files, it has no timestamps"
         for k, part in enumerate(trace.parts)

@@ -7,6 +7,7 @@ import numpy as np
 import pytest
 
 import spn
+from spn.cli.main import main
 from spn.core.errors import DataError
 from spn.sgd.calibrate import read_settings
 from spn.sgd.measured import read_runs
@@ -224,3 +225,13 @@ def test_time_between_marks(tmp_path):
 def test_batch_does_not_change_a_prediction(table: Path):
     params = {"batch": 64, "size": "1 MB"}
     assert "batch has no effect" in str(spn.predict(table, workers=2, params=params, **QUICK))
+
+
+def test_tables_with_and_without_step_numbers_are_pooled(tmp_path, capsys):
+    (tmp_path / "a.csv").write_text("duration_ms\n" + "100\n" * 20)
+    (tmp_path / "b.csv").write_text(
+        "step,duration_ms\n" + "".join(f"{i},46.4\n" for i in range(20))
+    )
+    assert main(["calibrate", str(tmp_path / "b.csv"), str(tmp_path / "a.csv")]) == 0
+    text = "".join(capsys.readouterr())
+    assert "73.2 ms" in text and "not used" not in text and "0000" not in text
