@@ -132,3 +132,11 @@ def test_a_declared_sweep_is_checked_as_a_whole(tmp_path, capsys, sweep, count):
     (tmp_path / "net.spn").write_text(f"{TEXT}sweep {sweep}")
     assert main(["solve", str(tmp_path / "net.spn"), "-pfactor=3", "-On_jobs=1"]) == 0
     assert "".join(capsys.readouterr()).count("has no effect") == count
+
+
+@pytest.mark.parametrize(
+    ("analysis", "options"), [(spn.sweep, {"measures": []}), (spn.compare, {"difference": "false"})]
+)
+def test_values_that_would_mean_their_opposite(analysis, options):
+    with pytest.raises(spn.AnalysisError, match=f"{next(iter(options))} must"):
+        analysis(spn.parse(TEXT), {"mean": [1, 2]}, n_jobs=1, **options)

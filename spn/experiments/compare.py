@@ -45,7 +45,8 @@ class Analyses:
         """Reject requests that cannot be met, before any point is solved."""
         n_models = len({p.coordinates[MODEL] for p in points})
         require(self.best in (None, "max", "min"), "best", "max or min", self.best)
-        require(isinstance(self.properties, bool), "properties", "true or false", self.properties)
+        for name, value in (("difference", self.difference), ("properties", self.properties)):
+            require(isinstance(value, bool), name, "true or false", value)
         require(
             self.guarantees in (None, True, False), "guarantees", "true or false", self.guarantees
         )

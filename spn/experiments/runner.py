@@ -13,6 +13,7 @@ from typing import Any
 
 from spn.core import budget
 from spn.core.errors import (
+    AnalysisError,
     LimitExceededError,
     ModelError,
     RunInterruptedError,
@@ -91,6 +92,9 @@ class Point:
         if not (self.properties and model.properties):
             model = with_default_measures(replace(model, properties=()))
         declared = {m.name: m for m in model.measures}
+        if self.measures is not None and not len(self.measures):
+            message = "measures must name at least one measure"
+            raise make_error(AnalysisError, "E0705", message, help="leave it out to select all")
         for name in self.measures or ():
             if name not in declared:
                 message = f"{model.name} has no measure {name}"

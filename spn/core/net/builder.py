@@ -370,6 +370,9 @@ def _transfer(
 ) -> Transfer | None:
     links = _names(f"the links of {name}", over)
     if not links:
+        if cap is not None or latency != 0 or _quantity(share) != _quantity(1):
+            message = f"share, cap and latency apply only to transfers, but {name} uses no link"
+            raise _value_error(message, "name a link with over=, or leave them out")
         return None
     limit = None if cap is None else _amount(f"the cap of {name}", cap)
     return Transfer(

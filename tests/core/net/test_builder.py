@@ -114,3 +114,9 @@ def test_builder_and_language_give_equal_nets():
         "back", "done", {"idle": 2}, flushes=["busy"], weight=tokens("done") + 1, priority=2
     )
     assert b.build() == model.net
+
+
+@pytest.mark.parametrize("option", ["share", "cap", "latency"])
+def test_options_of_transfers_need_a_link(option):
+    with pytest.raises(ModelError, match="apply only to transfers, but t uses no link"):
+        NetBuilder().timed("t", rate=1, **{option: 2})
