@@ -220,7 +220,7 @@ class FileSetting(str):
     # A model without the parameter `needs` gets `fallback` instead, or no value if that is empty.
     needs = ""
     fallback = ""
-    # Other values of the file that this one refers to, for models without such a parameter.
+    # Other values of the file that this one refers to, unless they are set in the model too.
     constants: Mapping[str, str] = MappingProxyType({})
     passes = ""  # how many passes this value adds up, for a model without accumulation
 

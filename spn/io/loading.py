@@ -321,7 +321,9 @@ def _apply_fallbacks(
     adapted |= {n: v for n, v in fallbacks.items() if v}
     for name, value in adapted.items():
         if isinstance(value, FileSetting):
-            lacking = {n: v for n, v in value.constants.items() if n not in declared}
+            # A distribution that is passed without its mean must not take the model's default.
+            given = adapted.keys() & declared
+            lacking = {n: v for n, v in value.constants.items() if n not in given}
             adapted[name] = value.substitute(lacking)
     # A model without passes gets whole steps, which process the batches of all passes.
     passes = next(
