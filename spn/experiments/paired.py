@@ -107,8 +107,9 @@ def linear_combination(
         observations = np.array([result.details["observations"][measure] for _, result in terms])
         if variance := unseen_variance(observations, weights):
             n = observations.shape[1]
-            error = math.hypot(error, student(level, n - 1) * math.sqrt(variance / n))
-            total = replace(total, note=SELDOM_VARIED)
+            allowance = student(level, n - 1) * math.sqrt(variance / n)
+            total = replace(total, note=SELDOM_VARIED if allowance > error else "")
+            error = math.hypot(error, allowance)
         # Pairing cancels the usual noise, so firings that no replication contains can dominate.
         error += sum(abs(w) * result.details["unsampled"][measure][0] for w, result in terms)
     return replace(

@@ -26,7 +26,9 @@ EXACT_STEP, SIMULATED_STEP = Fraction(1, 1024), Fraction(1, 20)  # relative to t
 FINE_OFFSETS = (-2, -1, 1, 2)  # steps at which exact results are computed
 NOT_SMOOTH = "the measure is not smooth in the parameter"
 NOISE = 1e-11  # relative rounding error of an exact value
-REFINEMENT = 64  # factor by which the step shrinks where a measure is strongly curved
+# Factors by which the step shrinks where a measure is strongly curved.
+REFINEMENT, SIMULATED_REFINEMENT = 64, 5
+BEND = 0.25  # relative disagreement of the two sides from which a large step is too coarse
 KINK = 1e-2  # relative disagreement of two formulas from which there is no derivative
 
 # Weights by number of steps, best first. The spread of those that apply estimates the error.
@@ -60,7 +62,7 @@ def sensitivity(
     """Rank the parameters and transition speeds by their effect on each measure.
 
     Exact results are differentiated by a fourth-order formula, simulated ones by a central
-    difference over ±5 %. Counts and Booleans change by 1. Other parameters are skipped if 0.
+    difference over ±5 %, or ±1 % if the slopes on its two sides differ. Counts and Booleans change by 1. Other parameters are skipped if 0.
 
     Parameters
     ----------
@@ -148,13 +150,15 @@ def _rank_factors(
         pairs = zip(factors, _solve_neighbours(factors, method, context), strict=True)
         return [{name: _differentiate(base, near, f, name) for name in names} for f, near in pairs]
 
-    steps = (EXACT_STEP, FINE_OFFSETS) if exact else (SIMULATED_STEP, (-1, 1))
-    rows = differentiate(list(_factors(origin, *steps)))
+    step, offsets = (EXACT_STEP, FINE_OFFSETS) if exact else (SIMULATED_STEP, (-1, 1))
+    rows = differentiate(list(_factors(origin, step, offsets)))
     # Only a kink remains at a smaller step.
     if rough := [k for k, by_name in enumerate(rows) if any(map(_is_rough, by_name.values()))]:
-        fine = list(_factors(origin, EXACT_STEP / REFINEMENT, FINE_OFFSETS))
+        step /= REFINEMENT if exact else SIMULATED_REFINEMENT
+        fine = list(_factors(origin, step, offsets))
         for k, refined in zip(rough, differentiate([fine[k] for k in rough]), strict=True):
-            rows[k] = refined
+            # A smaller step magnifies the sampling error, so smooth measures keep the large one.
+            rows[k] |= {name: row for name, row in refined.items() if _is_rough(rows[k][name])}
     return {name: sorted((r[name] for r in rows), key=_strength, reverse=True) for name in names}
 
 
@@ -243,6 +247,8 @@ def _differentiate(
             value=value,
             error=spread + noise if math.isfinite(value) and (value or spread > noise) else None,
         )
+    elif {-1, 1} <= results.keys() and _bends(results, factor, measure):
+        derivative, notes = replace(derivative, value=math.nan, error=None), (*notes, NOT_SMOOTH)
     elif derivative.kind == "approximate":  # The large step adds an unknown truncation error.
         derivative = replace(derivative, error=None, digits=2)
     elasticity = derivative.scaled(
@@ -257,6 +263,15 @@ def _differentiate(
         notes=(*notes, derivative.note) if derivative.note else notes,
     )
     return Row(coordinates, result)
+
+
+def _bends(results: Mapping[int, Result], factor: _Factor, measure: str) -> bool:
+    """Return whether the slopes on the two sides differ, as when the bottleneck changes."""
+    below, centre, above = (results[k][measure] for k in (-1, 0, 1))
+    bend = linear_combination([(1, results[-1]), (-2, results[0]), (1, results[1])], measure)
+    # Elasticities below 0.1 need no relative accuracy.
+    change = max(abs(above - below) / 2, 0.1 * abs(centre) * float(factor.step / factor.value))
+    return abs(bend.value) > BEND * change + 2 * (bend.error or 0.0)
 
 
 def _is_rough(row: Row) -> bool:

@@ -78,3 +78,16 @@ def test_strong_curvature_is_not_mistaken_for_a_kink() -> None:
         measure x = throughput(get)""")
     table = spn.sensitivity(model, n_jobs=1).select(parameter="hit")
     assert table["elasticity"][0] == pytest.approx(90, rel=1e-6)
+
+
+@pytest.mark.parametrize(("net", "expected"), [(0.097, {"cpu": -1, "net": 0}), (0.1, {})])
+def test_simulated_elasticities_near_a_change_of_bottleneck(net, expected):
+    """The slower of two nearly constant stages sets the throughput. False alarm: about 1e-4."""
+    model = spn.parse(f"""param cpu : time = 0.1 s  param net : time = {net} s  place a = 4, b
+        timed compute : a -> b ~ lognormal(mean = cpu, cv = 0.002) servers 1
+        timed send : b -> a ~ lognormal(mean = net, cv = 0.002) servers 1
+        measure m = throughput(send)""")
+    table = spn.sensitivity(model, horizon=100, warmup=20, seed=1, n_jobs=1)
+    for name in ("cpu", "net"):
+        (elasticity,) = table.select(parameter=name)["elasticity"]
+        assert elasticity == pytest.approx(expected.get(name, math.nan), abs=0.05, nan_ok=True)
