@@ -450,3 +450,12 @@ def test_endless_passage_keeps_the_other_measures() -> None:
 def test_nothing_estimated_is_an_error() -> None:
     with pytest.raises(AnalysisError, match="before any estimate"):
         simulate(mm1k(), seed=1, horizon=1e9, max_firings=1000, engine="python")
+
+
+@pytest.mark.parametrize("seed", range(2))
+def test_interval_of_a_minimum_allows_for_its_bias(seed: int) -> None:
+    """All rates are 1. The plain interval lies below; this one does with probability about 1e-3."""
+    model = parse("""timed s[i in 1..64] : -> ~ gamma(mean = 1 s, cv = 0.3)
+        measure slowest = min(throughput(s[i]) for i in 1..64)""")
+    slowest = simulate(model, seed=seed, n_jobs=1).measures["slowest"]
+    assert slowest.low < 1 < slowest.high and slowest.confidence == 0.95

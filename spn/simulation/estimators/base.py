@@ -57,7 +57,7 @@ from spn.simulation.estimators.intervals import (
     measure_function,
     unobserved_rate_bound,
 )
-from spn.simulation.estimators.magnitude import find_jumps, magnitude
+from spn.simulation.estimators.magnitude import count_candidates, find_jumps, magnitude
 from spn.simulation.estimators.mixture import (
     ClassMixture,
 )
@@ -141,6 +141,7 @@ class Estimation:
             for term, step in find_jumps(m.body)
             if not any(map(is_quantile, atoms(term)))  # Their intervals are mapped end by end.
         ]
+        self.candidates = {m.name: max(1, count_candidates(m.body)) for m in model.measures}
         self.units = {m.name: float(m.unit_factor) for m in model.measures}
         self.fractions = {
             m.name
@@ -455,10 +456,13 @@ class Estimation:
 
     def _estimate(self, sample: Outcome) -> None:
         confidence = self.options.confidence
-        self.intervals = {
-            name: sample.interval(f, confidence, self.magnitudes.get(name))
-            for name, f in self.functions.items()
-        }
+        self.intervals = {}
+        for name, f in self.functions.items():
+            # The largest of many estimates is biased, but not beyond their simultaneous intervals.
+            # The square allows for a range or ratio, which selects a pair.
+            level = confidence + (1 - confidence) * (1 - 1 / self.candidates[name] ** 2)
+            simultaneous = sample.interval(f, level, self.magnitudes.get(name))
+            self.intervals[name] = replace(simultaneous, confidence=confidence)
         constants = {
             p: v for k, p in enumerate(self.rewards) if (v := sample.constant(k)) is not None
         }

@@ -61,6 +61,18 @@ def find_jumps(body: Node) -> Iterator[tuple[Node, Callable[[float], float]]]:
                 yield a - b, np.sign  # on the constant side, the half-width would be 0
 
 
+def count_candidates(body: Node) -> int:
+    """Return the number of estimates among which a measure selects a minimum or maximum."""
+    selections = (
+        {x for x in walk(n) if isinstance(x, Atom)}
+        for n in walk(body)
+        if isinstance(n, Call)
+        and n.function in (Function.MIN, Function.MAX)
+        and sum(map(_has_atoms, n.arguments)) > 1
+    )
+    return len(set[Node]().union(*selections))
+
+
 def _magnitude(n: Node) -> Node:
     match n:
         case Average(value=v, given=None) if _may_be_negative(v):

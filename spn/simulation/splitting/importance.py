@@ -13,10 +13,13 @@ from spn.core.errors import AnalysisError, SpnError, make_error
 from spn.core.expr.deficit import deficit
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import (
+    Call,
+    Function,
     Node,
     Operators,
     Unary,
     UnaryOp,
+    walk,
 )
 from spn.core.expr.text import to_text
 from spn.core.measure import (
@@ -38,10 +41,15 @@ from spn.simulation.estimators.transient import mean_of
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Importance:
-    """An expression that grows towards the rare event, and a description of its origin."""
+    """An expression that grows towards the rare event, and a description of its origin.
+
+    ``favours_one_route`` is set if the event has alternatives at different distances. The
+    expression then follows the nearest, which need not be the most likely.
+    """
 
     node: Node
     how: str
+    favours_one_route: bool = False
 
 
 def parse_importance(model: Model, of: str | Operators) -> Importance:
@@ -81,7 +89,12 @@ def derive_importance(measure: Measure, net: Net) -> Importance:
         f"minus the distance {to_text(distance)} to {to_text(condition)}, derived from "
         f"{measure.name}"
     )
-    return Importance(node=fold(Unary(UnaryOp.NEGATE, distance)), how=how)
+    uneven = any(
+        len({_initial_value(alternative, net) for alternative in node.arguments}) > 1
+        for node in walk(distance)
+        if isinstance(node, Call) and node.function is Function.MIN
+    )
+    return Importance(node=fold(Unary(UnaryOp.NEGATE, distance)), how=how, favours_one_route=uneven)
 
 
 def _initial_value(distance: Node, net: Net) -> float:

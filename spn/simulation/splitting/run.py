@@ -37,7 +37,7 @@ from spn.simulation.estimators.batch_means import (
     Replications,
     Sample,
 )
-from spn.simulation.estimators.convergence.facts import MIN_RARE_EVENTS
+from spn.simulation.estimators.convergence.facts import MIN_RARE_EVENTS, Problem, Severity
 from spn.simulation.estimators.intervals import unobserved_probability_bound
 from spn.simulation.estimators.transient import (
     check_measures_supported,
@@ -344,6 +344,14 @@ class _Split(Estimation):
                 duration, counters = totals[0], totals[1:].reshape(len(Counter), -1)
             problems = find_blind_spots(self.checker.facts, counters, duration)
             self.problems += [p for p in problems if p.measures]
+            if self.importance.favours_one_route:
+                message = (
+                    "splitting follows only the nearest alternative of the event, which need not "
+                    "be the most likely; define a measure for each"
+                )
+                self.problems.append(
+                    Problem(Severity.UNCHECKED, message, frozenset(self.functions))
+                )
 
     def _doubts(self) -> Iterable[str]:
         """Yield the reasons why estimates are unreliable."""

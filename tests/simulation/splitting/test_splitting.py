@@ -271,3 +271,16 @@ def test_routes_that_splitting_cannot_favour(service: str, note: str, measure: s
         timed serve : q -> ~ {service}  measure p = {measure}""")
     result = splitting(model, seed=2, precision=0.5, max_firings=3e6)
     assert not result.converged and note in " ".join(result.notes)
+
+
+@pytest.mark.parametrize(("load", "k"), [(0.1, 8), (0.7, 48)])
+def test_alternatives_of_an_event(load: float, k: int) -> None:
+    """The second queue is the main route if its load is 0.7, but it starts farther away."""
+    model = spn.parse(f"""units none  place q, r  measure p = P(#q >= 8 or #r >= {k})
+        timed aq : -> q ~ exp(rate = 0.1)  timed sq : q -> ~ exp(rate = 1)
+        timed ar : -> r ~ exp(rate = {load})  timed sr : r -> ~ exp(rate = 1)""")
+    result = splitting(model, seed=1, precision=0.3)
+    if k == 8:
+        assert result.converged and near(result, "p", 2e-8)
+    else:
+        assert not result.converged and "nearest alternative" in " ".join(result.notes)
