@@ -140,3 +140,8 @@ def test_a_declared_sweep_is_checked_as_a_whole(tmp_path, capsys, sweep, count):
 def test_values_that_would_mean_their_opposite(analysis, options):
     with pytest.raises(spn.AnalysisError, match=f"{next(iter(options))} must"):
         analysis(spn.parse(TEXT), {"mean": [1, 2]}, n_jobs=1, **options)
+
+
+def test_guarantees_that_do_not_apply_are_reported():
+    table = spn.compare(spn.parse(TEXT), {"mean": [1, 2]}, guarantees=True, n_jobs=1)
+    assert "guarantees need a mechanism" in str(table)

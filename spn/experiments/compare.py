@@ -176,6 +176,11 @@ def compare(
             check_guarantees = uses_library if analyses.guarantees is None else analyses.guarantees
             if check_guarantees and not table.interrupted:
                 table = add_guarantees(table, points)
+                if analyses.guarantees and table.complete and "guarantees" not in table.details:
+                    caveats.append(
+                        "guarantees need a mechanism with the measure staleness or step_time; "
+                        "the option properties checks a model's own properties"
+                    )
             if analyses.uncertainty is not None:
                 table = add_input_uncertainty(
                     table, points, method, context, analyses.uncertainty, derive
