@@ -9,11 +9,12 @@ from dataclasses import replace
 import numpy as np
 from scipy import special
 
+from spn.core.distributions.base import SAMPLES_PER_MEMBER, largest_supported_group
 from spn.core.formatting import count
 from spn.core.model import Parameter
 from spn.sgd.configuration import NEGLIGIBLE, Configuration, follows_schedule
 from spn.sgd.inputs import Inputs
-from spn.sgd.job import PIPELINES, SERVER_MECHANISMS, Job
+from spn.sgd.job import PIPELINES, Job
 from spn.sgd.prediction import Assumption, format_quantity, format_time
 from spn.sgd.workload import other_communication
 
@@ -25,8 +26,8 @@ COORDINATION_ERROR = 0.07  # of the time spent communicating and waiting
 DOUBLING_ERROR = 0.01  # for each doubling of the workers beyond those observed
 CONTENTION_ERROR = 0.12  # on a saturated link, where workers lock into or out of phase
 SINGLE_STEP_ERROR = 0.15  # of a mean that rests on one step
-MAX_BARRIER_COST = 0.2  # of a step: beyond it, the tail of the step time matters
 
+ONE_LAYER = "the step is one layer; set -p layers=N to overlap it"
 _LISTED = (
     "compute", "update", "size", "bandwidth", "delay", "bucket", "bound", "period", "prefetch",
     "microbatches", "activation", "algorithm", "sharing", "order", "overlap",
@@ -124,6 +125,7 @@ def list_assumptions(
             sources["update"] = "on a traced worker; sharding divides it"
     is_one_layer = (
         "operations" in parameters
+        and not any(c.mechanism == "gossip" for c in configurations)  # It overlaps whole steps.
         and parameters["operations"].value == 1
         and not (job and job.has_layers)
     )
@@ -142,14 +144,17 @@ def list_assumptions(
         if name in fitted:
             yield Assumption(*entry, "fitted", fitted[name])
         elif name in inputs.params:
-            yield Assumption(*entry, "given", "taken as the payload rate" * (name == "bandwidth"))
+            note = ONE_LAYER if is_one_layer and name in ("prefetch", "overlap") and p.value else ""
+            yield Assumption(
+                *entry, "given", "taken as the payload rate" if name == "bandwidth" else note
+            )
         elif is_one_layer and name in ("prefetch", "overlap"):
             yield Assumption(
                 "overlap",
                 "false",
                 "false",
                 "assumed",
-                "the step is one layer; set -p layers=N to overlap it",
+                ONE_LAYER,
             )
         elif name == "size" and job and job.size is None:
             yield Assumption(name, "unknown", "unknown", "assumed", "not recorded")
@@ -218,6 +223,8 @@ def find_caveats(
             f"{assumed['bandwidth']}: "
             "give --bandwidth, or add the output of nccl-tests or iperf3 as a file"
         )
+    given = (a for a in assumptions if a.origin == "given")
+    yield from (f"{a.name} has no effect: {a.note}" for a in given if a.note == ONE_LAYER)
     links = inputs.links()
     for benchmark in inputs.benchmarks:
         yield from (
@@ -269,13 +276,12 @@ def find_caveats(
             f"activations between stages are taken to be {assumed['activation']}: set -p "
             "activation=SIZE"
         )
-    local = np.array([step.local for step in job.steps])
-    if (
-        job.mechanism not in (*PIPELINES, *SERVER_MECHANISMS)
-        and workers > len(local)
-        and local.std() * math.sqrt(2 * math.log(workers)) > MAX_BARRIER_COST * local.mean()
+    waiting = max((c.workers for c in largest if c.mechanism != "async-ps"), default=1)
+    recorded = len(job.steps)
+    if job.mechanism not in PIPELINES and waiting > max(
+        job.workers, largest_supported_group(recorded)
     ):
         yield (
-            f"steps vary by {local.std() / local.mean():.0%}, and the slowest of {workers} is "
-            f"extrapolated from {len(local)}: record more steps"
+            f"the slowest of {waiting:,} workers is extrapolated from {count(recorded, 'step')}, "
+            f"which can miss rare slow ones: record {SAMPLES_PER_MEMBER * waiting:,} steps"
         )

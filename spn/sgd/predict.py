@@ -461,13 +461,11 @@ class _Predictor:
         if not last and rows[0].error:
             raise rows[0].error
         largest = [configurations[_key(row)] for row in last.values()]
+        with budget.suspended():  # The finished points must not be lost.
+            parameters = self.parameters([_key(row) for row in last.values()])
+            focus = configure(self.inputs, largest[0].mechanism, largest[0].workers, editable=True)
         assumptions = tuple(
-            accuracy.list_assumptions(
-                self.inputs,
-                largest,
-                self.parameters([_key(row) for row in last.values()]),
-                self.fitted,
-            )
+            accuracy.list_assumptions(self.inputs, largest, parameters, self.fitted)
         )
         return Prediction(
             rows=rows,
@@ -482,7 +480,7 @@ class _Predictor:
             complete=table.complete,
             interrupted=table.interrupted,
             seconds=table.seconds,
-            focus=configure(self.inputs, largest[0].mechanism, largest[0].workers, editable=True),
+            focus=focus,
             replayed=self.replayed,
             job=job,
             replay=replay,
@@ -509,25 +507,30 @@ class _Predictor:
         last = {_key(row)[0]: (_key(row)[1], row.result) for row in prediction.rows if row.result}
         focus, job = prediction.focus, self.inputs.job
         try:
-            cases = [(m, n, r) for m, (n, r) in last.items() if not math.isnan(r["efficiency"])]
-            breakdowns = break_down(self.inputs, cases, self.solve, self.context)
-            prediction = replace(prediction, breakdowns=breakdowns)
-            if (
-                focus.workers == 1
-                or "fine" not in parameter_names(focus.mechanism)
-                or (job and job.size is None and "size" not in self.inputs.params)
-            ):
-                return prediction
-            values = parameter_values(last[focus.mechanism][1])
-            if job and "bucket" in job.settings and "bucket" in parameter_names(focus.mechanism):
-                values.setdefault("bucket", job.settings["bucket"])
-            throughputs = {
-                m: result["steps"] for m, (n, result) in last.items() if n == focus.workers
-            }
-            return replace(
-                prediction,
-                changes=suggest_changes(self.inputs, focus, values, throughputs, self.solve),
-            )
+            with budget.limit(None):  # turns the deadline into an error here
+                cases = [(m, n, r) for m, (n, r) in last.items() if not math.isnan(r["efficiency"])]
+                breakdowns = break_down(self.inputs, cases, self.solve, self.context)
+                prediction = replace(prediction, breakdowns=breakdowns)
+                if (
+                    focus.workers == 1
+                    or "fine" not in parameter_names(focus.mechanism)
+                    or (job and job.size is None and "size" not in self.inputs.params)
+                ):
+                    return prediction
+                values = parameter_values(last[focus.mechanism][1])
+                if (
+                    job
+                    and "bucket" in job.settings
+                    and "bucket" in parameter_names(focus.mechanism)
+                ):
+                    values.setdefault("bucket", job.settings["bucket"])
+                throughputs = {
+                    m: result["steps"] for m, (n, result) in last.items() if n == focus.workers
+                }
+                return replace(
+                    prediction,
+                    changes=suggest_changes(self.inputs, focus, values, throughputs, self.solve),
+                )
         except budget.TimeLimitError:
             return replace(
                 prediction, notes=(*prediction.notes, "no time was left to look for improvements")

@@ -11,6 +11,7 @@ grows until the model has the expected maxima of the recorded steps.
 from __future__ import annotations
 
 from dataclasses import dataclass
+from functools import lru_cache
 
 import numpy as np
 from scipy import special
@@ -99,7 +100,12 @@ def _keeps_maxima(totals: Floats, labels: Ints) -> bool:
     for group in (totals[labels == label] for label in np.unique(labels)):
         cv = round(group.std() / (group.mean() or 1.0), 6)  # 0 for equal times, despite rounding
         parts.append((len(group) / len(totals), distribution("gamma", mean=group.mean(), cv=cv)))
-    return find_mismatch(Mixture(parts=tuple(parts)), totals, MAXIMA_MISFIT) is None
+    return _agrees(Mixture(parts=tuple(parts)), totals.tobytes())
+
+
+@lru_cache(maxsize=4 * MAX_VARIANTS)  # Every configuration of a prediction fits the same steps.
+def _agrees(mixture: Mixture, totals: bytes) -> bool:
+    return find_mismatch(mixture, np.frombuffer(totals), MAXIMA_MISFIT) is None
 
 
 def _cluster(values: Floats, count: int) -> Ints:

@@ -1,6 +1,7 @@
 """Calibration keeps what a prediction measures, and no input is dropped silently."""
 
 import json
+import sys
 from pathlib import Path
 
 import numpy as np
@@ -8,6 +9,7 @@ import pytest
 
 import spn
 from spn.cli.main import main
+from spn.core import budget
 from spn.core.errors import DataError
 from spn.sgd.calibrate import read_settings
 from spn.sgd.measured import read_runs
@@ -235,3 +237,40 @@ def test_tables_with_and_without_step_numbers_are_pooled(tmp_path, capsys):
     assert main(["calibrate", str(tmp_path / "b.csv"), str(tmp_path / "a.csv")]) == 0
     text = "".join(capsys.readouterr())
     assert "73.2 ms" in text and "not used" not in text and "0000" not in text
+
+
+def test_distribution_keeps_its_mean_without_the_other_settings(tmp_path):
+    (tmp_path / "a.csv").write_text("duration_ms\n" + "40\n60\n" * 20)
+    step = spn.calibrate(tmp_path / "a.csv").settings()["step"]
+    for params, mean in (({}, 0.05), ({"compute": 0.2}, 0.2)):
+        model = spn.load("sgd/async_ps.spn", step=step, **params)
+        (train,) = (t for t in model.net.transitions if t.name == "train")
+        assert train.distribution.mean() == pytest.approx(mean, rel=1e-6)
+
+
+def test_deadline_during_the_explanation_keeps_the_prediction(monkeypatch):
+    def expire(*_):
+        budget._deadline.set(0.0)
+        budget.check()
+
+    monkeypatch.setattr(sys.modules["spn.sgd.predict"], "break_down", expire)
+    params = {"compute": 0.1, "size": 1, "spread": 0}
+    table = spn.predict(workers=2, params=params, max_seconds=600, seed=1, n_jobs=1)
+    assert table["step_time"][0] > 0.1 and "no time was left" in " ".join(table.notes)
+
+
+@pytest.mark.parametrize(
+    ("mechanism", "workers", "warns"),
+    [
+        ("all-reduce", 3, False),
+        ("all-reduce", 4, True),
+        ("sync-ps", 4, True),
+        ("async-ps", 4, False),
+    ],
+)
+def test_prediction_warns_about_an_extrapolated_tail(tmp_path, mechanism, workers, warns):
+    (tmp_path / "a.csv").write_text("step_ms\n" + "100\n101\n" * 6)
+    options = {"mechanism": mechanism, "workers": workers, "precision": 0.1, **QUICK}
+    table = spn.predict(tmp_path / "a.csv", params={"size": 1, "overlap": True}, **options)
+    notes = " ".join(table.notes)
+    assert ("extrapolated from 12 steps" in notes) == warns and "overlap has no effect" in notes
