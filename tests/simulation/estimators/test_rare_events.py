@@ -355,3 +355,15 @@ def test_long_backoff_after_several_failures_prevents_convergence(text: str) -> 
 def test_backoff_after_many_failures_is_negligible() -> None:
     result = spn.simulate(parse(RETRY + BACKOFF + PASSAGE, 6), seed=1, n_jobs=1)
     assert_covers(result, 0.01 / 0.99 + 0.01 * 0.01 / 0.99)
+
+
+@pytest.mark.parametrize("size", ["50 GB", "1 kB"])
+def test_transfer_that_is_still_in_its_latency(size: str) -> None:
+    """The large transfer halves the rate for half of the time; the small one changes nothing."""
+    text = f"""link l(capacity = 1 MB/s)  place a = 1, b = 1  measure x = throughput(w)
+        timed w : a -> a ~ uniform(0.9 MB, 1.1 MB) over l
+        timed big : b -> b ~ {size} over l latency 100000 s"""
+    result = spn.simulate(spn.parse(text), seed=1, n_jobs=1, max_firings=3e5)
+    is_large = size == "50 GB"
+    assert result.converged != is_large
+    assert ("slow transition big" in " ".join(result.notes)) == is_large

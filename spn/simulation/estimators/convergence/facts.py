@@ -160,7 +160,10 @@ class NetFacts:
         bound).
         """
         active: Floats = counters[Counter.CLOCK_TIME].copy()
-        varying = list(self.varying_speed)
+        # A transfer makes no progress during its latency, yet it approaches its firing.
+        varying = [
+            i for i in self.varying_speed if not ((x := self.timed[i].transfer) and x.latency)
+        ]
         active[varying] = np.minimum(active[varying], counters[Counter.PROGRESS_TIME, varying])
         return active
 

@@ -147,7 +147,7 @@ class FiringChecks:
             if (
                 beside
                 and (detour := detours.find(i)) is not None
-                and rate * self._lost_time(detour, cycle) < self.facts.precision / 100
+                and rate * self._lost_time(i, detour, cycle) < self.facts.precision / 100
             ):
                 on_harmless_detour.update(detour)
                 yield Problem(
@@ -178,9 +178,13 @@ class FiringChecks:
         """Return the rare transitions whose effect a pilot has judged."""
         return {i for i, outcome in self._rare_events.items() if outcome and isinstance(i, int)}
 
-    def _lost_time(self, detour: Iterable[int], cycle: float) -> float:
-        """Estimate the seconds that a detour costs, given the seconds between frequent firings."""
+    def _lost_time(self, i: int, detour: Iterable[int], cycle: float) -> float:
+        """Estimate the seconds that a firing and its detour cost, given the seconds between frequent
+        firings.
+        """
         seconds = cycle + sum(self.facts.mean_delay(j) for j in detour if j in self.facts.timed)
+        if i in self.facts.timed and (transfer := self.facts.timed[i].transfer):
+            seconds += self.facts.mean_delay(i) - float(transfer.latency)  # It occupies its links.
         # Queues can build up during an outage, which weights it by their length.
         return seconds * min(seconds / cycle, self._longest_queue)
 
