@@ -145,3 +145,14 @@ def test_values_that_would_mean_their_opposite(analysis, options):
 def test_guarantees_that_do_not_apply_are_reported():
     table = spn.compare(spn.parse(TEXT), {"mean": [1, 2]}, guarantees=True, n_jobs=1)
     assert "guarantees need a mechanism" in str(table)
+
+
+def test_input_uncertainty_names_the_models_without_data(tmp_path):
+    (tmp_path / "a.csv").write_text("duration_s\n" + "1\n2\n3\n" * 10)
+    text = "place p = 1  timed t : p -> p ~ {}  measure rate = throughput(t)"
+    models = {
+        "data": spn.parse(text.format('empirical("a.csv")'), base=tmp_path),
+        "constant": spn.parse(text.format("det(2 s)")),
+    }
+    table = spn.compare(models, uncertainty=20, seed=1, n_jobs=1)
+    assert table.complete and "constant reads no durations" in " ".join(table.notes)

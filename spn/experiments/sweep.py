@@ -130,15 +130,15 @@ def grid_points(
     }
     notes = []
     for name in requested:
-        if lacking := [label for label in sources if name not in declared[label]]:
+        # A calibration has its own way to adapt to models without this parameter.
+        is_optional = getattr(params.get(name), "needs", "") == name
+        if not is_optional and (lacking := [x for x in sources if name not in declared[x]]):
             message = f"there is no parameter {name} in {', '.join(lacking)}"
             if len(lacking) == len(sources) or name == next(iter(grid), None):
                 raise make_error(
                     ModelError, "E0201", message, help=suggest(name, declared[lacking[0]])
                 )
-            # A calibration has its own way to adapt to models without this parameter.
-            if getattr(params.get(name), "needs", "") != name:
-                notes.append(f"{message}, so it affects only the other models")
+            notes.append(f"{message}, so it affects only the other models")
     combinations = [
         dict(zip(grid, values, strict=True))
         for values in product(*map(dict.fromkeys, grid.values()))

@@ -58,9 +58,9 @@ def add_input_uncertainty(
     if table.interrupted:
         return table
     solved = [p for p, row in zip(points, table.rows, strict=True) if row.result]
-    if not any(
-        p.load().resample for p in {p.coordinates.get(MODEL): p for p in solved[::-1]}.values()
-    ):
+    models = {p.coordinates.get(MODEL): p for p in solved[::-1]}
+    fixed = [label for label, point in models.items() if not point.load().resample]
+    if len(fixed) == len(models):
         message = "input uncertainty requires a model that reads measured durations"
         raise make_error(
             AnalysisError, "E0692", message, help='use fit("FILE") or empirical("FILE")'
@@ -96,7 +96,11 @@ def add_input_uncertainty(
     return replace(
         table,
         rows=tuple(rows),
-        notes=(*table.notes, *notes),
+        notes=(
+            *table.notes,
+            *notes,
+            *(f"{x} reads no durations to resample, so it has no input uncertainty" for x in fixed),
+        ),
         complete=len(notes) == 1,
         seconds=table.seconds + bootstrap.seconds,
     )
