@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
@@ -15,10 +16,11 @@ from spn.core.errors import ModelError, make_error, suggest
 from spn.core.files import write
 from spn.core.formatting import quantity
 from spn.core.model import Model
+from spn.core.net.model import timed_transitions
 from spn.core.resources import folder
 from spn.core.source import Source
 from spn.experiments.runner import Point
-from spn.io.loading import Setting, find, load, overridable_names
+from spn.io.loading import Setting, find, load, overridable_names, parse
 from spn.lang.format import format_source
 from spn.sgd.inputs import Inputs, evaluate
 from spn.sgd.job import DEFAULT_BUCKET, Job, reduces_every_pass
@@ -132,6 +134,30 @@ class Configuration:
         for file, text in files.items():
             write(text.encode(), file)
         return list(files)
+
+
+def align_means(inputs: Inputs, mechanism: str, workers: int) -> Inputs:
+    """Set ``compute`` and ``update`` to the means of the given distributions ``step`` and ``apply``.
+
+    The efficiency and the explanation of a prediction read and vary only these parameters.
+    """
+    declared = parameter_names(mechanism)
+    for name, parameter in (("step", "compute"), ("apply", "update")):
+        if name not in inputs.params or not {name, parameter} <= declared:
+            continue
+        coarse = configure(replace(inputs, coarse=True), mechanism, workers)
+        probe = f'import "{coarse.file.resolve().as_posix()}"\ntimed `<probe>` : -> ~ {name}'
+        model = parse(probe, params=coarse.params)
+        (timed,) = (t for t in timed_transitions(model.net) if t.name == "<probe>")
+        mean = timed.distribution.mean()
+        (declared_mean,) = (float(p.value) for p in model.parameters if p.name == parameter)
+        if math.isfinite(mean) and not math.isclose(mean, declared_mean, rel_tol=1e-3):
+            text = inputs.params[name]
+            if not isinstance(text, str) or parameter in text:
+                text = timed.distribution.literal("s")
+            scaled = f"scale({text}, {parameter} / {mean:.12g} s)" if mean else text
+            inputs = inputs.with_params({parameter: f"{mean:.12g} s", name: scaled})
+    return inputs
 
 
 def keep_throughput(model: Model) -> Model:

@@ -17,7 +17,14 @@ from spn.core import budget
 from spn.core.distributions.base import Floats
 from spn.core.errors import DataError, ModelError, RunInterruptedError, make_error, suggest
 from spn.core.formatting import count, join_names
-from spn.core.model import UNKNOWN_PASSES, Model, Override, Parameter, override_warnings
+from spn.core.model import (
+    UNKNOWN_PASSES,
+    FileSetting,
+    Model,
+    Override,
+    Parameter,
+    override_warnings,
+)
 from spn.core.result import Estimate
 from spn.core.result_table import ResultTable, Row
 from spn.experiments.runner import Context, run
@@ -26,6 +33,7 @@ from spn.sgd import accuracy
 from spn.sgd.configuration import (
     LINK_LOADS,
     Configuration,
+    align_means,
     as_traced,
     canonical_name,
     configure,
@@ -143,6 +151,7 @@ def predict(  # noqa: PLR0913
         logged = work.add_logged_run(unknown) if "size" in params else None
         counts = work.resolve_workers(workers, "size" in params)
         work.warn_unused(counts)
+        work.inputs = align_means(work.inputs, mechanisms[0], counts[0])
         replay = work.replay()
         if logged:
             work.fit(list(dict.fromkeys([*(unknown or work.undetermined()), "compute"])), counts)
@@ -214,7 +223,7 @@ class _Predictor:
     def add_logged_run(self, unknown: list[str]) -> Run | None:
         """Count a log of several workers as a measured run, if `compute` can be fitted to it."""
         job, mechanism = self.inputs.job, self.mechanisms[0]
-        if job is None or not job.logged_workers or "compute" in self.inputs.params:
+        if job is None or not job.logged_workers or {"compute", "step"} & {*self.inputs.params}:
             return None
         workers, seconds = job.logged_workers, job.step_time
         if workers == 1:
@@ -261,7 +270,8 @@ class _Predictor:
         def overrides(name: str) -> Iterator[Override]:
             for m, n, params in cases:
                 with suppress(ModelError):  # The table reports an invalid configuration.
-                    if name in params and name in parameter_names(m):
+                    is_given = name in params and not isinstance(params[name], FileSetting)
+                    if is_given and name in parameter_names(m):
                         yield Override(name, params, partial(build, m, n), build(m, n, params))
 
         self.warnings += [w.headline() for w in override_warnings(map(overrides, names))]

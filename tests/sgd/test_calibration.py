@@ -16,6 +16,7 @@ from spn.sgd.measured import read_runs
 from spn.sgd.network import read_benchmark
 from tests.sgd.synthetic import step_time, write_job
 
+ROOT = Path(__file__).parents[2]
 QUICK = {"explain": False, "n_jobs": 1, "seed": 1}
 
 
@@ -274,3 +275,24 @@ def test_prediction_warns_about_an_extrapolated_tail(tmp_path, mechanism, worker
     table = spn.predict(tmp_path / "a.csv", params={"size": 1, "overlap": True}, **options)
     notes = " ".join(table.notes)
     assert ("extrapolated from 12 steps" in notes) == warns and "overlap has no effect" in notes
+
+
+@pytest.mark.parametrize(
+    "step", ["det(50 ms)", "det(compute * 5 / 18)", spn.distribution("det", 0.05)], ids=str
+)
+def test_given_distributions_set_the_local_time(step):
+    """Two workers compute for 50 ms, exchange 100 MB at 1 GB/s, and update for 30 ms."""
+    params = {"step": step, "apply": "det(30 ms)", "size": "100 MB", "overlap": False}
+    table = spn.predict(workers=2, bandwidth="1 GB/s", params=params, seed=1, n_jobs=1)
+    assert table["efficiency"][0] == pytest.approx(80 / 180, rel=0.01)
+    expected = {"compute": 0.08, "waiting": 0, "network": 0.1}
+    assert table.breakdowns[0].parts == pytest.approx(expected, abs=1e-3)
+    assert "default is used" not in " ".join(table.notes)
+
+
+def test_settings_suit_predictions_and_comparisons():
+    settings = spn.calibrate(ROOT / "examples/training_trace.json.gz").settings()
+    assert "W0202" not in str(spn.predict(workers=2, params=settings, **QUICK))
+    models = ["sgd/ring.spn", "sgd/async_ps.spn"]
+    table = spn.compare(models, {"workers": [1]}, params=settings, guarantees=False, n_jobs=1)
+    assert all(row.result for row in table.rows)
