@@ -367,3 +367,32 @@ def test_transfer_that_is_still_in_its_latency(size: str) -> None:
     is_large = size == "50 GB"
     assert result.converged != is_large
     assert ("slow transition big" in " ".join(result.notes)) == is_large
+
+
+TIMEOUT = """place a = 1, b, c, d, q  measure x = throughput(next)
+    timed next : b -> a ~ exp(mean = 0.1)  timed recover : c -> a ~ det(1e5) """
+RETRIED = """timed work : a -> d ~ lognormal(mean = 1, cv = 0.05)  immediate ok : d -> b weight 9
+    immediate again : d -> a  timed timeout : a -> c ~ det(n + 0.5)"""
+
+
+@pytest.mark.parametrize(
+    "race",
+    [
+        RETRIED,
+        """timed work : a -> b ~ uniform(0.9, 1.1)  timed timeout : a -> c ~ det(4)
+        timed restart : -> ~ exp(mean = 10) resets work""",
+        """timed work : a -> b ~ uniform(0.9, 1.1) scaled 1 + #q  timed timeout : a -> c ~ det(6)
+        timed enter : -> q ~ exp(rate = 0.05)  timed leave : q -> ~ det(5) servers inf""",
+        """timed work : a -> b ~ empirical([1, 2], weights = [99999, 1])
+        timed timeout : a -> c ~ det(2) priority 2""",
+    ],
+    ids=["retries", "resets", "scaled", "tie"],
+)
+def test_timeout_that_one_typical_draw_cannot_trigger(race: str) -> None:
+    """It fires once in 1e5 to 1e6 jobs, and its recovery then costs 10 to 50 % of the throughput."""
+    result = spn.simulate(parse(TIMEOUT + race, 5), seed=1, n_jobs=1, max_firings=3e6)
+    assert not result.converged
+
+
+def test_timeout_after_many_retries_is_negligible() -> None:
+    assert_covers(spn.simulate(parse(TIMEOUT + RETRIED, 30), seed=1, n_jobs=1), 1 / (1 / 0.9 + 0.1))

@@ -199,8 +199,8 @@ class FiringChecks:
     def _timeout_probability(
         self, i: int, competitors: Iterable[int], counters: Floats
     ) -> float | None:
-        """Bound the probability that a timeout expires before the work that it guards; None if that
-        work is unknown.
+        """Bound the probability that a timeout expires before the work that it guards; None unless
+        a single draw of that work decides the race.
         """
         deadline = float(
             self.facts.timed[i].distribution.quantile(IMPOSSIBLE)
@@ -209,8 +209,11 @@ class FiringChecks:
             j
             for j in competitors
             if math.isclose(counters[Counter.CLOCK_TIME, j], counters[Counter.CLOCK_TIME, i])
+            and counters[Counter.STARTS, j] <= counters[Counter.STARTS, i]  # no retries or resets
             and not {i, j} & self.facts.varying_speed
+            and all(isinstance(self.facts.timed[k].scale, Number) for k in (i, j))
         ]
+        deadline *= 1 - 1e-14  # The timeout may win a tie.
         return min(
             (
                 float(
