@@ -99,7 +99,7 @@ class Predict(TraceCommand):
         )
         if self.workers:
             options["workers"] = parse_values(self.workers)
-        with status.stage("reading the trace"):
+        with status.stage("modelling the job"):
             prediction = predict(
                 self.files or (),
                 params=parse_assignments(self.parameter),

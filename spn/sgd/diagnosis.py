@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
-from itertools import repeat
+from functools import partial
 
 import numpy as np
 
+from spn.core import budget
 from spn.core.distributions.base import Floats
 from spn.core.expr.dimensions import BANDWIDTH, DATA
 from spn.core.result import Result
@@ -65,7 +67,8 @@ def break_down(
         sampled.append(None if too_many else configure(unfolded, mechanism, workers))
     apply = context.executor.map if isinstance(context.executor, LocalPool) else map
     means = [result["step_time"] for *_, result in cases]
-    samples = apply(sample_step_times, sampled, means, repeat(context.seed or 0))
+    sample = partial(_sample_in_time, seed=context.seed or 0, seconds=budget.remaining() / 2)
+    samples = apply(sample, sampled, means)
     return tuple(
         _split_step(inputs, *case, throughput, times, solve)
         for case, throughput, times in zip(cases, solve(instant), samples, strict=True)
@@ -124,26 +127,34 @@ def _split_step(
     )
 
 
-def sample_step_times(configuration: Configuration | None, mean: float, seed: int) -> Floats:
-    """Simulate the times between a worker's steps; a cycle of several steps gives their mean."""
-    if configuration is None:
-        return np.zeros(0)
+def _sample_in_time(
+    configuration: Configuration | None, mean: float, seed: int, seconds: float
+) -> Floats:
+    # A worker process still has the deadline from when it was forked.
+    with budget.suspended(), suppress(budget.TimeLimitError), budget.limit(seconds):
+        if configuration is not None:
+            return sample_step_times(configuration, mean, seed)
+    return np.zeros(0)
+
+
+def sample_step_times(configuration: Configuration, mean: float, seed: int) -> Floats:
+    """Simulate the times between a worker's steps; none if the model merges several into a cycle."""
     model = configuration.load()
+    if any(p.name in ("period", "steps_per_cycle") and p.value != 1 for p in model.parameters):
+        return np.zeros(0)
     counted = step_transitions(model, "steps")
     # The first index of a transition such as begin[g, v] is its group of workers.
     groups: dict[str, list[int]] = {}
     for i, transition in enumerate(model.net.transitions):
         if transition.name in counted:
             groups.setdefault(transition.name.split(",")[0], []).append(i)
-    values = {p.name: float(p.value) for p in model.parameters}
-    cycle = values.get("period", 1) * values.get("steps_per_cycle", 1)
-    horizon = mean * cycle * max(SAMPLED_STEPS / max(1, len(groups)), 250)
+    horizon = mean * max(SAMPLED_STEPS / max(1, len(groups)), 250)
     fired, _, ends = record_activities(model, horizon, seed, MAX_SAMPLE_FIRINGS)
     tokens = {place.name: place.initial for place in model.net.places}
     samples = [np.zeros(0)]
     for members in groups.values():
         size = max(1, tokens[model.net.transitions[members[0]].arcs[0].place])
-        times = np.diff(ends[np.isin(fired, members)][size - 1 :: size]) / cycle
+        times = np.diff(ends[np.isin(fired, members)][size - 1 :: size])
         samples.append(times[len(times) // 10 :])
     pooled = np.concatenate(samples)
     # A user's model may count steps in a way that these intervals do not represent.

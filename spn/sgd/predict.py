@@ -128,6 +128,8 @@ def predict(  # noqa: PLR0913
     0.4
     """
     require(detail in ("fine", "coarse"), "detail", "fine or coarse", detail)
+    level = options.pop("confidence", accuracy.CONFIDENCE)
+    require(level == accuracy.CONFIDENCE, "confidence", "0.9 for prediction intervals", level)
     params = dict(params or {})
     require("workers" not in params, "workers", "set by its own option", "a parameter")
     if bandwidth is not None:

@@ -296,3 +296,15 @@ def test_settings_suit_predictions_and_comparisons():
     models = ["sgd/ring.spn", "sgd/async_ps.spn"]
     table = spn.compare(models, {"workers": [1]}, params=settings, guarantees=False, n_jobs=1)
     assert all(row.result for row in table.rows)
+
+
+def test_prediction_intervals_have_a_fixed_level():
+    with pytest.raises(spn.AnalysisError, match="confidence must be"):
+        spn.predict(workers=2, params={"compute": 1}, confidence=0.99)
+
+
+def test_merged_steps_have_no_percentiles():
+    params = {"compute": 1, "size": 1, "period": 4}
+    table = spn.predict(mechanism="local-sgd", workers=1, params=params, seed=1, n_jobs=1)
+    assert np.isnan([table.breakdowns[0].median, table.breakdowns[0].p99]).all()
+    assert "nan" not in str(table)
