@@ -186,6 +186,8 @@ class Estimation:
         if sample is None:
             raise no_estimate_error(self.control)
         self._assess(sample)
+        # A limit can end the run with a larger sample than the one that was last judged.
+        self.settled &= self.until is not None or self._worst() <= 1
         # Without another target, a fixed number of replications is the target.
         self.settled |= (
             self.options.default_tolerance
