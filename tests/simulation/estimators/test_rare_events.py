@@ -396,3 +396,30 @@ def test_timeout_that_one_typical_draw_cannot_trigger(race: str) -> None:
 
 def test_timeout_after_many_retries_is_negligible() -> None:
     assert_covers(spn.simulate(parse(TIMEOUT + RETRIED, 30), seed=1, n_jobs=1), 1 / (1 / 0.9 + 0.1))
+
+
+WATCHDOG = """place todo = 300, done, up = 1, down  timed recover : down -> up ~ det(86400)
+    timed step : todo, ?up -> done ~ lognormal(mean = 0.1, cv = 0.3) servers 1 resets watchdog """
+
+
+@pytest.mark.parametrize(
+    "measure", ["E(time until #done >= 30)", "(E(#done) at 3) + 1e6 * (P(#down > 0) at 3)"]
+)
+@pytest.mark.parametrize(("deadline", "converges"), [(0.45, False), (2, True)])
+def test_timeout_that_no_replication_contains(
+    measure: str, deadline: float, converges: bool
+) -> None:
+    """A step exceeds 0.45 s with probability 6.8e-8, which adds 6 % to either measure."""
+    text = f"{WATCHDOG} timed watchdog : up -> down ~ det({deadline})  measure x = {measure}"
+    result = spn.simulate(parse(text), seed=1, n_jobs=1, precision=0.02, max_firings=3e5)
+    assert result.converged == converges
+    assert ("watchdog fires only" in " ".join(result.notes)) != converges
+
+
+def test_capped_backoff_in_the_steady_state() -> None:
+    """Each of six levels adds 1 ms per job on average, but the last has probability 1e-6."""
+    text = """place a = 1, b, n, w  measure x = throughput(ok)
+        timed s : a -> b ~ gamma(mean = 0.1, cv = 0.1)  immediate ok : b, flush n -> a weight 0.9
+        immediate no : b -> w, n weight 0.1  timed wait : w -> a ~ det(0.001) scaled 10^min(#n, 6)"""
+    result = spn.simulate(parse(text), seed=1, n_jobs=1, max_firings=3e6)
+    assert not result.converged and "#n >= 6" in " ".join(result.notes)

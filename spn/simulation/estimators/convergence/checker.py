@@ -33,7 +33,7 @@ class ConvergenceChecker:
         self._draws = DrawChecks(facts)
         self._regimes = RegimeChecks(facts)
         self.check_replications = self._draws.check_replications
-        self.improbable = ImprobableChecks(facts)
+        self.improbable = ImprobableChecks(facts, self._firings)
 
     def check_long_runs(
         self, runs: Sequence[Activity], max_growth: float, estimates: Mapping[str, float]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import cached_property
@@ -67,6 +68,11 @@ class FiringChecks:
         self.facts = facts
         self._rare_events: dict[int | Node, RareEvent | None] = {}
         self._timeout_rates: dict[int, float] = {}
+        self._conflicts = DetourFinder(facts.net, set())
+        self._resetting: defaultdict[str, set[int]] = defaultdict(set)
+        for j, transition in facts.timed.items():
+            for name in transition.resets:
+                self._resetting[name].add(j)
 
     def check_firings(
         self, runs: Sequence[Activity], counters: Floats, duration: float, max_growth: float
@@ -84,7 +90,7 @@ class FiringChecks:
         firable = self.facts.graph.potentially_firable(
             np.max([run.marking for run in runs], axis=0)
         )
-        timeouts = {i for i in scarce if self._is_timeout(i, counters)}
+        timeouts = {i for i in scarce if self.is_timeout(i, counters)}
         significant, busiest = self.facts.precision / 10, firings.max()
         long_delays = {
             i
@@ -110,7 +116,7 @@ class FiringChecks:
             if offers[i] > significant * busiest or (offers[i] and long_delays):
                 message = f"the unlikely branch {name} {fired} in {offers[i]:,.0f} choices"
             elif i in timeouts:
-                probability = self._timeout_probability(i, detours.competitors(i), counters)
+                probability = self.timeout_probability(i, counters)
                 # A bound that the run contradicts is useless, as for a tie that is always lost.
                 if not firings[i] and (
                     probability is None
@@ -165,7 +171,7 @@ class FiringChecks:
                 message,
             )
 
-    def _is_timeout(self, i: int, counters: Floats) -> bool:
+    def is_timeout(self, i: int, counters: Floats) -> bool:
         """Return whether a transition is normally preempted before it can fire."""
         starts = counters[Counter.STARTS, i]
         if starts * RARE < counters[Counter.FIRINGS, i] + 1:
@@ -196,9 +202,7 @@ class FiringChecks:
         )
         return math.inf if has_source else max(self.facts.typical_marking, default=1)
 
-    def _timeout_probability(
-        self, i: int, competitors: Iterable[int], counters: Floats
-    ) -> float | None:
+    def timeout_probability(self, i: int, counters: Floats) -> float | None:
         """Bound the probability that a timeout expires before the work that it guards; None unless
         a single draw of that work decides the race.
         """
@@ -207,8 +211,9 @@ class FiringChecks:
         ) * self.facts.time_scale(i)
         guarded = [
             j
-            for j in competitors
-            if math.isclose(counters[Counter.CLOCK_TIME, j], counters[Counter.CLOCK_TIME, i])
+            for j in self._conflicts.competitors(i) | self._resetting[self.facts.timed[i].name]
+            if j in self.facts.timed
+            and math.isclose(counters[Counter.CLOCK_TIME, j], counters[Counter.CLOCK_TIME, i])
             and counters[Counter.STARTS, j] <= counters[Counter.STARTS, i]  # no retries or resets
             and not {i, j} & self.facts.varying_speed
             and all(isinstance(self.facts.timed[k].scale, Number) for k in (i, j))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
@@ -27,6 +28,7 @@ from spn.simulation.estimators.convergence.facts import (
     Problem,
     Severity,
 )
+from spn.simulation.estimators.convergence.firings import FiringChecks
 from spn.simulation.estimators.convergence.rare_events import RareEventPilot, find_conditions
 from spn.simulation.estimators.intervals import Interval
 
@@ -43,8 +45,8 @@ PilotRunner = Callable[[Net, int, Control], Pilot | None]
 class ImprobableChecks:
     """In all methods, ``counters`` are the means per replication."""
 
-    def __init__(self, facts: NetFacts) -> None:
-        self.facts = facts
+    def __init__(self, facts: NetFacts, firings: FiringChecks) -> None:
+        self.facts, self._firings = facts, firings
         self._effects: dict[int, dict[str, float]] = {}  # by transition and measure
         self._rates: dict[int, float] = {}
         # The description, probability and effects of each condition that leads to a long delay.
@@ -62,6 +64,13 @@ class ImprobableChecks:
             if not expected and (starts := counters[Counter.STARTS, i]):
                 age = 0.999 * active[i] / starts / facts.time_scale(i)  # just below a lost tie
                 expected = float(starts * facts.timed[i].distribution.cdf(age))
+            if expected * count < 1 and self._firings.is_timeout(i, count * counters):
+                probability = self._firings.timeout_probability(i, counters)
+                # If the race cannot be computed, or is a tie, the next replication may lose it.
+                bound = (
+                    math.inf if probability is None else probability * counters[Counter.STARTS, i]
+                )
+                expected = max(expected, min(bound, 1 / count / facts.replicas[i]))
             rate = expected * facts.replicas[i]
             if 0 < rate < min(RARE, MIN_RARE_EVENTS / count) and facts.affected(
                 ("transition", facts.net.transitions[i].name)

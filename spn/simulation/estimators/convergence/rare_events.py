@@ -56,6 +56,7 @@ MAX_TRIALS = 20 * TRIALS  # before a level counts as impassable
 RECOVERIES = 8  # that are timed
 NEGLIGIBLE = 1e-30  # probability at which splitting stops
 RESTART_COST = 50  # firings that take as long as one call of the kernel
+EXPONENTS = (1, 2, 3, 4, 6, 8, 10, 12, 16, 20)  # token counts at which a back-off is examined
 MARKER = "<fired>"  # a place that no model can name
 EVENT = 1  # the level of the event
 
@@ -87,7 +88,10 @@ def find_conditions(expression: Node, highest: Mapping[str, int]) -> Iterator[No
                 | Call(function=Function.EXP, arguments=(power,))
             ):
                 for place in sorted(places_of(power)):
-                    yield from (Tokens(place) >= highest[place] + k for k in (1, 2, 4, 8))
+                    # Fixed thresholds let a longer run reuse the pilots of a shorter one.
+                    base = highest[place] if highest[place] > EXPONENTS[-1] // 2 else 0
+                    counts = (base + k for k in EXPONENTS if base + k > highest[place])
+                    yield from (Tokens(place) >= count for count in counts)
 
 
 def has_heavy_tail(distribution: Distribution) -> bool:
