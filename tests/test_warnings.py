@@ -55,10 +55,12 @@ def test_overrides_without_effect(params, expected):
 
 @pytest.mark.parametrize(("on", "expected"), [("false", ["factor"]), ("true", []), ("n > 9", [])])
 def test_overrides_of_a_large_net(on, expected):
-    text = "param n : count = 2 " + TEXT.replace("if on", f"if {on}")
+    text = "param n : count = 2  param idle_count : count = 1 " + TEXT.replace("if on", f"if {on}")
     text += "for i in 1..n { timed idle[i] : !p -> ~ det(1 s) }"
     warnings = check_overrides(spn.parse(text, n=LARGE_NET, factor=3)).warnings
     assert re.findall(r"parameter (\w+) has no effect", str(warnings)) == expected
+    warnings = check_overrides(spn.parse(text, n=LARGE_NET, idle_count=5)).warnings
+    assert "parameter idle_count has no effect" in str(warnings)
 
 
 @pytest.mark.parametrize("analysis", [spn.sweep, spn.compare])

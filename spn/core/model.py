@@ -268,12 +268,16 @@ class Override:
         return True
 
     def _affects_default_size(self) -> bool:
-        """Return whether the value matters if the other counts have their defaults."""
-        counts = {p.name for p in self.model.parameters if p.kind == "count"} - {self.name}
+        """Return whether the parameter matters while all counts are close to their defaults."""
+        counts = {p.name for p in self.model.parameters if p.kind == "count"} & {*self.settings}
+        if counts <= {self.name}:  # Nothing smaller can be built, or the plain test is small.
+            return False
         settings = {n: v for n, v in self.settings.items() if n not in counts}
-        return len(settings) < len(self.settings) and (
-            replace(self, settings=settings, model=self.build(settings)).has_effect is not False
-        )
+        small = self.build(settings)
+        if self.name in counts:  # Its given value may be what makes the net large.
+            settings |= {p.name: p.value + 1 for p in small.parameters if p.name == self.name}
+            small = self.build(settings)
+        return replace(self, settings=settings, model=small).has_effect is not False
 
 
 def override_warnings(groups: Iterable[Iterable[Override]]) -> list[Diagnostic]:

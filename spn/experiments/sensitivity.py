@@ -62,7 +62,8 @@ def sensitivity(
     """Rank the parameters and transition speeds by their effect on each measure.
 
     Exact results are differentiated by a fourth-order formula, simulated ones by a central
-    difference over ±5 %, or ±1 % if the slopes on its two sides differ. Counts and Booleans change by 1. Other parameters are skipped if 0.
+    difference over ±5 %, or ±1 % if the slopes on its two sides differ. Counts and Booleans change by
+    1. Other parameters are skipped if 0.
 
     Parameters
     ----------
