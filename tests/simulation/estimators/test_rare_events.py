@@ -423,3 +423,30 @@ def test_capped_backoff_in_the_steady_state() -> None:
         immediate no : b -> w, n weight 0.1  timed wait : w -> a ~ det(0.001) scaled 10^min(#n, 6)"""
     result = spn.simulate(parse(text), seed=1, n_jobs=1, max_firings=3e6)
     assert not result.converged and "#n >= 6" in " ".join(result.notes)
+
+
+BARRIER = """place run = 8, arrived, done, up = 1, down  measure x = E(time until #done >= 10)
+    timed step : run, ?up -> arrived ~ lognormal(mean = 0.1, cv = 0.3) servers inf
+    immediate barrier : 8 * arrived -> 8 * run, done resets watchdog
+    timed restart : down -> up ~ det(21600)  timed watchdog : up -> down ~ """
+
+
+@pytest.mark.parametrize(("deadline", "converges"), [(0.45, False), (600, True)])
+def test_watchdog_of_a_barrier_in_replications(deadline: float, converges: bool) -> None:
+    """One of 80 steps exceeds 0.45 s with probability 5e-6, which adds 8 % to the mean."""
+    result = spn.simulate(parse(f"{BARRIER} det({deadline})"), seed=1, n_jobs=1, max_firings=1e6)
+    assert result.converged == converges
+    assert ("watchdog may fire" in " ".join(result.notes)) != converges
+
+
+@pytest.mark.parametrize(("failures", "converges"), [(3, False), (8, True)])
+def test_circuit_breaker_in_a_passage_time(failures: int, converges: bool) -> None:
+    """Three failures in a row add 20 * 0.02^3 * 600 s, or 5 %, to the mean; eight add nothing."""
+    text = """place w = 1, c, streak, done, open  measure x = E(time until #done >= 20)
+        timed call : w -> c ~ gamma(mean = 0.1, cv = 0.2)  timed cool : open -> w ~ det(600)
+        immediate ok : c, flush streak -> w, done weight 98  immediate bad : c -> w, streak weight 2
+        immediate trip : n * streak, w -> open priority 2"""
+    result = spn.simulate(parse(text, failures), seed=1, n_jobs=1, max_firings=1e6)
+    assert result.converged == converges
+    expected = 20 * (0.1 / 0.98 + 0.02**failures * 600)
+    assert result["x"] == pytest.approx(expected, abs=2 * result.measures["x"].error)

@@ -20,6 +20,7 @@ from spn.core.net.model import Net, Timed, initial_marking, with_marking
 from spn.simulation.control import Control, SimulationStoppedError
 from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.convergence.facts import (
+    IMPOSSIBLE,
     MAX_PILOTED,
     MIN_RARE_EVENTS,
     PATIENCE,
@@ -49,6 +50,7 @@ class ImprobableChecks:
         self.facts, self._firings = facts, firings
         self._effects: dict[int, dict[str, float]] = {}  # by transition and measure
         self._rates: dict[int, float] = {}
+        self._guessed: set[int] = set()  # timeouts whose rate is only an upper bound
         # The description, probability and effects of each condition that leads to a long delay.
         self._conditions: list[tuple[str, float, dict[str, float]]] | None = None
         self._unsampled_conditions: list[tuple[str, float, dict[str, float]]] = []
@@ -65,12 +67,7 @@ class ImprobableChecks:
                 age = 0.999 * active[i] / starts / facts.time_scale(i)  # just below a lost tie
                 expected = float(starts * facts.timed[i].distribution.cdf(age))
             if expected * count < 1 and self._firings.is_timeout(i, count * counters):
-                probability = self._firings.timeout_probability(i, counters)
-                # If the race cannot be computed, or is a tie, the next replication may lose it.
-                bound = (
-                    math.inf if probability is None else probability * counters[Counter.STARTS, i]
-                )
-                expected = max(expected, min(bound, 1 / count / facts.replicas[i]))
+                expected = max(expected, self._bound_expiries(i, counters, count))
             rate = expected * facts.replicas[i]
             if 0 < rate < min(RARE, MIN_RARE_EVENTS / count) and facts.affected(
                 ("transition", facts.net.transitions[i].name)
@@ -78,6 +75,19 @@ class ImprobableChecks:
                 improbable.setdefault(facts.families[i], (i, float(rate)))
         self._rates = dict(islice(improbable.values(), MAX_PILOTED))
         return self._rates
+
+    def _bound_expiries(self, i: int, counters: Floats, count: int) -> float:
+        """Return the expected firings per replication of a timeout that has not fired."""
+        starts = float(counters[Counter.STARTS, i])
+        if (probability := self._firings.timeout_probability(i, counters)) is not None:
+            # A bound that the replications contradict is that of a tie which is always lost.
+            return probability * starts if probability * starts * count < MIN_RARE_EVENTS else 0.0
+        # Assume an exponential tail for the age of the clock, as far as the sample allows.
+        self._guessed.add(i)
+        mean_age = counters[Counter.CLOCK_TIME, i] / starts
+        probability = math.exp(-self.facts.mean_delay(i) / mean_age) if mean_age else 0.0
+        limit = 1 / (count * self.facts.replicas[i])
+        return float(min(probability * starts, limit)) if probability > IMPOSSIBLE else 0.0
 
     def moments(self, name: str, value: float) -> tuple[float, float]:
         """Bound the mean and the variance that improbable events add to one replication.
@@ -118,7 +128,8 @@ class ImprobableChecks:
                 self._effects[i] = self._measure_effects(
                     self._boost(i, counters), i, counters, intervals, run_pilot
                 )
-            events.append((f"{self.facts.net.transitions[i].name} fires", rate, self._effects[i]))
+            verb = "may fire" if i in self._guessed else "fires"
+            events.append((f"{self.facts.net.transitions[i].name} {verb}", rate, self._effects[i]))
         for event, rate, effects in events:
             names = [
                 name
@@ -151,14 +162,25 @@ class ImprobableChecks:
                 effects = self._measure_effects(displaced, None, counters, intervals, run_pilot)
                 yield event, reached[0], effects
 
-    def _find_conditions(self, counters: Floats) -> Iterator[tuple[Node, str]]:
-        """Yield the conditions under which a delay may be far longer than those of the runs."""
+    def _find_conditions(self, counters: Floats) -> Iterator[tuple[Node | int, str]]:
+        """Yield the firings after which, and the conditions under which, a delay may be far
+        longer than those of the runs.
+        """
         facts = self.facts
         active, firings = facts.active_time(counters), counters[Counter.FIRINGS]
         usual = active[firings > 0].sum() / max(1.0, firings.sum())
         marking = initial_marking(facts.net)
         tokens = {place.name: k for place, k in zip(facts.net.places, marking, strict=True)}
         firable = facts.graph.potentially_firable(marking)
+        # The tokens that enable a long delay may appear at once, after others have accumulated.
+        unused = set(np.flatnonzero(firings + active + counters[Counter.OFFERS] == 0).tolist())
+        first = unused & facts.graph.potentially_firable(marking, without=frozenset(unused))
+        for i in {facts.families[i]: i for i in sorted(first - facts.timed.keys())}.values():
+            name, later = facts.net.transitions[i].name, facts.graph.followers(i, unused)
+            if facts.affected(("transition", name)) and any(
+                facts.mean_delay(j) > LONG * usual for j in later if j in facts.timed
+            ):
+                yield i, f"{name} fires"
         for i in {facts.families[i]: i for i in facts.timed if i in firable}.values():
             t = facts.timed[i]
             if not facts.affected(("transition", t.name)):
