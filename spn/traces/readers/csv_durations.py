@@ -88,6 +88,8 @@ _WEIGHT = re.compile(
     r"weight|prob(ability)?)|n"
 )
 _BIN = re.compile(r"(?i)bucket|(?<![a-z])(bin|le|upper)(?![a-z])")
+# Beside bins these are counts; elsewhere they may describe the work of a step.
+_BIN_SIZE = re.compile(r"(?i)(num[ _]|n_)?(samples|steps|requests|observations|hits)")
 _CUMULATIVE = re.compile(r"(?i)(?<![a-z])(le|upper|cum(ulative)?)(?![a-z])")
 _CENSORED = re.compile(r"(?i)(is|was|right)?[ _-]?(censored|censor|timed[ _]?out)")
 _MISSING = frozenset({"", "NA", "N/A", "#N/A", "[N/A]", "null", "NULL", "None"})
@@ -394,7 +396,7 @@ def _find_weights(cells: Mapping[Column, list[str]], layout: Layout) -> Column |
         (
             column
             for column, texts in cells.items()
-            if (_WEIGHT.fullmatch(column.text) or (has_bins and column is not layout.duration))
+            if (_WEIGHT.fullmatch(column.text) or (has_bins and _BIN_SIZE.fullmatch(column.text)))
             and set(texts) - {"1"}
             and not (len(texts) > 2 and (np.diff(_parse_floats(texts)) == 1).all())  # an index
         ),

@@ -44,6 +44,7 @@ READABLE: dict[str, tuple[str, dict[str, str], Any, str]] = {
     "censored": ("ms,censored\n1,0\n2,1\n", {}, [0.001, 0.002], "read as complete"),
     "none censored": ("ms,censored\n1,0\n2,0\n", {}, [0.001, 0.002], ""),
     "bins": ("bucket_ms,samples\n5,3\n9,0\n", {}, [0.005] * 3, ""),
+    "gradient buckets": ("rank,bucket_ms\n0,10\n3,20\n", {}, [0.01, 0.02], ""),
     "rising counts": ("ms,count\n5,0\n9,2\n", {}, [0.009] * 2, "cumulative"),
     "epochs": (rows("epoch,epoch_time_s", lambda i: f"{i},{S[i]}"), {}, S, "whole epochs"),
     "steps of an epoch": (rows("epoch,step_time_s", lambda i: f"{i},{S[i]}"), {}, S, ""),

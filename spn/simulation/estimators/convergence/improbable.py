@@ -44,13 +44,16 @@ PilotRunner = Callable[[Net, int, Control], Pilot | None]
 
 
 class ImprobableChecks:
-    """In all methods, ``counters`` are the means per replication."""
+    """Estimates the effect of events that the replications contain too seldom.
+
+    In all methods, ``counters`` are the means per replication.
+    """
 
     def __init__(self, facts: NetFacts, firings: FiringChecks) -> None:
         self.facts, self._firings = facts, firings
         self._effects: dict[int, dict[str, float]] = {}  # by transition and measure
         self._rates: dict[int, float] = {}
-        self._guessed: set[int] = set()  # timeouts whose rate is only an upper bound
+        self._guessed: set[int] = set()  # timeouts whose rate rests on an assumed tail
         # The description, probability and effects of each condition that leads to a long delay.
         self._conditions: list[tuple[str, float, dict[str, float]]] | None = None
         self._unsampled_conditions: list[tuple[str, float, dict[str, float]]] = []
