@@ -119,6 +119,7 @@ class PairedEstimation(AverageEstimation):
         rows, n = sample.each[:, 1:], len(sample.each)
         leave_one_out = (rows.sum(axis=0) - rows) / (n - 1)
         functions, values = self.functions.items(), self.intervals
+        effects = [(s, x) for s, frequent, x in self._scenario_effects(sample) if not frequent]
         return {
             "observations": {name: [f(row) for row in rows] for name, f in functions},
             "pseudo_values": {
@@ -126,7 +127,11 @@ class PairedEstimation(AverageEstimation):
                 for name, f in functions
             },
             "unsampled": {
-                name: self.checker.improbable.moments(name, x.value) for name, x in values.items()
+                name: (
+                    sum(x.get(name, 0.0) for _, x in effects),
+                    sum(x.get(name, 0.0) ** 2 / scenario.rate for scenario, x in effects),
+                )
+                for name in values
             },
             "firings": self.control.firings,
             "interrupted": self.control.interrupted,

@@ -13,7 +13,17 @@ from fractions import Fraction
 from typing import Any
 
 from spn.core.expr.linear import linear_form
-from spn.core.expr.nodes import ONE, Atom, Node, Number, as_node, conditional, places_of
+from spn.core.expr.nodes import (
+    ONE,
+    Atom,
+    BinaryOp,
+    Node,
+    Number,
+    as_node,
+    balanced_tree,
+    conditional,
+    places_of,
+)
 from spn.core.measure import (
     Average,
     Horizon,
@@ -181,12 +191,6 @@ def _inflows(net: Net, place: str) -> list[tuple[str, Node]]:
     ]
 
 
-def _sum(terms: list[Node]) -> Node:
-    """Add terms in a balanced tree: a chain of thousands would exceed the recursion limit."""
-    half = len(terms) // 2
-    return _sum(terms[:half]) + _sum(terms[half:]) if half else terms[0]
-
-
 def _growth_rate(net: Net, place: str) -> Node:
     """Return the measure of the tokens that a counter gains per second."""
     terms: list[Node] = []
@@ -196,7 +200,7 @@ def _growth_rate(net: Net, place: str) -> Node:
             terms.append(rate if tokens == ONE else tokens * rate)
         else:
             terms.append(conditional(rate > 0, Average(tokens, name) * rate, 0))
-    return _sum(terms)
+    return balanced_tree(BinaryOp.ADD, terms)
 
 
 def _count_firings(body: Node, model: Model, counters: Set[str]) -> Node:
@@ -227,7 +231,7 @@ def _count_firings(body: Node, model: Model, counters: Set[str]) -> Node:
                 Horizon(Throughput(name), Fraction(0), body.end, total=True, span=body.span)
                 * (coefficient * tokens.value)
             )
-    return _sum(terms)
+    return balanced_tree(BinaryOp.ADD, terms)
 
 
 def _restrict(model: Model, measures: Iterable[Measure], counters: Set[str]) -> Model:

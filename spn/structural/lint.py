@@ -217,7 +217,7 @@ def _check_servers(net: Net, hints: SourceHints) -> Iterator[Diagnostic]:
     for t in implicit:
         if t.name in doubtful - single:
             degree = degrees[t.name]
-            most = "more than once" if degree is None else f"up to {degree} times"
+            most = "several times" if degree is None else f"up to {degree} times"
             yield _warning(
                 "W0303",
                 f"{t.name} can be enabled {most} at once, and does not say how many `servers` it "

@@ -304,6 +304,14 @@ def call(function: Function | str, *arguments: Operand) -> Call:
     return Call(Function(function), tuple(as_node(a) for a in arguments))
 
 
+def balanced_tree(op: BinaryOp, operands: list[Node]) -> Node:
+    """Join one or more operands by an associative operator, at a depth that allows thousands."""
+    if len(operands) == 1:
+        return operands[0]
+    half = (len(operands) + 1) // 2
+    return Binary(op, balanced_tree(op, operands[:half]), balanced_tree(op, operands[half:]))
+
+
 def children(node: Node) -> tuple[Node, ...]:
     """Return the direct operands of a node, from left to right."""
     match node:

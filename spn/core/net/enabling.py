@@ -16,6 +16,7 @@ from spn.core.expr.nodes import (
     Unary,
     UnaryOp,
     as_node,
+    balanced_tree,
     call,
     conditional,
 )
@@ -40,15 +41,7 @@ def enabling_condition(t: Transition, net: Net) -> Node:
         if p in capacities:
             left: Node = as_node(0) if p in flushed else Tokens(p) - takes.get(p, as_node(0))
             parts.append(left + b <= capacities[p])
-    return _conjunction(parts) if parts else ONE
-
-
-def _conjunction(parts: list[Node]) -> Node:
-    """Build a balanced tree, since a barrier may have thousands of inputs."""
-    if len(parts) == 1:
-        return parts[0]
-    half = (len(parts) + 1) // 2
-    return Binary(BinaryOp.AND, _conjunction(parts[:half]), _conjunction(parts[half:]))
+    return balanced_tree(BinaryOp.AND, parts) if parts else ONE
 
 
 def whenever_enabled(condition: Node, transition: str, net: Net) -> Node:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
-from contextlib import suppress
 from dataclasses import replace
 from functools import cached_property
 from typing import Any
@@ -15,6 +14,7 @@ import numpy as np
 from spn.core.errors import AnalysisError, RunInterruptedError, make_error
 from spn.core.expr.dimensions import NUMBER
 from spn.core.expr.nodes import Node, constant
+from spn.core.formatting import join_names
 from spn.core.measure import (
     Average,
     Delay,
@@ -29,7 +29,6 @@ from spn.core.measure import (
     measure_rewards,
 )
 from spn.core.model import Model
-from spn.core.net.model import Net
 from spn.core.provenance import provenance
 from spn.core.result import Estimate, RecurrentClass, Result
 from spn.simulation.control import Control, Progress, SimulationStoppedError
@@ -51,7 +50,7 @@ from spn.simulation.estimators.convergence.facts import (
     Problem,
     Severity,
 )
-from spn.simulation.estimators.convergence.improbable import Pilot
+from spn.simulation.estimators.convergence.scenarios import Scenario
 from spn.simulation.estimators.intervals import (
     Interval,
     measure_function,
@@ -327,6 +326,7 @@ class Estimation:
         }:
             self.intervals[name] = self.intervals[name].with_width(math.inf)
         self.problems += self._diagnose_replications(sample)
+        self.problems += self._diagnose_scenarios(sample)
 
     def _diagnose_jumps(self, sample: Outcome) -> Iterator[Problem]:
         """Report rounding and comparisons that may go either way; the jackknife cannot see them."""
@@ -392,30 +392,70 @@ class Estimation:
         mean_time = any(
             isinstance(p, Passage) and p.within is None and p.quantile is None for p in self.rewards
         )
-        count = sample.replications
-        improbable = self.checker.improbable.find(counters, count) if self.terminating else {}
-        problems = self.checker.check_replications(
-            counters, duration, count, improbable, open_ended=mean_time
+        search, problems = self.checker.search, []
+        if self.terminating and duration:
+            try:
+                search.search_replications(counters, duration, *self._replication_end())
+            except SimulationStoppedError:
+                message = "the check for rare events did not finish; allow more seconds"
+                problems.append(Problem(Severity.UNCHECKED, message, frozenset(self.functions)))
+        piloted = [s.transition for s in search.scenarios.values() if s.transition is not None]
+        return problems + self.checker.check_replications(
+            counters, duration, sample.replications, piloted, open_ended=mean_time
         )
-        if self.terminating and not any(p.severity >= Severity.UNSAMPLED for p in problems):
-            horizon = math.inf if any(isinstance(p, Passage) for p in self.rewards) else duration
-            problems += self.checker.improbable.check(
-                counters, count, horizon, self.intervals, self._run_pilot
-            )
-        return problems
 
-    def _run_pilot(self, net: Net, count: int, control: Control) -> Pilot | None:
-        """Estimate the same measures from ``count`` replications of another net; None if stopped."""
-        options = replace(self.options, replications=count, seed=0)
-        pilot = type(self)(replace(self.model, net=net), options, control, None, "auto")
-        sample = None
-        with suppress(SimulationStoppedError):
-            if (collector := pilot._replications()) is not None:
-                sample = collect(collector, lambda _: [1.0], control)
-        if not isinstance(sample, Sample) or sample.mean_activity is None or control.exhausted():
-            return None
-        pilot._estimate(sample)
-        return pilot.intervals, sample.mean_activity[1 : 1 + len(net.transitions)]
+    def _replication_end(self) -> tuple[float, Node | None]:
+        """Return the seconds after which a replication ends, and a condition that ends it."""
+        return self.options.horizon or math.inf, None
+
+    def _excess_rewards(self, scenario: Scenario) -> list[float]:
+        """Return the change of each reward due to one scenario per replication, or per second."""
+        span = (self.options.horizon or 1.0) - ((self.terminating and self.options.warmup) or 0.0)
+        return [scenario.excess.get(reward, 0.0) / span for reward in self.rewards]
+
+    def _scenario_effects(
+        self, sample: Outcome
+    ) -> Iterator[tuple[Scenario, bool, dict[str, float]]]:
+        """Yield each scenario, whether the sample should contain it often, and its effects.
+
+        These are the changes of the measures due to all its events or, if it should be frequent,
+        due to one. The intervals must reflect that, in case a pilot has overestimated the rate.
+        """
+        exposure = sample.replications if self.terminating else sample.exposure
+        for scenario in self.checker.search.scenarios.values() if exposure else ():
+            if scenario.rate:
+                frequent, means = scenario.rate * exposure >= MIN_RARE_EVENTS, sample.averages()
+                rate = 1 / exposure if frequent else scenario.rate
+                shifted = means + rate * np.array(self._excess_rewards(scenario))
+                functions = ((name, self.functions[name]) for name in sorted(scenario.measures))
+                yield scenario, frequent, {x: abs(f(shifted) - f(means)) for x, f in functions}
+
+    def _diagnose_scenarios(self, sample: Outcome) -> Iterator[Problem]:
+        """Report rare events whose rate times their effect is not small beside the precision, and
+        widen the intervals by it.
+        """
+        for message in sorted(self.checker.search.notes):
+            yield Problem(Severity.NOTE, message, frozenset(self.functions))
+        for scenario, _, effects in self._scenario_effects(sample):
+            names = [
+                name
+                for name, effect in effects.items()
+                if effect > self.checker.facts.precision / 10 * abs(self.intervals[name].value)
+                and effect > self.intervals[name].half_width / 4
+                and not (self._has_absolute_tolerance(name) and effect < NEAR_ZERO / 10)
+            ]
+            for name in names:
+                interval = self.intervals[name]
+                self.intervals[name] = interval.with_width(interval.half_width + 2 * effects[name])
+            if names:
+                unit = "replications" if self.terminating else "s"
+                yield Problem(
+                    Severity.UNSAMPLED,
+                    f"{scenario.description} only about once in {1 / scenario.rate:.2g} {unit}, but "
+                    f"then has a large effect on {join_names(names)}; simulate longer, or use an "
+                    "exact method",
+                    frozenset(names),
+                )
 
     def _blocked(self, severity: Severity) -> set[str]:
         """Return the measures that must be precise and have a problem of at least this severity."""

@@ -9,7 +9,7 @@ from functools import cached_property, partial
 
 import numpy as np
 
-from spn.core.expr.nodes import constant
+from spn.core.expr.nodes import Node, constant
 from spn.core.measure import (
     FiringRate,
     Horizon,
@@ -28,6 +28,7 @@ from spn.simulation.estimators.batch_means import (
     Replications,
     Sample,
 )
+from spn.simulation.estimators.convergence.scenarios import Scenario
 from spn.simulation.estimators.intervals import (
     Function,
     averages,
@@ -70,11 +71,22 @@ class TransientEstimation(Estimation):
 
     def _replications(self) -> Replications:
         self.reason = "transient values, by independent replications"
-        end = max(float(p.end) for p in self.rewards if isinstance(p, Horizon))
         trial, repeats = self.simulator.trajectory(0), 1
-        if trial.run(SHORT_TRAJECTORY, end) is not StopReason.FIRINGS:
+        if trial.run(SHORT_TRAJECTORY, self._replication_end()[0]) is not StopReason.FIRINGS:
             repeats = max(REPEATS, 16 * REPEATS // (2 + trial.firings))
         return self._replicate(partial(at_times, queries=self.rewards, net=self.model.net), repeats)
+
+    def _replication_end(self) -> tuple[float, Node | None]:
+        return max(float(p.end) for p in self.rewards if isinstance(p, Horizon)), None
+
+    def _excess_rewards(self, scenario: Scenario) -> list[float]:
+        """Spread the excess over each measure's interval, or over the time before its instant."""
+        return [
+            scenario.excess.get(ratio(p.measure, self.model.net).numerators[0], 0.0)
+            / (1.0 if p.total else length(p) or float(p.end) or math.inf)
+            for p in self.rewards
+            if isinstance(p, Horizon)
+        ]
 
     def _replicate(self, task: Callable[..., Replicator], repeats: int) -> Replications:
         """Return replications in groups of at most ``repeats``, which the task takes as keyword."""
@@ -137,6 +149,14 @@ class PassageEstimation(TransientEstimation):
         )
         ending = self.simulator.trajectory(0).run(SHORT_TRAJECTORY, passage_horizon(self.rewards))
         return self._replicate(task, 1 if ending is StopReason.FIRINGS else PASSAGE_REPEATS)
+
+    def _replication_end(self) -> tuple[float, Node | None]:
+        return passage_horizon(self.rewards), self.condition
+
+    def _excess_rewards(self, scenario: Scenario) -> list[float]:
+        """Count only mean times; a rare event changes a probability by no more than its own."""
+        means = self._means()
+        return [scenario.seconds if k in means else 0.0 for k in range(len(self.rewards))]
 
     @cached_property
     def _can_be_missed(self) -> bool | None:

@@ -29,6 +29,7 @@ from spn.core.expr.nodes import (
     Node,
     Number,
     Tokens,
+    balanced_tree,
     children,
 )
 from spn.core.measure import FiringRate, LinkRate, Reward, TimeAverage
@@ -646,10 +647,7 @@ def _combine(op: BinaryOp | Function, nodes: Sequence[Node]) -> Node:
         return nodes[0] if len(nodes) == 1 else Call(op, tuple(nodes))
     if not nodes:
         return _ONE if op is BinaryOp.AND else _ZERO
-    if len(nodes) == 1:
-        return nodes[0]
-    half = (len(nodes) + 1) // 2
-    return Binary(op, _combine(op, nodes[:half]), _combine(op, nodes[half:]))
+    return balanced_tree(op, list(nodes))
 
 
 def _times(population: Node, body: Node) -> Node:

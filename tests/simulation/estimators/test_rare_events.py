@@ -4,13 +4,17 @@ from __future__ import annotations
 
 import math
 
+import numpy as np
 import pytest
 
 import spn
+from spn.core.compiled import compile_net
 from spn.core.net.model import transition_index
+from spn.simulation.control import Control
+from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.estimators.convergence.facts import NetFacts
-from spn.simulation.estimators.convergence.influence import InfluenceGraph
-from spn.simulation.estimators.convergence.rare_events import RareEventPilot, estimate_timeout_rate
+from spn.simulation.estimators.convergence.scenarios import ScenarioSearch
+from spn.simulation.estimators.convergence.timeouts import Timeouts, estimate_timeout_rate
 from tests.simulation.estimators.test_convergence import assert_covers, parse
 
 # A step takes 1 and fails with probability 0.1, so n failures in a row take about 10^n steps.
@@ -34,22 +38,22 @@ TRANSFER = """link wire(capacity = 1)  place a = 1, down  measure x = throughput
 @pytest.mark.parametrize(
     ("text", "n", "cause"),
     [
-        pytest.param(STEP + TRIP, 8, "trip never fired", id="failures in a row"),
+        pytest.param(STEP + TRIP, 8, "trip fires only", id="failures in a row"),
         pytest.param(
             STEP + "immediate trip : n*failed -> 1e8*down priority 2  "
             "timed rebuild : down -> ~ det(0.5) resets step",
             8,
-            "trip never fired",
+            "trip fires only",
             id="many short delays",
         ),
         pytest.param(STEP + "scaled if(#failed >= n, 1e8, 1)", 8, "#failed >= 8", id="condition"),
         pytest.param(STEP + "scaled n^#failed", 9, "the condition", id="exponential backoff"),
-        pytest.param(QUEUE + "exp(mean = 1)" + OVERFLOW, 25, "trip never fired", id="overflow"),
+        pytest.param(QUEUE + "exp(mean = 1)" + OVERFLOW, 25, "trip fires only", id="overflow"),
         # A service longer than 200, in which about 100 tokens arrive, has probability 3e-8.
         pytest.param(
             QUEUE + "lognormal(mean = 1, cv = 1.5)" + OVERFLOW,
             100,
-            "trip never fired",
+            "trip fires only",
             id="overflow during one long service",
         ),
         pytest.param(
@@ -85,19 +89,22 @@ def test_negligible_event_is_ignored(text: str, n: int, expected: float) -> None
 
 @pytest.mark.parametrize("n", [20, 50])
 def test_splitting_estimates_the_rate_and_the_recovery(n: int) -> None:
-    """A busy period reaches n with probability 1 / (2^n - 1), and one begins every 4 firings.
+    """A busy period reaches n with probability 1 / (2^n - 1), and one begins every 4 seconds.
 
     Forty stages that half of 100 trials pass have a standard error of 0.6 in the logarithm. With
-    the mean of eight exponential recoveries, the false-alarm probability is about 1e-3.
+    the mean of 250 exponential recoveries, the false-alarm probability is about 1e-3.
     """
     text = QUEUE + "exp(mean = 1)" + OVERFLOW.replace("det(1e8)", "exp(mean = 1000)")
-    net = parse(text, n).net
-    trip, repair = (transition_index(net)[name] for name in ("trip", "repair"))
-    pilot = RareEventPilot(net, trip, 250_000, lambda: None)
-    event = pilot.estimate([trip, repair], InfluenceGraph(net).saturation)
-    assert event is not None and event.waiting is None
-    assert abs(math.log(event.rate * 4 * 2**n)) < 3
-    assert 200 < event.recovery < 3000
+    model = parse(text, n)
+    control = Control(n_jobs=1, max_seconds=math.inf, max_firings=math.inf)
+    facts = NetFacts(compile_net(model.net), model.measures, 0.01, control)
+    engine = CompiledTrajectory(facts.compiled, np.random.default_rng(1))
+    engine.run(10_000, math.inf)
+    search = ScenarioSearch(facts, Timeouts(facts))
+    search.search_long_runs(engine.marking, engine.counters(), engine.time)
+    scenario = search.scenarios["trip fires"]
+    assert abs(math.log(scenario.rate * 4 * 2**n)) < 3
+    assert 800 < scenario.seconds < 1250
 
 
 def test_extrapolation_overestimates_an_exponential_tail() -> None:
@@ -436,7 +443,7 @@ def test_watchdog_of_a_barrier_in_replications(deadline: float, converges: bool)
     """One of 80 steps exceeds 0.45 s with probability 5e-6, which adds 8 % to the mean."""
     result = spn.simulate(parse(f"{BARRIER} det({deadline})"), seed=1, n_jobs=1, max_firings=1e6)
     assert result.converged == converges
-    assert ("watchdog may fire" in " ".join(result.notes)) != converges
+    assert ("watchdog fires only" in " ".join(result.notes)) != converges
 
 
 @pytest.mark.parametrize(("failures", "converges"), [(3, False), (8, True)])

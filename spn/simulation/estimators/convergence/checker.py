@@ -18,9 +18,10 @@ from spn.simulation.estimators.convergence.facts import (
     Severity,
 )
 from spn.simulation.estimators.convergence.firings import FiringChecks
-from spn.simulation.estimators.convergence.improbable import ImprobableChecks
 from spn.simulation.estimators.convergence.places import PlaceChecks
 from spn.simulation.estimators.convergence.regimes import RegimeChecks
+from spn.simulation.estimators.convergence.scenarios import ScenarioSearch
+from spn.simulation.estimators.convergence.timeouts import Timeouts
 
 
 class ConvergenceChecker:
@@ -29,11 +30,12 @@ class ConvergenceChecker:
     def __init__(self, facts: NetFacts) -> None:
         self.facts = facts
         self._places = PlaceChecks(facts)
-        self._firings = FiringChecks(facts)
+        timeouts = Timeouts(facts)
+        self.search = ScenarioSearch(facts, timeouts)
+        self._firings = FiringChecks(facts, timeouts, self.search)
         self._draws = DrawChecks(facts)
         self._regimes = RegimeChecks(facts)
         self.check_replications = self._draws.check_replications
-        self.improbable = ImprobableChecks(facts, self._firings)
 
     def check_long_runs(
         self, runs: Sequence[Activity], max_growth: float, estimates: Mapping[str, float]
@@ -58,9 +60,9 @@ class ConvergenceChecker:
         blocked = (p.measures for p in problems if p.severity >= Severity.UNSAMPLED)
         if set(self.facts.cones).difference(*blocked):
             try:
-                problems += self._firings.check_rare_events(runs, counters, duration, max_growth)
+                problems += self._firings.check_scenarios(runs, counters, duration, max_growth)
                 problems += self._regimes.check_traps(
-                    runs, counters[Counter.FIRINGS], self._firings.judged_transitions()
+                    runs, counters[Counter.FIRINGS], self.search.judged_transitions()
                 )
                 problems += self._regimes.check_beats(runs, max_growth)
                 problems += self._regimes.check_lockstep(runs, counters, max_growth, estimates)

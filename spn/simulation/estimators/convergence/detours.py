@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Set
+from collections.abc import Mapping, Sequence, Set
 from functools import cached_property
 
 import numpy as np
@@ -20,6 +20,23 @@ from spn.core.net.model import (
 )
 
 MAX_LENGTH = 8  # firings of a detour
+
+
+def random_invariant(net: Net, changes: Sequence[Mapping[str, int]]) -> list[float]:
+    """Return a random weight for each place, such that none of the changes alters the weighted sum.
+
+    Almost surely, any other change that preserves this invariant preserves all of theirs.
+    """
+    from scipy.sparse import csr_array
+    from scipy.sparse.linalg import lsqr
+
+    index = place_index(net)
+    entries = [(n, index[p], k) for k, change in enumerate(changes) for p, n in change.items()]
+    tokens, rows, columns = np.array(entries, dtype=np.float64).reshape(-1, 3).T
+    shape = len(index), len(changes) + 1
+    incidence = csr_array((tokens, (rows.astype(int), columns.astype(int))), shape=shape)
+    weights = np.random.default_rng(0).standard_normal(shape[0])
+    return list(weights - incidence @ lsqr(incidence, weights, atol=1e-14, btol=1e-14)[0])
 
 
 class DetourFinder:
@@ -101,23 +118,7 @@ class DetourFinder:
 
     @cached_property
     def _random_invariant(self) -> list[float]:
-        """A random place invariant of the frequent firings.
-
-        Almost surely, a change that preserves it preserves all of them.
-        """
-        from scipy.sparse import csr_array
-        from scipy.sparse.linalg import lsqr
-
-        entries = [
-            (tokens, self._places[p], k)
-            for k, effect in enumerate(sorted(self._frequent))
-            for p, tokens in effect
-        ]
-        tokens, rows, columns = np.array(entries, dtype=np.int64).reshape(-1, 3).T
-        shape = len(self._places), len(self._frequent) + 1
-        incidence = csr_array((tokens.astype(np.float64), (rows, columns)), shape=shape)
-        weights = np.random.default_rng(0).standard_normal(shape[0])
-        return list(weights - incidence @ lsqr(incidence, weights, atol=1e-14, btol=1e-14)[0])
+        return random_invariant(self._net, [dict(effect) for effect in sorted(self._frequent)])
 
 
 def _nonzero(change: Counter[str]) -> tuple[tuple[str, int], ...]:

@@ -30,7 +30,6 @@ from spn.core.net.model import (
     ArcKind,
     Memory,
     Timed,
-    initial_marking,
 )
 from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.convergence.facts import (
@@ -49,7 +48,6 @@ from spn.simulation.estimators.pilots import (
     find_spikes,
 )
 from spn.structural.bounds import bounds
-from spn.structural.incidence import constant
 
 LONG_QUEUE = 256  # tokens at which the growth of a reward is measured
 MAX_DEGREE = 4  # stands for all faster growth
@@ -199,30 +197,14 @@ class DrawChecks:
 
         ``counters`` and ``duration`` (seconds) are the means per replication. An event can change
         a result by about its probability, unless the result is the duration itself
-        (``open_ended``), which a rare event can prolong without limit. A pilot measures the effect of the `piloted`
-        transitions and their replicas, so they raise no suspicion.
+        (``open_ended``), which a rare event can prolong without limit. Pilots have measured
+        the effect of the `piloted` transitions and their replicas.
         """
         judged = np.isin(self.facts.families, self.facts.families[list(piloted)])
         active = self.facts.active_time(counters)
-        leverage = 1.0
-        if open_ended and duration > 0:
-            firable = self.facts.graph.potentially_firable(initial_marking(self.facts.net))
-            leverage = max(
-                [
-                    1.0,
-                    *(
-                        self.facts.mean_delay(i) / duration
-                        for i in self.facts.timed
-                        if i in firable and not active[i]
-                    ),
-                ]
-            )
         problems = list(self.check_moments(counters, np.zeros_like(active))) if open_ended else []
         for i, transition in enumerate(self.facts.net.transitions):
-            batch = max(
-                [1, *(constant(a) or 1 for a in transition.arcs if a.kind is ArcKind.OUTPUT)]
-            )
-            events = [(self.facts.expected_firings(i, counters), leverage * batch, "fires")]
+            events = [] if judged[i] else [(self.facts.expected_firings(i, counters), 1.0, "fires")]
             if i in self._spikes:
                 events.append(
                     (
@@ -258,13 +240,12 @@ class DrawChecks:
                         if rate * weight > self.facts.precision / 10
                         else Severity.SUSPICION
                     )
-                    if severity > Severity.SUSPICION or not (judged[i] and verb == "fires"):
-                        problems.append(self.facts.problem(i, severity, message))
+                    problems.append(self.facts.problem(i, severity, message))
             if (
                 active[i]
                 and not judged[i]
                 and not counters[Counter.FIRINGS, i]
-                and count * self.facts.precision < RULE_OF_THREE * leverage
+                and count * self.facts.precision < RULE_OF_THREE
             ):
                 message = (
                     f"{transition.name} is enabled but rarely or never fires; {count:,} "

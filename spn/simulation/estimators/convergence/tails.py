@@ -60,6 +60,10 @@ class Tail:
             )
         table = np.concatenate(cells, axis=1)
         values, probabilities = table[:, np.argsort(-table[0])]
+        # Values beyond the last cell can carry most of the mean, as in hyperexp(cv = 1e8).
+        if (rest := distribution.mean() - probabilities @ values) > distribution.mean() / 4:
+            values = np.append(rest / CELL_EDGES[-1], values)
+            probabilities = np.append(CELL_EDGES[-1], probabilities)
         # a mean of 0 or an overflow gives nan, which selects no cell
         with np.errstate(all="ignore"):
             values = values / (probabilities @ values)

@@ -1,0 +1,19 @@
+"""All combinations of a rare event, an effect and a measure, against the Markov chain solver."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.simulation.estimators.test_scenarios import CASES, simulate_case
+
+
+@pytest.mark.parametrize("n", [6, 10])
+@pytest.mark.parametrize("case", CASES, ids=", ".join)
+def test_large_effect_is_sampled_or_reported(case: tuple[str, str, str], n: int) -> None:
+    converged, covers = simulate_case(case, n, 0.2)
+    assert covers or not converged
+
+
+@pytest.mark.parametrize("case", [c for c in CASES if c[2] != "steady state"], ids=", ".join)
+def test_negligible_effect_does_not_prolong_replications(case: tuple[str, str, str]) -> None:
+    assert simulate_case(case, 8, 1e-5) == (True, True)
