@@ -141,6 +141,8 @@ GLITCH = "place ok = 1, y  timed on : ok -> y ~ exp(mean = 10)  timed off : y ->
         # By Pollaczek-Khinchine, the rare branch adds 3 % to x but only 0.08 % to the load.
         (MG1 + "mix(0.999998: exp(mean = 1), 0.000002: det(400))", "that fill q"),
         (MG1 + "pareto(alpha = 2.5, scale = 1)", "that fill q"),
+        # Half of the mean comes from a phase with probability 5e-17.
+        ("timed t : -> ~ hyperexp(mean = 1, cv = 1e8)  measure x = throughput(t)", "rare long"),
         # One draw in a million is a million times longer, which halves x.
         (
             GLITCH + "timed t : -> ~ uniform(0, 2) scaled 1 + 1e6 * #y  measure x = throughput(t)",
