@@ -12,8 +12,10 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from functools import lru_cache
+from itertools import combinations
 
 import numpy as np
+from numpy.typing import NDArray
 from scipy import special
 
 from spn.core.distributions.base import Floats
@@ -31,6 +33,9 @@ MAXIMA_MISFIT = 0.02  # relative error of an expected maximum that justifies ano
 # A change of level must be significant, large, and explain a part of the variance. The last
 # condition keeps the mild serial correlation of most long runs from counting as one.
 LEVEL_SIGNIFICANCE, MIN_LEVEL_RATIO, MIN_EXPLAINED, MIN_LEVEL_STEPS = 1e-3, 1.1, 0.2, 3
+SLOW_DEVIATIONS = 6  # median absolute deviations, or four standard deviations of normal data
+PERIOD_SIGNIFICANCE, MIN_PERIODS = 0.02, 3
+MAX_PERIOD_CANDIDATES = 40  # slow steps whose distances are tried as periods
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,6 +139,36 @@ def find_level_change(times: Floats) -> int:
     if p_value > LEVEL_SIGNIFICANCE or explained < MIN_EXPLAINED or high < MIN_LEVEL_RATIO * low:
         return 0
     return split + find_level_change(times[split:])
+
+
+def find_period(totals: Floats, numbers: Ints) -> tuple[int, NDArray[np.bool_]]:
+    """Return the period of regularly recurring slow steps, or 0, and which steps they are.
+
+    All steps with the same remainder of their number must be slow, and that must be unlikely to
+    happen for any period and remainder if the slow steps were placed at random.
+    """
+    median = np.median(totals)
+    slow = totals - median > max(SLOW_DEVIATIONS * np.median(abs(totals - median)), 0.1 * median)
+    best, n = (np.log(PERIOD_SIGNIFICANCE), 0, np.zeros(len(totals), dtype=bool)), len(totals)
+    for first, second in combinations(numbers[slow][:MAX_PERIOD_CANDIDATES].tolist(), 2):
+        members = (numbers - first) % max(1, second - first) == 0
+        if (k := members.sum()) >= MIN_PERIODS and slow[members].all():
+            # There are about n^2 / (2 k^2) progressions with k members.
+            log_p = np.log((slow.sum() - np.arange(k)) / (n - np.arange(k))).sum()
+            if (score := log_p + np.log(max(1, n**2 / (2 * k**2)))) < best[0]:
+                best = score, second - first, members
+    return best[1:]
+
+
+def spread_steps(rows: Floats, extra: NDArray[np.bool_]) -> Floats:
+    """Divide the additional time of some steps among all, which preserves the mean.
+
+    `rows` has one row or value per step. Steps that are slow on all workers make nobody wait.
+    """
+    if not extra.any():
+        return rows
+    means = np.stack([rows[~extra].mean(axis=0), rows[extra].mean(axis=0)])
+    return np.asarray(rows - means[extra.astype(int)] + rows.mean(axis=0))
 
 
 def group_effects(totals: Floats, groups: Ints) -> Floats:

@@ -7,12 +7,13 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 import numpy as np
+from numpy.typing import NDArray
 
 from spn.core.distributions.base import Floats
-from spn.sgd.job import PIPELINES, SERVER_MECHANISMS, Job, select_typical
+from spn.sgd.job import PIPELINES, SERVER_MECHANISMS, Job, find_periodic_steps, select_typical
 from spn.sgd.schedule import is_gradient, rebucket
 from spn.sgd.timeline import Step
-from spn.sgd.variation import Variation, fit_variation, group_effects
+from spn.sgd.variation import Variation, fit_variation, group_effects, spread_steps
 from spn.traces.records import Collective, Ints
 
 MAX_CUTS = 100  # operations of a workload that follows a recorded schedule
@@ -189,7 +190,8 @@ def _separate_workers(times: Floats, steps: Sequence[Step]) -> tuple[Floats, Flo
 
     A step that is slow on all workers makes nobody wait, and a slow worker is slow in every step.
     """
-    times = _spread_extra_work(times.reshape(len(steps), -1), steps).reshape(times.shape)
+    for mask in find_extra_work(steps):
+        times = spread_steps(times.reshape(len(steps), -1), mask).reshape(times.shape)
     totals = times.reshape(len(steps), -1).sum(axis=1)
     workers, numbers = np.array([(step.worker, step.number) for step in steps]).T
     lasting = group_effects(totals, workers)
@@ -204,14 +206,14 @@ def _separate_workers(times: Floats, steps: Sequence[Step]) -> tuple[Floats, Flo
     return times / np.repeat(lasting, len(times) // len(steps))[:, None], slowdown
 
 
-def _spread_extra_work(rows: Floats, steps: Sequence[Step]) -> Floats:
-    """Average out steps with additional operators, such as evaluation: all workers run them."""
+def find_extra_work(steps: Sequence[Step]) -> list[NDArray[np.bool_]]:
+    """Return masks of the periodic slow steps and of those with additional operators, if any.
+
+    All workers take such steps together, so models spread their extra time over all steps.
+    """
     counts = np.array([step.operators for step in steps])
-    extra = counts > MAX_USUAL_OPERATORS * counts.min()
-    if not 0 < extra.mean() <= 0.5:
-        return rows
-    means = np.where(extra[:, None], rows[extra].mean(axis=0), rows[~extra].mean(axis=0))
-    return np.asarray(rows - means + rows.mean(axis=0))
+    masks = counts > MAX_USUAL_OPERATORS * counts.min(), find_periodic_steps(steps)[1]
+    return [mask for mask in masks if 0 < mask.mean() <= 0.5]
 
 
 def _merge_layers(times: Floats, sizes: Floats, limit: int, bucket: float | None) -> Floats:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
 from os import PathLike
 
@@ -16,6 +16,8 @@ from spn.core.measure import (
     Delay,
     Quantile,
     Reward,
+    Sojourn,
+    atoms,
 )
 from spn.core.model import Model, check_overrides, tabulation_notes, validate_model
 from spn.core.provenance import provenance
@@ -48,10 +50,16 @@ from spn.simulation.estimators.transient import (
     split_by_kind,
 )
 from spn.simulation.executors import make_backend
-from spn.simulation.options import SimulationOptions, check_engine, check_options, check_types
+from spn.simulation.options import (
+    SimulationOptions,
+    check_engine,
+    check_options,
+    check_types,
+    require,
+)
 from spn.simulation.streams import EngineChoice, Simulator, fresh_seed
 from spn.structural.constant_measures import substitute_constant_averages
-from spn.structural.token_delay import expand_mean_delays
+from spn.structural.token_delay import expand_mean_delays, is_mean
 
 
 @strict_keywords
@@ -129,8 +137,8 @@ def simulate(  # noqa: PLR0913
     Returns
     -------
     Result
-        ``converged`` is False if a limit was reached, Ctrl-C was pressed or a convergence check
-        failed. ``notes`` then names the cause.
+        ``converged`` is False if a limit ended the run before its target, Ctrl-C was pressed or a
+        convergence check failed. ``notes`` then names the cause.
 
     Raises
     ------
@@ -149,7 +157,8 @@ def simulate(  # noqa: PLR0913
     >>> round(spn.simulate(model, seed=1)["rate"], 1)
     0.5
     """
-    model = substitute_constant_averages(expand_mean_delays(validate_model(model)))
+    horizon_notes = tuple(_find_window_notes(validate_model(model), horizon, warmup))
+    model = substitute_constant_averages(expand_mean_delays(model))
     unsupported = list(check_measures_supported(model))
     if unsupported:
         raise AnalysisError(*unsupported)
@@ -166,6 +175,8 @@ def simulate(  # noqa: PLR0913
         },
     )
     check_engine(engine)
+    for name, function in {"until": until, "progress": progress}.items():
+        require(function is None or callable(function), name, "a function", function)
     options = SimulationOptions(
         seed=resolve_seed(seed, checkpoint),
         precision=PRECISION if precision is None and absolute is None else precision,
@@ -223,11 +234,32 @@ def simulate(  # noqa: PLR0913
         details = {**result.details, "interrupted": control.interrupted}
         result = replace(result, details=details, seconds=time.monotonic() - started)
     notes = (
+        *horizon_notes,
         *tabulation_notes(model),
         *(backend.notes if backend is not None else ()),
         *(store.notes(done=result.converged) if store is not None else ()),
     )
     return replace(result, notes=(*result.notes, *notes)).with_warnings(model.warnings)
+
+
+def _find_window_notes(model: Model, horizon: float | None, warmup: float | None) -> Iterator[str]:
+    """Yield notes on the ways in which `horizon` and `warmup` may not mean what users expect."""
+    for name, value in {"horizon": horizon, "warmup": warmup}.items():
+        if value is not None and name in model.overridable:
+            yield f"{name} sets the option of the simulation, not the model's parameter {name}"
+    delays = [
+        m.name
+        for m in model.measures
+        if any(
+            isinstance(a, Sojourn) or (isinstance(a, Delay) and is_mean(a)) for a in atoms(m.body)
+        )
+    ]
+    if delays and horizon is not None:
+        yield (
+            f"{join_names(delays)}: over a horizon, a mean delay is the time that tokens spend in it "
+            "per arrival; tokens present at its start or end bias that unless it is much longer "
+            "than the delay"
+        )
 
 
 def resolve_seed(requested: int | None, checkpoint: str | PathLike[str] | None) -> int:

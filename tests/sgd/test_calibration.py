@@ -308,3 +308,18 @@ def test_merged_steps_have_no_percentiles():
     table = spn.predict(mechanism="local-sgd", workers=1, params=params, seed=1, n_jobs=1)
     assert np.isnan([table.breakdowns[0].median, table.breakdowns[0].p99]).all()
     assert "nan" not in str(table)
+
+
+@pytest.mark.parametrize("positions", [(49, 99, 149, 199), (12, 70, 91, 180)])
+def test_periodic_slow_steps_are_common_to_all_workers(tmp_path, positions):
+    """Of 32 workers, all write a checkpoint together; a straggler is among them half of the time."""
+    times = np.random.default_rng(0).normal(0.3, 0.01, 200)
+    times[list(positions)] += 3
+    np.savetxt(tmp_path / "a.csv", times, header="step_s", comments="")
+    table = spn.predict(tmp_path / "a.csv", workers=32, params={"size": 1}, seed=1, n_jobs=1)
+    periodic = positions[0] == 49
+    assert ("one in 50 steps is slow" in " ".join(table.notes)) == periodic
+    expected = 0.3 + 2.07 * 0.01 + 3 * (0.02 if periodic else 1 - 0.98**32)
+    assert sum(table.breakdowns[0].parts.values()) == pytest.approx(expected, rel=0.05)
+    assert np.isnan(table.breakdowns[0].median) == periodic
+    assert (spn.calibrate(tmp_path / "a.csv").parameters["spread"] < 0.05) == periodic

@@ -459,3 +459,18 @@ def test_interval_of_a_minimum_allows_for_its_bias(seed: int) -> None:
         measure slowest = min(throughput(s[i]) for i in 1..64)""")
     slowest = simulate(model, seed=seed, n_jobs=1).measures["slowest"]
     assert slowest.low < 1 < slowest.high and slowest.confidence == 0.95
+
+
+def test_notes_on_a_horizon() -> None:
+    model = parse("""param warmup : time = 30 s  place q  timed a : -> q ~ exp(mean = 1 s)
+        timed b : q -> ~ det(warmup) servers inf
+        measure delay = E(time from a to b)  measure stay = sojourn(q)  measure n = E(#q)""")
+    first, second = simulate(model, horizon=120, warmup=10, seed=1, n_jobs=1).notes
+    assert "not the model's parameter warmup" in first
+    assert second.startswith("delay and stay: over a horizon")
+
+
+def test_stopping_rule_must_be_a_function() -> None:
+    model = parse("timed t : -> ~ exp(mean = 1 s)  measure x = throughput(t)")
+    with pytest.raises(AnalysisError, match="until must be a function, got 5"):
+        simulate(model, until=5)  # type: ignore[arg-type]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.simulation.estimators.test_scenarios import CASES, simulate_case
+from tests.simulation.estimators.test_scenarios import CASES, NEGLIGIBLE, simulate_case
 
 
 @pytest.mark.parametrize("n", [6, 10])
@@ -14,6 +14,6 @@ def test_large_effect_is_sampled_or_reported(case: tuple[str, str, str], n: int)
     assert covers or not converged
 
 
-@pytest.mark.parametrize("case", [c for c in CASES if c[2] != "steady state"], ids=", ".join)
-def test_negligible_effect_does_not_prolong_replications(case: tuple[str, str, str]) -> None:
+@pytest.mark.parametrize("case", NEGLIGIBLE, ids=", ".join)
+def test_negligible_effect_is_ignored(case: tuple[str, str, str]) -> None:
     assert simulate_case(case, 8, 1e-5) == (True, True)

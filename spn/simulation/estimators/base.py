@@ -399,6 +399,12 @@ class Estimation:
             except SimulationStoppedError:
                 message = "the check for rare events did not finish; allow more seconds"
                 problems.append(Problem(Severity.UNCHECKED, message, frozenset(self.functions)))
+        for s in search.scenarios.values() if mean_time else ():
+            if not (s.reached or s.rate) and s.seconds > duration:
+                message = (
+                    f"no run shows that {s.description}, so its delay is assumed not to matter"
+                )
+                problems.append(Problem(Severity.NOTE, message, s.measures))
         piloted = [s.transition for s in search.scenarios.values() if s.transition is not None]
         return problems + self.checker.check_replications(
             counters, duration, sample.replications, piloted, open_ended=mean_time
@@ -430,6 +436,14 @@ class Estimation:
                 functions = ((name, self.functions[name]) for name in sorted(scenario.measures))
                 yield scenario, frequent, {x: abs(f(shifted) - f(means)) for x, f in functions}
 
+    def _is_significant(self, name: str, bias: float) -> bool:
+        """Return whether a bias matters beside the precision and the interval of a measure."""
+        interval = self.intervals[name]
+        # The width of a measure that never varied need not meet the precision.
+        width = 0.0 if name in self.unseen and interval.value else interval.half_width
+        floor = NEAR_ZERO / 10 if self._has_absolute_tolerance(name) else 0.0
+        return bias > max(self.checker.facts.precision / 10 * abs(interval.value), width / 4, floor)
+
     def _diagnose_scenarios(self, sample: Outcome) -> Iterator[Problem]:
         """Report rare events whose rate times their effect is not small beside the precision, and
         widen the intervals by it.
@@ -437,13 +451,7 @@ class Estimation:
         for message in sorted(self.checker.search.notes):
             yield Problem(Severity.NOTE, message, frozenset(self.functions))
         for scenario, _, effects in self._scenario_effects(sample):
-            names = [
-                name
-                for name, effect in effects.items()
-                if effect > self.checker.facts.precision / 10 * abs(self.intervals[name].value)
-                and effect > self.intervals[name].half_width / 4
-                and not (self._has_absolute_tolerance(name) and effect < NEAR_ZERO / 10)
-            ]
+            names = [name for name, effect in effects.items() if self._is_significant(name, effect)]
             for name in names:
                 interval = self.intervals[name]
                 self.intervals[name] = interval.with_width(interval.half_width + 2 * effects[name])

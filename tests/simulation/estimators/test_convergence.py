@@ -303,7 +303,7 @@ CLOCKED = (
         (
             """place free = 500, q  measure x = E(#q)  timed t : free -> q ~ exp(rate = 0.2)
             timed u : q -> free ~ exp(rate = if(#free > 480, 1, 0.1))""",
-            "metastable",
+            "may be permanent",
         ),
         (POPULATION + "timed die : q -> ~ exp(rate = 1) servers inf", "metastable"),
         (CLOCKED + "det(1.00000001)", "periodically"),

@@ -14,7 +14,7 @@ from spn.simulation.control import Control
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.estimators.convergence.facts import NetFacts
 from spn.simulation.estimators.convergence.scenarios import ScenarioSearch
-from spn.simulation.estimators.convergence.timeouts import Timeouts, estimate_timeout_rate
+from spn.simulation.estimators.convergence.timeouts import estimate_timeout_rate
 from tests.simulation.estimators.test_convergence import assert_covers, parse
 
 # A step takes 1 and fails with probability 0.1, so n failures in a row take about 10^n steps.
@@ -57,9 +57,9 @@ TRANSFER = """link wire(capacity = 1)  place a = 1, down  measure x = throughput
             id="overflow during one long service",
         ),
         pytest.param(
-            WATCHDOG.format("exp(mean = 1)") + RESTART, 200, "timeout trip", id="watchdog"
+            WATCHDOG.format("exp(mean = 1)") + RESTART, 200, "trip fires only", id="watchdog"
         ),
-        pytest.param(TRANSFER, 18, "timeout trip", id="timeout of a transfer"),
+        pytest.param(TRANSFER, 18, "trip fires only", id="timeout of a transfer"),
     ],
 )
 def test_lasting_effect_prevents_convergence(text: str, n: int, cause: str) -> None:
@@ -100,8 +100,8 @@ def test_splitting_estimates_the_rate_and_the_recovery(n: int) -> None:
     facts = NetFacts(compile_net(model.net), model.measures, 0.01, control)
     engine = CompiledTrajectory(facts.compiled, np.random.default_rng(1))
     engine.run(10_000, math.inf)
-    search = ScenarioSearch(facts, Timeouts(facts))
-    search.search_long_runs(engine.marking, engine.counters(), engine.time)
+    search = ScenarioSearch(facts)
+    search.search_long_runs(engine.marking, engine.counters(), engine.time, set())
     scenario = search.scenarios["trip fires"]
     assert abs(math.log(scenario.rate * 4 * 2**n)) < 3
     assert 800 < scenario.seconds < 1250

@@ -6,11 +6,13 @@ tests take a few combinations; tests/verify takes all.
 
 from __future__ import annotations
 
+import re
 from itertools import product
 
 import pytest
 
 import spn
+from tests.simulation.estimators.test_convergence import assert_covers, parse
 
 PASS = "immediate pass : called -> ready {done}  "
 PAIR = "timed mend : down -> up ~ exp(mean = 0.5)  timed crash : up, !hit -> down ~ "
@@ -56,6 +58,14 @@ TRIGGERS = {
     + """place open  timed begin : !open, !hit -> open ~ exp(mean = 10^(n / 2) / 2)
         timed end : open -> ~ exp(mean = 0.1)
         timed fail : open -> alarm ~ exp(mean = 10^(n / 2) / 5)""",
+    "crash in a window": PASS
+    + """place open  timed begin : !open -> open ~ exp(mean = 1)
+        timed end : open -> ~ exp(mean = 10^(-n / 2))
+        timed fail : flush open, !hit -> #open*alarm ~ exp(mean = 10^(n / 2))""",
+    "slow call": """place phase  immediate pass : phase -> ready {done}
+        timed second : called -> phase ~ mix(1 - 0.1^n: erlang(4, mean = 0.1), 0.1^n: exp(mean = 300))
+            resets fail
+        timed fail : !hit -> alarm ~ erlang(25, mean = 20)""",
     "timeout": PASS
     + """timed fail : ready, !hit -> ready, alarm ~ erlang(25, mean = 1.2 * n + 1.5)
         join step : -> resets fail""",
@@ -93,6 +103,13 @@ CASES = [
     for trigger, effect in product(TRIGGERS, EFFECTS)
     for measure in (PENALTIES if "penalty" in effect else DELAYS)
 ]
+# A long run still waits for 200 firings of a slow transition that is enabled only now and then, and
+# extrapolation overestimates a timeout that needs a rare delay.
+NEGLIGIBLE = [
+    case
+    for case in CASES
+    if (case[0], case[2]) != ("three stages", "steady state") and case[0] != "slow call"
+]
 
 
 def build_model(case: tuple[str, str, str], n: int, cost: float) -> spn.Model:
@@ -128,6 +145,57 @@ def test_large_effect_is_sampled_or_reported(case: tuple[str, str, str]) -> None
     assert covers or not converged
 
 
-@pytest.mark.parametrize("case", [c for c in CASES if c[2] != "steady state"][::23], ids=", ".join)
-def test_negligible_effect_does_not_prolong_replications(case: tuple[str, str, str]) -> None:
+@pytest.mark.parametrize("case", NEGLIGIBLE[::29], ids=", ".join)
+def test_negligible_effect_is_ignored(case: tuple[str, str, str]) -> None:
     assert simulate_case(case, 7, 1e-5) == (True, True)
+
+
+HANG = "mix(1 - 1e-8: det(0.02), 1e-8: det(60))"
+SEIZE = f"""place q, gpu = 1, busy  timed arrive : -> q ~ exp(rate = 25)
+    immediate take : q, gpu -> busy  timed serve : busy -> gpu ~ {HANG} """
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        # By Pollaczek-Khinchine, the hang adds 9 % to the queue but only 0.003 % to the load.
+        SEIZE + "measure x = E(#q)",
+        SEIZE + "measure x = E(#q) over 120..140",
+        # Eight checkpoints take 0.8 s, and a hang adds 0.5 s on average.
+        """place a = 1, saving  measure x = P(#saving > 0) total over 0..30600
+        timed begin : a -> saving ~ det(3600)
+        timed save : saving -> a ~ mix(1 - 1e-5: lognormal(mean = 0.1, cv = 0.1), 1e-5: det(7200))""",
+        # A pause of 0.4 s overflows the queue once in 1e4 s, and each restart takes 900 s.
+        """place q, up = 1, down  measure x = throughput(serve)  timed arrive : ?up -> q ~ det(0.01)
+        timed serve : q -> ~ mix(1 - 1e-6: uniform(0.001, 0.009), 1e-6: det(0.4))
+        immediate crash : 20*q, up -> down  timed restart : down -> up ~ det(900)""",
+    ],
+)
+def test_rare_delay_with_an_indirect_effect_prevents_convergence(text: str) -> None:
+    result = spn.simulate(parse(text), seed=1, n_jobs=1, max_firings=3e5, precision=0.05)
+    assert not result.converged
+    assert re.search("(takes .* s|crash fires) only about once", " ".join(result.notes))
+
+
+POOL = """place up = 8, down  measure x = throughput(step)
+    timed step : !down -> ~ lognormal(mean = 1, cv = 0.1) speed #up / 8 """
+
+
+def test_failure_of_one_of_many_with_a_quick_repair_is_ignored() -> None:
+    text = """timed fail : up -> down ~ exp(mean = 1e9) servers inf
+        timed repair : down -> up ~ det(60) servers inf"""
+    assert_covers(spn.simulate(parse(POOL + text), seed=1, n_jobs=1, max_firings=1e5), 1)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "timed fail : up -> ~ exp(mean = 1e9)",
+        """place spare = 1000  timed fail : up -> down ~ exp(mean = 1e9)
+        timed replace : down, spare -> up ~ det(60)""",
+    ],
+)
+def test_failure_that_uses_up_tokens_is_not_ignored(text: str) -> None:
+    """The long-run throughput is 0."""
+    result = spn.simulate(parse(POOL + text), seed=1, n_jobs=1, max_firings=1e5)
+    assert result["x"] == 0 if result.converged else "fail" in " ".join(result.notes)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from functools import cached_property
+from functools import cached_property, partial
 
 import numpy as np
 
@@ -21,7 +21,6 @@ from spn.simulation.estimators.convergence.firings import FiringChecks
 from spn.simulation.estimators.convergence.places import PlaceChecks
 from spn.simulation.estimators.convergence.regimes import RegimeChecks
 from spn.simulation.estimators.convergence.scenarios import ScenarioSearch
-from spn.simulation.estimators.convergence.timeouts import Timeouts
 
 
 class ConvergenceChecker:
@@ -30,9 +29,8 @@ class ConvergenceChecker:
     def __init__(self, facts: NetFacts) -> None:
         self.facts = facts
         self._places = PlaceChecks(facts)
-        timeouts = Timeouts(facts)
-        self.search = ScenarioSearch(facts, timeouts)
-        self._firings = FiringChecks(facts, timeouts, self.search)
+        self.search = ScenarioSearch(facts)
+        self._firings = FiringChecks(facts, self.search)
         self._draws = DrawChecks(facts)
         self._regimes = RegimeChecks(facts)
         self.check_replications = self._draws.check_replications
@@ -52,26 +50,30 @@ class ConvergenceChecker:
             *self._places.check_places(runs, max_growth),
             *self._places.check_weights(runs, max_growth),
             *self._draws.check_resolution(counters, duration),
-            *self._firings.check_firings(runs, counters, duration, max_growth),
             *self._draws.check_draws(counters, duration, len(runs), max_growth),
             *self._places.check_switches(runs, counters),
         ]
-        # Pilots need to know the usual behaviour, so they wait until some measure has passed.
-        blocked = (p.measures for p in problems if p.severity >= Severity.UNSAMPLED)
-        if set(self.facts.cones).difference(*blocked):
-            try:
-                problems += self._firings.check_scenarios(runs, counters, duration, max_growth)
-                problems += self._regimes.check_traps(
-                    runs, counters[Counter.FIRINGS], self.search.judged_transitions()
-                )
+        scarce = self._firings.find_scarce(runs, counters, duration)
+        limit = MIN_RENEWALS * len(runs) / max_growth
+        check_firings = partial(self._firings.check_firings, scarce, counters, duration, limit)
+        try:
+            # Pilots need to know the usual behaviour, so they wait until some measure has passed.
+            if self._has_unblocked_measure(problems):
+                self._firings.search_scenarios(runs, counters, duration, scarce)
+            if self._has_unblocked_measure([*problems, *check_firings()]):
+                judged = self.search.judged_transitions()
+                problems += self._regimes.check_traps(runs, counters[Counter.FIRINGS], judged)
                 problems += self._regimes.check_beats(runs, max_growth)
                 problems += self._regimes.check_lockstep(runs, counters, max_growth, estimates)
-            except SimulationStoppedError:
-                message = (
-                    "the check for rare and metastable states did not finish; allow more seconds"
-                )
-                problems.append(Problem(Severity.UNCHECKED, message, frozenset(self.facts.cones)))
+        except SimulationStoppedError:
+            message = "the check for rare and metastable states did not finish; allow more seconds"
+            problems.append(Problem(Severity.UNCHECKED, message, frozenset(self.facts.cones)))
+        problems += check_firings()
         return [problem for problem in problems if problem.measures]
+
+    def _has_unblocked_measure(self, problems: Sequence[Problem]) -> bool:
+        blocked = (p.measures for p in problems if p.severity >= Severity.UNSAMPLED)
+        return bool(set(self.facts.cones).difference(*blocked))
 
     def made_irreversible_choice(self, runs: Sequence[Activity]) -> bool:
         """Return whether a run has permanently disabled a relevant transition that was in a

@@ -3,24 +3,20 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Iterator, Sequence
-from contextlib import suppress
-from functools import cached_property
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
 
 import numpy as np
 
-from spn.core.compiled.dependency import changed_places
 from spn.core.net.model import (
-    ArcKind,
+    Memory,
 )
-from spn.simulation.control import SimulationStoppedError
 from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.activity import Activity
-from spn.simulation.estimators.convergence.detours import DetourFinder
 from spn.simulation.estimators.convergence.facts import (
-    IMPOSSIBLE,
     MIN_FIRINGS,
     MIN_RENEWALS,
+    PATIENCE,
     RARE,
     RULE_OF_THREE,
     NetFacts,
@@ -28,7 +24,7 @@ from spn.simulation.estimators.convergence.facts import (
     Severity,
 )
 from spn.simulation.estimators.convergence.scenarios import ScenarioSearch
-from spn.simulation.estimators.convergence.timeouts import Timeouts
+from spn.simulation.estimators.convergence.timeouts import is_timeout
 
 
 def _describe_firings(count: float) -> str:
@@ -41,146 +37,154 @@ def _describe_firings(count: float) -> str:
     )
 
 
+@dataclass(frozen=True, slots=True)
+class Scarcity:
+    """Why a transition needs more firings than the ``expected`` ones, which are 0 if unknown.
+
+    An ``incident`` happens beside the usual behaviour, like a failure, instead of holding it up.
+    """
+
+    message: str
+    expected: float
+    evident: bool  # that it can fire
+    incident: bool
+
+
 class FiringChecks:
-    """Each check yields the problems that it finds, and keeps what later checks can reuse."""
+    """Each check yields the problems that it finds."""
 
-    def __init__(self, facts: NetFacts, timeouts: Timeouts, search: ScenarioSearch) -> None:
-        self.facts, self._timeouts, self._search = facts, timeouts, search
+    def __init__(self, facts: NetFacts, search: ScenarioSearch) -> None:
+        self.facts, self._search = facts, search
 
-    def check_firings(
-        self, runs: Sequence[Activity], counters: Floats, duration: float, max_growth: float
-    ) -> Iterator[Problem]:
-        """Report transitions that fired too rarely for their effect to be known."""
-        firings, offers, active = (
-            counters[Counter.FIRINGS],
-            counters[Counter.OFFERS],
-            self.facts.active_time(counters),
-        )
-        required = np.maximum(MIN_FIRINGS / self.facts.replicas, MIN_RENEWALS * len(runs))
-        scarce = np.flatnonzero(firings < required).tolist()
-        if not scarce:
-            return
-        firable = self.facts.graph.potentially_firable(
-            np.max([run.marking for run in runs], axis=0)
-        )
-        timeouts = {i for i in scarce if self._timeouts.is_timeout(i, counters)}
-        significant, busiest = self.facts.precision / 10, firings.max()
+    def find_scarce(
+        self, runs: Sequence[Activity], counters: Floats, duration: float
+    ) -> dict[int, Scarcity]:
+        """Return the transitions that fired too rarely for their effect to be known."""
+        facts, active = self.facts, self.facts.active_time(counters)
+        firings, offers = counters[Counter.FIRINGS], counters[Counter.OFFERS]
+        required = np.maximum(MIN_FIRINGS / facts.replicas, MIN_RENEWALS * len(runs))
+        if not (indices := np.flatnonzero(firings < required).tolist()):
+            return {}
+        firable = facts.graph.potentially_firable(np.max([run.marking for run in runs], axis=0))
+        timeouts = {i for i in indices if is_timeout(facts, i, counters)}
+        significant, busiest = facts.precision / 10, firings.max()
         long_delays = {
             i
-            for i in firable.intersection(scarce, self.facts.timed) - timeouts
-            if (firings[i] + RULE_OF_THREE) * self.facts.mean_delay(i) > significant * duration
+            for i in firable.intersection(indices, facts.timed) - timeouts
+            if (firings[i] + RULE_OF_THREE) * facts.mean_delay(i) > significant * duration
         }
-        detours, cycle = DetourFinder(self.facts.net, set(scarce)), duration / max(1.0, busiest)
         # A timer is beside the usual behaviour if all of that would not fit into its pauses.
-        usual = active[(firings >= required) & (active > 0)]
-        idle_limit = usual.min(initial=duration) / 10
-        on_harmless_detour: set[int] = set()
-        judged = {
-            j
-            for i in self._search.judged_transitions()
-            for j in self.facts.graph.followers(i, set(scarce))
-        }
+        idle_limit = active[(firings >= required) & (active > 0)].min(initial=duration) / 10
+        scarce = {}
         # causes before their consequences
-        for i in sorted(scarce, key=lambda i: (-offers[i], -active[i])):
-            if i in on_harmless_detour:
-                continue
-            name = self.facts.net.transitions[i].name
-            fired = _describe_firings(firings[i])
-            expected, evident = self.facts.expected_firings(i, counters), True
-            slow = active[i] and self.facts.mean_delay(i) * RARE > cycle
+        for i in sorted(indices, key=lambda i: (-offers[i], -active[i])):
+            name, fired = facts.net.transitions[i].name, _describe_firings(firings[i])
+            expected = facts.expected_firings(i, counters)
+            slow = active[i] and facts.mean_delay(i) * RARE > duration / max(1.0, busiest)
             if offers[i] > significant * busiest or (offers[i] and long_delays):
                 message = f"the unlikely branch {name} {fired} in {offers[i]:,.0f} choices"
+                scarce[i] = Scarcity(message, expected, evident=True, incident=True)
             elif i in timeouts:
-                probability = None
-                with suppress(SimulationStoppedError):
-                    if not firings[i]:
-                        probability = self._timeouts.probability(
-                            i, self.facts.net, counters, duration
-                        )
-                if probability is not None and probability < IMPOSSIBLE:
-                    on_harmless_detour.update(detours.find(i) or ())
-                    continue
-                expected = expected or (probability or 0.0) * counters[Counter.STARTS, i]
-                message, evident = (
-                    f"the timeout {name} {fired}, so its effect is unknown",
-                    expected > 0,
-                )
+                message = f"the timeout {name} {fired}, so its effect is unknown"
+                scarce[i] = Scarcity(message, expected, evident=expected > 0, incident=True)
             elif slow or active[i] > significant * duration:
                 message = (
                     f"the slow transition {name} {fired} although it was enabled for "
                     f"{active[i]:.3g} s"
                 )
-            elif i in long_delays and i not in judged:
-                message, evident = (
-                    f"{name} {fired}, and its delay of about {self.facts.mean_delay(i):.3g} s is "
-                    "assumed not to matter",
-                    False,
+                incident = bool(slow and not firings[i] and expected)
+                if slow and duration - active[i] < idle_limit:
+                    incident, expected = True, max(expected, active[i] / facts.mean_delay(i))
+                if transfer := facts.timed[i].transfer:  # It also occupies its links.
+                    occupied = expected * (facts.mean_delay(i) - float(transfer.latency))
+                    incident &= bool(occupied < significant * duration / 10)
+                scarce[i] = Scarcity(message, expected, evident=True, incident=incident)
+            elif i in long_delays:
+                message = (
+                    f"{name} {fired}, and its delay of about {facts.mean_delay(i):.3g} s is "
+                    "assumed not to matter"
                 )
-            else:
-                continue
-            # Only a transition that runs beside the usual behaviour can be ignored, not one that
-            # holds it up.
-            beside = offers[i] or i in timeouts or (slow and not firings[i] and expected)
-            if slow and duration - active[i] < idle_limit:
-                beside, expected = True, max(expected, active[i] / self.facts.mean_delay(i))
-            rate = (expected or RULE_OF_THREE) / duration
-            if (
-                beside
-                and (detour := detours.find(i)) is not None
-                and rate * self._lost_time(i, detour, cycle) < self.facts.precision / 100
-            ):
-                on_harmless_detour.update(detour)
-                yield Problem(
-                    Severity.SUSPICION, message, self.facts.measuring(detour, ("transition", name))
-                )
-                continue
-            hopeless = (expected or RULE_OF_THREE) * max_growth < MIN_RENEWALS * len(runs)
-            yield self.facts.problem(
-                i,
-                Severity.SUSPICION
-                if not evident
-                else Severity.HOPELESS
-                if hopeless
-                else Severity.UNSAMPLED,
-                message,
-            )
+                scarce[i] = Scarcity(message, expected, evident=False, incident=False)
+        return scarce
 
-    def _lost_time(self, i: int, detour: Iterable[int], cycle: float) -> float:
-        """Estimate the seconds that a firing and its detour cost, given the seconds between frequent
-        firings.
-        """
-        seconds = cycle + sum(self.facts.mean_delay(j) for j in detour if j in self.facts.timed)
-        if i in self.facts.timed and (transfer := self.facts.timed[i].transfer):
-            seconds += self.facts.mean_delay(i) - float(transfer.latency)  # It occupies its links.
-        # Queues can build up during an outage, which weights it by their length.
-        return seconds * min(seconds / cycle, self._longest_queue)
-
-    @cached_property
-    def _longest_queue(self) -> float:
-        has_source = any(
-            all(arc.kind is not ArcKind.INPUT for arc in t.arcs) and changed_places(t)
-            for t in self.facts.net.transitions
+    def search_scenarios(
+        self,
+        runs: Sequence[Activity],
+        counters: Floats,
+        duration: float,
+        scarce: Mapping[int, Scarcity],
+    ) -> None:
+        """Examine rare events, and the incidents that a somewhat longer run would not sample."""
+        growth = max(1.0, PATIENCE / 4 / max(1.0, counters[Counter.FIRINGS].sum()))
+        incidents = {
+            i
+            for i, x in scarce.items()
+            if x.incident and x.expected * self.facts.replicas[i] * growth < MIN_FIRINGS
+        }
+        self._search.search_long_runs(
+            tuple(map(int, runs[0].marking)), counters, duration, incidents
         )
-        return math.inf if has_source else max(self.facts.typical_marking, default=1)
 
-    def check_scenarios(
-        self, runs: Sequence[Activity], counters: Floats, duration: float, max_growth: float
+    def check_firings(
+        self, scarce: Mapping[int, Scarcity], counters: Floats, duration: float, limit: float
+    ) -> Iterator[Problem]:
+        """Report the scarce transitions whose effect no scenario has measured, and large effects.
+
+        `limit` is the number of expected firings below which no affordable run samples one.
+        """
+        facts, search, active = self.facts, self._search, self.facts.active_time(counters)
+        outcomes = {
+            facts.families[s.transition]: s
+            for s in search.scenarios.values()
+            if s.is_firing and s.key in search.direct
+        }
+        followers = set[int]().union(
+            *(facts.graph.followers(i, scarce.keys()) for i in search.judged_transitions())
+        )
+        missed = [s.transition for s in search.scenarios.values() if not (s.reached or s.rate)]
+        explained = {*facts.families[list(followers.difference(missed))], *search.consequences}
+        yield from self._check_scenarios(counters, duration, limit)
+        # Pilots restart all clocks, so they miss work that is preempted again and again.
+        trusted = all(t.memory is not Memory.REPEAT for t in facts.timed.values())
+        for i, x in scarce.items():
+            scenario, name = outcomes.get(facts.families[i]), facts.net.transitions[i].name
+            if x.incident and scenario and scenario.reached and (trusted or not scenario.rate):
+                if scenario.rate:
+                    later = facts.graph.followers(i, scarce.keys()) - {i}
+                    measures = facts.measuring(later, ("transition", name))
+                    yield Problem(Severity.SUSPICION, x.message, measures)
+            elif (
+                x.incident
+                or facts.families[i] not in explained
+                or active[i] > facts.precision * duration
+            ):
+                expected = x.expected or (scenario.rate * duration if scenario else 0.0)
+                severity = (
+                    Severity.HOPELESS if (expected or RULE_OF_THREE) < limit else Severity.UNSAMPLED
+                )
+                is_evident = x.evident or (x.incident and expected)
+                yield facts.problem(i, severity if is_evident else Severity.SUSPICION, x.message)
+
+    def _check_scenarios(
+        self, counters: Floats, duration: float, limit: float
     ) -> Iterator[Problem]:
         """Report events that the runs hardly ever reach, but from which they recover slowly."""
         facts = self.facts
-        self._search.search_long_runs(tuple(map(int, runs[0].marking)), counters, duration)
         pooled = np.bincount(facts.families, counters[Counter.FIRINGS])[facts.families]
         for scenario in self._search.scenarios.values():
-            observed = 0 if scenario.transition is None else pooled[scenario.transition]
+            observed = (
+                pooled[scenario.transition]
+                if scenario.transition is not None and scenario.reached
+                else 0
+            )
             expected, seconds = max(observed, scenario.rate * duration), scenario.seconds
             error = min(expected, math.sqrt(expected) + RULE_OF_THREE)  # of the number of events
             if 0 < expected < MIN_FIRINGS and error * seconds > facts.precision / 10 * duration:
                 effect = (
                     f"lasts about {seconds:.2g} s" if seconds < math.inf else "may be permanent"
                 )
-                hopeless = expected * max_growth < MIN_RENEWALS * len(runs)
                 yield Problem(
-                    Severity.HOPELESS if hopeless else Severity.UNSAMPLED,
+                    Severity.HOPELESS if expected < limit else Severity.UNSAMPLED,
                     f"{scenario.description} only about once in {duration / expected:.2g} s, but "
                     f"the effect {effect}; set a horizon, or use an exact method",
                     scenario.measures,

@@ -109,6 +109,11 @@ class RareEventPilot:
         if isinstance(goal, int):
             net, goal = _stop_after(net, goal), fold(enabling_condition(net.transitions[goal], net))
         level = conditional(goal, 0, -1) if (distance := deficit(goal)) is None else -distance
+        # An arc such as #w*d brings the event closer only in some markings.
+        read, arcs = places_of(goal), (a for t in net.transitions for a in t.arcs)
+        sizes = [a.multiplicity for a in arcs if a.kind is ArcKind.OUTPUT and a.place in read]
+        if (size := next(filter(places_of, sizes), None)) is not None:
+            level -= conditional(size > 0, 0, 0.25)
         occurred = Tokens(MARKER) > 0 if isinstance(event, int) else event
         self._net, self._reward = net, TimeAverage(conditional(occurred, EVENT, level))
         self._start(net)
@@ -121,6 +126,8 @@ class RareEventPilot:
         """
         ends, peaks = self._observe_blocks()
         usual, typical, largest = float(np.median(ends)), float(np.median(peaks)), max(peaks)
+        # If the highest level is common, the event still depends on the time spent there.
+        usual = max((x for x in ends if x < typical), default=usual) if usual == typical else usual
         firings = max(1, self._elapsed)
         states, rate = self._collect_entrances(usual, max(typical, math.nextafter(usual, 1)))
         if not states:
@@ -185,15 +192,14 @@ class RareEventPilot:
         """Return states in which the net has just risen to `level`, and how often per firing."""
         states, start, end = list[bytes](), self._elapsed, self._elapsed + self._firings
         while len(states) < TRIALS:
-            if usual < self._level() < EVENT and not self._advance(
-                usual, EVENT, end - self._elapsed
-            ):
+            is_high = usual < self._level() < EVENT
+            if is_high and not self._advance(usual, EVENT, end - self._elapsed):
                 break
+            if self._level() == EVENT and (states or level < EVENT):
+                self._load(self._initial)
             if self._level() < level and not self._advance(-math.inf, level, end - self._elapsed):
                 break
             states.append(self._engine.kernel.save())
-            if self._level() == EVENT:
-                self._load(self._initial)
         return states, len(states) / max(1, self._elapsed - start)
 
     def _run_trials(
@@ -222,19 +228,24 @@ class RareEventPilot:
             if probability < NEGLIGIBLE or self._effort > 20 * self._firings:
                 return probability, []
             goal = math.nextafter(min(0.0, level + step), math.inf)
-            risen, trials = list[bytes](), 0
-            for _ in self._run_trials(states, usual, goal, TRIALS if step else MAX_TRIALS):
+            risen, parents, trials = list[bytes](), set[bytes](), 0
+            for state in self._run_trials(states, usual, goal, TRIALS if step else MAX_TRIALS):
                 trials += 1
                 if self._level() >= goal:
                     risen.append(self._engine.kernel.save())
+                    parents.add(state)
                 if trials >= TRIALS and len(risen) > TRIALS // 4:
                     break
             if step and 10 * len(risen) < trials:
                 step //= 2
                 continue
             share = len(risen) / trials
-            if not risen:
-                share, risen = self._force(states, usual, goal)
+            # Copies of a state share its clocks, so one lucky state says little.
+            if (
+                len(parents) < min(3, len(states))
+                and (forced := self._force(states, usual, goal))[1]
+            ):
+                share, risen = forced
             if not risen:
                 return probability * 3 / trials, []
             probability, states = probability * share, risen
@@ -262,6 +273,7 @@ class RareEventPilot:
             return 0.0, []
         indices, ratios = list(expected), np.array(list(expected.values())) * len(expected) / FORCED
         self._load(states[0])
+        plain = self._engine, self._initial
         self._start(
             with_marking(boost(self._facts, self._net, indices, counters), self._engine.marking)
         )
@@ -275,6 +287,7 @@ class RareEventPilot:
             if len(weights) > TRIALS // 4:
                 break
         if not weights:
+            self._engine, self._initial = plain
             return 0.0, []
         self._start(with_marking(self._net, markings[int(np.argmax(weights))]))
         states = []

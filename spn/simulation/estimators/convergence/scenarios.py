@@ -11,7 +11,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace
-from functools import cached_property
+from functools import cache, cached_property
 from itertools import islice
 
 import numpy as np
@@ -20,6 +20,7 @@ from spn.core.compiled import compile_net
 from spn.core.compiled.dependency import all_token_changes, changed_places
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.exponential import Exponential
+from spn.core.distributions.mixture import Mixture
 from spn.core.distributions.uniform import Uniform
 from spn.core.errors import SpnError
 from spn.core.expr.deficit import deficit
@@ -51,23 +52,24 @@ from spn.core.net.model import (
     Net,
     Timed,
     Transition,
+    place_index,
     with_marking,
 )
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.protocol import Counter, Floats, StopReason
-from spn.simulation.estimators.convergence.detours import random_invariant
 from spn.simulation.estimators.convergence.facts import (
-    IMPOSSIBLE,
     INDICES,
     MAX_PILOTED,
     MIN_FIRINGS,
+    MIN_RARE_EVENTS,
     PATIENCE,
     RARE,
     NetFacts,
 )
 from spn.simulation.estimators.convergence.influence import NEEDS
 from spn.simulation.estimators.convergence.rare_events import NEGLIGIBLE, RareEventPilot, boost
-from spn.simulation.estimators.convergence.timeouts import Timeouts
+from spn.simulation.estimators.convergence.tails import find_rare_delays
+from spn.simulation.estimators.convergence.timeouts import expiry_probability
 from spn.simulation.estimators.recurrent_classes import marking_graph
 from spn.simulation.estimators.value_ranges import ValueRanges
 from spn.simulation.remote import OBSERVED
@@ -111,6 +113,11 @@ class Scenario:
     excess: Mapping[Reward, float] = field(default_factory=dict)
 
     @property
+    def is_firing(self) -> bool:
+        """Whether the event is a firing of the transition."""
+        return self.description.endswith(" fires")
+
+    @property
     def key(self) -> str:
         """A name that is the same for the replicas of a transition."""
         return self.description if self.transition is None else INDICES.sub("", self.description)
@@ -127,6 +134,7 @@ class _Observation:
     duration: float
     rare: Set[int]  # transitions that hardly fire
     idle: Set[int] = frozenset()  # those of them that hardly have a running clock
+    incidents: Set[int] = frozenset()  # see ScenarioSearch.search_long_runs
     seconds: float = 1.0  # per repetition, including the estimated rest of an unfinished one
     totals: Floats = field(default_factory=lambda: np.zeros(0))  # of the rewards, per repetition
     shares: Floats = field(default_factory=lambda: np.zeros(0))  # of time, for each condition
@@ -155,6 +163,23 @@ def find_conditions(expression: Node, marking: Mapping[str, int]) -> Iterator[No
 def _count_missing_tokens(transition: Transition, marking: Mapping[str, int]) -> float:
     needs = (arc for arc in transition.arcs if arc.kind in NEEDS)
     return sum(max(0, float(constant(a.multiplicity) or 0) - marking[a.place]) for a in needs)
+
+
+def random_invariant(net: Net, changes: Sequence[Mapping[str, int]]) -> list[float]:
+    """Return a random weight for each place, such that none of the changes alters the weighted sum.
+
+    Almost surely, any other change that preserves this invariant preserves all of theirs.
+    """
+    from scipy.sparse import csr_array
+    from scipy.sparse.linalg import lsqr
+
+    index = place_index(net)
+    entries = [(n, index[p], k) for k, change in enumerate(changes) for p, n in change.items()]
+    tokens, rows, columns = np.array(entries, dtype=np.float64).reshape(-1, 3).T
+    shape = len(index), len(changes) + 1
+    incidence = csr_array((tokens, (rows.astype(int), columns.astype(int))), shape=shape)
+    weights = np.random.default_rng(0).standard_normal(shape[0])
+    return list(weights - incidence @ lsqr(incidence, weights, atol=1e-14, btol=1e-14)[0])
 
 
 def repeat_net(net: Net, horizon: float, end: Node | None, pause: float) -> Net:
@@ -188,20 +213,27 @@ class ScenarioSearch:
     The methods raise SimulationStoppedError if the time limit ends a pilot.
     """
 
-    def __init__(self, facts: NetFacts, timeouts: Timeouts) -> None:
-        self.facts, self._timeouts = facts, timeouts
+    def __init__(self, facts: NetFacts) -> None:
+        self.facts = facts
         self.scenarios: dict[str, Scenario] = {}
         self.notes: set[str] = set()  # about events that could not be examined
+        self.direct: set[str] = set()  # the scenarios examined from the usual behaviour
+        # For each family of rare transitions, the rate of the likeliest scenario in which it is common.
+        self.consequences: dict[int, float] = {}
         self._pending: list[_Observation] = []
         self._baseline: _Observation | None = None
         self._pilots = 0
+        self._rare_delays = cache(lambda distribution: list(find_rare_delays(distribution)))
         self._end: tuple[float, Node | None] | None = None  # of a replication
         self._pause = 0.0  # seconds between the end of a repetition and the next
         self._patience = PATIENCE / 4  # firings after which a scenario counts as unfinished
 
-    def search_long_runs(self, marking: Marking, counters: Floats, duration: float) -> None:
+    def search_long_runs(
+        self, marking: Marking, counters: Floats, duration: float, incidents: Set[int]
+    ) -> None:
         """Search from the last marking of runs with these totals over `duration` seconds.
 
+        Of the transitions that had many opportunities to fire, only the `incidents` are examined.
         Events that earlier calls have examined are skipped.
         """
         firings = counters[Counter.FIRINGS]
@@ -212,7 +244,8 @@ class ScenarioSearch:
             count=duration,
             counters=counters,
             duration=duration,
-            rare=self._find_rare(counters, threshold),
+            rare=self._find_rare(counters, threshold) | set(incidents),
+            incidents=incidents,
         )
         self._search(root)
 
@@ -240,26 +273,98 @@ class ScenarioSearch:
     def judged_transitions(self) -> set[int]:
         """Return the rare transitions whose rate and effect are known."""
         scenarios = self.scenarios.values()
-        return {s.transition for s in scenarios if s.rate and s.transition is not None}
+        return {
+            s.transition for s in scenarios if (s.rate or s.reached) and s.transition is not None
+        }
 
     def _search(self, root: _Observation) -> None:
-        root = replace(root, idle=self._find_idle(root))
-        if self._baseline is None:
-            if not self._conditions and not any(self._find_events(root, is_root=True)):
-                return
+        root, delays = replace(root, idle=self._find_idle(root)), list(self._find_delays(root))
+        keys = {scenario.key for _, scenario, _ in self._find_events(root, root.rare)}
+        if delays or keys - self.direct or (self._conditions and not self._baseline):
             self._baseline = self._observe_baseline(root)
+        if self._baseline is None:
+            return
+        for scenario, indices, part in delays:
+            self.scenarios[scenario.key] = self._examine_delay(root, scenario, indices, part)
         self._expand(replace(root, shares=self._baseline.shares), is_root=True)
         while self._pending:
             self._pending.sort(key=lambda observation: -observation.rate)
             self._expand(self._pending[0], is_root=False)
             del self._pending[0]
 
+    def _find_delays(
+        self, root: _Observation
+    ) -> Iterator[tuple[Scenario, list[int], Distribution]]:
+        """Yield the new scenarios in which some transitions draw from a rare part of a distribution."""
+        facts, starts = self.facts, root.counters[Counter.STARTS]
+        groups: dict[tuple[int, int], list[int]] = {}
+        for i in facts.timed:
+            if starts[i] and facts.moments[facts.kinds[i]][1]:
+                groups.setdefault((facts.families[i], facts.kinds[i]), []).append(i)
+        for (_, kind), indices in islice(groups.items(), MAX_EVENTS):
+            name = facts.timed[indices[0]].name
+            for probability, part in self._rare_delays(facts.distributions[kind]):
+                expected, seconds = probability * starts[indices].sum(), part.mean()
+                seconds *= facts.time_scale(indices[0])
+                scenario = Scenario(
+                    description=f"{name} takes {seconds:.2g} s",
+                    transition=None,
+                    measures=facts.affected(("transition", name)),
+                    rate=float(expected / root.count),
+                )
+                is_new = scenario.measures and scenario.key not in self.scenarios
+                if is_new and expected < MIN_RARE_EVENTS:
+                    yield scenario, indices, part
+
+    def _examine_delay(
+        self, root: _Observation, scenario: Scenario, indices: list[int], part: Distribution
+    ) -> Scenario:
+        """Measure the effect of a rare delay in a net that draws it much more often.
+
+        Its draws stay far enough apart for the net to recover, if the length of a pilot allows.
+        """
+        assert self._baseline is not None
+        facts, usual = self.facts, self._baseline
+        draws = usual.counters[Counter.STARTS, indices].sum()
+        spacing = 100 * part.mean() / facts.moments[facts.kinds[indices[0]]][0]
+        if root.repeats:
+            spacing = 2 * draws / max(1.0, usual.count)
+        share = 1 / max(2.0, min(spacing, draws / MIN_RARE_EVENTS))
+        transitions = list(root.net.transitions)
+        for i in indices:
+            t = facts.timed[i]
+            mixture = Mixture(parts=((1 - share, t.distribution), (share, part)))
+            transitions[i] = replace(t, distribution=mixture)
+        try:
+            outcome = self._observe(replace(root.net, transitions=tuple(transitions)))
+        except SpnError as error:
+            return self._note_failure(scenario, error)
+        total = max(1.0, share * outcome.counters[Counter.STARTS, indices].sum())
+        # The delay may trigger rare transitions, whose effects can outlast this run.
+        fired = {i for i in root.rare if outcome.counters[Counter.FIRINGS, i]}
+        rare = fired | {i for i in root.idle if self._is_exposed(i, outcome.counters)}
+        child = replace(outcome, repeats=True, count=total, rare=rare, rate=scenario.rate)
+        self._pending.append(replace(child, shares=np.full(len(self._conditions), 0.5)))
+        events = total / (max(1.0, outcome.count) if root.repeats else outcome.count)
+        seconds = (outcome.seconds - usual.seconds) / events if root.repeats else 0.0
+        totals = ((outcome.totals - usual.totals) / events).tolist()
+        excess = dict(zip(self._rewards, totals, strict=True))
+        return replace(scenario, reached=True, seconds=seconds, excess=excess)
+
+    def _note_failure(self, scenario: Scenario, error: SpnError) -> Scenario:
+        """Note an error in a pilot. It need not be reachable, since pilots restart clocks."""
+        message = error.diagnostics[0].message
+        self.notes.add(f"a pilot run in which {scenario.description} failed: {message}")
+        return scenario
+
     def _observe_baseline(self, root: _Observation) -> _Observation:
-        """Observe the net without the transitions that never fired, since one long scenario would
+        """Observe the net without incidents and transitions that never fired, since one long scenario would
         distort its averages.
         """
         transitions = list(root.net.transitions)
-        for i in self._find_rare(root.counters, 1):
+        families = self.facts.families
+        incidents = np.flatnonzero(np.isin(families, families[list(root.incidents)])).tolist()
+        for i in self._find_rare(root.counters, 1).union(incidents):
             transitions[i] = replace(transitions[i], guard=as_node(False))
         try:
             baseline = self._observe(replace(root.net, transitions=tuple(transitions)))
@@ -268,24 +373,45 @@ class ScenarioSearch:
         return replace(baseline, seconds=root.duration / root.count)
 
     def _expand(self, parent: _Observation, *, is_root: bool) -> None:
-        for event, scenario, replicas in self._find_events(parent, is_root=is_root):
-            if (known := self.scenarios.get(scenario.key)) is not None:
+        """Examine the rare events that can come next in a run."""
+        for event, scenario, replicas in self._find_new_events(parent):
+            known = self.scenarios.get(scenario.key)
+            if is_root and scenario.key in self.direct:
+                continue
+            if not is_root and known and known.reached:
                 # Another route to a known event matters only if it is more probable.
                 exposed = isinstance(event, int) and self._is_exposed(event, parent.counters)
-                if is_root or (known.reached and (not exposed or parent.rate <= 2 * known.rate)):
+                if not exposed or parent.rate <= 2 * known.rate:
                     continue
             if self._pilots >= MAX_EVENTS:
                 if known is None:
                     self.notes.add("the net has too many rare events to examine them all")
                 continue
-            examined = scenario
             try:
                 examined = self._examine(parent, event, scenario, replicas)
-            except SpnError as error:  # Pilots restart clocks, so it need not be reachable.
-                message = error.diagnostics[0].message
-                self.notes.add(f"a pilot run in which {scenario.description} failed: {message}")
+            except SpnError as error:
+                examined = self._note_failure(scenario, error)
             if known is None or (examined.reached, examined.rate) > (known.reached, known.rate):
                 self.scenarios[scenario.key] = examined
+            if is_root:
+                self.direct.add(scenario.key)
+
+    def _find_new_events(self, run: _Observation) -> Iterator[tuple[Event, Scenario, int]]:
+        """Yield the events of a run that its earlier scenarios do not contain."""
+        families = self.facts.families
+        for event, scenario, replicas in self._find_events(run, run.rare):
+            i = scenario.transition
+            if i is None or run.rate > 2 * self.consequences.get(families[i], 0.0):
+                yield event, scenario, replicas
+        # An event may follow an improbable firing only in markings that its scenario has missed.
+        outcomes = (s for s in self.scenarios.values() if s.is_firing and not s.rate)
+        impossible = {families[s.transition] for s in outcomes}
+        exposure = self.facts.active_time(run.counters) + run.counters[Counter.EXPECTED]
+        obstacles = {i for i in run.rare if not exposure[i] or families[i] in impossible}
+        first = {scenario.key for _, scenario, _ in self._find_events(run, run.rare)}
+        for event, scenario, replicas in self._find_events(run, obstacles):
+            if scenario.key not in first and families[scenario.transition] not in self.consequences:
+                yield event, scenario, replicas
 
     def _examine(
         self, parent: _Observation, event: Event, scenario: Scenario, replicas: int
@@ -297,7 +423,7 @@ class ScenarioSearch:
         if isinstance(event, int) and self._is_exposed(event, counters):
             rate = factor * self._expected_firings(event, parent)
             if rate <= max(NEGLIGIBLE, 2 * self.scenarios.get(scenario.key, scenario).rate):
-                return scenario
+                return replace(scenario, reached=rate <= NEGLIGIBLE and parent.rate == 1)
             often = boost(facts, parent.net, [event], counters / 64)
             marking = RareEventPilot(facts, often, event, counters, length).reach()[1]
         else:
@@ -317,6 +443,8 @@ class ScenarioSearch:
         horizon, end = self._end or (math.inf, self._recovery(watched, event))
         net = repeat_net(with_marking(facts.net, marking), horizon, end, self._pause)
         outcome = self._observe(net)
+        for family in set(facts.families[list(parent.rare - outcome.rare)].tolist()):
+            self.consequences[family] = max(scenario.rate, self.consequences.get(family, 0.0))
         if outcome.count:
             # Only what is rare outside the scenario too can be new within it.
             shares = np.where(abs(outcome.shares - parent.shares) < RARE, outcome.shares, 0.5)
@@ -346,14 +474,14 @@ class ScenarioSearch:
 
     def _expected_firings(self, i: int, run: _Observation) -> float:
         """Return the expected firings in a run of a transition that was exposed in it."""
-        counters, starts = run.counters, float(run.counters[Counter.STARTS, i])
-        if (expected := self.facts.expected_firings(i, counters)) or not starts:
+        facts, counters = self.facts, run.counters
+        expected, starts = facts.expected_firings(i, counters), float(counters[Counter.STARTS, i])
+        is_preempted = starts * RARE >= counters[Counter.FIRINGS, i] + 1
+        if i in facts.timed and not (run.repeats or is_preempted):
+            return max(expected, facts.active_time(counters)[i] / facts.mean_delay(i))
+        if expected or not starts:
             return expected
-        probability = max(
-            self._timeouts.probability(i, run.net, counters, run.duration),
-            self._timeouts.typical_probability(i, counters),
-        )
-        return starts * probability if probability > IMPOSSIBLE else 0.0
+        return starts * expiry_probability(facts, i, run.net, counters, run.duration)
 
     def _find_rare(self, counters: Floats, threshold: float) -> set[int]:
         """Return the transitions whose family has fewer firings than the threshold."""
@@ -367,13 +495,11 @@ class ScenarioSearch:
         return {i for i in run.rare if clock_time[i] <= RARE * run.duration / 4}
 
     def _find_events(
-        self, run: _Observation, *, is_root: bool
+        self, run: _Observation, obstacles: Set[int]
     ) -> Iterator[tuple[Event, Scenario, int]]:
-        """Yield the rare events that need no other one first, each with its number of replicas."""
+        """Yield the rare events that need none of the `obstacles` to fire first, each with its number of replicas."""
         facts, counters = self.facts, run.counters
         exposure = facts.active_time(counters) + counters[Counter.EXPECTED]
-        # Within a scenario, a pilot may force a second improbable firing before the first is undone.
-        obstacles = {i for i in run.rare if is_root or not exposure[i]}
         tokens = {place.name: place.initial for place in run.net.places}
         families: dict[int, list[int]] = {}
         for i in sorted(run.rare & facts.graph.potentially_firable(tokens.values(), obstacles)):
@@ -387,7 +513,11 @@ class ScenarioSearch:
             if not (measures := facts.affected(("transition", t.name))) or self._is_dead(t.name):
                 continue
             opportunities = counters[[Counter.STARTS, Counter.OFFERS], i].sum()
-            if not run.repeats and not (i in run.idle and opportunities < MIN_FIRINGS):
+            if not (
+                run.repeats
+                or run.incidents & {*members}
+                or (i in run.idle and opportunities < MIN_FIRINGS)
+            ):
                 continue  # Other checks judge it from the long run itself.
             scenario = Scenario(description=f"{t.name} fires", transition=i, measures=measures)
             if exposed or i not in facts.timed:
@@ -468,8 +598,8 @@ class ScenarioSearch:
         lows, highs = markings.min(axis=0).tolist(), markings.max(axis=0).tolist()
         for place, low, high in zip(facts.net.places, lows, highs, strict=True):
             tokens, saturation = Tokens(place.name), facts.graph.saturation[place.name]
-            if place.name in watched:
-                parts.append(tokens >= min(low, saturation))
+            if place.name in watched or low == high > 0:
+                parts.append(tokens >= (low if low == high else min(low, saturation)))
             if low >= saturation:
                 free.add(place.name)
             elif place.name in watched or high - low > 1:

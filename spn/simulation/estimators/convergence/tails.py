@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 import numpy as np
 
 from spn.core.distributions.base import Distribution, Floats
+from spn.core.distributions.empirical import Empirical
 from spn.core.distributions.leaves import leaves
 
 # Survival probabilities that delimit the cells of a discretised continuous distribution.
 CELL_EDGES = np.concatenate([np.linspace(1.0, 0.2, 9), np.geomspace(0.1, 1e-14, 40)])
 COMMON = 1e-4  # survival probability of values that every run contains
+BAND_EDGES = np.geomspace(1e-11, 0.01, 7)  # survival probabilities between parts of a tail
+FAR_ABOVE = 30  # multiple of the mean that an exponential delay exceeds with probability 1e-13
 MAX_EXPONENT = 100.0  # prevents overflow
 
 
@@ -21,6 +26,41 @@ def _repeat(work: Floats, probabilities: Floats, slowdown: float) -> Floats:
     common = np.cumsum(probabilities) > COMMON
     means = times[:, common] @ probabilities[common] / (work[common] @ probabilities[common])
     return np.asarray(times[min(int(np.searchsorted(means, slowdown)), len(rates) - 1)])
+
+
+def _discretise(distribution: Distribution) -> Floats:
+    """Return the values of some cells in decreasing order, their probabilities, and those of the
+    components or atoms that they belong to, shape (3, cells).
+    """
+    cells = []
+    for leaf in leaves(distribution):
+        if (atoms := leaf.distribution.atoms()) is None:
+            values = leaf.distribution.quantile(1 - (CELL_EDGES[1:] + CELL_EDGES[:-1]) / 2)
+            probabilities, parts = -np.diff(CELL_EDGES), np.ones(len(values))
+        else:
+            values, probabilities = np.array(atoms, dtype=np.float64).T
+            parts = probabilities
+        values = float(leaf.shift) + float(leaf.scale) * values
+        cells.append([values, leaf.prob * probabilities, leaf.prob * parts])
+    table = np.concatenate(cells, axis=1)
+    # Values beyond the last cell can carry most of the mean, as in hyperexp(cv = 1e8).
+    if (rest := distribution.mean() - table[0] @ table[1]) > distribution.mean() / 4:
+        table = np.column_stack([table, [rest / CELL_EDGES[-1], CELL_EDGES[-1], 1.0]])
+    return table[:, np.argsort(-table[0])]
+
+
+def find_rare_delays(distribution: Distribution) -> Iterator[tuple[float, Empirical]]:
+    """Yield the probability and the distribution of each part of a tail that common values do not
+    suggest: rare components and atoms, and values far above the mean.
+    """
+    values, probabilities, parts = _discretise(distribution)
+    bands = np.digitize(np.cumsum(probabilities), BAND_EDGES)
+    unusual = (parts < BAND_EDGES[-1]) | (values > FAR_ABOVE * distribution.mean())
+    for band in range(len(BAND_EDGES) - 1, 0, -1):
+        if (cells := unusual & (bands == band) & (probabilities > 0) & np.isfinite(values)).any():
+            weights = probabilities[cells] / probabilities[cells].sum()
+            part = Empirical(values=tuple(values[cells].tolist()), weights=tuple(weights.tolist()))
+            yield float(probabilities[cells].sum()), part
 
 
 class Tail:
@@ -47,23 +87,7 @@ class Tail:
         degree: int = 0,
         slowdown: float = 1.0,
     ) -> None:
-        cells = []
-        for leaf in leaves(distribution):
-            atoms = leaf.distribution.atoms()
-            if atoms is None:
-                values = leaf.distribution.quantile(1 - (CELL_EDGES[1:] + CELL_EDGES[:-1]) / 2)
-                probabilities = -np.diff(CELL_EDGES)
-            else:
-                values, probabilities = np.array(atoms, dtype=np.float64).T
-            cells.append(
-                [float(leaf.shift) + float(leaf.scale) * values, leaf.prob * probabilities]
-            )
-        table = np.concatenate(cells, axis=1)
-        values, probabilities = table[:, np.argsort(-table[0])]
-        # Values beyond the last cell can carry most of the mean, as in hyperexp(cv = 1e8).
-        if (rest := distribution.mean() - probabilities @ values) > distribution.mean() / 4:
-            values = np.append(rest / CELL_EDGES[-1], values)
-            probabilities = np.append(CELL_EDGES[-1], probabilities)
+        values, probabilities, _ = _discretise(distribution)
         # a mean of 0 or an overflow gives nan, which selects no cell
         with np.errstate(all="ignore"):
             values = values / (probabilities @ values)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 from bisect import bisect_left
-from collections import defaultdict
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from fractions import Fraction
@@ -15,10 +14,9 @@ import numpy as np
 from spn.core.compiled import compile_net
 from spn.core.distributions.scaled import Scaled
 from spn.core.expr.nodes import Number
-from spn.core.net.model import Net, Timed
+from spn.core.net.model import ArcKind, Net, Timed
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.protocol import Counter, Floats, StopReason
-from spn.simulation.estimators.convergence.detours import DetourFinder
 from spn.simulation.estimators.convergence.facts import (
     IMPOSSIBLE,
     MIN_RARE_EVENTS,
@@ -73,75 +71,64 @@ def estimate_timeout_rate(
     return expected / seconds if seconds else math.inf
 
 
-class Timeouts:
-    """Estimates how often transitions fire that are normally preempted.
+def typical_probability(facts: NetFacts, i: int, counters: Floats) -> float:
+    """Return the probability that a clock expires before its mean age at preemption."""
+    mean_age = counters[Counter.CLOCK_TIME, i] / counters[Counter.STARTS, i]
+    # The margin keeps a constant delay that loses every tie on the right side of its jump.
+    return float(facts.timed[i].distribution.cdf(0.999 * mean_age / facts.time_scale(i)))
 
-    In all methods, ``counters`` are the totals of a run.
+
+def is_timeout(facts: NetFacts, i: int, counters: Floats) -> bool:
+    """Return whether a transition is normally preempted before it can fire."""
+    if counters[Counter.STARTS, i] * RARE < counters[Counter.FIRINGS, i] + 1:
+        return False
+    return typical_probability(facts, i, counters) < IMPOSSIBLE
+
+
+def expiry_probability(
+    facts: NetFacts, i: int, net: Net, counters: Floats, duration: float
+) -> float:
+    """Estimate the probability that a clock expires, if none has in a run of `net`.
+
+    `counters` are the totals of that run, which took `duration` seconds. Raises
+    SimulationStoppedError if the time limit ends a pilot.
     """
-
-    def __init__(self, facts: NetFacts) -> None:
-        self.facts = facts
-        self._rates: dict[int, float] = {}  # per second, by family
-        self._conflicts = DetourFinder(facts.net, set())
-        self._resetting: defaultdict[str, set[int]] = defaultdict(set)
-        for j, transition in facts.timed.items():
-            for name in transition.resets:
-                self._resetting[name].add(j)
-
-    def is_timeout(self, i: int, counters: Floats) -> bool:
-        """Return whether a transition is normally preempted before it can fire."""
-        if counters[Counter.STARTS, i] * RARE < counters[Counter.FIRINGS, i] + 1:
-            return False
-        return self.typical_probability(i, counters) < IMPOSSIBLE
-
-    def typical_probability(self, i: int, counters: Floats) -> float:
-        """Return the probability that a clock expires before its mean age at preemption."""
-        mean_age = counters[Counter.CLOCK_TIME, i] / counters[Counter.STARTS, i]
-        # The margin keeps a constant delay that loses every tie on the right side of its jump.
-        work = 0.999 * mean_age / self.facts.time_scale(i)
-        return float(self.facts.timed[i].distribution.cdf(work))
-
-    def probability(self, i: int, net: Net, counters: Floats, duration: float) -> float:
-        """Estimate the probability that a clock expires, if none has in `duration` seconds of `net`.
-
-        Raises SimulationStoppedError if the time limit ends a pilot run.
-        """
-        facts, starts = self.facts, counters[Counter.STARTS]
-        # A bound that the run contradicts is useless, as for a tie that is always lost.
-        if (bound := self._bound(i, counters)) * starts[i] <= MIN_RARE_EVENTS and bound < 1 - RARE:
-            return bound
+    starts = counters[Counter.STARTS]
+    probability = _bound_expiry(facts, i, counters)
+    # A bound that the run contradicts is useless, as for a tie that is always lost.
+    if probability * starts[i] > MIN_RARE_EVENTS or probability > 1 - RARE:
         family = [j for j in facts.timed if facts.families[j] == facts.families[i] and starts[j]]
         family = [j for j in family if not counters[Counter.FIRINGS, j]]
-        if (label := int(facts.families[i])) not in self._rates or net is not facts.net:
-            mean_age = counters[Counter.CLOCK_TIME, family].sum() / starts[family].sum()
-            shortest = max(mean_age / facts.mean_delay(i), IMPOSSIBLE)
-            length = facts.pilot_length(counters)
-            rate = estimate_timeout_rate(net, family, shortest, length, facts.check_time)
-            if net is facts.net:  # Long runs are checked again whenever they grow.
-                self._rates[label] = rate
-        else:
-            rate = self._rates[label]
-        return float(min(rate * duration, RULE_OF_THREE) / starts[family].sum())
+        mean_age = counters[Counter.CLOCK_TIME, family].sum() / starts[family].sum()
+        shortest = max(mean_age / facts.mean_delay(i), IMPOSSIBLE)
+        length = facts.pilot_length(counters)
+        rate = estimate_timeout_rate(net, family, shortest, length, facts.check_time)
+        probability = min(rate * duration, RULE_OF_THREE) / starts[family].sum()
+    probability = max(probability, typical_probability(facts, i, counters))
+    return float(probability) if probability > IMPOSSIBLE else 0.0
 
-    def _bound(self, i: int, counters: Floats) -> float:
-        """Bound the probability that a timeout expires before the work that it guards; 1 unless a
-        single draw of that work decides the race.
-        """
-        facts = self.facts
-        # Each cell of the timeout's distribution counts with its earliest value, and may win a tie.
-        levels = np.geomspace(IMPOSSIBLE, 1, 50)
-        deadlines = facts.timed[i].distribution.quantile(levels[:-1]) * facts.time_scale(i)
-        deadlines *= 1 - 1e-14
-        survivals = (
-            float(
-                facts.timed[j].distribution.survival(deadlines / facts.time_scale(j))
-                @ np.diff(levels)
-            )
-            for j in self._conflicts.competitors(i) | self._resetting[facts.timed[i].name]
-            if j in facts.timed
-            and math.isclose(counters[Counter.CLOCK_TIME, j], counters[Counter.CLOCK_TIME, i])
-            and counters[Counter.STARTS, j] <= counters[Counter.STARTS, i]  # no retries or resets
-            and not {i, j} & facts.varying_speed
-            and all(isinstance(facts.timed[k].scale, Number) for k in (i, j))
+
+def _bound_expiry(facts: NetFacts, i: int, counters: Floats) -> float:
+    """Bound the probability that a timeout expires before the work that it guards; 1 unless a
+    single draw of that work decides the race.
+    """
+    timeout = facts.timed[i]
+    inputs = {arc.place for arc in timeout.arcs if arc.kind is ArcKind.INPUT}
+    # Each cell of the timeout's distribution counts with its earliest value, and may win a tie.
+    levels = np.geomspace(IMPOSSIBLE, 1, 50)
+    deadlines = timeout.distribution.quantile(levels[:-1]) * facts.time_scale(i) * (1 - 1e-14)
+    survivals = (
+        float(t.distribution.survival(deadlines / facts.time_scale(j)) @ np.diff(levels))
+        for j, t in facts.timed.items()
+        if j != i
+        and math.isclose(counters[Counter.CLOCK_TIME, j], counters[Counter.CLOCK_TIME, i])
+        and counters[Counter.STARTS, j] <= counters[Counter.STARTS, i]  # no retries or resets
+        and (
+            timeout.name in t.resets
+            or any(arc.kind is ArcKind.INPUT and arc.place in inputs for arc in t.arcs)
         )
-        return min(survivals, default=1.0)
+        and not {i, j} & facts.varying_speed
+        and isinstance(t.scale, Number)
+        and isinstance(timeout.scale, Number)
+    )
+    return min(survivals, default=1.0)
