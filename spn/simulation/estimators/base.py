@@ -428,8 +428,9 @@ class Estimation:
         due to one. The intervals must reflect that, in case a pilot has overestimated the rate.
         """
         exposure = sample.replications if self.terminating else sample.exposure
-        for scenario in self.checker.search.scenarios.values() if exposure else ():
-            if scenario.rate:
+        search = self.checker.search
+        for scenario in search.scenarios.values() if exposure else ():
+            if scenario.rate and search.count_observed(scenario) < MIN_RARE_EVENTS:
                 frequent, means = scenario.rate * exposure >= MIN_RARE_EVENTS, sample.averages()
                 rate = 1 / exposure if frequent else scenario.rate
                 shifted = means + rate * np.array(self._excess_rewards(scenario))

@@ -143,7 +143,7 @@ class FiringChecks:
         )
         missed = [s.transition for s in search.scenarios.values() if not (s.reached or s.rate)]
         explained = {*facts.families[list(followers.difference(missed))], *search.consequences}
-        yield from self._check_scenarios(counters, duration, limit)
+        yield from self._check_scenarios(duration, limit)
         # Pilots restart all clocks, so they miss work that is preempted again and again.
         trusted = all(t.memory is not Memory.REPEAT for t in facts.timed.values())
         for i, x in scarce.items():
@@ -165,18 +165,11 @@ class FiringChecks:
                 is_evident = x.evident or (x.incident and expected)
                 yield facts.problem(i, severity if is_evident else Severity.SUSPICION, x.message)
 
-    def _check_scenarios(
-        self, counters: Floats, duration: float, limit: float
-    ) -> Iterator[Problem]:
+    def _check_scenarios(self, duration: float, limit: float) -> Iterator[Problem]:
         """Report events that the runs hardly ever reach, but from which they recover slowly."""
         facts = self.facts
-        pooled = np.bincount(facts.families, counters[Counter.FIRINGS])[facts.families]
         for scenario in self._search.scenarios.values():
-            observed = (
-                pooled[scenario.transition]
-                if scenario.transition is not None and scenario.reached
-                else 0
-            )
+            observed = self._search.count_observed(scenario)
             expected, seconds = max(observed, scenario.rate * duration), scenario.seconds
             error = min(expected, math.sqrt(expected) + RULE_OF_THREE)  # of the number of events
             if 0 < expected < MIN_FIRINGS and error * seconds > facts.precision / 10 * duration:

@@ -108,7 +108,7 @@ class RareEventPilot:
         goal, net = event, replace(net, places=(*net.places, Place(name=MARKER)))
         if isinstance(goal, int):
             net, goal = _stop_after(net, goal), fold(enabling_condition(net.transitions[goal], net))
-        level = conditional(goal, 0, -1) if (distance := deficit(goal)) is None else -distance
+        level: Node = conditional(goal, 0, -1) if (distance := deficit(goal)) is None else -distance
         # An arc such as #w*d brings the event closer only in some markings.
         read, arcs = places_of(goal), (a for t in net.transitions for a in t.arcs)
         sizes = [a.multiplicity for a in arcs if a.kind is ArcKind.OUTPUT and a.place in read]

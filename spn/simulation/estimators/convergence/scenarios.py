@@ -223,6 +223,7 @@ class ScenarioSearch:
         self._pending: list[_Observation] = []
         self._baseline: _Observation | None = None
         self._pilots = 0
+        self._firings = np.zeros(len(facts.families))  # of the long runs, by family
         self._rare_delays = cache(lambda distribution: list(find_rare_delays(distribution)))
         self._end: tuple[float, Node | None] | None = None  # of a replication
         self._pause = 0.0  # seconds between the end of a repetition and the next
@@ -237,6 +238,7 @@ class ScenarioSearch:
         Events that earlier calls have examined are skipped.
         """
         firings = counters[Counter.FIRINGS]
+        self._firings = np.bincount(self.facts.families, firings)
         threshold = min(MIN_FIRINGS, RARE * firings.max())
         self._pause = self._pause or duration / max(1.0, firings.sum()) / 10
         root = _Observation(
@@ -269,6 +271,15 @@ class ScenarioSearch:
             rare=self._find_rare(counters, SELDOM),
         )
         self._search(root)
+
+    def count_observed(self, scenario: Scenario) -> float:
+        """Return how often the long runs have fired the transition of a scenario or its replicas."""
+        i = scenario.transition
+        return (
+            float(self._firings[self.facts.families[i]])
+            if i is not None and scenario.reached
+            else 0.0
+        )
 
     def judged_transitions(self) -> set[int]:
         """Return the rare transitions whose rate and effect are known."""
@@ -478,7 +489,7 @@ class ScenarioSearch:
         expected, starts = facts.expected_firings(i, counters), float(counters[Counter.STARTS, i])
         is_preempted = starts * RARE >= counters[Counter.FIRINGS, i] + 1
         if i in facts.timed and not (run.repeats or is_preempted):
-            return max(expected, facts.active_time(counters)[i] / facts.mean_delay(i))
+            return max(expected, float(facts.active_time(counters)[i]) / facts.mean_delay(i))
         if expected or not starts:
             return expected
         return starts * expiry_probability(facts, i, run.net, counters, run.duration)
