@@ -239,7 +239,7 @@ class ScenarioSearch:
         """
         firings = counters[Counter.FIRINGS]
         self._firings = np.bincount(self.facts.families, firings)
-        threshold = min(MIN_FIRINGS, RARE * firings.max())
+        threshold = min(MIN_RARE_EVENTS, RARE * firings.max())
         self._pause = self._pause or duration / max(1.0, firings.sum()) / 10
         root = _Observation(
             net=with_marking(self.facts.net, marking),
