@@ -65,13 +65,6 @@ class Watch(Protocol):
         ...
 
 
-class Patient:
-    """A :class:`Watch` without a time limit."""
-
-    def check(self) -> None:
-        """Never stop waiting."""
-
-
 def make_backend(candidate: object) -> ExecutionBackend:
     """Wrap an executor or a Dask client; raise AnalysisError for anything else."""
     if isinstance(candidate, ExecutionBackend):

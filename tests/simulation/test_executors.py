@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 import multiprocessing
 import os
 import pickle
@@ -29,7 +30,8 @@ from spn.core.errors import AnalysisError, SemanticsError
 from spn.core.result import Result
 from spn.experiments.sweep import sweep
 from spn.simulation import remote, streams
-from spn.simulation.executors import Patient, WorkUnit, make_backend, run_units
+from spn.simulation.control import Control
+from spn.simulation.executors import WorkUnit, make_backend, run_units
 from tests.marks import slow
 
 ROOT = Path(__file__).parents[2]
@@ -303,7 +305,7 @@ def test_lost_units_are_done_again_and_counted_once() -> None:
     run_units(
         make_backend(Forgetful(2)),
         [WorkUnit(double, (x,)) for x in range(9)],
-        Patient(),
+        Control(n_jobs=1, max_seconds=math.inf, max_firings=math.inf),
         lambda k, y: taken.append((k, y)),
     )
     assert sorted(taken) == [(k, 2 * k) for k in range(9)]
@@ -312,7 +314,10 @@ def test_lost_units_are_done_again_and_counted_once() -> None:
 def test_repeatedly_lost_unit_is_an_error() -> None:
     with pytest.raises(AnalysisError, match=r"E0726.*lost with its worker 4 times"):
         run_units(
-            make_backend(Forgetful(99)), [WorkUnit(double, (1,))], Patient(), lambda _k, _y: None
+            make_backend(Forgetful(99)),
+            [WorkUnit(double, (1,))],
+            Control(n_jobs=1, max_seconds=math.inf, max_firings=math.inf),
+            lambda _k, _y: None,
         )
 
 
@@ -325,7 +330,12 @@ def test_a_unit_that_fails() -> None:
         ThreadPoolExecutor(1) as pool,
         pytest.raises(AnalysisError, match=r"E0727.*No module named 'spn'"),
     ):
-        run_units(make_backend(pool), [WorkUnit(fails, (1,))], Patient(), lambda _k, _y: None)
+        run_units(
+            make_backend(pool),
+            [WorkUnit(fails, (1,))],
+            Control(n_jobs=1, max_seconds=math.inf, max_firings=math.inf),
+            lambda _k, _y: None,
+        )
 
 
 def test_invalid_executor_is_rejected() -> None:

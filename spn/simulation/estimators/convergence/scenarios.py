@@ -1,72 +1,59 @@
 """A search for behaviour that a simulation has hardly sampled, with its rate and its effect.
 
-A *scenario* starts with a rare event: a transition fires or becomes enabled, or a condition in an
-expression holds. A pilot reaches the event and estimates its rate. The net then runs from there
-many times, until the replication ends or, in a long run, until it has recovered. That gives the
-effect, and shows the events that are rare even within the scenario, which are examined in turn.
+A *scenario* starts with a rare event: a transition fires, becomes enabled or draws an unusual delay,
+or a condition in an expression holds. A pilot reaches the event and estimates its rate. The net then
+runs from there many times, until the replication ends or, in a long run, until it has recovered. That
+gives the effect, and shows the events that are rare even within the scenario, which are examined in
+turn.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Mapping, Sequence, Set
+from collections.abc import Iterator, Mapping, Set
 from dataclasses import dataclass, field, replace
 from functools import cache, cached_property
 from itertools import islice
 
 import numpy as np
 
-from spn.core.compiled import compile_net
-from spn.core.compiled.dependency import all_token_changes, changed_places
+from spn.core.compiled.dependency import changed_places
 from spn.core.distributions.base import Distribution
-from spn.core.distributions.exponential import Exponential
 from spn.core.distributions.mixture import Mixture
-from spn.core.distributions.uniform import Uniform
 from spn.core.errors import SpnError
-from spn.core.expr.deficit import deficit
 from spn.core.expr.evaluate import evaluate, fold
 from spn.core.expr.nodes import (
-    COMPARISONS,
-    Binary,
-    BinaryOp,
-    Call,
-    Function,
     Node,
-    Tokens,
     Unary,
     UnaryOp,
     as_node,
-    balanced_tree,
-    call,
     constant,
     places_of,
-    walk,
 )
 from spn.core.expr.text import to_text
-from spn.core.measure import FiringRate, Horizon, Reward, Special, TimeAverage, measure_rewards
+from spn.core.measure import FiringRate, Reward
 from spn.core.net.enabling import enabling_condition
 from spn.core.net.model import (
-    Arc,
-    ArcKind,
     Marking,
-    Net,
-    Timed,
     Transition,
-    place_index,
     with_marking,
 )
-from spn.simulation.engines.compiled import CompiledTrajectory
-from spn.simulation.engines.protocol import Counter, Floats, StopReason
+from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.convergence.facts import (
     INDICES,
     MAX_PILOTED,
     MIN_FIRINGS,
     MIN_RARE_EVENTS,
-    PATIENCE,
     RARE,
     NetFacts,
 )
 from spn.simulation.estimators.convergence.influence import NEEDS
+from spn.simulation.estimators.convergence.observations import (
+    SELDOM,
+    Observation,
+    Observer,
+    repeat_net,
+)
 from spn.simulation.estimators.convergence.rare_events import NEGLIGIBLE, RareEventPilot, boost
 from spn.simulation.estimators.convergence.tails import find_rare_delays
 from spn.simulation.estimators.convergence.timeouts import expiry_probability
@@ -74,12 +61,7 @@ from spn.simulation.estimators.recurrent_classes import marking_graph
 from spn.simulation.estimators.value_ranges import ValueRanges
 from spn.simulation.remote import OBSERVED
 
-SELDOM = 0.05  # firings per replication or scenario below which a transition is examined
-BLOCK, MIN_BLOCKS = 4000, 64  # firings between observations of a scenario, and their number
-MAX_CYCLES = 4096  # repetitions of a scenario that make further blocks unnecessary
 MAX_EVENTS = 2 * MAX_PILOTED
-EXPONENTS = (1, 2, 3, 4, 6, 8, 10, 12, 16, 20)  # token counts at which a back-off is examined
-UNFINISHED = 1000  # a replication that a pilot cannot finish is assumed to take this much longer
 
 Event = int | Node  # a transition that fires, or a condition that holds
 
@@ -105,7 +87,7 @@ class Scenario:
     """
 
     description: str
-    transition: int | None
+    transition: int | None = None
     measures: frozenset[str]
     rate: float = 0.0
     reached: bool = False
@@ -123,88 +105,9 @@ class Scenario:
         return self.description if self.transition is None else INDICES.sub("", self.description)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class _Observation:
-    """A plain run of ``net`` that covers ``count`` complete repetitions, or seconds."""
-
-    net: Net
-    repeats: bool = False
-    count: float
-    counters: Floats  # totals
-    duration: float
-    rare: Set[int]  # transitions that hardly fire
-    idle: Set[int] = frozenset()  # those of them that hardly have a running clock
-    incidents: Set[int] = frozenset()  # see ScenarioSearch.search_long_runs
-    seconds: float = 1.0  # per repetition, including the estimated rest of an unfinished one
-    totals: Floats = field(default_factory=lambda: np.zeros(0))  # of the rewards, per repetition
-    shares: Floats = field(default_factory=lambda: np.zeros(0))  # of time, for each condition
-    markings: Sequence[Marking] = ()
-    watched: frozenset[str] = frozenset()  # places that are displaced until the net has recovered
-    rate: float = 1.0
-
-
-def find_conditions(expression: Node, marking: Mapping[str, int]) -> Iterator[Node]:
-    """Yield the conditions under which an expression may have an unusual value.
-
-    These are its comparisons and their combinations, and higher token counts in an exponent.
-    """
-    for node in walk(expression):
-        match node:
-            case Binary(op=op) if op in COMPARISONS or op in (BinaryOp.AND, BinaryOp.OR):
-                yield node
-            case (
-                Binary(op=BinaryOp.POW, right=power)
-                | Call(function=Function.EXP, arguments=(power,))
-            ):
-                for place in sorted(places_of(power)):
-                    yield from (Tokens(place) >= marking[place] + k for k in EXPONENTS)
-
-
 def _count_missing_tokens(transition: Transition, marking: Mapping[str, int]) -> float:
     needs = (arc for arc in transition.arcs if arc.kind in NEEDS)
     return sum(max(0, float(constant(a.multiplicity) or 0) - marking[a.place]) for a in needs)
-
-
-def random_invariant(net: Net, changes: Sequence[Mapping[str, int]]) -> list[float]:
-    """Return a random weight for each place, such that none of the changes alters the weighted sum.
-
-    Almost surely, any other change that preserves this invariant preserves all of theirs.
-    """
-    from scipy.sparse import csr_array
-    from scipy.sparse.linalg import lsqr
-
-    index = place_index(net)
-    entries = [(n, index[p], k) for k, change in enumerate(changes) for p, n in change.items()]
-    tokens, rows, columns = np.array(entries, dtype=np.float64).reshape(-1, 3).T
-    shape = len(index), len(changes) + 1
-    incidence = csr_array((tokens, (rows.astype(int), columns.astype(int))), shape=shape)
-    weights = np.random.default_rng(0).standard_normal(shape[0])
-    return list(weights - incidence @ lsqr(incidence, weights, atol=1e-14, btol=1e-14)[0])
-
-
-def repeat_net(net: Net, horizon: float, end: Node | None, pause: float) -> Net:
-    """Return a net that starts again after `horizon` seconds, or about `pause` seconds after `end`
-    holds. The transitions that do so come last.
-    """
-    arcs = [Arc(place=p.name, kind=ArcKind.FLUSH) for p in net.places]
-    arcs += [
-        Arc(place=p.name, kind=ArcKind.OUTPUT, multiplicity=as_node(p.initial))
-        for p in net.places
-        if p.initial
-    ]
-    clocks = [t.name for t in net.transitions if isinstance(t, Timed)]
-    # Continuous delays cannot tie with those of the net, or change its tick.
-    restarts: list[tuple[str, Distribution, Node | None]] = []
-    if end is not None:
-        restarts.append(("<end>", Exponential(rate=1 / pause), end))
-    if horizon < math.inf:
-        restarts.append(("<horizon>", Uniform(low=horizon, high=horizon * (1 + 1e-6)), None))
-    clocks += [name for name, _, _ in restarts]
-    added = [
-        Timed(name=name, distribution=delay, guard=guard, arcs=tuple(arcs), resets=tuple(clocks))
-        for name, delay, guard in restarts
-    ]
-    return replace(net, transitions=(*net.transitions, *added))
 
 
 class ScenarioSearch:
@@ -214,20 +117,17 @@ class ScenarioSearch:
     """
 
     def __init__(self, facts: NetFacts) -> None:
-        self.facts = facts
+        self.facts, self._observer = facts, Observer(facts)
         self.scenarios: dict[str, Scenario] = {}
         self.notes: set[str] = set()  # about events that could not be examined
         self.direct: set[str] = set()  # the scenarios examined from the usual behaviour
         # For each family of rare transitions, the rate of the likeliest scenario in which it is common.
         self.consequences: dict[int, float] = {}
-        self._pending: list[_Observation] = []
-        self._baseline: _Observation | None = None
+        self._pending: list[Observation] = []
+        self._baseline: Observation | None = None
         self._pilots = 0
-        self._firings = np.zeros(len(facts.families))  # of the long runs, by family
+        self._firings: Floats = np.zeros(len(facts.families))  # of the long runs, by family
         self._rare_delays = cache(lambda distribution: list(find_rare_delays(distribution)))
-        self._end: tuple[float, Node | None] | None = None  # of a replication
-        self._pause = 0.0  # seconds between the end of a repetition and the next
-        self._patience = PATIENCE / 4  # firings after which a scenario counts as unfinished
 
     def search_long_runs(
         self, marking: Marking, counters: Floats, duration: float, incidents: Set[int]
@@ -238,15 +138,15 @@ class ScenarioSearch:
         Events that earlier calls have examined are skipped.
         """
         firings = counters[Counter.FIRINGS]
-        self._firings = np.bincount(self.facts.families, firings)
+        self._firings = np.bincount(self.facts.families, firings).astype(float)
         threshold = min(MIN_RARE_EVENTS, RARE * firings.max())
-        self._pause = self._pause or duration / max(1.0, firings.sum()) / 10
-        root = _Observation(
+        self._observer.pause = self._observer.pause or duration / max(1.0, firings.sum()) / 10
+        root = Observation(
             net=with_marking(self.facts.net, marking),
             count=duration,
             counters=counters,
             duration=duration,
-            rare=self._find_rare(counters, threshold) | set(incidents),
+            rare=self._observer.find_rare(counters, threshold) | set(incidents),
             incidents=incidents,
         )
         self._search(root)
@@ -260,15 +160,18 @@ class ScenarioSearch:
         """
         firings = counters[Counter.FIRINGS]
         delays = [self.facts.mean_delay(i) for i in self.facts.timed if firings[i]]
-        self._end, self._pause = (horizon, end), min(filter(None, delays), default=1.0) / 1000
-        self._patience = max(self._patience, 8 * firings.sum())
-        root = _Observation(
-            net=repeat_net(self.facts.net, *self._end, self._pause),
+        self._observer.end, self._observer.pause = (
+            (horizon, end),
+            min(filter(None, delays), default=1.0) / 1000,
+        )
+        self._observer.patience = max(self._observer.patience, 8 * firings.sum())
+        root = Observation(
+            net=repeat_net(self.facts.net, *self._observer.end, self._observer.pause),
             repeats=True,
             count=OBSERVED,
             counters=OBSERVED * counters,
             duration=OBSERVED * duration,
-            rare=self._find_rare(counters, SELDOM),
+            rare=self._observer.find_rare(counters, SELDOM),
         )
         self._search(root)
 
@@ -288,10 +191,10 @@ class ScenarioSearch:
             s.transition for s in scenarios if (s.rate or s.reached) and s.transition is not None
         }
 
-    def _search(self, root: _Observation) -> None:
+    def _search(self, root: Observation) -> None:
         root, delays = replace(root, idle=self._find_idle(root)), list(self._find_delays(root))
         keys = {scenario.key for _, scenario, _ in self._find_events(root, root.rare)}
-        if delays or keys - self.direct or (self._conditions and not self._baseline):
+        if delays or keys - self.direct or (self._observer.conditions and not self._baseline):
             self._baseline = self._observe_baseline(root)
         if self._baseline is None:
             return
@@ -303,9 +206,7 @@ class ScenarioSearch:
             self._expand(self._pending[0], is_root=False)
             del self._pending[0]
 
-    def _find_delays(
-        self, root: _Observation
-    ) -> Iterator[tuple[Scenario, list[int], Distribution]]:
+    def _find_delays(self, root: Observation) -> Iterator[tuple[Scenario, list[int], Distribution]]:
         """Yield the new scenarios in which some transitions draw from a rare part of a distribution."""
         facts, starts = self.facts, root.counters[Counter.STARTS]
         groups: dict[tuple[int, int], list[int]] = {}
@@ -319,7 +220,6 @@ class ScenarioSearch:
                 seconds *= facts.time_scale(indices[0])
                 scenario = Scenario(
                     description=f"{name} takes {seconds:.2g} s",
-                    transition=None,
                     measures=facts.affected(("transition", name)),
                     rate=float(expected / root.count),
                 )
@@ -328,7 +228,7 @@ class ScenarioSearch:
                     yield scenario, indices, part
 
     def _examine_delay(
-        self, root: _Observation, scenario: Scenario, indices: list[int], part: Distribution
+        self, root: Observation, scenario: Scenario, indices: list[int], part: Distribution
     ) -> Scenario:
         """Measure the effect of a rare delay in a net that draws it much more often.
 
@@ -347,7 +247,7 @@ class ScenarioSearch:
             mixture = Mixture(parts=((1 - share, t.distribution), (share, part)))
             transitions[i] = replace(t, distribution=mixture)
         try:
-            outcome = self._observe(replace(root.net, transitions=tuple(transitions)))
+            outcome = self._observer.observe(replace(root.net, transitions=tuple(transitions)))
         except SpnError as error:
             return self._note_failure(scenario, error)
         total = max(1.0, share * outcome.counters[Counter.STARTS, indices].sum())
@@ -355,11 +255,11 @@ class ScenarioSearch:
         fired = {i for i in root.rare if outcome.counters[Counter.FIRINGS, i]}
         rare = fired | {i for i in root.idle if self._is_exposed(i, outcome.counters)}
         child = replace(outcome, repeats=True, count=total, rare=rare, rate=scenario.rate)
-        self._pending.append(replace(child, shares=np.full(len(self._conditions), 0.5)))
+        self._pending.append(replace(child, shares=np.full(len(self._observer.conditions), 0.5)))
         events = total / (max(1.0, outcome.count) if root.repeats else outcome.count)
         seconds = (outcome.seconds - usual.seconds) / events if root.repeats else 0.0
         totals = ((outcome.totals - usual.totals) / events).tolist()
-        excess = dict(zip(self._rewards, totals, strict=True))
+        excess = dict(zip(self._observer.rewards, totals, strict=True))
         return replace(scenario, reached=True, seconds=seconds, excess=excess)
 
     def _note_failure(self, scenario: Scenario, error: SpnError) -> Scenario:
@@ -368,22 +268,22 @@ class ScenarioSearch:
         self.notes.add(f"a pilot run in which {scenario.description} failed: {message}")
         return scenario
 
-    def _observe_baseline(self, root: _Observation) -> _Observation:
+    def _observe_baseline(self, root: Observation) -> Observation:
         """Observe the net without incidents and transitions that never fired, since one long scenario would
         distort its averages.
         """
         transitions = list(root.net.transitions)
         families = self.facts.families
         incidents = np.flatnonzero(np.isin(families, families[list(root.incidents)])).tolist()
-        for i in self._find_rare(root.counters, 1).union(incidents):
+        for i in self._observer.find_rare(root.counters, 1).union(incidents):
             transitions[i] = replace(transitions[i], guard=as_node(False))
         try:
-            baseline = self._observe(replace(root.net, transitions=tuple(transitions)))
+            baseline = self._observer.observe(replace(root.net, transitions=tuple(transitions)))
         except SpnError:  # One of them keeps the net out of an undefined marking.
-            baseline = self._observe(root.net)
+            baseline = self._observer.observe(root.net)
         return replace(baseline, seconds=root.duration / root.count)
 
-    def _expand(self, parent: _Observation, *, is_root: bool) -> None:
+    def _expand(self, parent: Observation, *, is_root: bool) -> None:
         """Examine the rare events that can come next in a run."""
         for event, scenario, replicas in self._find_new_events(parent):
             known = self.scenarios.get(scenario.key)
@@ -407,7 +307,7 @@ class ScenarioSearch:
             if is_root:
                 self.direct.add(scenario.key)
 
-    def _find_new_events(self, run: _Observation) -> Iterator[tuple[Event, Scenario, int]]:
+    def _find_new_events(self, run: Observation) -> Iterator[tuple[Event, Scenario, int]]:
         """Yield the events of a run that its earlier scenarios do not contain."""
         families = self.facts.families
         for event, scenario, replicas in self._find_events(run, run.rare):
@@ -425,7 +325,7 @@ class ScenarioSearch:
                 yield event, scenario, replicas
 
     def _examine(
-        self, parent: _Observation, event: Event, scenario: Scenario, replicas: int
+        self, parent: Observation, event: Event, scenario: Scenario, replicas: int
     ) -> Scenario:
         """Complete a scenario with its rate and its effect."""
         facts, counters = self.facts, parent.counters
@@ -451,9 +351,13 @@ class ScenarioSearch:
             () if isinstance(event, int) else places_of(event),
             *(changed_places(facts.net.transitions[j]) for j in followers),
         )
-        horizon, end = self._end or (math.inf, self._recovery(watched, event))
-        net = repeat_net(with_marking(facts.net, marking), horizon, end, self._pause)
-        outcome = self._observe(net)
+        assert self._baseline is not None
+        horizon, end = self._observer.end or (
+            math.inf,
+            self._observer.recovery(self._baseline, watched, event),
+        )
+        net = repeat_net(with_marking(facts.net, marking), horizon, end, self._observer.pause)
+        outcome = self._observer.observe(net)
         for family in set(facts.families[list(parent.rare - outcome.rare)].tolist()):
             self.consequences[family] = max(scenario.rate, self.consequences.get(family, 0.0))
         if outcome.count:
@@ -464,14 +368,14 @@ class ScenarioSearch:
             self._pending.append(replace(child, rate=scenario.rate, watched=watched))
         return self._add_effect(scenario, event, outcome)
 
-    def _add_effect(self, scenario: Scenario, event: Event, outcome: _Observation) -> Scenario:
+    def _add_effect(self, scenario: Scenario, event: Event, outcome: Observation) -> Scenario:
         """Complete a scenario by comparing its outcome with the baseline."""
         assert self._baseline is not None
-        seconds = outcome.seconds - (self._baseline.seconds if self._end else 0.0)
+        seconds = outcome.seconds - (self._baseline.seconds if self._observer.end else 0.0)
         if seconds == math.inf:
             return replace(scenario, reached=True, seconds=seconds)
-        totals = outcome.totals - self._baseline.totals * (1.0 if self._end else seconds)
-        excess = dict(zip(self._rewards, totals.tolist(), strict=True))
+        totals = outcome.totals - self._baseline.totals * (1.0 if self._observer.end else seconds)
+        excess = dict(zip(self._observer.rewards, totals.tolist(), strict=True))
         tokens = {place.name: place.initial for place in outcome.net.places}
         for reward in excess if isinstance(event, int) else ():
             # The scenario starts after the firing, which may itself earn a reward.
@@ -483,7 +387,7 @@ class ScenarioSearch:
         """Return whether a transition has had a running clock, or has been an unlikely branch."""
         return bool(self.facts.active_time(counters)[i] or counters[Counter.EXPECTED, i])
 
-    def _expected_firings(self, i: int, run: _Observation) -> float:
+    def _expected_firings(self, i: int, run: Observation) -> float:
         """Return the expected firings in a run of a transition that was exposed in it."""
         facts, counters = self.facts, run.counters
         expected, starts = facts.expected_firings(i, counters), float(counters[Counter.STARTS, i])
@@ -494,19 +398,13 @@ class ScenarioSearch:
             return expected
         return starts * expiry_probability(facts, i, run.net, counters, run.duration)
 
-    def _find_rare(self, counters: Floats, threshold: float) -> set[int]:
-        """Return the transitions whose family has fewer firings than the threshold."""
-        families = self.facts.families
-        pooled = np.bincount(families, counters[Counter.FIRINGS, : len(families)])[families]
-        return set(np.flatnonzero(pooled < threshold).tolist())
-
-    def _find_idle(self, run: _Observation) -> set[int]:
+    def _find_idle(self, run: Observation) -> set[int]:
         """Return the rare transitions that hardly ever have a running clock."""
         clock_time = run.counters[Counter.CLOCK_TIME]
         return {i for i in run.rare if clock_time[i] <= RARE * run.duration / 4}
 
     def _find_events(
-        self, run: _Observation, obstacles: Set[int]
+        self, run: Observation, obstacles: Set[int]
     ) -> Iterator[tuple[Event, Scenario, int]]:
         """Yield the rare events that need none of the `obstacles` to fire first, each with its number of replicas."""
         facts, counters = self.facts, run.counters
@@ -537,13 +435,13 @@ class ScenarioSearch:
                 # The wait can be the effect, even if the transition is preempted.
                 enabled = replace(scenario, description=f"{t.name} is enabled")
                 yield fold(enabling_condition(t, facts.net)), enabled, len(members)
-        for (condition, (scenario, replicas)), share in zip(
-            self._conditions.items(), run.shares, strict=False
+        for (condition, (owner, measures, replicas)), share in zip(
+            self._observer.conditions.items(), run.shares, strict=False
         ):
             if min(share, 1 - share) < RARE:
                 event = condition if share < RARE else Unary(UnaryOp.NOT, condition)
-                description = f"the condition {to_text(event)} in {scenario.description} holds"
-                yield event, replace(scenario, description=description), replicas
+                description = f"the condition {to_text(event)} in {owner} holds"
+                yield event, Scenario(description=description, measures=measures), replicas
 
     def _is_dead(self, name: str) -> bool:
         return self._proofs.range(FiringRate(name)) == (0, 0)
@@ -551,134 +449,3 @@ class ScenarioSearch:
     @cached_property
     def _proofs(self) -> ValueRanges:
         return ValueRanges(marking_graph(self.facts.net), closed=False)
-
-    @cached_property
-    def _terms(self) -> dict[str, list[Reward]]:
-        """The rewards that trajectories accumulate for each measure."""
-        net = self.facts.net
-        return {
-            name: [
-                inner
-                for term in terms
-                for inner in (
-                    measure_rewards(term.measure, net) if isinstance(term, Horizon) else [term]
-                )
-                if not isinstance(inner, Special)
-            ]
-            for name, terms in self.facts.terms.items()
-        }
-
-    @cached_property
-    def _rewards(self) -> list[Reward]:
-        return list(dict.fromkeys(reward for terms in self._terms.values() for reward in terms))
-
-    @cached_property
-    def _conditions(self) -> dict[Node, tuple[Scenario, int]]:
-        """The conditions in transitions and measures, with their owners and its replicas."""
-        facts, conditions = self.facts, dict[Node, tuple[Scenario, int]]()
-        marking = {place.name: place.initial for place in facts.net.places}
-
-        def add(expressions: list[Node], name: str, measures: frozenset[str], count: int) -> None:
-            owner = Scenario(description=name, transition=None, measures=measures)
-            for expression in expressions if measures else ():
-                for condition in filter(places_of, find_conditions(expression, marking)):
-                    conditions.setdefault(condition, (owner, count))
-
-        for i in sorted(np.unique(facts.families, return_index=True)[1].tolist()):
-            t = facts.net.transitions[i]
-            expressions = [t.weight, *(arc.multiplicity for arc in t.arcs)]
-            expressions += [t.speed, t.scale] if isinstance(t, Timed) else []
-            add(expressions, t.name, facts.affected(("transition", t.name)), facts.replicas[i])
-        for name, rewards in self._terms.items():
-            values = [r.value for r in rewards if isinstance(r, TimeAverage | FiringRate)]
-            # A probability on its own is reported as never seen, instead of being left out.
-            if len(rewards) > 1 or any(deficit(value) is None for value in values):
-                add(values, name, frozenset([name]), 1)
-        return dict(islice(conditions.items(), 2 * MAX_EVENTS))
-
-    def _recovery(self, watched: Set[str], event: Event) -> Node:
-        """Return the condition that a long run is back to its usual behaviour after an event.
-
-        The `watched` places must be in their usual range, other queues near it, and the invariants
-        of the frequent firings must have their usual values.
-        """
-        assert self._baseline is not None
-        facts, markings = self.facts, np.array(self._baseline.markings)
-        parts: list[Node] = [] if isinstance(event, int) else [Unary(UnaryOp.NOT, event)]
-        free = set()  # places whose further tokens change nothing
-        lows, highs = markings.min(axis=0).tolist(), markings.max(axis=0).tolist()
-        for place, low, high in zip(facts.net.places, lows, highs, strict=True):
-            tokens, saturation = Tokens(place.name), facts.graph.saturation[place.name]
-            if place.name in watched or low == high > 0:
-                parts.append(tokens >= (low if low == high else min(low, saturation)))
-            if low >= saturation:
-                free.add(place.name)
-            elif place.name in watched or high - low > 1:
-                parts.append(tokens <= (high if place.name in watched else 3 * high - 2 * low))
-        changes = []
-        for i in np.flatnonzero(self._baseline.counters[Counter.FIRINGS]).tolist():
-            change = all_token_changes(facts.net)[i]
-            changes.append({name: k for name, k in change.items() if k is not None})
-            free.update(name for name, k in change.items() if k is None)
-        weights = random_invariant(facts.net, changes + [{name: 1} for name in sorted(free)])
-        terms = zip(weights, facts.net.places, markings[-1].tolist(), strict=True)
-        drift = [float(w) * (Tokens(p.name) - k) for w, p, k in terms if abs(w) > 1e-9]
-        parts.append(call("abs", balanced_tree(BinaryOp.ADD, [as_node(0), *drift])) < 1e-5)
-        return balanced_tree(BinaryOp.AND, parts)
-
-    def _observe(self, net: Net) -> _Observation:
-        """Run a net and return the means per repetition, or per second if it does not repeat."""
-        try:
-            return self._run(net, [*self._rewards, *map(TimeAverage, self._conditions)])
-        except SpnError:  # A condition need only be defined where its transition is enabled.
-            return replace(
-                self._run(net, self._rewards), shares=np.full(len(self._conditions), 0.5)
-            )
-
-    def _run(self, net: Net, rewards: Sequence[Reward]) -> _Observation:
-        size = len(self.facts.net.transitions)
-        rng, repeats = np.random.default_rng(0), len(net.transitions) > size
-        engine = CompiledTrajectory(compile_net(net, rewards), rng, check=self.facts.check_time)
-        markings, cycles, is_stuck = list[Marking](), 0.0, False
-        last = 0, 0.0, engine.counters(), np.zeros(len(rewards))  # soon after the last restart
-        # Random lengths cannot match a cycle of the net.
-        for block in rng.poisson(BLOCK, math.ceil(self._patience / BLOCK)).tolist():
-            self.facts.check_time()
-            is_dead = engine.run(block, math.inf) is StopReason.STILL
-            markings.append(engine.marking)
-            state = engine.firings, engine.time, engine.counters(), engine.totals()
-            if (restarts := state[2][Counter.FIRINGS, size:].sum()) > cycles or not repeats:
-                cycles, last = restarts, state
-            is_stuck = repeats and (is_dead or 2 * last[0] < engine.firings)
-            if is_dead or (not is_stuck and (len(markings) >= MIN_BLOCKS or cycles >= MAX_CYCLES)):
-                break
-        _, duration, counters, totals = state if is_stuck else last
-        seconds, count = duration, cycles + is_stuck if repeats else duration or 1.0
-        if is_stuck:
-            seconds += self._remaining_time(counters - last[2], duration - last[1], is_dead=is_dead)
-        averages = totals / duration if duration else np.zeros_like(totals)
-        return _Observation(
-            net=net,
-            repeats=repeats,
-            count=cycles if repeats else count,
-            counters=last[2],
-            duration=last[1],
-            rare=self._find_rare(last[2], SELDOM * cycles),
-            seconds=seconds / count,
-            totals=averages[: len(self._rewards)] * (seconds if seconds < math.inf else 0) / count,
-            shares=averages[len(self._rewards) :],
-            markings=markings,
-        )
-
-    def _remaining_time(self, counters: Floats, elapsed: float, *, is_dead: bool) -> float:
-        """Estimate the seconds until a scenario ends that has already lasted `elapsed` seconds."""
-        facts, waits = self.facts, [0.0]
-        exposure = facts.active_time(counters) + counters[Counter.EXPECTED]
-        for i in np.flatnonzero((exposure > 0) & (counters[Counter.FIRINGS] == 0)).tolist():
-            if i < len(facts.families):
-                expected = facts.expected_firings(i, counters)
-                waits.append(elapsed / expected if expected else facts.mean_delay(i))
-        longest = max(waits) if max(waits) > elapsed / 10 else 0.0
-        if self._end is None or is_dead:
-            return longest if longest and not is_dead else math.inf
-        return min(longest or UNFINISHED * elapsed, max(0.0, self._end[0] - elapsed))

@@ -1,0 +1,292 @@
+"""Pilot runs that repeat a part of a net's behaviour and observe its rewards and conditions."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Mapping, Sequence, Set
+from dataclasses import dataclass, field, replace
+from functools import cached_property
+from itertools import islice
+
+import numpy as np
+
+from spn.core.compiled import compile_net
+from spn.core.compiled.dependency import all_token_changes
+from spn.core.distributions.base import Distribution
+from spn.core.distributions.exponential import Exponential
+from spn.core.distributions.uniform import Uniform
+from spn.core.errors import SpnError
+from spn.core.expr.deficit import deficit
+from spn.core.expr.nodes import (
+    COMPARISONS,
+    Binary,
+    BinaryOp,
+    Call,
+    Function,
+    Node,
+    Tokens,
+    Unary,
+    UnaryOp,
+    as_node,
+    balanced_tree,
+    call,
+    places_of,
+    walk,
+)
+from spn.core.measure import FiringRate, Horizon, Reward, Special, TimeAverage, measure_rewards
+from spn.core.net.model import (
+    Arc,
+    ArcKind,
+    Marking,
+    Net,
+    Timed,
+    place_index,
+)
+from spn.simulation.engines.compiled import CompiledTrajectory
+from spn.simulation.engines.protocol import Counter, Floats, StopReason
+from spn.simulation.estimators.convergence.facts import (
+    MAX_PILOTED,
+    PATIENCE,
+    NetFacts,
+)
+
+SELDOM = 0.05  # firings per replication or scenario below which a transition counts as rare
+BLOCK, MIN_BLOCKS = 4000, 64  # firings between looks at a run, and their number
+MAX_CYCLES = 4096  # repetitions that make further blocks unnecessary
+MAX_CONDITIONS = 4 * MAX_PILOTED
+EXPONENTS = (1, 2, 3, 4, 6, 8, 10, 12, 16, 20)  # token counts at which a back-off is examined
+UNFINISHED = 1000  # a replication that a pilot cannot finish is assumed to take this much longer
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Observation:
+    """A plain run of ``net`` that covers ``count`` complete repetitions, or seconds."""
+
+    net: Net
+    repeats: bool = False
+    count: float
+    counters: Floats  # totals
+    duration: float
+    rare: Set[int]  # transitions that hardly fire
+    idle: Set[int] = frozenset()  # those of them that hardly have a running clock
+    incidents: Set[int] = frozenset()  # see ScenarioSearch.search_long_runs
+    seconds: float = 1.0  # per repetition, including the estimated rest of an unfinished one
+    totals: Floats = field(default_factory=lambda: np.zeros(0))  # of the rewards, per repetition
+    shares: Floats = field(default_factory=lambda: np.zeros(0))  # of time, for each condition
+    markings: Sequence[Marking] = ()
+    watched: frozenset[str] = frozenset()  # places that are displaced until the net has recovered
+    rate: float = 1.0
+
+
+def find_conditions(expression: Node, marking: Mapping[str, int]) -> Iterator[Node]:
+    """Yield the conditions under which an expression may have an unusual value.
+
+    These are its comparisons and their combinations, and higher token counts in an exponent.
+    """
+    for node in walk(expression):
+        match node:
+            case Binary(op=op) if op in COMPARISONS or op in (BinaryOp.AND, BinaryOp.OR):
+                yield node
+            case (
+                Binary(op=BinaryOp.POW, right=power)
+                | Call(function=Function.EXP, arguments=(power,))
+            ):
+                for place in sorted(places_of(power)):
+                    yield from (Tokens(place) >= marking[place] + k for k in EXPONENTS)
+
+
+def random_invariant(net: Net, changes: Sequence[Mapping[str, int]]) -> list[float]:
+    """Return a random weight for each place, such that none of the changes alters the weighted sum.
+
+    Almost surely, any other change that preserves this invariant preserves all of theirs.
+    """
+    from scipy.sparse import csr_array
+    from scipy.sparse.linalg import lsqr
+
+    index = place_index(net)
+    entries = [(n, index[p], k) for k, change in enumerate(changes) for p, n in change.items()]
+    tokens, rows, columns = np.array(entries, dtype=np.float64).reshape(-1, 3).T
+    shape = len(index), len(changes) + 1
+    incidence = csr_array((tokens, (rows.astype(int), columns.astype(int))), shape=shape)
+    weights = np.random.default_rng(0).standard_normal(shape[0])
+    return list(weights - incidence @ lsqr(incidence, weights, atol=1e-14, btol=1e-14)[0])
+
+
+def repeat_net(net: Net, horizon: float, end: Node | None, pause: float) -> Net:
+    """Return a net that starts again after `horizon` seconds, or about `pause` seconds after `end`
+    holds. The transitions that do so come last.
+    """
+    arcs = [Arc(place=p.name, kind=ArcKind.FLUSH) for p in net.places]
+    arcs += [
+        Arc(place=p.name, kind=ArcKind.OUTPUT, multiplicity=as_node(p.initial))
+        for p in net.places
+        if p.initial
+    ]
+    clocks = [t.name for t in net.transitions if isinstance(t, Timed)]
+    # Continuous delays cannot tie with those of the net, or change its tick.
+    restarts: list[tuple[str, Distribution, Node | None]] = []
+    if end is not None:
+        restarts.append(("<end>", Exponential(rate=1 / pause), end))
+    if horizon < math.inf:
+        restarts.append(("<horizon>", Uniform(low=horizon, high=horizon * (1 + 1e-6)), None))
+    clocks += [name for name, _, _ in restarts]
+    added = [
+        Timed(name=name, distribution=delay, guard=guard, arcs=tuple(arcs), resets=tuple(clocks))
+        for name, delay, guard in restarts
+    ]
+    return replace(net, transitions=(*net.transitions, *added))
+
+
+class Observer:
+    """Runs variants of the simulated net.
+
+    Attributes
+    ----------
+    end : tuple or None
+        The seconds and the condition that end a replication; None for long runs.
+    pause : float
+        Mean seconds between the end of a repetition and the next.
+    patience : float
+        Firings after which a repetition counts as unfinished.
+    """
+
+    def __init__(self, facts: NetFacts) -> None:
+        self.facts = facts
+        self.end: tuple[float, Node | None] | None = None
+        self.pause, self.patience = 0.0, PATIENCE / 4
+
+    def find_rare(self, counters: Floats, threshold: float) -> set[int]:
+        """Return the transitions whose family has fewer firings than the threshold."""
+        families = self.facts.families
+        pooled = np.bincount(families, counters[Counter.FIRINGS, : len(families)])[families]
+        return set(np.flatnonzero(pooled < threshold).tolist())
+
+    @cached_property
+    def _terms(self) -> dict[str, list[Reward]]:
+        """The rewards that trajectories accumulate for each measure."""
+        net = self.facts.net
+        return {
+            name: [
+                inner
+                for term in terms
+                for inner in (
+                    measure_rewards(term.measure, net) if isinstance(term, Horizon) else [term]
+                )
+                if not isinstance(inner, Special)
+            ]
+            for name, terms in self.facts.terms.items()
+        }
+
+    @cached_property
+    def rewards(self) -> list[Reward]:
+        """The rewards of all measures."""
+        return list(dict.fromkeys(reward for terms in self._terms.values() for reward in terms))
+
+    @cached_property
+    def conditions(self) -> dict[Node, tuple[str, frozenset[str], int]]:
+        """The conditions in transitions and measures, each with the name of its owner, the measures
+        that this can affect, and its number of replicas.
+        """
+        facts, conditions = self.facts, dict[Node, tuple[str, frozenset[str], int]]()
+        marking = {place.name: place.initial for place in facts.net.places}
+
+        def add(expressions: list[Node], name: str, measures: frozenset[str], count: int) -> None:
+            for expression in expressions if measures else ():
+                for condition in filter(places_of, find_conditions(expression, marking)):
+                    conditions.setdefault(condition, (name, measures, count))
+
+        for i in sorted(np.unique(facts.families, return_index=True)[1].tolist()):
+            t = facts.net.transitions[i]
+            expressions = [t.weight, *(arc.multiplicity for arc in t.arcs)]
+            expressions += [t.speed, t.scale] if isinstance(t, Timed) else []
+            add(expressions, t.name, facts.affected(("transition", t.name)), facts.replicas[i])
+        for name, rewards in self._terms.items():
+            values = [r.value for r in rewards if isinstance(r, TimeAverage | FiringRate)]
+            # A probability on its own is reported as never seen, instead of being left out.
+            if len(rewards) > 1 or any(deficit(value) is None for value in values):
+                add(values, name, frozenset([name]), 1)
+        return dict(islice(conditions.items(), MAX_CONDITIONS))
+
+    def recovery(self, baseline: Observation, watched: Set[str], event: int | Node) -> Node:
+        """Return the condition that a long run is back to its usual behaviour after an event.
+
+        The `watched` places must be in their usual range, other queues near it, and the invariants
+        of the frequent firings must have their usual values.
+        """
+        facts, markings = self.facts, np.array(baseline.markings)
+        parts: list[Node] = [] if isinstance(event, int) else [Unary(UnaryOp.NOT, event)]
+        free = set()  # places whose further tokens change nothing
+        lows, highs = markings.min(axis=0).tolist(), markings.max(axis=0).tolist()
+        for place, low, high in zip(facts.net.places, lows, highs, strict=True):
+            tokens, saturation = Tokens(place.name), facts.graph.saturation[place.name]
+            if place.name in watched or low == high > 0:
+                parts.append(tokens >= (low if low == high else min(low, saturation)))
+            if low >= saturation:
+                free.add(place.name)
+            elif place.name in watched or high - low > 1:
+                parts.append(tokens <= (high if place.name in watched else 3 * high - 2 * low))
+        changes = []
+        for i in np.flatnonzero(baseline.counters[Counter.FIRINGS]).tolist():
+            change = all_token_changes(facts.net)[i]
+            changes.append({name: k for name, k in change.items() if k is not None})
+            free.update(name for name, k in change.items() if k is None)
+        weights = random_invariant(facts.net, changes + [{name: 1} for name in sorted(free)])
+        terms = zip(weights, facts.net.places, markings[-1].tolist(), strict=True)
+        drift = [float(w) * (Tokens(p.name) - k) for w, p, k in terms if abs(w) > 1e-9]
+        parts.append(call("abs", balanced_tree(BinaryOp.ADD, [as_node(0), *drift])) < 1e-5)
+        return balanced_tree(BinaryOp.AND, parts)
+
+    def observe(self, net: Net) -> Observation:
+        """Run a net and return the means per repetition, or per second if it does not repeat."""
+        try:
+            return self._run(net, [*self.rewards, *map(TimeAverage, self.conditions)])
+        except SpnError:  # A condition need only be defined where its transition is enabled.
+            return replace(self._run(net, self.rewards), shares=np.full(len(self.conditions), 0.5))
+
+    def _run(self, net: Net, rewards: Sequence[Reward]) -> Observation:
+        size = len(self.facts.net.transitions)
+        rng, repeats = np.random.default_rng(0), len(net.transitions) > size
+        engine = CompiledTrajectory(compile_net(net, rewards), rng, check=self.facts.check_time)
+        markings, cycles, is_stuck = list[Marking](), 0.0, False
+        last = 0, 0.0, engine.counters(), np.zeros(len(rewards))  # soon after the last restart
+        # Random lengths cannot match a cycle of the net.
+        for block in rng.poisson(BLOCK, math.ceil(self.patience / BLOCK)).tolist():
+            self.facts.check_time()
+            is_dead = engine.run(block, math.inf) is StopReason.STILL
+            markings.append(engine.marking)
+            state = engine.firings, engine.time, engine.counters(), engine.totals()
+            if (restarts := state[2][Counter.FIRINGS, size:].sum()) > cycles or not repeats:
+                cycles, last = restarts, state
+            is_stuck = repeats and (is_dead or 2 * last[0] < engine.firings)
+            if is_dead or (not is_stuck and (len(markings) >= MIN_BLOCKS or cycles >= MAX_CYCLES)):
+                break
+        _, duration, counters, totals = state if is_stuck else last
+        seconds, count = duration, cycles + is_stuck if repeats else duration or 1.0
+        if is_stuck:
+            seconds += self._remaining_time(counters - last[2], duration - last[1], is_dead=is_dead)
+        averages = totals / duration if duration else np.zeros_like(totals)
+        return Observation(
+            net=net,
+            repeats=repeats,
+            count=cycles if repeats else count,
+            counters=last[2],
+            duration=last[1],
+            rare=self.find_rare(last[2], SELDOM * cycles),
+            seconds=seconds / count,
+            totals=averages[: len(self.rewards)] * (seconds if seconds < math.inf else 0) / count,
+            shares=averages[len(self.rewards) :],
+            markings=markings,
+        )
+
+    def _remaining_time(self, counters: Floats, elapsed: float, *, is_dead: bool) -> float:
+        """Estimate the seconds until a scenario ends that has already lasted `elapsed` seconds."""
+        facts, waits = self.facts, [0.0]
+        exposure = facts.active_time(counters) + counters[Counter.EXPECTED]
+        for i in np.flatnonzero((exposure > 0) & (counters[Counter.FIRINGS] == 0)).tolist():
+            if i < len(facts.families):
+                expected = facts.expected_firings(i, counters)
+                waits.append(elapsed / expected if expected else facts.mean_delay(i))
+        longest = max(waits) if max(waits) > elapsed / 10 else 0.0
+        if self.end is None or is_dead:
+            return longest if longest and not is_dead else math.inf
+        return min(longest or UNFINISHED * elapsed, max(0.0, self.end[0] - elapsed))
