@@ -18,9 +18,8 @@ from spn.lang import ast
 from spn.lang.parse import parse
 from spn.sgd.configuration import NEGLIGIBLE
 from spn.sgd.inputs import Files, Inputs, read_inputs
-from spn.sgd.job import PIPELINES, Job, find_periodic_steps, reduces_every_pass
+from spn.sgd.job import PIPELINES, Job, reduces_every_pass, spread_periodic
 from spn.sgd.prediction import format_time
-from spn.sgd.variation import spread_steps
 from spn.sgd.workload import build_workload, other_communication
 from spn.traces.fitting import Fit, fit
 from spn.traces.fitting.clean import equal
@@ -226,7 +225,7 @@ def calibrate(traces: Files, **options: Any) -> Calibration:
             )
             raise make_error(DataError, "E0840", message, help="use spn predict")
         times = np.array([s.local - s.update + other_communication(s, job) for s in job.steps])
-        times = spread_steps(times, find_periodic_steps(job.steps)[1])
+        times = spread_periodic(times, job.steps)[0]
         # Independent passes that add up to the mean and variance of the recorded steps.
         passes = job.settings["accumulation"]
         if passes > 1:

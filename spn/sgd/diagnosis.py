@@ -21,7 +21,7 @@ from spn.sgd.configuration import COARSE_LAYERS, Configuration, configure, param
 from spn.sgd.inputs import Inputs
 from spn.sgd.job import PIPELINES
 from spn.sgd.prediction import Breakdown, Change, format_quantity
-from spn.sgd.workload import find_extra_work
+from spn.sgd.workload import spread_extra_work
 from spn.simulation.timeline import record_activities, step_transitions
 
 Solve = Callable[[Sequence[Configuration]], Floats]  # returns worker steps per second
@@ -118,7 +118,8 @@ def _split_step(
             and workers * parameter_values(result)["update"] > coordinated / 2
         ):
             names["waiting"] = "server update"
-    if job and find_extra_work(job.steps):
+    recorded = np.array([step.local for step in job.steps] if job else [])
+    if job and (spread_extra_work(recorded, job.steps) != recorded).any():
         times = times[:0]  # The model has spread the slow steps over all others.
     return Breakdown(
         mechanism=mechanism,

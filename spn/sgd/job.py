@@ -9,15 +9,14 @@ from itertools import groupby, pairwise
 from pathlib import Path
 
 import numpy as np
-from numpy.typing import NDArray
 
 from spn.core.distributions.base import Floats
 from spn.core.errors import DataError, make_error
-from spn.core.formatting import count
+from spn.core.formatting import count, join_names
 from spn.sgd.network import Link, weighted_rate
 from spn.sgd.schedule import Schedule, estimate_costs, find_schedule, is_gradient
 from spn.sgd.timeline import NS, POINT_TO_POINT, Step, Transfer, measure_steps
-from spn.sgd.variation import find_level_change, find_period, spread_steps
+from spn.sgd.variation import find_level_change, spread_periodic_steps
 from spn.traces import steps as find_steps
 from spn.traces.classify import GRADIENT
 from spn.traces.fitting import durations
@@ -178,15 +177,14 @@ def _count_logged_workers(trace: Trace) -> int:
     return max(counts) if trace.is_table() and is_whole else 0
 
 
-def find_periodic_steps(steps: Sequence[Step]) -> tuple[int, NDArray[np.bool_]]:
-    """Return the period of one worker's recurring slow steps, or 0, and which steps they are.
+def spread_periodic(rows: Floats, steps: Sequence[Step]) -> tuple[Floats, list[int]]:
+    """Spread the extra time of one worker's periodic slow steps over all, and return their periods.
 
     With several workers, the recording itself shows which steps are slow on all of them.
     """
     if len({step.worker for step in steps}) > 1:
-        return 0, np.zeros(len(steps), dtype=bool)
-    numbers = np.array([step.number for step in steps])
-    return find_period(np.array([step.local for step in steps]), numbers)
+        return rows, []
+    return spread_periodic_steps(rows, np.array([step.number for step in steps]))
 
 
 def _check_level(times: Ints, numbers: Ints) -> list[str]:
@@ -297,16 +295,19 @@ def _world_size(trace: Trace, steps: list[Step]) -> int:
 
 def _check_recording(trace: Trace, job: Job) -> list[str]:
     warnings = trace.warnings()
-    period, periodic = find_periodic_steps(job.steps)
-    if period:
+    durations, periods = spread_periodic(np.array([s.duration for s in job.steps]), job.steps)
+    if periods:
         warnings.append(
-            f"one in {period} steps is slow, at regular intervals as for a checkpoint: all workers "
-            "are assumed to take these steps together, and their extra time is spread over all steps"
+            f"slow steps recur every {join_names(list(map(str, periods)))} steps, as checkpoints do: "
+            "all workers are assumed to take them together, and their extra time is spread over "
+            "all steps"
         )
     if not trace.timed().any():
-        warnings += outlier_warnings(
-            spread_steps(np.array([s.duration for s in job.steps]), periodic)
-        )
+        warnings += [
+            f"{warning}; they count as independent stragglers, which understates the throughput if "
+            "all workers take them together"
+            for warning in outlier_warnings(durations)
+        ]
     timed = {
         *np.unique(trace.part[trace.timed()]).tolist(),
         *trace.mark_part[trace.mark_duration_ns > 0].tolist(),

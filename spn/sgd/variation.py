@@ -33,9 +33,13 @@ MAXIMA_MISFIT = 0.02  # relative error of an expected maximum that justifies ano
 # A change of level must be significant, large, and explain a part of the variance. The last
 # condition keeps the mild serial correlation of most long runs from counting as one.
 LEVEL_SIGNIFICANCE, MIN_LEVEL_RATIO, MIN_EXPLAINED, MIN_LEVEL_STEPS = 1e-3, 1.1, 0.2, 3
-SLOW_DEVIATIONS = 6  # median absolute deviations, or four standard deviations of normal data
-PERIOD_SIGNIFICANCE, MIN_PERIODS = 0.02, 3
+# Periodic slow steps must be significant, recur three times, and hardly ever be left out.
+PERIOD_SIGNIFICANCE, MIN_PERIODS, MIN_REGULARITY = 0.02, 3, 0.8
 MAX_PERIOD_CANDIDATES = 40  # slow steps whose distances are tried as periods
+MAX_PATTERNS = 16  # combinations of a period and a remainder
+RARE_STEPS = 0.15  # share of all steps
+
+Mask = NDArray[np.bool_]
 
 
 @dataclass(frozen=True, slots=True)
@@ -141,34 +145,62 @@ def find_level_change(times: Floats) -> int:
     return split + find_level_change(times[split:])
 
 
-def find_period(totals: Floats, numbers: Ints) -> tuple[int, NDArray[np.bool_]]:
-    """Return the period of regularly recurring slow steps, or 0, and which steps they are.
+def _find_slow(rows: Floats) -> Mask:
+    """Return which steps are four or five standard deviations above the mean of the fast ones."""
+    totals = rows.reshape(len(rows), -1).sum(axis=1)
+    low, fast, high, median = np.quantile(totals, [0.05, 0.1, 0.15, 0.5])
+    # The second limit also holds if most steps are slow.
+    limit = min(median + 6 * np.median(abs(totals - median)), fast + 10 * (high - low))
+    return np.asarray(totals > max(limit, MIN_LEVEL_RATIO * fast))
 
-    All steps with the same remainder of their number must be slow, and that must be unlikely to
-    happen for any period and remainder if the slow steps were placed at random.
+
+def _find_period(slow: Mask, numbers: Ints) -> tuple[int, int]:
+    """Return the period and the first number of the most regular slow steps, or zeros.
+
+    Nearly all steps with the same remainder of their number must be slow, and that must be unlikely
+    for any period and remainder if the slow steps were placed at random.
     """
-    median = np.median(totals)
-    slow = totals - median > max(SLOW_DEVIATIONS * np.median(abs(totals - median)), 0.1 * median)
-    best, n = (np.log(PERIOD_SIGNIFICANCE), 0, np.zeros(len(totals), dtype=bool)), len(totals)
+    best, n, starts = (PERIOD_SIGNIFICANCE, 0, 0), len(slow), set(numbers[slow].tolist())
     for first, second in combinations(numbers[slow][:MAX_PERIOD_CANDIDATES].tolist(), 2):
-        members = (numbers - first) % max(1, second - first) == 0
-        if (k := members.sum()) >= MIN_PERIODS and slow[members].all():
-            # There are about n^2 / (2 k^2) progressions with k members.
-            log_p = np.log((slow.sum() - np.arange(k)) / (n - np.arange(k))).sum()
-            if (score := log_p + np.log(max(1, n**2 / (2 * k**2)))) < best[0]:
-                best = score, second - first, members
+        if first == second or starts.isdisjoint((2 * second - first, 3 * second - 2 * first)):
+            continue  # This test is much faster for long logs.
+        members = (numbers - first) % (second - first) == 0
+        size, hits = members.sum(), slow[members].sum()
+        if hits >= max(MIN_PERIODS, MIN_REGULARITY * size):
+            # There are about n^2 / (2 size^2) progressions of that size.
+            p_value = special.bdtrc(hits - 1, size, slow.mean()) * max(1, (n / size) ** 2 / 2)
+            best = min(best, (p_value, second - first, first))
     return best[1:]
 
 
-def spread_steps(rows: Floats, extra: NDArray[np.bool_]) -> Floats:
-    """Divide the additional time of some steps among all, which preserves the mean.
+def spread_steps(rows: Floats, extra: Mask, usual: Mask) -> Floats:
+    """Divide the additional time of the `extra` steps over the `usual` ones among all.
 
-    `rows` has one row or value per step. Steps that are slow on all workers make nobody wait.
+    `rows` has one row or value per step, and keeps its mean. Steps that are slow on all workers make nobody wait. If
+    they are rare, as checkpoints are, their variation is taken to be common to all workers too.
     """
-    if not extra.any():
-        return rows
-    means = np.stack([rows[~extra].mean(axis=0), rows[extra].mean(axis=0)])
-    return np.asarray(rows - means[extra.astype(int)] + rows.mean(axis=0))
+    donors, levelled = rows[usual], rows.copy()
+    if extra.mean() < RARE_STEPS:
+        levelled[extra] = donors[np.linspace(0, len(donors) - 1, extra.sum()).astype(int)]
+    else:
+        levelled[extra] += np.median(donors, axis=0) - np.median(rows[extra], axis=0)
+    levelled = np.maximum(levelled + rows.mean(axis=0) - levelled.mean(axis=0), 0.0)
+    return np.asarray(levelled * rows.mean(axis=0) / np.maximum(levelled.mean(axis=0), 1e-300))
+
+
+def spread_periodic_steps(rows: Floats, numbers: Ints) -> tuple[Floats, list[int]]:
+    """Apply :func:`spread_steps` to all periodic slow steps, and also return their periods."""
+    periods, rest = set(), np.ones(len(numbers), dtype=bool)  # Patterns may overlap.
+    for _ in range(MAX_PATTERNS):
+        slow = _find_slow(rows)
+        period, first = _find_period(slow[rest], numbers[rest])
+        if not period:
+            break
+        extra = slow & ((numbers - first) % period == 0)
+        rows = spread_steps(rows, extra, ~slow)
+        rest &= ~extra | _find_slow(rows)
+        periods.add(period)
+    return rows, sorted(periods)
 
 
 def group_effects(totals: Floats, groups: Ints) -> Floats:

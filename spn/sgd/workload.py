@@ -7,10 +7,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 import numpy as np
-from numpy.typing import NDArray
 
 from spn.core.distributions.base import Floats
-from spn.sgd.job import PIPELINES, SERVER_MECHANISMS, Job, find_periodic_steps, select_typical
+from spn.sgd.job import PIPELINES, SERVER_MECHANISMS, Job, select_typical, spread_periodic
 from spn.sgd.schedule import is_gradient, rebucket
 from spn.sgd.timeline import Step
 from spn.sgd.variation import Variation, fit_variation, group_effects, spread_steps
@@ -190,8 +189,7 @@ def _separate_workers(times: Floats, steps: Sequence[Step]) -> tuple[Floats, Flo
 
     A step that is slow on all workers makes nobody wait, and a slow worker is slow in every step.
     """
-    for mask in find_extra_work(steps):
-        times = spread_steps(times.reshape(len(steps), -1), mask).reshape(times.shape)
+    times = spread_extra_work(times.reshape(len(steps), -1), steps).reshape(times.shape)
     totals = times.reshape(len(steps), -1).sum(axis=1)
     workers, numbers = np.array([(step.worker, step.number) for step in steps]).T
     lasting = group_effects(totals, workers)
@@ -206,14 +204,13 @@ def _separate_workers(times: Floats, steps: Sequence[Step]) -> tuple[Floats, Flo
     return times / np.repeat(lasting, len(times) // len(steps))[:, None], slowdown
 
 
-def find_extra_work(steps: Sequence[Step]) -> list[NDArray[np.bool_]]:
-    """Return masks of the periodic slow steps and of those with additional operators, if any.
-
-    All workers take such steps together, so models spread their extra time over all steps.
-    """
+def spread_extra_work(rows: Floats, steps: Sequence[Step]) -> Floats:
+    """Average out periodic slow steps and those with additional operators: all workers run them."""
     counts = np.array([step.operators for step in steps])
-    masks = counts > MAX_USUAL_OPERATORS * counts.min(), find_periodic_steps(steps)[1]
-    return [mask for mask in masks if 0 < mask.mean() <= 0.5]
+    extra = counts > MAX_USUAL_OPERATORS * counts.min()
+    return spread_periodic(
+        spread_steps(rows, extra, ~extra) if 0 < extra.mean() <= 0.5 else rows, steps
+    )[0]
 
 
 def _merge_layers(times: Floats, sizes: Floats, limit: int, bucket: float | None) -> Floats:

@@ -14,6 +14,7 @@ from spn.core.errors import DataError
 from spn.sgd.calibrate import read_settings
 from spn.sgd.measured import read_runs
 from spn.sgd.network import read_benchmark
+from spn.sgd.variation import spread_periodic_steps
 from tests.sgd.synthetic import step_time, write_job
 
 ROOT = Path(__file__).parents[2]
@@ -318,8 +319,48 @@ def test_periodic_slow_steps_are_common_to_all_workers(tmp_path, positions):
     np.savetxt(tmp_path / "a.csv", times, header="step_s", comments="")
     table = spn.predict(tmp_path / "a.csv", workers=32, params={"size": 1}, seed=1, n_jobs=1)
     periodic = positions[0] == 49
-    assert ("one in 50 steps is slow" in " ".join(table.notes)) == periodic
+    assert ("recur every 50 steps" in " ".join(table.notes)) == periodic
     expected = 0.3 + 2.07 * 0.01 + 3 * (0.02 if periodic else 1 - 0.98**32)
     assert sum(table.breakdowns[0].parts.values()) == pytest.approx(expected, rel=0.05)
     assert np.isnan(table.breakdowns[0].median) == periodic
     assert (spn.calibrate(tmp_path / "a.csv").parameters["spread"] < 0.05) == periodic
+
+
+@pytest.mark.parametrize(
+    "patterns",
+    [
+        [(10, 3, 0.1, 0.1), (100, 43, 2, 2)],
+        [(30, 29, 0.5, 0.5), (100, 99, 2, 2)],
+        [(100, 97, 1, 1), (100, 98, 2, 2), (100, 99, 1, 1)],
+        [(50, 49, 1, 5)],
+        [(2, 1, 0.2, 0.2)],
+        [(5, k, 0.2, 0.2) for k in range(1, 5)],
+    ],
+    ids=["nested", "overlapping", "in a row", "varying", "alternating", "mostly slow"],
+)
+def test_periodic_patterns_leave_only_the_jitter(tmp_path, patterns):
+    """Each pattern is a period, a remainder and the range of its extra seconds."""
+    rng = np.random.default_rng(0)
+    times = rng.normal(0.2, 0.004, 600)
+    for period, remainder, low, high in patterns:
+        times[remainder::period] += rng.uniform(low, high, len(times[remainder::period]))
+    np.savetxt(tmp_path / "a.csv", times, header="step_s", comments="")
+    parameters = spn.calibrate(tmp_path / "a.csv", warmup=0).parameters
+    assert parameters["compute"] == pytest.approx(times.mean())
+    assert parameters["spread"] * times.mean() == pytest.approx(0.004, rel=0.2)
+
+
+def test_random_slow_steps_are_seldom_taken_for_periodic():
+    """At a significance of 2 %, more than 20 of 400 have probability 1e-4."""
+    rng, numbers = np.random.default_rng(0), np.arange(200)
+    samples = (
+        rng.lognormal(0, 0.05, 200) + (rng.random(200) < share)
+        for share in [0.02, 0.1, 0.5, 0.8] * 100
+    )
+    assert sum(bool(spread_periodic_steps(times, numbers)[1]) for times in samples) <= 20
+
+
+def test_clock_of_every_tenth_step_hides_the_variation(tmp_path):
+    rows = "".join(f"{10 * k},{2 * k + k % 3 / 10}\n" for k in range(1, 30))
+    (tmp_path / "a.csv").write_text("step,elapsed_s\n" + rows)
+    assert "10 steps apart" in " ".join(spn.calibrate(tmp_path / "a.csv").warnings)

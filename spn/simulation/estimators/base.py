@@ -22,6 +22,7 @@ from spn.core.measure import (
     Horizon,
     Measure,
     Passage,
+    Quantile,
     Reward,
     TimeAverage,
     Utilisation,
@@ -50,6 +51,7 @@ from spn.simulation.estimators.convergence.facts import (
     Problem,
     Severity,
 )
+from spn.simulation.estimators.convergence.observations import count_observations
 from spn.simulation.estimators.convergence.scenarios import Scenario
 from spn.simulation.estimators.intervals import (
     Interval,
@@ -417,7 +419,23 @@ class Estimation:
     def _excess_rewards(self, scenario: Scenario) -> list[float]:
         """Return the change of each reward due to one scenario per replication, or per second."""
         span = (self.options.horizon or 1.0) - ((self.terminating and self.options.warmup) or 0.0)
-        return [scenario.excess.get(reward, 0.0) / span for reward in self.rewards]
+        return [
+            # The probability of a delay changes by at most the share of the tokens involved.
+            scenario.extent.get(count_observations(reward), 0.0)
+            if isinstance(reward, Delay) and reward.within is not None
+            else scenario.excess.get(reward, 0.0) / span
+            for reward in self.rewards
+        ]
+
+    def _moves_quantile(self, scenario: Scenario, name: str) -> bool:
+        """Return whether a scenario holds a noticeable part of the tail of a long-run quantile."""
+        facts = self.checker.facts
+        for term in facts.terms[name]:
+            level = term.level if isinstance(term, Quantile) else getattr(term, "quantile", None)
+            share = scenario.rate * scenario.extent.get(count_observations(term), 0.0)
+            if level is not None and share > facts.precision * min(level, 1 - level):
+                return True
+        return False
 
     def _scenario_effects(
         self, sample: Outcome
@@ -451,7 +469,9 @@ class Estimation:
         """
         for message in sorted(self.checker.search.notes):
             yield Problem(Severity.NOTE, message, frozenset(self.functions))
-        for scenario, _, effects in self._scenario_effects(sample):
+        for scenario, frequent, effects in self._scenario_effects(sample):
+            moved = [x for x in effects if not frequent and self._moves_quantile(scenario, x)]
+            effects.update(dict.fromkeys(moved, math.inf))
             names = [name for name, effect in effects.items() if self._is_significant(name, effect)]
             for name in names:
                 interval = self.intervals[name]
@@ -703,6 +723,8 @@ class Estimation:
                     "the estimates still drift: there is no steady state, or reaching it takes "
                     "a longer run"
                 )
+            elif not stopped:
+                yield "the limit on firings allows no run that reaches the precision"
         if undefined := [name for name, i in self.intervals.items() if math.isnan(i.value)]:
             yield f"{', '.join(undefined)}: undefined (for example, division by zero)"
         if self.unseen:

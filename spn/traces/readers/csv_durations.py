@@ -346,6 +346,8 @@ def _check_series(
             message = f"column {duration.text!r} of {path} keeps rising, like a running total"
             raise make_error(DataError, "E0806", message, help="give each operation's own duration")
         example = f"{duration.text}; if it holds durations, name it duration"
+        if len(gaps) > 1 and (gap := np.median(gaps[1:])) > 1:
+            example += f"; rows are {gap:g} steps apart, so their variation is underestimated"
         report("time that keeps rising, read as a running total", example)
         return replace(layout, start=None), _take_differences(rows, layout, step, path)
     if is_running_total(series) or is_running_total(series[::-1]):

@@ -199,3 +199,28 @@ def test_failure_that_uses_up_tokens_is_not_ignored(text: str) -> None:
     """The long-run throughput is 0."""
     result = spn.simulate(parse(POOL + text), seed=1, n_jobs=1, max_firings=1e5)
     assert result["x"] == 0 if result.converged else "fail" in " ".join(result.notes)
+
+
+BURST = """place b, q  timed user : -> b ~ exp(rate = 50)  timed batch : -> 10000*b ~ det(3600)
+    immediate enter : b -> q  timed serve : q -> ~ lognormal(mean = 0.001, cv = 0.3) """
+BACKUP = """link wire(capacity = 1)  place a = 1, b, idle = 1, saving
+    timed enter : a -> b ~ lognormal(mean = 0.1, cv = 0.1)  timed serve : b -> a ~ 0.1 over wire
+    timed begin : idle -> saving ~ det(10)
+    timed save : saving -> idle ~ empirical([1e-4, 1000], weights = [1999, 1]) over wire """
+
+
+@pytest.mark.parametrize("net", [BURST, BACKUP], ids=["burst", "backup"])
+@pytest.mark.parametrize(
+    "measure", ["quantile(0.99, time from enter to serve)", "P(time from enter to serve <= 0.15)"]
+)
+def test_rare_event_that_delays_many_tokens_prevents_convergence(net: str, measure: str) -> None:
+    """The burst and the large backup each delay 5 % of the tokens."""
+    result = spn.simulate(parse(f"{net} measure x = {measure}"), seed=1, n_jobs=1, max_firings=1e6)
+    assert not result.converged and re.search("batch fires|save", " ".join(result.notes))
+
+
+def test_rare_burst_decides_a_quantile_at_firings() -> None:
+    text = BURST.replace("det(3600)", "exp(mean = 36000)").replace("10000", "100000")
+    model = parse(text + "measure x = quantile(0.99, #q | serve)")
+    result = spn.simulate(model, seed=1, n_jobs=1, max_firings=2e6)
+    assert not result.converged and "batch fires" in " ".join(result.notes)

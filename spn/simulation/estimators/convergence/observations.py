@@ -19,6 +19,7 @@ from spn.core.errors import SpnError
 from spn.core.expr.deficit import deficit
 from spn.core.expr.nodes import (
     COMPARISONS,
+    ONE,
     Binary,
     BinaryOp,
     Call,
@@ -33,7 +34,16 @@ from spn.core.expr.nodes import (
     places_of,
     walk,
 )
-from spn.core.measure import FiringRate, Horizon, Reward, Special, TimeAverage, measure_rewards
+from spn.core.measure import (
+    Delay,
+    FiringRate,
+    Horizon,
+    Passage,
+    Quantile,
+    Reward,
+    TimeAverage,
+    measure_rewards,
+)
 from spn.core.net.model import (
     Arc,
     ArcKind,
@@ -49,6 +59,7 @@ from spn.simulation.estimators.convergence.facts import (
     PATIENCE,
     NetFacts,
 )
+from spn.structural.bounds import bounds
 
 SELDOM = 0.05  # firings per replication or scenario below which a transition counts as rare
 BLOCK, MIN_BLOCKS = 4000, 64  # firings between looks at a run, and their number
@@ -76,6 +87,19 @@ class Observation:
     markings: Sequence[Marking] = ()
     watched: frozenset[str] = frozenset()  # places that are displaced until the net has recovered
     rate: float = 1.0
+
+
+def count_observations(reward: Reward) -> Reward:
+    """Return the reward that counts the tokens, firings or seconds of a long-run distribution.
+
+    Other rewards are returned unchanged.
+    """
+    match reward:
+        case Delay(second=transition) | Quantile(given=str(transition)):
+            return FiringRate(transition)
+        case Quantile():
+            return TimeAverage(ONE)
+    return reward
 
 
 def find_conditions(expression: Node, marking: Mapping[str, int]) -> Iterator[Node]:
@@ -164,18 +188,15 @@ class Observer:
     @cached_property
     def _terms(self) -> dict[str, list[Reward]]:
         """The rewards that trajectories accumulate for each measure."""
-        net = self.facts.net
-        return {
-            name: [
-                inner
-                for term in terms
-                for inner in (
-                    measure_rewards(term.measure, net) if isinstance(term, Horizon) else [term]
-                )
-                if not isinstance(inner, Special)
-            ]
-            for name, terms in self.facts.terms.items()
-        }
+        net, terms = self.facts.net, dict[str, list[Reward]]()
+        for name, rewards in self.facts.terms.items():
+            terms[name] = []
+            for reward in rewards:
+                if isinstance(reward, Horizon):
+                    terms[name] += measure_rewards(reward.measure, net)
+                elif not isinstance(reward, Passage):
+                    terms[name].append(count_observations(reward))
+        return terms
 
     @cached_property
     def rewards(self) -> list[Reward]:
@@ -215,6 +236,7 @@ class Observer:
         """
         facts, markings = self.facts, np.array(baseline.markings)
         parts: list[Node] = [] if isinstance(event, int) else [Unary(UnaryOp.NOT, event)]
+        most = bounds(facts.net).most
         free = set()  # places whose further tokens change nothing
         lows, highs = markings.min(axis=0).tolist(), markings.max(axis=0).tolist()
         for place, low, high in zip(facts.net.places, lows, highs, strict=True):
@@ -223,8 +245,10 @@ class Observer:
                 parts.append(tokens >= (low if low == high else min(low, saturation)))
             if low >= saturation:
                 free.add(place.name)
-            elif place.name in watched or high - low > 1:
-                parts.append(tokens <= (high if place.name in watched else 3 * high - 2 * low))
+            elif (limit := high if place.name in watched else 3 * high - 2 * low + 2) < most.get(
+                place.name, math.inf
+            ):
+                parts.append(tokens <= limit)
         changes = []
         for i in np.flatnonzero(baseline.counters[Counter.FIRINGS]).tolist():
             change = all_token_changes(facts.net)[i]

@@ -84,6 +84,8 @@ class Scenario:
         Mean time until the net has recovered, or by which a replication becomes longer.
     excess : mapping of Reward to float
         Mean change in the total of each reward.
+    extent : mapping of Reward to float
+        The usual replications or seconds that earn as much of each reward as the scenario does.
     """
 
     description: str
@@ -93,6 +95,7 @@ class Scenario:
     reached: bool = False
     seconds: float = 0.0
     excess: Mapping[Reward, float] = field(default_factory=dict)
+    extent: Mapping[Reward, float] = field(default_factory=dict)
 
     @property
     def is_firing(self) -> bool:
@@ -260,7 +263,9 @@ class ScenarioSearch:
         seconds = (outcome.seconds - usual.seconds) / events if root.repeats else 0.0
         totals = ((outcome.totals - usual.totals) / events).tolist()
         excess = dict(zip(self._observer.rewards, totals, strict=True))
-        return replace(scenario, reached=True, seconds=seconds, excess=excess)
+        duration = part.mean() * facts.time_scale(indices[0])
+        extent = dict.fromkeys(excess, 1.0 if root.repeats else duration)
+        return replace(scenario, reached=True, seconds=seconds, excess=excess, extent=extent)
 
     def _note_failure(self, scenario: Scenario, error: SpnError) -> Scenario:
         """Note an error in a pilot. It need not be reachable, since pilots restart clocks."""
@@ -381,7 +386,9 @@ class ScenarioSearch:
             # The scenario starts after the firing, which may itself earn a reward.
             if isinstance(reward, FiringRate) and self.facts.index[reward.transition] == event:
                 excess[reward] += float(evaluate(reward.value, tokens))
-        return replace(scenario, reached=True, seconds=seconds, excess=excess)
+        earned = zip(excess, outcome.totals, self._baseline.totals, strict=True)
+        extent = {reward: float(total / usual) for reward, total, usual in earned if usual}
+        return replace(scenario, reached=True, seconds=seconds, excess=excess, extent=extent)
 
     def _is_exposed(self, i: int, counters: Floats) -> bool:
         """Return whether a transition has had a running clock, or has been an unlikely branch."""
