@@ -102,7 +102,7 @@ def test_splitting_estimates_the_rate_and_the_recovery(n: int) -> None:
     engine.run(10_000, math.inf)
     search = ScenarioSearch(facts)
     search.search_long_runs(engine.marking, engine.counters(), engine.time, set())
-    scenario = search.scenarios["trip fires"]
+    scenario = next(s for s in search.scenarios.values() if s.description == "trip fires")
     assert abs(math.log(scenario.rate * 4 * 2**n)) < 3
     assert 800 < scenario.seconds < 1250
 

@@ -224,3 +224,15 @@ def test_rare_burst_decides_a_quantile_at_firings() -> None:
     model = parse(text + "measure x = quantile(0.99, #q | serve)")
     result = spn.simulate(model, seed=1, n_jobs=1, max_firings=2e6)
     assert not result.converged and "batch fires" in " ".join(result.notes)
+
+
+@pytest.mark.parametrize("measure", ["throughput(step)", "E(time until #done >= 10)"])
+@pytest.mark.parametrize("special", [1, 5, 8])
+def test_one_replica_with_a_long_repair_prevents_convergence(measure: str, special: int) -> None:
+    """Its failures take a tenth of the time, and those of the others next to none."""
+    text = f"""place down, done  place up[i in 1..8] = 1  place off[i in 1..8]
+        timed fail[i in 1..8] : up[i] -> off[i], down ~ exp(mean = 1e9)
+        timed repair[i in 1..8] : off[i], down -> up[i] ~ det(if(i == {special}, 1e8, 1))
+        timed step : !down -> done ~ lognormal(mean = 1, cv = 0.1)  measure x = {measure}"""
+    result = spn.simulate(parse(text), seed=1, n_jobs=1, max_firings=1e5)
+    assert not result.converged and f"fail[{special}] fires" in " ".join(result.notes)

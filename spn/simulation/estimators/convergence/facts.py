@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import collections
 import math
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Hashable, Iterable, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
-from functools import cache
+from functools import cache, cached_property
 
 import numpy as np
 from numpy.typing import NDArray
@@ -119,6 +120,20 @@ class NetFacts:
         self.families = family_labels(t.name for t in net.transitions)
         self.replicas = np.bincount(self.families)[self.families]
         self.place_families = family_labels(p.name for p in net.places)
+
+    @cached_property
+    def classes(self) -> NDArray[np.intp]:
+        """One integer per transition, equal for replicas that have the same role in the net."""
+        if self.replicas.max(initial=1) == 1:
+            return self.families
+        net, labels = self.net, dict[Element, Hashable]()
+        for i, t in enumerate(net.transitions):
+            labels["transition", t.name] = self.families[i], self.kinds.get(i)
+        for place, family in zip(net.places, self.place_families, strict=True):
+            labels["place", place.name] = family, place.initial, place.capacity
+        labels |= {("link", link.name): link.capacity for link in net.links}
+        readers = collections.Counter(x for elements in self._measured.values() for x in elements)
+        return np.array(self.graph.classify({x: (x[0], readers[x], y) for x, y in labels.items()}))
 
     def remaining_seconds(self) -> float:
         """Return the seconds until the time limit."""

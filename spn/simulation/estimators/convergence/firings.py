@@ -134,7 +134,7 @@ class FiringChecks:
         """
         facts, search, active = self.facts, self._search, self.facts.active_time(counters)
         outcomes = {
-            facts.families[s.transition]: s
+            facts.classes[s.transition]: s
             for s in search.scenarios.values()
             if s.is_firing and s.key in search.direct
         }
@@ -142,12 +142,15 @@ class FiringChecks:
             *(facts.graph.followers(i, scarce.keys()) for i in search.judged_transitions())
         )
         missed = [s.transition for s in search.scenarios.values() if not (s.reached or s.rate)]
-        explained = {*facts.families[list(followers.difference(missed))], *search.consequences}
+        explained = {
+            *(facts.classes[i] for i in followers.difference(missed)),
+            *search.consequences,
+        }
         yield from self._check_scenarios(duration, limit)
         # Pilots restart all clocks, so they miss work that is preempted again and again.
         trusted = all(t.memory is not Memory.REPEAT for t in facts.timed.values())
         for i, x in scarce.items():
-            scenario, name = outcomes.get(facts.families[i]), facts.net.transitions[i].name
+            scenario, name = outcomes.get(facts.classes[i]), facts.net.transitions[i].name
             if x.incident and scenario and scenario.reached and (trusted or not scenario.rate):
                 if scenario.rate:
                     later = facts.graph.followers(i, scarce.keys()) - {i}
@@ -155,7 +158,7 @@ class FiringChecks:
                     yield Problem(Severity.SUSPICION, x.message, measures)
             elif (
                 x.incident
-                or facts.families[i] not in explained
+                or facts.classes[i] not in explained
                 or active[i] > facts.precision * duration
             ):
                 expected = x.expected or (scenario.rate * duration if scenario else 0.0)

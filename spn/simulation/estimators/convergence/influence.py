@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Set
+from collections.abc import Hashable, Iterable, Iterator, Mapping, Set
 from typing import Literal
 
 from spn.core.compiled.dependency import all_token_changes, changed_places, enabling_reads, reads
@@ -38,6 +38,7 @@ from spn.structural.token_path import find_token_path
 
 Element = tuple[Literal["place", "transition", "link"], str]
 NEEDS = (INPUT, ArcKind.TEST)
+REFINEMENTS = 8  # distance in the net up to which differences separate replicas
 
 
 def measured_elements(terms: Iterable[Reward], net: Net) -> Iterator[Element]:
@@ -152,6 +153,28 @@ class InfluenceGraph:
                     cone.add(source)
                     pending.append(source)
         return cone
+
+    def classify(self, labels: Mapping[Element, Hashable]) -> list[int]:
+        """Return a number per transition that is equal if their labels and surroundings are.
+
+        This is colour refinement, which separates a replica that differs from the others.
+        """
+        edges = [(source, x) for x, sources in self._sources.items() for source in sources]
+        colours = dict(labels)
+        for t in self._net.transitions:
+            colours["transition", t.name] = (
+                labels["transition", t.name],
+                *map(constant, _expressions(t)),
+            )
+        for _ in range(REFINEMENTS):
+            numbers = {colour: k for k, colour in enumerate(dict.fromkeys(colours.values()))}
+            own = {x: numbers[colour] for x, colour in colours.items()}
+            around: dict[Element, list[int]] = {x: [] for x in own}
+            for source, x in edges:
+                around[x].append(own[source])
+                around[source].append(~own[x])
+            colours = {x: (own[x], *sorted(around[x])) for x in own}
+        return [own["transition", t.name] for t in self._net.transitions]
 
     def followers(self, first: int, among: Set[int]) -> set[int]:
         """Return `first` and the transitions that its tokens reach through those in `among`."""

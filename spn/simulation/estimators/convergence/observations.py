@@ -180,9 +180,11 @@ class Observer:
         self.pause, self.patience = 0.0, PATIENCE / 4
 
     def find_rare(self, counters: Floats, threshold: float) -> set[int]:
-        """Return the transitions whose family has fewer firings than the threshold."""
-        families = self.facts.families
-        pooled = np.bincount(families, counters[Counter.FIRINGS, : len(families)])[families]
+        """Return the transitions whose class has fewer firings than the threshold."""
+        firings = counters[Counter.FIRINGS, : len(self.facts.families)]
+        if (firings >= threshold).all():  # Classes take time to compute in a large net.
+            return set()
+        pooled = np.bincount(self.facts.classes, firings)[self.facts.classes]
         return set(np.flatnonzero(pooled < threshold).tolist())
 
     @cached_property

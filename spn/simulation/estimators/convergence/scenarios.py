@@ -10,7 +10,7 @@ turn.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Mapping, Set
+from collections.abc import Hashable, Iterator, Mapping, Set
 from dataclasses import dataclass, field, replace
 from functools import cache, cached_property
 from itertools import islice
@@ -40,7 +40,6 @@ from spn.core.net.model import (
 )
 from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.convergence.facts import (
-    INDICES,
     MAX_PILOTED,
     MIN_FIRINGS,
     MIN_RARE_EVENTS,
@@ -63,6 +62,8 @@ from spn.simulation.remote import OBSERVED
 
 MAX_EVENTS = 2 * MAX_PILOTED
 
+FIRES = "fires"
+Key = tuple[Hashable, ...]
 Event = int | Node  # a transition that fires, or a condition that holds
 
 
@@ -72,6 +73,8 @@ class Scenario:
 
     Attributes
     ----------
+    key : tuple
+        The kind of event and what identifies it, equal for the transitions of a class.
     description : str
         The event, as the start of a sentence.
     transition : int or None
@@ -88,6 +91,7 @@ class Scenario:
         The usual replications or seconds that earn as much of each reward as the scenario does.
     """
 
+    key: Key
     description: str
     transition: int | None = None
     measures: frozenset[str]
@@ -100,12 +104,7 @@ class Scenario:
     @property
     def is_firing(self) -> bool:
         """Whether the event is a firing of the transition."""
-        return self.description.endswith(" fires")
-
-    @property
-    def key(self) -> str:
-        """A name that is the same for the replicas of a transition."""
-        return self.description if self.transition is None else INDICES.sub("", self.description)
+        return self.key[0] == FIRES
 
 
 def _count_missing_tokens(transition: Transition, marking: Mapping[str, int]) -> float:
@@ -121,15 +120,15 @@ class ScenarioSearch:
 
     def __init__(self, facts: NetFacts) -> None:
         self.facts, self._observer = facts, Observer(facts)
-        self.scenarios: dict[str, Scenario] = {}
+        self.scenarios: dict[Key, Scenario] = {}
         self.notes: set[str] = set()  # about events that could not be examined
-        self.direct: set[str] = set()  # the scenarios examined from the usual behaviour
-        # For each family of rare transitions, the rate of the likeliest scenario in which it is common.
+        self.direct: set[Key] = set()  # the scenarios examined from the usual behaviour
+        # By class of rare transitions, the rate of the likeliest scenario in which they are common.
         self.consequences: dict[int, float] = {}
         self._pending: list[Observation] = []
         self._baseline: Observation | None = None
         self._pilots = 0
-        self._firings: Floats = np.zeros(len(facts.families))  # of the long runs, by family
+        self._firings: Floats = np.zeros(len(facts.net.transitions))  # of the long runs
         self._rare_delays = cache(lambda distribution: list(find_rare_delays(distribution)))
 
     def search_long_runs(
@@ -141,7 +140,7 @@ class ScenarioSearch:
         Events that earlier calls have examined are skipped.
         """
         firings = counters[Counter.FIRINGS]
-        self._firings = np.bincount(self.facts.families, firings).astype(float)
+        self._firings = firings
         threshold = min(MIN_RARE_EVENTS, RARE * firings.max())
         self._observer.pause = self._observer.pause or duration / max(1.0, firings.sum()) / 10
         root = Observation(
@@ -182,7 +181,7 @@ class ScenarioSearch:
         """Return how often the long runs have fired the transition of a scenario or its replicas."""
         i = scenario.transition
         return (
-            float(self._firings[self.facts.families[i]])
+            float(self._firings[self.facts.classes == self.facts.classes[i]].sum())
             if i is not None and scenario.reached
             else 0.0
         )
@@ -222,6 +221,7 @@ class ScenarioSearch:
                 expected, seconds = probability * starts[indices].sum(), part.mean()
                 seconds *= facts.time_scale(indices[0])
                 scenario = Scenario(
+                    key=("draws", name, probability),
                     description=f"{name} takes {seconds:.2g} s",
                     measures=facts.affected(("transition", name)),
                     rate=float(expected / root.count),
@@ -274,12 +274,13 @@ class ScenarioSearch:
         return scenario
 
     def _observe_baseline(self, root: Observation) -> Observation:
-        """Observe the net without incidents and transitions that never fired, since one long scenario would
-        distort its averages.
+        """Observe the net without incidents and transitions that never fired.
+
+        One long scenario would otherwise distort its averages.
         """
         transitions = list(root.net.transitions)
-        families = self.facts.families
-        incidents = np.flatnonzero(np.isin(families, families[list(root.incidents)])).tolist()
+        classes = self.facts.classes
+        incidents = np.flatnonzero(np.isin(classes, classes[list(root.incidents)])).tolist()
         for i in self._observer.find_rare(root.counters, 1).union(incidents):
             transitions[i] = replace(transitions[i], guard=as_node(False))
         try:
@@ -314,19 +315,19 @@ class ScenarioSearch:
 
     def _find_new_events(self, run: Observation) -> Iterator[tuple[Event, Scenario, int]]:
         """Yield the events of a run that its earlier scenarios do not contain."""
-        families = self.facts.families
+        classes = self.facts.classes
         for event, scenario, replicas in self._find_events(run, run.rare):
             i = scenario.transition
-            if i is None or run.rate > 2 * self.consequences.get(families[i], 0.0):
+            if i is None or run.rate > 2 * self.consequences.get(classes[i], 0.0):
                 yield event, scenario, replicas
         # An event may follow an improbable firing only in markings that its scenario has missed.
         outcomes = (s for s in self.scenarios.values() if s.is_firing and not s.rate)
-        impossible = {families[s.transition] for s in outcomes}
+        impossible = {classes[s.transition] for s in outcomes}
         exposure = self.facts.active_time(run.counters) + run.counters[Counter.EXPECTED]
-        obstacles = {i for i in run.rare if not exposure[i] or families[i] in impossible}
+        obstacles = {i for i in run.rare if not exposure[i] or classes[i] in impossible}
         first = {scenario.key for _, scenario, _ in self._find_events(run, run.rare)}
         for event, scenario, replicas in self._find_events(run, obstacles):
-            if scenario.key not in first and families[scenario.transition] not in self.consequences:
+            if scenario.key not in first and classes[scenario.transition] not in self.consequences:
                 yield event, scenario, replicas
 
     def _examine(
@@ -363,8 +364,8 @@ class ScenarioSearch:
         )
         net = repeat_net(with_marking(facts.net, marking), horizon, end, self._observer.pause)
         outcome = self._observer.observe(net)
-        for family in set(facts.families[list(parent.rare - outcome.rare)].tolist()):
-            self.consequences[family] = max(scenario.rate, self.consequences.get(family, 0.0))
+        for group in set(facts.classes[list(parent.rare - outcome.rare)].tolist()):
+            self.consequences[group] = max(scenario.rate, self.consequences.get(group, 0.0))
         if outcome.count:
             # Only what is rare outside the scenario too can be new within it.
             shares = np.where(abs(outcome.shares - parent.shares) < RARE, outcome.shares, 0.5)
@@ -417,13 +418,13 @@ class ScenarioSearch:
         facts, counters = self.facts, run.counters
         exposure = facts.active_time(counters) + counters[Counter.EXPECTED]
         tokens = {place.name: place.initial for place in run.net.places}
-        families: dict[int, list[int]] = {}
+        classes: dict[int, list[int]] = {}
         for i in sorted(run.rare & facts.graph.potentially_firable(tokens.values(), obstacles)):
-            families.setdefault(facts.families[i], []).append(i)
-        for family in families.values():
-            missing = {i: _count_missing_tokens(facts.net.transitions[i], tokens) for i in family}
-            fewest, exposed = min(missing.values()), [i for i in family if exposure[i]]
-            members = exposed or [i for i in family if missing[i] == fewest]
+            classes.setdefault(facts.classes[i], []).append(i)
+        for group in classes.values():
+            missing = {i: _count_missing_tokens(facts.net.transitions[i], tokens) for i in group}
+            fewest, exposed = min(missing.values()), [i for i in group if exposure[i]]
+            members = exposed or [i for i in group if missing[i] == fewest]
             i = max(members, key=lambda i: exposure[i])
             t = facts.net.transitions[i]
             if not (measures := facts.affected(("transition", t.name))) or self._is_dead(t.name):
@@ -435,12 +436,19 @@ class ScenarioSearch:
                 or (i in run.idle and opportunities < MIN_FIRINGS)
             ):
                 continue  # Other checks judge it from the long run itself.
-            scenario = Scenario(description=f"{t.name} fires", transition=i, measures=measures)
+            scenario = Scenario(
+                key=(FIRES, facts.classes[i]),
+                description=f"{t.name} fires",
+                transition=i,
+                measures=measures,
+            )
             if exposed or i not in facts.timed:
                 yield i, scenario, len(members)
             if i in facts.timed and i in run.idle:
                 # The wait can be the effect, even if the transition is preempted.
-                enabled = replace(scenario, description=f"{t.name} is enabled")
+                enabled = replace(
+                    scenario, key=("enabled", facts.classes[i]), description=f"{t.name} is enabled"
+                )
                 yield fold(enabling_condition(t, facts.net)), enabled, len(members)
         for (condition, (owner, measures, replicas)), share in zip(
             self._observer.conditions.items(), run.shares, strict=False
@@ -448,7 +456,11 @@ class ScenarioSearch:
             if min(share, 1 - share) < RARE:
                 event = condition if share < RARE else Unary(UnaryOp.NOT, condition)
                 description = f"the condition {to_text(event)} in {owner} holds"
-                yield event, Scenario(description=description, measures=measures), replicas
+                yield (
+                    event,
+                    Scenario(key=("holds", event), description=description, measures=measures),
+                    replicas,
+                )
 
     def _is_dead(self, name: str) -> bool:
         return self._proofs.range(FiringRate(name)) == (0, 0)
