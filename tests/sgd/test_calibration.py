@@ -364,3 +364,18 @@ def test_clock_of_every_tenth_step_hides_the_variation(tmp_path):
     rows = "".join(f"{10 * k},{2 * k + k % 3 / 10}\n" for k in range(1, 30))
     (tmp_path / "a.csv").write_text("step,elapsed_s\n" + rows)
     assert "10 steps apart" in " ".join(spn.calibrate(tmp_path / "a.csv").warnings)
+
+
+@pytest.mark.parametrize(
+    ("line", "advice"),
+    [
+        ("step {step} micro_step {micro} took {ms} ms", "accumulation=N"),
+        ("iter {count} step {step}: loss 2.1, iter time: {ms}ms", "accumulation=8"),
+        ("iter {count} step {count}: loss 2.1, iter time: {ms}ms", ""),
+    ],
+)
+def test_log_of_accumulated_passes(tmp_path, line, advice):
+    lines = (line.format(count=k, step=k // 8, micro=k % 8, ms=400 + k % 7) for k in range(161))
+    (tmp_path / "a.log").write_text("\n".join(lines))
+    warnings = " ".join(spn.calibrate(tmp_path / "a.log").warnings)
+    assert advice in warnings and ("accumulation" in warnings) == bool(advice)

@@ -188,6 +188,7 @@ class _Series:
             self.problems["time without a unit, read as seconds"] = first.text[:80]
         if "samples" in first.fields and math.isfinite(first.batch) and not first.batch_is_global:
             self.problems["batch size that may be per device, read as global"] = f"{first.batch:g}"
+        self._check_counters()
         if self.format.caveat:
             self.problems[self.format.caveat] = first.text[:80]
         if gaps := [gap for gap in self._gaps() if gap > 0]:
@@ -209,6 +210,16 @@ class _Series:
         if errors and self.format.name != "tf_cnn_benchmarks" and median(errors) > TOLERANCE:
             example = f"rounding errors of up to {median(errors):.0%}; log more digits"
             self.problems["step time printed with too few digits"] = example
+
+    def _check_counters(self) -> None:
+        """Report lines that count iterations, and also optimizer steps that are less frequent."""
+        counters = [[_number(m["step"]) for m in _STEP_NUMBER.finditer(x.text)] for x in self.lines]
+        if len(counters) > 2 and {len(row) for row in counters} == {2}:
+            fewer, more = sorted(np.maximum(np.diff(counters, axis=0), 0).sum(axis=0))
+            if 0 < 1.5 * fewer < more:
+                self.problems[
+                    "line with two counters, of which the first is taken for the step"
+                ] = f"if a step has {more / fewer:.0f} passes, set -p accumulation={more / fewer:.0f}"
 
     def _gaps(self) -> list[int]:
         """Return the steps since the previous line, assuming 1 if they are not numbered."""
@@ -377,6 +388,10 @@ def _collect(lines: Iterable[str], formats: Sequence[LogFormat]) -> tuple[list[_
                 clock, is_global = _clock(text, fields), batch.total > 0
                 series.lines.append(
                     _Line(position, text.strip(), fields, step, clock, batch.value(), is_global)
+                )
+            elif kind.name in (_GENERIC, "user-defined") and fields != series.lines[-1].fields:
+                series.problems["line with another time for the same step, left out"] = (
+                    f"if these are passes of one step, set -p accumulation=N: {text.strip()[:80]}"
                 )
     # Ranks beyond the data-parallel size hold parts of the same replicas.
     return list(groups.values()), position + 1, sizes.get("data") or max(sizes.values())

@@ -236,3 +236,13 @@ def test_one_replica_with_a_long_repair_prevents_convergence(measure: str, speci
         timed step : !down -> done ~ lognormal(mean = 1, cv = 0.1)  measure x = {measure}"""
     result = spn.simulate(parse(text), seed=1, n_jobs=1, max_firings=1e5)
     assert not result.converged and f"fail[{special}] fires" in " ".join(result.notes)
+
+
+@pytest.mark.parametrize(("rate", "converges"), [("0.07 * #q", False), ("0.3 / (1 + #q)", True)])
+def test_collapse_during_a_passage(rate: str, converges: bool) -> None:
+    """Beyond 14 tokens the first queue grows, so its mean busy period is 6053 instead of 1.08."""
+    model = parse(f"""place q = 1 capacity 45  measure x = E(time until #q == 0)
+        timed arrive : -> q ~ exp(rate = {rate})  timed serve : q -> ~ exp(rate = 1)""")
+    result = spn.simulate(model, seed=1, n_jobs=1, max_firings=1e5, precision=0.05)
+    assert result.converged == converges
+    assert ("#q >= 45" in " ".join(result.notes)) != converges

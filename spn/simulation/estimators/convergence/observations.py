@@ -66,7 +66,7 @@ BLOCK, MIN_BLOCKS = 4000, 64  # firings between looks at a run, and their number
 MAX_CYCLES = 4096  # repetitions that make further blocks unnecessary
 MAX_CONDITIONS = 4 * MAX_PILOTED
 EXPONENTS = (1, 2, 3, 4, 6, 8, 10, 12, 16, 20)  # token counts at which a back-off is examined
-UNFINISHED = 1000  # a replication that a pilot cannot finish is assumed to take this much longer
+FAR_TOKENS = 200  # by which a queue is pushed to see whether it collapses
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -221,7 +221,8 @@ class Observer:
         for i in sorted(np.unique(facts.families, return_index=True)[1].tolist()):
             t = facts.net.transitions[i]
             expressions = [t.weight, *(arc.multiplicity for arc in t.arcs)]
-            expressions += [t.speed, t.scale] if isinstance(t, Timed) else []
+            if isinstance(t, Timed):
+                expressions += [t.speed, t.scale, *self._find_extremes(t, marking)]
             add(expressions, t.name, facts.affected(("transition", t.name)), facts.replicas[i])
         for name, rewards in self._terms.items():
             values = [r.value for r in rewards if isinstance(r, TimeAverage | FiringRate)]
@@ -229,6 +230,14 @@ class Observer:
             if len(rewards) > 1 or any(deficit(value) is None for value in values):
                 add(values, name, frozenset([name]), 1)
         return dict(islice(conditions.items(), MAX_CONDITIONS))
+
+    def _find_extremes(self, transition: Timed, marking: Mapping[str, int]) -> Iterator[Node]:
+        """Yield extreme counts of the tokens that set a delay, from which a passage may take ages."""
+        if self.end is not None and self.end[0] == math.inf:
+            for place in sorted(places_of(transition.speed * transition.scale)):
+                most = bounds(self.facts.net).most.get(place, math.inf)
+                yield Tokens(place) >= min(most, marking[place] + FAR_TOKENS)
+                yield Tokens(place) <= 0
 
     def recovery(self, baseline: Observation, watched: Set[str], event: int | Node) -> Node:
         """Return the condition that a long run is back to its usual behaviour after an event.
@@ -312,7 +321,5 @@ class Observer:
             if i < len(facts.families):
                 expected = facts.expected_firings(i, counters)
                 waits.append(elapsed / expected if expected else facts.mean_delay(i))
-        longest = max(waits) if max(waits) > elapsed / 10 else 0.0
-        if self.end is None or is_dead:
-            return longest if longest and not is_dead else math.inf
-        return min(longest or UNFINISHED * elapsed, max(0.0, self.end[0] - elapsed))
+        longest = max(waits) if max(waits) > elapsed / 10 and not is_dead else math.inf
+        return longest if self.end is None else min(longest, max(0.0, self.end[0] - elapsed))
