@@ -246,3 +246,20 @@ def test_collapse_during_a_passage(rate: str, converges: bool) -> None:
     result = spn.simulate(model, seed=1, n_jobs=1, max_firings=1e5, precision=0.05)
     assert result.converged == converges
     assert ("#q >= 45" in " ".join(result.notes)) != converges
+
+
+@pytest.mark.parametrize("special", [1, 3])
+def test_one_replica_that_collapses_prevents_convergence(special: int) -> None:
+    """Beyond 22 tokens its queue grows, so it is nearly always full."""
+    text = f"""place q[i in 1..3] capacity 200  measure x = sum(E(#q[i]) for i in 1..3)
+        timed arrive[i in 1..3] : -> q[i] ~ exp(rate = 0.4)
+        timed serve[i in 1..3] : q[i] -> ~ exp(rate = if(#q[i] > 22, if(i == {special}, 0.2, 0.9), 1))"""
+    result = spn.simulate(parse(text), seed=1, n_jobs=1, max_firings=3e5, precision=0.1)
+    assert not result.converged and f"q[{special}]" in " ".join(result.notes)
+
+
+def test_rare_delay_with_an_infinite_mean_in_a_passage() -> None:
+    text = """place a  measure x = E(time until #a > 9)
+        timed t : -> a ~ mix(0.99999: det(1), 0.00001: pareto(alpha = 0.9, scale = 1))"""
+    result = spn.simulate(parse(text), seed=1, n_jobs=1, max_firings=1e5)
+    assert not result.converged and "infinite mean" in " ".join(result.notes)

@@ -326,11 +326,11 @@ class DrawChecks:
         factors: dict[int, tuple[int, Node]] = {}
         for i, t in self.facts.timed.items():
             for factor in (t.scale, *(a.multiplicity for a in t.arcs if a.kind is ArcKind.OUTPUT)):
-                if not isinstance(factor, Number) and self.facts.families[i] not in factors:
+                if not isinstance(factor, Number) and self.facts.classes[i] not in factors:
                     # Its own inputs have other values when it fires than at an arbitrary time.
                     own = {arc.place for arc in t.arcs if arc.kind is not ArcKind.OUTPUT}
                     if own.isdisjoint(places_of(factor)):
-                        factors[self.facts.families[i]] = i, factor
+                        factors[self.facts.classes[i]] = i, factor
         if not factors:
             return {}
         indices, nodes = zip(*factors.values(), strict=True)

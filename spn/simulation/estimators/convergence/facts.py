@@ -9,6 +9,7 @@ from collections.abc import Hashable, Iterable, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
 from functools import cache, cached_property
+from typing import Literal
 
 import numpy as np
 from numpy.typing import NDArray
@@ -124,8 +125,23 @@ class NetFacts:
     @cached_property
     def classes(self) -> NDArray[np.intp]:
         """One integer per transition, equal for replicas that have the same role in the net."""
-        if self.replicas.max(initial=1) == 1:
-            return self.families
+        return np.array([self._colours["transition", t.name] for t in self.net.transitions])
+
+    def representatives(self, kind: Literal["place", "transition"]) -> list[int]:
+        """Return the index of one place or transition of each class, one of each family first."""
+        items, families = (
+            (self.net.places, self.place_families)
+            if kind == "place"
+            else (self.net.transitions, self.families)
+        )
+        first = np.unique(families, return_index=True)[1].tolist()
+        indices: dict[int, int] = {}
+        for i in (*first, *range(len(items))):
+            indices.setdefault(self._colours[kind, items[i].name], i)
+        return list(indices.values())
+
+    @cached_property
+    def _colours(self) -> dict[Element, int]:
         net, labels = self.net, dict[Element, Hashable]()
         for i, t in enumerate(net.transitions):
             labels["transition", t.name] = self.families[i], self.kinds.get(i)
@@ -133,7 +149,7 @@ class NetFacts:
             labels["place", place.name] = family, place.initial, place.capacity
         labels |= {("link", link.name): link.capacity for link in net.links}
         readers = collections.Counter(x for elements in self._measured.values() for x in elements)
-        return np.array(self.graph.classify({x: (x[0], readers[x], y) for x, y in labels.items()}))
+        return self.graph.classify({x: (x[0], readers[x], y) for x, y in labels.items()})
 
     def remaining_seconds(self) -> float:
         """Return the seconds until the time limit."""

@@ -154,27 +154,28 @@ class InfluenceGraph:
                     pending.append(source)
         return cone
 
-    def classify(self, labels: Mapping[Element, Hashable]) -> list[int]:
-        """Return a number per transition that is equal if their labels and surroundings are.
+    def classify(self, labels: Mapping[Element, Hashable]) -> dict[Element, int]:
+        """Return a number per element that is equal if their labels and surroundings are.
 
         This is colour refinement, which separates a replica that differs from the others.
         """
         edges = [(source, x) for x, sources in self._sources.items() for source in sources]
-        colours = dict(labels)
+        colours, count = dict(labels), 0
         for t in self._net.transitions:
-            colours["transition", t.name] = (
-                labels["transition", t.name],
-                *map(constant, _expressions(t)),
-            )
+            nodes = (x for expression in _expressions(t) for x in walk(expression))
+            colours["transition", t.name] = labels["transition", t.name], *map(constant, nodes)
         for _ in range(REFINEMENTS):
             numbers = {colour: k for k, colour in enumerate(dict.fromkeys(colours.values()))}
             own = {x: numbers[colour] for x, colour in colours.items()}
+            if count == len(numbers):
+                break
+            count = len(numbers)
             around: dict[Element, list[int]] = {x: [] for x in own}
             for source, x in edges:
                 around[x].append(own[source])
                 around[source].append(~own[x])
             colours = {x: (own[x], *sorted(around[x])) for x in own}
-        return [own["transition", t.name] for t in self._net.transitions]
+        return own
 
     def followers(self, first: int, among: Set[int]) -> set[int]:
         """Return `first` and the transitions that its tokens reach through those in `among`."""

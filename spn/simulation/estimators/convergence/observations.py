@@ -181,9 +181,7 @@ class Observer:
 
     def find_rare(self, counters: Floats, threshold: float) -> set[int]:
         """Return the transitions whose class has fewer firings than the threshold."""
-        firings = counters[Counter.FIRINGS, : len(self.facts.families)]
-        if (firings >= threshold).all():  # Classes take time to compute in a large net.
-            return set()
+        firings = counters[Counter.FIRINGS, : len(self.facts.classes)]
         pooled = np.bincount(self.facts.classes, firings)[self.facts.classes]
         return set(np.flatnonzero(pooled < threshold).tolist())
 
@@ -218,12 +216,17 @@ class Observer:
                 for condition in filter(places_of, find_conditions(expression, marking)):
                     conditions.setdefault(condition, (name, measures, count))
 
-        for i in sorted(np.unique(facts.families, return_index=True)[1].tolist()):
+        for i in facts.representatives("transition"):
             t = facts.net.transitions[i]
             expressions = [t.weight, *(arc.multiplicity for arc in t.arcs)]
             if isinstance(t, Timed):
                 expressions += [t.speed, t.scale, *self._find_extremes(t, marking)]
-            add(expressions, t.name, facts.affected(("transition", t.name)), facts.replicas[i])
+            add(
+                expressions,
+                t.name,
+                facts.affected(("transition", t.name)),
+                int((facts.classes == facts.classes[i]).sum()),
+            )
         for name, rewards in self._terms.items():
             values = [r.value for r in rewards if isinstance(r, TimeAverage | FiringRate)]
             # A probability on its own is reported as never seen, instead of being left out.

@@ -102,7 +102,7 @@ class RegimeChecks:
         piloted: set[int],
     ) -> Iterator[Excursion]:
         """Yield excursions to the token counts outside `low` to `high` that may change behaviour."""
-        for p in np.unique(self.facts.place_families, return_index=True)[1].tolist():
+        for p in self.facts.representatives("place"):
             name = self.facts.net.places[p].name
             threshold, saturation = (
                 self.facts.graph.thresholds.get(name),

@@ -161,11 +161,8 @@ class ScenarioSearch:
         `counters` and `duration` are the means of the observed replications.
         """
         firings = counters[Counter.FIRINGS]
-        delays = [self.facts.mean_delay(i) for i in self.facts.timed if firings[i]]
-        self._observer.end, self._observer.pause = (
-            (horizon, end),
-            min(filter(None, delays), default=1.0) / 1000,
-        )
+        self._observer.end = horizon, end
+        self._observer.pause = duration / max(1.0, firings.sum()) / 1000
         self._observer.patience = max(self._observer.patience, 8 * firings.sum())
         root = Observation(
             net=repeat_net(self.facts.net, *self._observer.end, self._observer.pause),
