@@ -202,6 +202,7 @@ def _check_level(times: Ints, numbers: Ints) -> list[str]:
 
 def _read_steps(trace: Trace, mark: str | None, warmup: int | None) -> tuple[list[Step], list[str]]:
     """Return the complete steps, and warnings about a changing step time and skipped rows."""
+    labels: list[tuple[int, int]] = []  # the worker and the number of each step, if known
     if (
         (trace.timed() & (trace.kind == Kind.COMPUTE)).any()
         or (trace.mark_duration_ns > 0).any()
@@ -239,6 +240,11 @@ def _read_steps(trace: Trace, mark: str | None, warmup: int | None) -> tuple[lis
             skipped = int(rows.sum()) - len(compute)
             own = rows & (trace.rank == trace.rank[rows][0]) & (trace.part == trace.part[rows][0])
             warnings = _check_level(skip_warmup(trace, own, warmup), np.arange(own.sum()) + 1)
+            if name == "compute" and len(trace.parts) == 1:
+                for worker, rank in enumerate(np.unique(trace.rank[rows])):
+                    own = rows & (trace.rank == rank)
+                    first = own.sum() - len(skip_warmup(trace, own, warmup))
+                    labels += [(worker, number) for number in range(first, own.sum())]
         if name == "compute" and trace.select("update").any():
             update = skip_warmup(trace, trace.select("update"), warmup) * NS
     if not len(compute):
@@ -248,11 +254,13 @@ def _read_steps(trace: Trace, mark: str | None, warmup: int | None) -> tuple[lis
         warnings.append(
             f"skipped {count(skipped, 'slow step')} at the start as warm-up: --warmup 0 keeps all"
         )
+    labels, update = (
+        labels or [(0, i) for i in range(len(compute))],
+        np.resize(update, len(compute)),
+    )
     return [
-        Step(number=i, duration=c + u, local=c + u, optimizer=(c, c + u))
-        for i, (c, u) in enumerate(
-            zip(compute.tolist(), np.resize(update, len(compute)).tolist(), strict=True)
-        )
+        Step(worker=worker, number=number, duration=c + u, local=c + u, optimizer=(c, c + u))
+        for (worker, number), c, u in zip(labels, compute.tolist(), update.tolist(), strict=True)
     ], warnings
 
 

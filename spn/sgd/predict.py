@@ -336,12 +336,12 @@ class _Predictor:
         result = self.run([self.replayed]).rows[0].result
         assert result is not None
         trace = self.inputs.trace
-        # Without start times, the steps of all ranks are pooled.
+        # A table without start times may pool the steps of all ranks.
         ranks = len(np.unique(trace.rank)) if trace and not trace.timed().any() else 1
         return Replay(
             mechanism=origin.mechanism,
             workers=origin.workers,
-            steps=math.ceil(max(map(len, job.runs)) / ranks),
+            steps=max(map(len, job.runs)) if job.runs[1:] else math.ceil(len(job.steps) / ranks),
             as_local_work=job.logged_workers > origin.workers,
             measured=job.step_time,
             modelled=origin.workers / result["steps"],

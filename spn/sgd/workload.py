@@ -198,8 +198,9 @@ def _separate_workers(times: Floats, steps: Sequence[Step]) -> tuple[Floats, Flo
     slowdown = lasting[np.unique(workers, return_index=True)[1]] if np.ptp(lasting) else np.ones(1)
     if np.ptp(common):
         rows = times.reshape(len(steps), -1) / lasting[:, None]
-        same_step = numbers[:, None] == numbers
-        centred = rows - same_step @ rows / same_step.sum(axis=1, keepdims=True)
+        _, index, counts = np.unique(numbers, return_inverse=True, return_counts=True)
+        sums = np.column_stack([np.bincount(index, column) for column in rows.T])
+        centred = rows - (sums / counts[:, None])[index]
         return (centred + rows.mean(axis=0)).reshape(times.shape), slowdown
     return times / np.repeat(lasting, len(times) // len(steps))[:, None], slowdown
 

@@ -379,3 +379,15 @@ def test_log_of_accumulated_passes(tmp_path, line, advice):
     (tmp_path / "a.log").write_text("\n".join(lines))
     warnings = " ".join(spn.calibrate(tmp_path / "a.log").warnings)
     assert advice in warnings and ("accumulation" in warnings) == bool(advice)
+
+
+@pytest.mark.parametrize(("slow_rank", "slow_steps"), [(1.3, 1), (1, 1.8)])
+def test_table_of_ranks_has_the_cost_of_its_own_barriers(tmp_path, slow_rank, slow_steps):
+    rng = np.random.default_rng(0)
+    times = rng.normal(200, 4, (200, 4)) * [1, 1, 1, slow_rank]
+    times[rng.random(200) < 0.1] *= slow_steps
+    rows = "".join(f"{rank},{step},{x}\n" for (step, rank), x in np.ndenumerate(times))
+    (tmp_path / "a.csv").write_text("rank,step,compute_ms\n" + rows)
+    table = spn.predict(tmp_path / "a.csv", workers=4, params={"size": 1}, seed=1, n_jobs=1)
+    expected = times.max(axis=1).mean() / 1000
+    assert sum(table.breakdowns[0].parts.values()) == pytest.approx(expected, rel=0.02)
