@@ -243,8 +243,13 @@ def _read_steps(trace: Trace, mark: str | None, warmup: int | None) -> tuple[lis
             if name == "compute" and len(trace.parts) == 1:
                 for worker, rank in enumerate(np.unique(trace.rank[rows])):
                     own = rows & (trace.rank == rank)
-                    first = own.sum() - len(skip_warmup(trace, own, warmup))
-                    labels += [(worker, number) for number in range(first, own.sum())]
+                    # Positions would shift against those of other ranks after a missing row.
+                    numbers = np.append(trace.mark_number, -1)[trace.step[own]]
+                    is_numbered = numbers.min() >= 0 and (np.diff(numbers) > 0).all()
+                    if not is_numbered or own.sum() == rows.sum():
+                        numbers = np.arange(len(numbers))
+                    first = len(numbers) - len(skip_warmup(trace, own, warmup))
+                    labels += [(worker, number) for number in numbers[first:].tolist()]
         if name == "compute" and trace.select("update").any():
             update = skip_warmup(trace, trace.select("update"), warmup) * NS
     if not len(compute):

@@ -174,10 +174,11 @@ def _find_period(slow: Mask, numbers: Ints) -> tuple[int, int]:
 
 
 def spread_steps(rows: Floats, extra: Mask, usual: Mask) -> Floats:
-    """Divide the additional time of the `extra` steps over the `usual` ones among all.
+    """Spread the time by which the `extra` steps exceed the `usual` ones over all steps.
 
-    `rows` has one row or value per step, and keeps its mean. Steps that are slow on all workers make nobody wait. If
-    they are rare, as checkpoints are, their variation is taken to be common to all workers too.
+    `rows` holds seconds, shape (steps,) or (steps, operations), and its mean is preserved. Steps
+    that are slow on all workers make nobody wait. If they are rare, as checkpoints are, their
+    variation is taken to be common to all workers too.
     """
     donors, levelled = rows[usual], rows.copy()
     if extra.mean() < RARE_STEPS:

@@ -1,6 +1,7 @@
 """Calibration keeps what a prediction measures, and no input is dropped silently."""
 
 import json
+import re
 import sys
 from pathlib import Path
 
@@ -387,6 +388,7 @@ def test_table_of_ranks_has_the_cost_of_its_own_barriers(tmp_path, slow_rank, sl
     times = rng.normal(200, 4, (200, 4)) * [1, 1, 1, slow_rank]
     times[rng.random(200) < 0.1] *= slow_steps
     rows = "".join(f"{rank},{step},{x}\n" for (step, rank), x in np.ndenumerate(times))
+    rows = re.sub(r"\n(1,3|2,5|2,6),.*", "", rows)  # Missing rows must not misalign the ranks.
     (tmp_path / "a.csv").write_text("rank,step,compute_ms\n" + rows)
     table = spn.predict(tmp_path / "a.csv", workers=4, params={"size": 1}, seed=1, n_jobs=1)
     expected = times.max(axis=1).mean() / 1000
