@@ -160,7 +160,7 @@ class TraceCommand(Command):
 
     mark: Mark = None
     column: Annotated[str | None, option("Column of durations in a table.", "NAME")] = None
-    unit: Annotated[str | None, option("Unit of the durations in a table.", "U")] = None
+    unit: Annotated[str | None, option("Unit of the durations in a table or log.", "U")] = None
     pattern: Annotated[
         str | None, option("Format of a log, such as 'step {step} took {time}{unit}'.", "REGEX")
     ] = None

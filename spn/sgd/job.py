@@ -16,14 +16,15 @@ from spn.core.formatting import count, join_names
 from spn.sgd.network import Link, weighted_rate
 from spn.sgd.schedule import Schedule, estimate_costs, find_schedule, is_gradient
 from spn.sgd.timeline import NS, POINT_TO_POINT, Step, Transfer, measure_steps
-from spn.sgd.variation import find_level_change, spread_periodic_steps
+from spn.sgd.variation import find_level_change, is_smoothed, spread_periodic_steps
 from spn.traces import steps as find_steps
 from spn.traces.classify import GRADIENT
 from spn.traces.fitting import durations
 from spn.traces.fitting.clean import outlier_warnings
 from spn.traces.intervals import union
 from spn.traces.records import OVERLAPPING_MARKS, WARMUP_STEP, Collective, Ints, Kind, Trace
-from spn.traces.steps import WHOLE_STEP, find_step_operation, members, skip_warmup
+from spn.traces.steps import members
+from spn.traces.table_steps import TableSteps, read_table_steps
 
 DEFAULT_BUCKET = 25 * 2**20  # bytes, as in DistributedDataParallel
 MIN_WAIT = 1e-3  # seconds; shorter pauses separate any two operators of a Python program
@@ -122,7 +123,11 @@ def detect_job(
     if any(problem.what == OVERLAPPING_MARKS for problem in trace.problems):
         message = f"the steps in {trace.origin.path} overlap, as if several ranks had been merged"
         raise make_error(DataError, "E0840", message, help="give one file for each rank")
-    steps, warnings = _read_steps(trace, mark, warmup)
+    table = read_table_steps(trace, warmup) if mark is None else None
+    steps, warnings = _convert_table(table, warmup) if table else _read_steps(trace, mark, warmup)
+    if not steps:
+        help = "record at least three steps, and call profiler.step() after each"
+        raise make_error(DataError, "E0805", f"{trace.origin.path} has no complete step", help=help)
     if _is_tensor_parallel(steps[-1]):
         steps = measure_steps(trace, find_steps(trace, mark, warmup), mark, one_replica=True)
         steps = [step for step in steps if step.worker == steps[0].worker]
@@ -144,7 +149,7 @@ def detect_job(
         job = replace(
             job,
             workers=1,
-            logged_workers=_count_logged_workers(trace),
+            logged_workers=_count_logged_workers(trace) if table and not table.is_local else 0,
             mechanism="fsdp" if sharded else job.mechanism,
         )
     elif patterns <= set(POINT_TO_POINT) and len(typical.backward) > 1:
@@ -160,7 +165,14 @@ def detect_job(
             "communication, which a model adds again: use spn predict with -p size=BYTES and "
             "--bandwidth to subtract it"
         )
-    return replace(job, warnings=(*_check_recording(trace, job), *warnings, *job.warnings))
+    return replace(
+        job,
+        warnings=(
+            *_check_recording(trace, job, table is None and bool(trace.timed().any())),
+            *warnings,
+            *job.warnings,
+        ),
+    )
 
 
 def select_typical(steps: Sequence[Step]) -> list[Step]:
@@ -170,11 +182,9 @@ def select_typical(steps: Sequence[Step]) -> list[Step]:
 
 
 def _count_logged_workers(trace: Trace) -> int:
-    """Return the workers that a log or table of whole steps mentions, or 0 for other traces."""
-    names = set(trace.operations)
-    is_whole = "compute" not in names and (len(names) == 1 or names & set(WHOLE_STEP))
+    """Return the workers that a log or table mentions, or 0 for other traces."""
     counts = [len(np.unique(trace.rank)), *(part.about.get("workers", 1) for part in trace.parts)]
-    return max(counts) if trace.is_table() and is_whole else 0
+    return max(counts) if trace.is_table() else 0
 
 
 def spread_periodic(rows: Floats, steps: Sequence[Step]) -> tuple[Floats, list[int]]:
@@ -201,72 +211,64 @@ def _check_level(times: Ints, numbers: Ints) -> list[str]:
 
 
 def _read_steps(trace: Trace, mark: str | None, warmup: int | None) -> tuple[list[Step], list[str]]:
-    """Return the complete steps, and warnings about a changing step time and skipped rows."""
-    labels: list[tuple[int, int]] = []  # the worker and the number of each step, if known
-    if (
-        (trace.timed() & (trace.kind == Kind.COMPUTE)).any()
-        or (trace.mark_duration_ns > 0).any()
-        or mark
-    ):
-        complete = find_steps(trace, mark, warmup)
-        backward = trace.matching("^autograd::engine")
-        if (
-            len(complete)
-            and backward.any()
-            and (members(trace, complete, mark)[backward] < 0).all()
-        ):
-            message = f"no step of {trace.origin.path} contains its backward pass"
-            help = "call profiler.step() after each step, or name its first operation with --mark"
-            raise make_error(DataError, "E0805", message, help=help)
-        own = np.isin(complete.rank, complete.rank[:1]) & np.isin(complete.part, complete.part[:1])
-        earlier = np.unique(trace.mark_number[trace.mark_number < complete.number[:1].sum()])
-        warnings = _check_level(
-            complete.local[own],
-            np.append(np.arange(warmup) if warmup else earlier, complete.number[own]),
-        )
-        if len(complete) and trace.timed().any():
-            return measure_steps(trace, complete, mark), warnings
-        compute, update = complete.step * NS, np.zeros(1)
-        skipped = sum(problem.count for problem in complete.problems if problem.what == WARMUP_STEP)
-    else:  # a table of durations
-        name = find_step_operation(trace)
-        if name is None and len(trace.operations) > 1:
-            find_steps(trace)
-        compute, label = durations(trace, name)
-        compute, update, warnings, skipped = compute[warmup:], np.zeros(1), [], 0
-        if label in trace.operations:
-            rows = trace.select(label)
-            compute = skip_warmup(trace, rows, warmup) * NS
-            skipped = int(rows.sum()) - len(compute)
-            own = rows & (trace.rank == trace.rank[rows][0]) & (trace.part == trace.part[rows][0])
-            warnings = _check_level(skip_warmup(trace, own, warmup), np.arange(own.sum()) + 1)
-            if name == "compute" and len(trace.parts) == 1:
-                for worker, rank in enumerate(np.unique(trace.rank[rows])):
-                    own = rows & (trace.rank == rank)
-                    # Positions would shift against those of other ranks after a missing row.
-                    numbers = np.append(trace.mark_number, -1)[trace.step[own]]
-                    is_numbered = numbers.min() >= 0 and (np.diff(numbers) > 0).all()
-                    if not is_numbered or own.sum() == rows.sum():
-                        numbers = np.arange(len(numbers))
-                    first = len(numbers) - len(skip_warmup(trace, own, warmup))
-                    labels += [(worker, number) for number in numbers[first:].tolist()]
-        if name == "compute" and trace.select("update").any():
-            update = skip_warmup(trace, trace.select("update"), warmup) * NS
-    if not len(compute):
-        help = "record at least three steps, and call profiler.step() after each"
-        raise make_error(DataError, "E0805", f"{trace.origin.path} has no complete step", help=help)
-    if skipped and warmup is None:
+    """Return the complete steps of a timeline, and a warning if their duration changes."""
+    if not (len(trace) or len(trace.mark_number)):
+        durations(trace)  # raises the error that lists the invalid records
+    complete = find_steps(trace, mark, warmup)
+    if not len(complete):
+        return [], []
+    backward = trace.matching("^autograd::engine")
+    if backward.any() and (members(trace, complete, mark)[backward] < 0).all():
+        message = f"no step of {trace.origin.path} contains its backward pass"
+        help = "call profiler.step() after each step, or name its first operation with --mark"
+        raise make_error(DataError, "E0805", message, help=help)
+    own = (complete.rank == complete.rank[0]) & (complete.part == complete.part[0])
+    earlier = np.unique(trace.mark_number[trace.mark_number < complete.number[0]])
+    numbers = np.append(np.arange(warmup) if warmup else earlier, complete.number[own])
+    warnings = _check_level(complete.local[own], numbers)
+    if trace.timed().any():
+        return measure_steps(trace, complete, mark), warnings
+    skipped = sum(problem.count for problem in complete.problems if problem.what == WARMUP_STEP)
+    steps = [_make_step(0, i, time * NS, 0.0) for i, time in enumerate(complete.step.tolist())]
+    return steps, warnings + _report_warmup(skipped, warmup)
+
+
+def _convert_table(table: TableSteps, warmup: int | None) -> tuple[list[Step], list[str]]:
+    """Return the steps of a table. Those that may contain waiting are pooled as one worker's."""
+    runs, first = table.runs, table.runs[0]
+    times = first.compute + first.update
+    warnings = _check_level(times, np.arange(first.skipped + len(times)) + 1) if len(times) else []
+    if not warnings and is_smoothed(times * NS):
         warnings.append(
-            f"skipped {count(skipped, 'slow step')} at the start as warm-up: --warmup 0 keeps all"
+            "neighbouring step times are nearly equal: if they are running means, the variation "
+            "between steps, and the cost of a barrier, are underestimated"
         )
-    labels, update = (
-        labels or [(0, i) for i in range(len(compute))],
-        np.resize(update, len(compute)),
+    warnings += table.warnings + _report_warmup(sum(run.skipped for run in runs), warmup)
+    if table.is_local and 1 < len(runs) == len({run.rank for run in runs}):
+        labels = [(i, number) for i, run in enumerate(runs) for number in run.number.tolist()]
+        lengths = {run.skipped + len(run.number) for run in runs}
+        if len(lengths) > 1 and not all(run.is_numbered for run in runs):
+            warnings.append(
+                f"the ranks have {min(lengths)} to {max(lengths)} rows, which are matched by "
+                "position: number them in a column step, if rows are missing"
+            )
+    else:
+        labels = [(0, i) for i in range(sum(len(run.number) for run in runs))]
+    seconds = np.hstack([(run.compute, run.update) for run in runs]).T * NS
+    rows = zip(labels, seconds.tolist(), strict=True)
+    return [_make_step(*label, *row) for label, row in rows], warnings
+
+
+def _make_step(worker: int, number: int, compute: float, update: float) -> Step:
+    total = compute + update
+    return Step(
+        worker=worker, number=number, duration=total, local=total, optimizer=(compute, total)
     )
-    return [
-        Step(worker=worker, number=number, duration=c + u, local=c + u, optimizer=(c, c + u))
-        for (worker, number), c, u in zip(labels, compute.tolist(), update.tolist(), strict=True)
-    ], warnings
+
+
+def _report_warmup(skipped: int, warmup: int | None) -> list[str]:
+    warning = f"skipped {count(skipped, 'slow step')} at the start as warm-up: --warmup 0 keeps all"
+    return [warning] if skipped and warmup is None else []
 
 
 def _is_tensor_parallel(step: Step) -> bool:
@@ -306,7 +308,7 @@ def _world_size(trace: Trace, steps: list[Step]) -> int:
     return max(groups, default=declared)
 
 
-def _check_recording(trace: Trace, job: Job) -> list[str]:
+def _check_recording(trace: Trace, job: Job, has_timeline: bool) -> list[str]:
     warnings = trace.warnings()
     durations, periods = spread_periodic(np.array([s.duration for s in job.steps]), job.steps)
     if periods:
@@ -315,7 +317,7 @@ def _check_recording(trace: Trace, job: Job) -> list[str]:
             "all workers are assumed to take them together, and their extra time is spread over "
             "all steps"
         )
-    if not trace.timed().any():
+    if not has_timeline:
         warnings += [
             f"{warning}; they count as independent stragglers, which understates the throughput if "
             "all workers take them together"
@@ -328,7 +330,7 @@ def _check_recording(trace: Trace, job: Job) -> list[str]:
     warnings += [
         f"{part.path} is not used: unlike the other files, it has no timestamps"
         for k, part in enumerate(trace.parts)
-        if timed and k not in timed
+        if has_timeline and k not in timed
     ]
     steps, passes = max(map(len, job.runs)), job.settings["accumulation"]
     has_gradients = job.steps[0].gradient_times.size > 0

@@ -37,6 +37,7 @@ LEVEL_SIGNIFICANCE, MIN_LEVEL_RATIO, MIN_EXPLAINED, MIN_LEVEL_STEPS = 1e-3, 1.1,
 PERIOD_SIGNIFICANCE, MIN_PERIODS, MIN_REGULARITY = 0.02, 3, 0.8
 MAX_PERIOD_CANDIDATES = 40  # slow steps whose distances are tried as periods
 MAX_PATTERNS = 16  # combinations of a period and a remainder
+MIN_SMOOTHED_STEPS = 15  # of which independent ones seem smoothed with a probability below 1e-3
 RARE_STEPS = 0.15  # share of all steps
 
 Mask = NDArray[np.bool_]
@@ -143,6 +144,12 @@ def find_level_change(times: Floats) -> int:
     if p_value > LEVEL_SIGNIFICANCE or explained < MIN_EXPLAINED or high < MIN_LEVEL_RATIO * low:
         return 0
     return split + find_level_change(times[split:])
+
+
+def is_smoothed(times: Floats) -> bool:
+    """Return whether the later half of `times` has a correlation above 0.75 between neighbours."""
+    later = times[len(times) // 2 :]
+    return len(later) >= MIN_SMOOTHED_STEPS and bool(np.mean(np.diff(later) ** 2) < later.var() / 2)
 
 
 def _find_slow(rows: Floats) -> Mask:

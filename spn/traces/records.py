@@ -201,7 +201,7 @@ class Trace(Tabular):
 
     def is_table(self) -> bool:
         """Return whether all files are tables or logs, as opposed to the output of a profiler."""
-        return {part.format for part in self.parts} <= {"CSV", "Parquet", "training log"}
+        return {part.format for part in self.parts} <= {"CSV", "JSON", "Parquet", "training log"}
 
     def warnings(self) -> list[str]:
         """Describe the problems that may change a result: in a table or log, all of them."""

@@ -14,7 +14,7 @@ import numpy as np
 from spn.core.errors import DataError, make_error
 from spn.traces.files import Source, open_sources
 from spn.traces.readers import csv_durations
-from spn.traces.readers.csv_rows import INDEX_COLUMN, Row, is_number, numbered_rows
+from spn.traces.readers.csv_rows import Row, is_index, is_number, numbered_rows
 from spn.traces.readers.registry import READERS, read
 from spn.traces.records import Ints, Trace
 from spn.traces.statistics import is_running_total
@@ -98,7 +98,7 @@ def _read_table(
         c
         for c in header
         if c.text.lower() not in RANK_COLUMNS
-        and not (INDEX_COLUMN.fullmatch(c.text) or csv_durations.RATE.search(c.text))
+        and not (is_index(c.text) or csv_durations.RATE.search(c.text))
     ]
     if len({c.base for c in columns}) < len(columns):
         raise make_error(

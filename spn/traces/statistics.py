@@ -12,6 +12,7 @@ from spn.core.expr.dimensions import TIME
 from spn.core.formatting import number, quantity
 from spn.core.table import Align, Column, Table
 
+CLOCK_TOLERANCE = 0.03  # relative difference between step times and timestamps that is reported
 NAME_END = 22  # characters kept at each end of a long name; kernel names differ at the end
 
 

@@ -26,7 +26,6 @@ from spn.traces.records import (
     Trace,
 )
 
-WHOLE_STEP = ("step", "step_time", "train")  # names of a table's operations
 PHASES = ("step", "compute", "communication", "exposed", "update", "local", "wait")
 MARKS = "marks"
 MIN_STEPS = 5  # steps needed before any is dropped for missing transfers
@@ -415,8 +414,8 @@ def _find_boundaries(trace: Trace, mark: str | None) -> _Boundaries:
         return _profiler_boundaries(trace)
     if not trace.timed().any():
         help = (
-            "add up the rows of each step and call that operation step, or compute without the "
-            "optimizer and update for it; or add a column such as start_ms"
+            "add up the rows of each step and call that operation step, or add a column such as "
+            "start_ms"
             if trace.is_table()
             else "execution graphs have no timestamps: record a profile"
         )
@@ -578,25 +577,6 @@ def _runs(boundaries: _Boundaries, ranks: Ints) -> list[Ints]:
     )
     new = np.flatnonzero((np.diff(part[order]) != 0) | (np.diff(ranks[order]) != 0)) + 1
     return [run for run in np.split(order, new) if len(run)]
-
-
-def find_step_operation(trace: Trace) -> str | None:
-    """Return the operation whose durations stand for steps if there are no start times."""
-    if len(trace.operations) == 1:
-        return trace.operations[0]
-    return next((name for name in ("compute", *WHOLE_STEP) if name in trace.operations), None)
-
-
-def skip_warmup(trace: Trace, records: Flags, warmup: int | None = None) -> Ints:
-    """Return the durations of a table's records, without the warm-up of each file and rank.
-
-    Slow steps that recur, as at the start of each epoch, are kept. See :func:`steps` for ``warmup``.
-    """
-    at = np.flatnonzero(records)
-    at = at[np.lexsort((trace.rank[at], trace.part[at]))]
-    is_new = (np.diff(trace.part[at]) != 0) | (np.diff(trace.rank[at]) != 0)
-    runs = np.split(trace.duration_ns[at], np.flatnonzero(is_new) + 1)
-    return np.concatenate([run[count_warmup(run) if warmup is None else warmup :] for run in runs])
 
 
 def count_warmup(duration: Ints) -> int:

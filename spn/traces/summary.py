@@ -14,11 +14,10 @@ from spn.traces.steps import (
     PHASES,
     Steps,
     busy,
-    find_step_operation,
-    skip_warmup,
     steps,
     transferred_bytes,
 )
+from spn.traces.table_steps import TableSteps, read_table_steps
 from spn.traces.transfers import Phases, phases, receptions
 
 NS = 1e9
@@ -44,7 +43,8 @@ def summary(trace: Trace, mark: str | None = None) -> dict[str, Any]:
     DataError
         If ``mark`` is not a timed operation of the trace (E0804).
     """
-    complete_steps, reason = _try_steps(trace, mark)
+    table = read_table_steps(trace) if trace.is_table() and mark is None else None
+    complete_steps, reason = (None, "") if table else _try_steps(trace, mark)
     return {
         "format": trace.origin.format,
         "files": [
@@ -62,7 +62,7 @@ def summary(trace: Trace, mark: str | None = None) -> dict[str, Any]:
         "kinds": _kinds(trace),
         "steps": _steps(complete_steps)
         if complete_steps is not None
-        else _row_steps(trace, reason),
+        else _row_steps(table, reason),
         "exposed": busy(trace).exposed() / NS,
         "collectives": _collectives(trace),
         "links": _links(trace, complete_steps),
@@ -127,20 +127,20 @@ def _try_steps(trace: Trace, mark: str | None) -> tuple[Steps | None, str]:
         return None, error.diagnostics[0].message
 
 
-def _row_steps(trace: Trace, reason: str) -> dict[str, Any]:
+def _row_steps(table: TableSteps | None, reason: str) -> dict[str, Any]:
     """Summarise the rows of a table that a prediction reads as steps, or say why there are none."""
     empty = {"count": 0, "phases": [], "device_period": None, "bytes": None, "left_out": []}
-    name = find_step_operation(trace) if trace.is_table() and not trace.timed().any() else None
-    if name is None or not (rows := trace.select(name)).any():
+    if table is None:
         return empty | {"why": reason}
-    kept = skip_warmup(trace, rows)
-    skipped = int(rows.sum()) - len(kept)
+    compute, update = np.hstack([(run.compute, run.update) for run in table.runs])
+    times = {"compute": compute, "update": update} if table.is_local else {"step": compute}
+    skipped = sum(run.skipped for run in table.runs)
     return empty | {
-        "count": len(kept),
-        "marked_by": f"the rows of {name}",
+        "count": len(compute),
+        "marked_by": f"the rows of {' + '.join(table.operations)}",
         "on_device": False,
         "numbers": [],
-        "phases": [_phase("compute" if name == "compute" else "step", kept)],
+        "phases": [_phase(name, values) for name, values in times.items() if values.any()],
         "left_out": [{"what": WARMUP_STEP, "count": skipped, "example": ""}] if skipped else [],
     }
 

@@ -12,25 +12,25 @@ from __future__ import annotations
 import math
 import re
 from array import array
-from collections import defaultdict
+from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from datetime import UTC, datetime
 from decimal import Decimal, InvalidOperation
 from itertools import chain, count, islice
-from operator import eq
 
 import numpy as np
-from numpy.typing import NDArray
 
+from spn.core.distributions.base import Floats
 from spn.core.errors import DataError, SpnError, closest_match, make_error
 from spn.traces.classify import by_name, collective
 from spn.traces.files import UTF16, Source
+from spn.traces.labels import UNITS, Role, is_step_time, parse_label, rank_counter
 from spn.traces.readers.csv_rows import (
-    INDEX_COLUMN,
     METRIC_COLUMNS,
     OPERATION_COLUMNS,
     SAMPLE_ROWS,
-    STEP_COLUMN,
     THOUSANDS,
     Report,
     Row,
@@ -43,20 +43,16 @@ from spn.traces.records import (
     NO_TIME,
     ZERO_DURATION,
     Collective,
+    Flags,
     Ints,
     Kind,
     Layer,
     Origin,
     Trace,
 )
-from spn.traces.statistics import is_running_total
+from spn.traces.statistics import CLOCK_TOLERANCE, is_running_total
 from spn.traces.table import BLOCK, Marks, Table, finish
 
-UNITS = {
-    "ns": 1, "nanoseconds": 1, "us": 10**3, "µs": 10**3, "μs": 10**3, "microseconds": 10**3, "ms": 10**6, "milliseconds": 10**6, "s": 10**9,
-    "sec": 10**9, "secs": 10**9, "second": 10**9, "seconds": 10**9, "min": 60 * 10**9, "minutes": 60 * 10**9, "h": 3600 * 10**9,
-    "hours": 3600 * 10**9, "usec": 10**3, "msec": 10**6, "millis": 10**6,
-}  # fmt: skip
 _UNIT = re.compile(
     r"^(?:(?P<base>.*?)(?:[\s_.-]+|\s*(?=[\[(]))|)[\[(]?(?P<unit>[a-zµμ]+)[\])]?$", re.IGNORECASE
 )
@@ -76,7 +72,7 @@ _CLOCK = re.compile(
     r"(?i)elapsed|cum|since|stamp|wall|clock|total|relative|(run|up)_?time|start|\bend|_end|"
     r"^(t|ts|(train(ing)?[ _])?time|s|seconds)$"
 )
-_WHOLE_STEP = re.compile(r"(?i)((step|iter(ation)?|batch|total)[ _]?)?(time|dur(ation)?|latency|)")
+_REMAINING = re.compile(r"(?i)(?<![a-z])(eta|remaining|left)(?![a-z])")
 _STATISTIC = re.compile(
     r"(?i)(?<![a-z])(mean|avg|average|med|median|std|stddev|min|max|p\d\d|ema|smoothed)(?![a-z])"
 )
@@ -104,6 +100,7 @@ _SNIFF_LINES, _LONGEST_NAME, _WORDS = 32, 60, 4
 MAX_HISTOGRAM_SIZE = 10**6  # durations
 # Groups of rows count as different if they have this size and their quartiles are this far apart.
 _MIN_GROUP, _GROUP_RATIO = 8, 1.25
+_OVERLAPPING_STEPS = 3  # of one rank at any time
 MAX_TIME_NS = 2.0**62  # nanoseconds
 MAX_PRECISE_NS = 2.0**45  # smaller doubles resolve 0.01 ns
 
@@ -114,7 +111,7 @@ class Column:
 
     text: str
     base: str
-    scale: int | None
+    scale: int | None = field(compare=False)
     index: int
 
 
@@ -132,6 +129,7 @@ class Layout:
     step: Column | None
     bytes: Column | None
     device: Column | None = None
+    start_is_end: bool = False  # whether the timestamps were taken after the operations
     workers: int = 1  # of the run that the table describes
 
 
@@ -286,10 +284,13 @@ def interpret(
     )
     rows = _convert_cells(chain(sample, rows), layout, units, is_stated, path)
     if minus:
+        _check_spacing(cells, layout, report)
         return layout, rows
     if _STATISTIC.search(duration.base) and options.get("unit") != "min":
         report("column of statistics, which hides the variation between steps", duration.text)
-    if _EPOCH.search(duration.text) and "column" not in options:
+    if "column" not in options and (
+        _EPOCH.search(duration.text) or _has_row_per_epoch(cells, layout)
+    ):
         report("column that seems to time whole epochs, not steps", duration.text)
     for column in header:
         if _CENSORED.fullmatch(column.text) and set(cells[column]) - {"0", "False", "false"}:
@@ -318,6 +319,34 @@ def _count_workers(cells: Mapping[Column, list[str]], report: Report) -> int:
     return max(counts, default=1)
 
 
+def _has_row_per_epoch(cells: Mapping[Column, list[str]], layout: Layout) -> bool:
+    epochs = _parse_floats(next((cells[c] for c in cells if c.text.lower() == "epoch"), []))
+    return (
+        len(epochs) > 1
+        and bool((np.diff(epochs) == 1).all())
+        and not (layout.step or parse_label(layout.duration.text).is_per_step)
+    )
+
+
+def _select_first_series(cells: Mapping[Column, list[str]], layout: Layout) -> Flags:
+    """Return a mask of the rows of the first rank and operation that have a duration."""
+    keys = [np.array(cells[c]) for c in (layout.rank, layout.operation) if c]
+    has_value = np.isfinite(_parse_floats(cells[layout.duration]))
+    return np.asarray(
+        np.all([has_value, *(key == key[has_value][:1] for key in keys if has_value.any())], axis=0)
+    )
+
+
+def _count_steps_between(cells: Mapping[Column, list[str]], layout: Layout, rows: Flags) -> Floats:
+    """Return the steps from the previous of the selected rows, which is NaN for the first."""
+    numbers = _parse_floats(cells[layout.step])[rows] if layout.step else np.arange(rows.sum())
+    return np.diff(numbers, prepend=math.nan)
+
+
+def _has_one_operation(cells: Mapping[Column, list[str]], layout: Layout) -> bool:
+    return not layout.operation or len(set(cells[layout.operation])) == 1
+
+
 def _check_series(
     cells: Mapping[Column, list[str]],
     layout: Layout,
@@ -327,47 +356,97 @@ def _check_series(
 ) -> tuple[Layout, Iterator[Row]]:
     """Convert a running total, and report other signs that a row is not one duration."""
     duration, values = layout.duration, _parse_floats(cells[layout.duration])
-    steps = (c for c in cells if STEP_COLUMN.fullmatch(c.text) and c is not duration)
-    step = max(steps, key=lambda c: len(c.text), default=None)  # global_step before step
-    keys = [np.array(cells[c]) for c in (layout.rank, layout.operation) if c]
-    in_first_series = np.all([np.isfinite(values), *(key == key[:1] for key in keys)], axis=0)
-    numbers = _parse_floats(cells[step]) if step else np.arange(len(values))
-    gaps = np.diff(numbers[in_first_series], prepend=math.nan)
-    series = values[in_first_series][gaps != 0].tolist()
-    has_one_operation = not layout.operation or len(set(cells[layout.operation])) == 1
+    selected = _select_first_series(cells, layout)
+    gaps = _count_steps_between(cells, layout, selected)
+    series = values[selected][gaps != 0].tolist()
     # Sorted durations and benchmarks of growing messages rise too, but have no step numbers.
     if (
         is_running_total(series)
         and _CLOCK.search(duration.base)
         and not layout.bytes
-        and (step or max(series) > 10 * series[0] or series[0] > 1e9)
+        and (layout.step or max(series) > 10 * series[0] or series[0] > 1e9)
     ):
-        if not has_one_operation:
+        if not _has_one_operation(cells, layout):
             message = f"column {duration.text!r} of {path} keeps rising, like a running total"
             raise make_error(DataError, "E0806", message, help="give each operation's own duration")
         example = f"{duration.text}; if it holds durations, name it duration"
-        if len(gaps) > 1 and (gap := np.median(gaps[1:])) > 1:
+        if not layout.step:
+            example += "; each row is taken for one step"
+        elif (gap := np.median(gaps[1:])) > 1:
             example += f"; rows are {gap:g} steps apart, so their variation is underestimated"
         report("time that keeps rising, read as a running total", example)
-        return replace(layout, start=None), _take_differences(rows, layout, step, path)
+        return replace(layout, start=None), _take_differences(rows, layout, path)
     if is_running_total(series) or is_running_total(series[::-1]):
         example = f"{duration.text}; if it is a running total, name it elapsed and sort it upwards"
         report("sorted column, read as durations", example)
-    elif has_one_operation:
-        _report_groups(cells, values, duration, report)
-    if len(gaps) > _MIN_GROUP and has_one_operation and not layout.start:
-        if (gap := np.median(gaps[1:])) > 1:
-            example = (
-                f"rows are {gap:g} steps apart, but each is read as one step; divide sums by {gap:g}, "
-                "and note that means vary less than single steps"
-            )
-            report("step time logged only every few steps", example)
-        elif 3 * (gaps == 0).sum() > len(gaps):
-            report("several rows per step, not added up", "name them in a column op or rank")
-    return layout, rows
+    elif _has_one_operation(cells, layout):
+        _report_groups(cells, values, layout, report)
+    _check_spacing(cells, layout, report)
+    return _interpret_timestamps(cells, layout), rows
 
 
-def _parse_floats(cells: Sequence[str]) -> NDArray[np.float64]:
+def _check_spacing(cells: Mapping[Column, list[str]], layout: Layout, report: Report) -> None:
+    """Report rows of one operation that do not follow each other step by step, or in time."""
+    selected = _select_first_series(cells, layout)
+    gaps = _count_steps_between(cells, layout, selected)
+    if len(gaps) <= _MIN_GROUP or not _has_one_operation(cells, layout) or layout.bytes:
+        return
+    if (gap := np.median(gaps[1:])) > 1:
+        example = (
+            f"rows are {gap:g} steps apart, but each is read as one step; divide sums by {gap:g}, "
+            "and note that means vary less than single steps"
+        )
+        report("step time logged only every few steps", example)
+    elif 3 * (gaps == 0).sum() > len(gaps):
+        what = "read as its parts" if layout.start else "not added up"
+        report(f"several rows per step, {what}", "name them in a column op or rank")
+    elif layout.step or parse_label(layout.duration.text).is_per_step:
+        clock = _read_clock(cells, layout)[selected]
+        seconds = _parse_floats(cells[layout.duration])[selected] * layout.scale / 1e9
+        seconds -= clock if layout.minus else 0
+        usable = (gaps == 1) & (np.diff(clock, prepend=math.nan) >= 0)
+        elapsed = np.diff(clock, prepend=math.nan)[usable].sum()
+        # Timestamps may be rounded to seconds, and may mark the start or the end of a step.
+        stated = [seconds[usable].sum(), np.roll(seconds, 1)[usable].sum()]
+        if not any(math.isclose(s, elapsed, rel_tol=CLOCK_TOLERANCE, abs_tol=1) for s in stated):
+            n = usable.sum()
+            example = f"{stated[0] / n:.4g} s is logged, but {elapsed / n:.4g} s pass per step"
+            report("step time that disagrees with the timestamps", example)
+
+
+def _read_clock(cells: Mapping[Column, list[str]], layout: Layout) -> Floats:
+    """Return the time of each row in seconds, from any column that has it, or else NaN."""
+    if layout.start:
+        return _parse_floats(cells[layout.start]) * (layout.start.scale or layout.scale) / 1e9
+    for column, texts in cells.items():
+        scale = column.scale or _epoch_scale(texts[0])
+        if column is not layout.duration and scale and _CLOCK.search(column.base):
+            if is_running_total((values := _parse_floats(texts)).tolist()):
+                return values * scale / 1e9
+        elif re.match(r"\d{4}-\d\d-\d\d[ T]", texts[0]):
+            with suppress(ValueError):
+                dates = [datetime.fromisoformat(text) for text in texts]
+                return np.array([date.replace(tzinfo=UTC).timestamp() for date in dates])
+    return np.full(len(cells[layout.duration]), math.nan)
+
+
+def _interpret_timestamps(cells: Mapping[Column, list[str]], layout: Layout) -> Layout:
+    """Decide whether a column such as timestamp marks starts or ends, or is too coarse for both."""
+    if not layout.start or re.match("(?i)start|begin|from", layout.start.text):
+        return layout
+    own = _select_first_series(cells, replace(layout, operation=None))
+    clock = _read_clock(cells, layout)[own]
+    seconds = _parse_floats(cells[layout.duration])[own] * layout.scale / 1e9
+    if len(clock) <= _MIN_GROUP or not np.isfinite(clock).all():
+        return layout
+    if not (clock % 1).any() and (seconds % 1).any() and np.median(seconds) < 100:
+        return replace(layout, start=None)
+    pauses = np.diff(clock) - [seconds[:-1], seconds[1:]]  # if they are starts, and if ends
+    as_start, as_end = np.median(abs(pauses - np.median(pauses, axis=1, keepdims=True)), axis=1)
+    return replace(layout, start_is_end=bool(as_end < as_start))
+
+
+def _parse_floats(cells: Sequence[str]) -> Floats:
     return np.array([float(cell) if is_number(cell) else math.nan for cell in cells])
 
 
@@ -391,7 +470,7 @@ def _convert_cells(
 
 def _find_weights(cells: Mapping[Column, list[str]], layout: Layout) -> Column | None:
     """Find a column that says how often each row occurred, unless rows are single events."""
-    if layout.start or layout.bytes or any(STEP_COLUMN.fullmatch(c.text) for c in cells):
+    if layout.start or layout.bytes or layout.step:
         return None
     has_bins = len(cells) == 2 and _BIN.search(layout.duration.base)
     return next(
@@ -406,9 +485,7 @@ def _find_weights(cells: Mapping[Column, list[str]], layout: Layout) -> Column |
     )
 
 
-def _check_counts(
-    bins: Column, weights: Column, counts: NDArray[np.float64], path: str, report: Report
-) -> None:
+def _check_counts(bins: Column, weights: Column, counts: Floats, path: str, report: Report) -> None:
     """Reject or report a histogram whose counts seem to be cumulative, as those of Prometheus."""
     if len(counts) > 1 and counts[0] < counts[-1] and (np.diff(counts) >= 0).all():
         if _CUMULATIVE.search(f"{bins.base} {weights.text}"):
@@ -430,30 +507,36 @@ def _expand_histogram(rows: Sequence[Row], weights: Column, path: str) -> Iterat
     return (rows[i] for i in order.tolist())
 
 
-def _take_differences(
-    rows: Iterator[Row], layout: Layout, step: Column | None, path: str
-) -> Iterator[Row]:
+def _take_differences(rows: Iterator[Row], layout: Layout, path: str) -> Iterator[Row]:
     """Convert each rank's running total to the time per step. The total may start again."""
     previous: dict[str, tuple[Decimal, int]] = {}
+    waiting: defaultdict[str, dict[int, Row]] = defaultdict(dict)
     positions: defaultdict[str, Iterator[int]] = defaultdict(count)
     for line, row in rows:
         clock, rank = _nanoseconds(row, layout.duration, 1, line, path), _cell(row, layout.rank)
-        number = _parse_integer(_cell(row, step)) if step else next(positions[rank])
-        # A coarse clock shows the same time for several steps, and a step may have several rows.
-        if clock is None or any(map(eq, (clock, number), previous.get(rank, ()))):
+        number = _parse_integer(_cell(row, layout.step)) if layout.step else next(positions[rank])
+        if clock is None:
             continue
-        before, earlier = previous.get(rank, (clock, number))
-        previous[rank] = clock, number
-        if clock > before and number > earlier:
-            row[layout.duration.index] = str((clock - before) / (number - earlier))
-            yield line, row
+        before, earlier = previous.setdefault(rank, (clock, number))
+        if number == earlier:  # A step may have several rows.
+            continue
+        # A coarse clock shows the same time for several steps, which share its next increase.
+        waiting[rank].setdefault(number, (line, row))
+        if clock != before or number < earlier:
+            previous[rank] = clock, number
+            for line_and_row in waiting.pop(rank).values():
+                if clock > before and number > earlier:
+                    line_and_row[1][layout.duration.index] = str(
+                        (clock - before) / (number - earlier)
+                    )
+                    yield line_and_row
 
 
 def _report_groups(
-    cells: Mapping[Column, list[str]], values: NDArray[np.float64], duration: Column, report: Report
+    cells: Mapping[Column, list[str]], values: Floats, layout: Layout, report: Report
 ) -> None:
     """Report a column, such as a batch size, that splits the durations into distinct groups."""
-    for column in (c for c in cells if c.scale is None and c is not duration):
+    for column in (c for c in cells if c.scale is None and c is not layout.duration):
         labels = np.array(cells[column])[values > 0]
         quartiles = {
             str(label): np.quantile(values[values > 0][labels == label], [0.25, 0.5, 0.75])
@@ -464,7 +547,9 @@ def _report_groups(
         if order and quartiles[order[-1]][0] > _GROUP_RATIO * quartiles[order[0]][2]:
             ratio = quartiles[order[-1]][1] / quartiles[order[0]][1]
             report(
-                "column whose groups differ but are pooled",
+                "ranks that differ"
+                if column is layout.rank
+                else "column whose groups differ but are pooled",
                 f"{column.text} {order[-1]} takes {ratio:.3g} times as long as {order[0]}",
             )
 
@@ -493,6 +578,7 @@ def _find_roles(
         and any(map(is_number, cells[c]))  # not dates
         and not any(other.text.lower() in METRIC_COLUMNS for other in header)  # not events
     )
+    counters = [c for c in header if c is not duration and _is_counter(c, cells[c])]
     return Layout(
         duration=duration,
         scale=scale,
@@ -501,9 +587,17 @@ def _find_roles(
         group=find_column(*_GROUP),
         operation=find_column(*OPERATION_COLUMNS),
         rank=find_column(*_RANK),
-        step=find_column("step"),
+        step=max(counters, key=lambda c: rank_counter(c.text), default=None),
         bytes=next(sizes, None),
         device=find_column("device"),
+    )
+
+
+def _is_counter(column: Column, cells: Sequence[str]) -> bool:
+    """Tell step numbers from a batch size or a number of steps, which do not keep rising."""
+    changes = np.diff(_parse_floats(cells))
+    return column.text.lower() == "step" or (
+        rank_counter(column.text) > 0 and (changes > 0).sum() > 3 * (changes < 0).sum()
     )
 
 
@@ -519,18 +613,27 @@ def _duration(
     header = list(cells)
     if "column" in options:
         return _find_column(header, options["column"], path), None
-    timed = [c for c in header if c.scale is not None]
+    timed = [c for c in header if c.scale is not None and not _REMAINING.search(c.text)]
     spans = [c for c in timed if not _START.match(c.base) and not _END.match(c.base)]
     # Beside a column such as data_ms, the step may be in `duration`, or in `time_s` if that is no
     # clock.
-    if len(spans) == 1 and not _WHOLE_STEP.fullmatch(spans[0].base):
-        spans += [
-            c
-            for c in header
-            if _WHOLE_STEP.fullmatch(c.base)
-            and not INDEX_COLUMN.fullmatch(c.text)
-            and 4 * (np.diff(_parse_floats(cells[c])) < 0).sum() > len(cells[c])
-        ]
+    whole = [
+        c
+        for c in header
+        if parse_label(c.text).role is Role.TIME
+        and is_step_time(c.text)
+        and 4 * (np.diff(_parse_floats(cells[c])) < 0).sum() > len(cells[c])
+    ]
+    if not spans or not any(is_step_time(c.text) for c in spans):
+        spans += [c for c in whole if spans or (c.scale is None and not timed)]
+    elif len(per_step := [c for c in whole if parse_label(c.text).is_per_step]) == 1:
+        # A column such as step_ms may also time the optimizer, but then it is not the longest.
+        medians = {c: np.nanmedian(_parse_floats(cells[c])) * (c.scale or 0) for c in spans}
+        spans = (
+            per_step
+            if max(medians, key=medians.__getitem__) in per_step
+            else list(dict.fromkeys(spans + per_step))
+        )
     if len(spans) == 1:
         return spans[0], None
     starts, ends = (
@@ -604,6 +707,7 @@ def build_trace(
     thread = table.thread("", "")
     columns = (layout.rank, layout.step, layout.bytes, layout.group)
     labels: dict[str, int] = {}
+    hosts: dict[str, int] = {}  # ranks that have names
     entry, remaining = -1, iter(rows)
     if not any((*columns, layout.minus, layout.start, layout.operation)):
         entry, remaining = _add_duration_blocks(layout, remaining, path, table, thread)
@@ -617,6 +721,8 @@ def build_trace(
         rank, step, size, group = (
             -1 if c is None else _parse_integer(_cell(row, c)) for c in columns
         )
+        if rank < 0 and not is_number(host := _cell(row, layout.rank) or "0"):
+            rank = hosts.setdefault(host, len(hosts))
         if name not in labels:
             labels[name] = _label(table, name, on_device=bool(layout.device))
         start_ns = NO_TIME if start is None else round(start)
@@ -715,6 +821,8 @@ def _parse_row(
     duration = _nanoseconds(row, layout.duration, layout.scale, line, path)
     if layout.minus and duration is not None:
         duration = duration - start if start is not None else None
+    if layout.start_is_end and start is not None and duration is not None:
+        start -= duration
     return (
         start,
         duration,
@@ -745,8 +853,10 @@ def with_ranks_and_steps(table: Table, ranks_and_steps: Ints, origin: Origin) ->
     """
     columns = table.columns()
     per_record = ranks_and_steps[columns.key]
-    pairs, step = np.unique(per_record, axis=0, return_inverse=True)
-    step = step.reshape(-1)
+    visits = _count_visits(per_record, columns.start_ns)
+    keys = np.column_stack([per_record[:, 0], visits, per_record[:, 1]])
+    keys, step = np.unique(keys, axis=0, return_inverse=True)
+    pairs, step = keys[:, ::2], step.reshape(-1)
     start, end = np.full(len(pairs), 2**62), np.full(len(pairs), NO_TIME)
     np.minimum.at(start, step, columns.start_ns)
     np.maximum.at(end, step, columns.start_ns + columns.duration_ns)
@@ -759,6 +869,24 @@ def with_ranks_and_steps(table: Table, ranks_and_steps: Ints, origin: Origin) ->
     )
     rank = np.minimum(per_record[:, 0], 2**31 - 1)
     return finish(table, columns, origin, rank=rank, step=place[step].astype(np.int32), marks=marks)
+
+
+def _count_visits(ranks_and_steps: Ints, start_ns: Ints) -> Ints:
+    """Return how often the step number of each record was used before, as in earlier epochs.
+
+    Neighbouring steps may overlap, so a number is reused only if it is not among the latest.
+    """
+    visits = np.zeros(len(start_ns), dtype=np.int64)
+    counts: Counter[tuple[int, int]] = Counter()
+    latest: defaultdict[int, deque[int]] = defaultdict(lambda: deque(maxlen=_OVERLAPPING_STEPS))
+    order = np.argsort(start_ns, kind="stable")
+    order = order[ranks_and_steps[order, 1] >= 0]
+    for i, (rank, number) in zip(order.tolist(), ranks_and_steps[order].tolist(), strict=True):
+        if number not in latest[rank]:
+            latest[rank].append(number)
+            counts[rank, number] += 1
+        visits[i] = counts[rank, number]
+    return visits
 
 
 def _nanoseconds(

@@ -9,6 +9,7 @@ from itertools import chain, islice
 
 from spn.core.errors import DataError, make_error
 from spn.traces.files import Source
+from spn.traces.labels import rank_counter
 
 Row = tuple[int, list[str]]  # line number and cells
 Report = Callable[[str, str], object]  # takes a kind of problem and an example
@@ -26,8 +27,6 @@ OPERATION_COLUMNS = (
     "phase",
     *METRIC_COLUMNS,
 )
-STEP_COLUMN = re.compile(r"(?i)(.*global[ _]|_)?(step|iter(ation)?|batch)([ _](idx|id|num|no))?")
-INDEX_COLUMN = re.compile(rf"{STEP_COLUMN.pattern}|index|id|epoch|unnamed: 0|")
 _SUMMARY = re.compile(
     r"(?i)((grand |sub)?totals?|sum|overall|mean|average|avg|median|min(imum)?|max(imum)?|"
     r"st\.?d\.? ?(d?ev)?|count|\d\d%|p\d\d)( time| duration)?:?"
@@ -44,6 +43,11 @@ def is_number(text: str) -> bool:
     except ValueError:
         return False
     return True
+
+
+def is_index(name: str) -> bool:
+    """Check whether the name of a column is that of a step or row number."""
+    return rank_counter(name) > 0 or name.lower() in ("index", "id", "epoch", "unnamed: 0", "")
 
 
 def detect_delimiter(line: str) -> str:
@@ -82,10 +86,7 @@ def numbered_rows(source: Source, report: Report) -> Iterator[Row]:
     has_labels = has_names and len(header) > 1 and header[0].lower() not in OPERATION_COLUMNS
     # Among numbered steps, a label in any language marks a summary.
     is_numbered = (
-        (
-            INDEX_COLUMN.fullmatch(header[0])
-            or "".join(r[0] for _, r in sample[1:4]) in ("012", "123")
-        )
+        (is_index(header[0]) or "".join(r[0] for _, r in sample[1:4]) in ("012", "123"))
         and not {name.lower() for name in header} & {*OPERATION_COLUMNS}
         and 2 * sum(cells[0].isdigit() for _, cells in sample) > len(sample)
     )

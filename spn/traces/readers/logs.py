@@ -1,17 +1,20 @@
 """Reader for step times in training logs.
 
-Each line is matched against a table of formats, or against the user's pattern. Lines of one format,
-rank and label form a series. Only one series is read; it is checked against its timestamps and
-against the other series.
+Each line is matched against the user's pattern or a table of formats, or else split into named
+numbers. Lines of one timer and rank form a series. Only one series is read; it is checked against
+its timestamps and against the other series.
 """
 
 from __future__ import annotations
 
 import math
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import datetime
+from functools import partial
 from itertools import pairwise
 from statistics import median
 from typing import Final, NamedTuple
@@ -20,27 +23,33 @@ import numpy as np
 from numpy.typing import NDArray
 
 from spn.core.errors import DataError, make_error
+from spn.core.formatting import join_names
 from spn.traces.files import UTF16, Source
-from spn.traces.readers.csv_durations import UNITS
+from spn.traces.labels import STEP, UNITS, Label, Role
+from spn.traces.readers.log_fields import MINUS, MULTIPLIER, UNIT, find_timers
 from spn.traces.records import NO_TIME, Kind, Layer, Origin, Trace
-from spn.traces.statistics import is_running_total
+from spn.traces.statistics import CLOCK_TOLERANCE, is_running_total
 from spn.traces.table import Marks, Table, finish
 
 TOLERANCE: Final = 0.1  # relative difference above which two timers are reported to disagree
 _MAX_LINE_LENGTH: Final = 2000  # the rest of a line is ignored
 _NUMBER: Final = (
-    r"(?:(?<![\w-])[-\u2212])?"  # a minus sign, but not a hyphen or the end of a rule
-    r"(?<![\d.])(?<!\d,)(?:\d{1,3}(?:,\d{3})+|\d+)(?:\.\d+)?(?:e[+-]?\d+)?(?!\d|[,.:]\d)"
+    rf"{MINUS}(?<![\d.])(?<!\d,)(?:[1-9]\d{{0,2}}(?:,\d{{3}})+|\d+)(?:\.\d+)?(?:e[+-]?\d+)?"
+    rf"(?!\d|[,.:]\d){MULTIPLIER}"
 )
+_DURATIONS: Final = ("time", "interval", "total")
+_USER_FIELDS: Final = (*_DURATIONS, "rate", "samples", "step")
 _FIELDS: Final = {
-    **dict.fromkeys(("time", "total", "rate", "samples", "backward", "update"), _NUMBER),
-    "unit": r"(?:ns|us|µs|ms|s|secs?|seconds?|min|minutes)\b",
-    "step": r"\d{1,3}(?:,\d{3}){1,5}\b|\d{1,18}\b",
+    **dict.fromkeys((*_USER_FIELDS, "backward", "update", "mean"), _NUMBER),
+    "unit": UNIT,
+    "step": r"\d{1,3}(?:,\d{3}){1,5}\b|\d{1,18}(?:\b|(?=it \[))",
 }
-_STEP: Final = r"(?:steps?|iter(?:ation)?s?|it|batch(?:es)?)"
-_SAMPLES: Final = r"(?:examples|samples|images|img)"
+_FIELD_OF_ROLE: Final = {Role.TIME: "time", Role.STEP_RATE: "rate", Role.SAMPLE_RATE: "samples"}
 _SMOOTHED: Final = "smoothed step time, which understates the variance"
 _GENERIC: Final = "generic"
+_USER: Final = "user-defined"
+_MAY_BE_SUM: Final = "time logged only every few steps, read as that of one step"
+_WHOLE_STEP: Final = Label(Role.TIME, is_whole=True, is_per_step=True)
 
 
 def _compile(pattern: str) -> re.Pattern[str]:
@@ -65,8 +74,7 @@ FORMATS: Final = tuple(
         ("Megatron", r"elapsed.time.per.iteration.\(?{unit}\)?[:=] *{time}"),
         ("nanoGPT", r"\biter {step}: loss \S+ time:? {time}{unit}"),
         ("nanoGPT", r"\bstep:{step}/\d+ .*train_time:{total}{unit}"),
-        ("llm.c", r"\bstep +{step}/\d+ \| .*loss .*\| {time} {unit} \|"),
-        ("torchtitan", r"\bstep: *{step} +loss:.* [tw]ps:"),
+        ("llm.c", r"(?:\bstep +|^){step}(?:/\d+)? \| .*loss .*\| {time} ?{unit} \|"),
         ("tf_cnn_benchmarks", r"\b{step}\s+images/sec: {samples} \+/-"),
         ("DeepSpeed", r"\bsteps: {step} loss: \S+ iter time \({unit}\): {time}"),
         (
@@ -76,38 +84,45 @@ FORMATS: Final = tuple(
         ),
         ("DeepSpeed", r"(?:global_step=|\] \d+/){step},.* (?:Curr)?SamplesPerSec={samples}"),
         ("torchvision", r"\[ *{step}/\d+\].* eta: .*\btime: {time}", _SMOOTHED),
+        ("timm", r"\[ *{step}/\d+[^]]*\].*?\bTime:? +{time}(?:{unit}, +\S+/s)? +\( *{mean}"),
         # A finished bar also gives the time of its epoch; the others give the time left.
         (
             "Keras",
             r"\b(?P<label>[1-9]\d*)/(?P=label) [-\[━].*? (?P<epoch>[1-9]\d*)s .*?{time}{unit}/step",
-        ),
-        ("Keras", r"\b\d+/(?P<label>\d+) [-\[━].* {time}{unit}/step"),
-        (
-            "tqdm",
-            r"\| *{step}/(?P<label>\d+) \[(?P<clock>\d+(?::\d\d)+)<[\d:?]+, *"
-            rf"(?:{{time}}{{unit}}/{_STEP}|{{rate}} ?{_STEP}/s)",
             _SMOOTHED,
         ),
-        (_GENERIC, rf"{{time}} *{{unit}} *(?:/|per) *{_STEP}\b"),
-        (_GENERIC, rf"\b{_STEP}[ _]?time[ :=]*{{time}} *{{unit}}"),
+        ("Keras", r"\b\d+/(?P<label>\d+) [-\[━].* {time}{unit}/step", _SMOOTHED),
         (
-            _GENERIC,
-            rf"\b{_STEP}[ :=\[]*{{step}}.*?(?<![a-z] )\b(?:time|took|dt|elapsed)[ :=]*"
-            r"{time} *{unit}",
+            "tqdm",
+            r"\b{step}(?:/(?P<label>\d+|\?)|it) \[(?P<clock>\d+(?::\d\d)+)(?:<[\d:?]+)?, *"
+            rf"(?:{{time}}{{unit}}/{STEP}|{{rate}} ?{STEP}/s)",
+            _SMOOTHED,
         ),
-        (_GENERIC, r"global_step/sec[ :=]+{rate}"),
-        (_GENERIC, rf"{{rate}} *{_STEP}/s(?:ec)?\b(?! *[:=\]])"),
-        # tf_cnn_benchmarks ends with the total rate of all workers.
-        (_GENERIC, rf"(?!(?<=total )images){_SAMPLES}/s(?:ec)? *[:=] *{{samples}}"),
-        (_GENERIC, rf"{{samples}} *{_SAMPLES}/s(?:ec)?\b(?! *[:=\]])"),
     )
 )
-_KEYWORD: Final = re.compile(r"step|iter|time|batch|/s|/it|persec", re.IGNORECASE)
-_COMPOUND_TIME: Final = re.compile(r"\b(?:(\d+) ?h ?)?(\d+) ?m(?:in)? ?(\d+(?:\.\d+)?) ?s(?:ec)?\b")
+_KEYWORD: Final = re.compile(r"step|iter|time|batch|update|loss|/s|/it|persec", re.IGNORECASE)
+_COMPOUND_TIME: Final = re.compile(
+    r"\b(?:(\d+) ?h ?)?(\d+) ?m(?:in)? ?(\d+(?:\.\d+)?) ?s(?:ec)?\b|"
+    r"(?<![\d:])(\d):(\d\d):(\d\d\.\d+)"  # a timedelta
+)
+_NUMBER_PATTERN: Final = re.compile(_NUMBER, re.IGNORECASE)
 _COLOUR: Final = re.compile(r"\x1b\[[\d;]*[A-Za-z]")
-_STEP_NUMBER: Final = _compile(r"\b(?:global_)?(?:step|iter(?:ation)?)s?[ :=#\[]*{step}(?!\.\d)")
-_TIMESTAMP: Final = re.compile(r"\d{4}-\d\d-\d\d[ T]\d\d:\d\d:\d\d(?:[.,]\d+)?")
-_RANK: Final = _compile(r"(?:\[(?:rank ?|default)|^\[\d+,(?=\d+\]<))(\d{1,6})\]")
+_COUNT: Final = r"""s?["' :=#\[]*{step}(?![.,]\d| ?[mu]?s\b)"""
+_STEP_NUMBER: Final = _compile(
+    rf"(?<![a-z])(?<!s/)(?<!sec/)(?<!per[ _])(?<!max_)(?:step|iter(?:ation)?){_COUNT}"
+)
+_OTHER_NUMBERS: Final = (
+    _compile(rf"(?<![a-z/])(?<!per[ _])(?:update|batch|it){_COUNT}"),
+    # As in the PyTorch examples, "[640/60000 (1%)]" counts samples.
+    _compile(r"(?:(?<!epoch )(?<!rank )\[|\||epoch \d+:) *{step} ?/ *\d+\b(?! \()"),
+)
+_DATE_AND_TIME: Final = re.compile(r"\d{4}-\d\d-\d\d[ T]\d\d:\d\d:\d\d(?:[.,]\d+)?")
+_TIME_OF_DAY: Final = re.compile(
+    r"(?:\d\d[-/]\d\d(?:/\d{4})?[ ,]+|^[IWE]\d{4} |^\[?)(\d\d:\d\d:\d\d(?:[.,]\d+)?)"
+)
+_RANK: Final = _compile(
+    r"(?:\[(?:default|gpu ?)|\brank(?<!lora.rank)[ :=]*|^\[\d+,(?=\d+\]<)|^ *(?=\d+: \D))(\d{1,6})\b"
+)
 _WORKERS: Final = _compile(
     r"\b(data.parallel.size|world.?size|num.processes|nproc.per.node|nranks"
     r"|(?:starting with|training on)(?= \d+ (?:processes|devices|gpus)))[\"' .:=]+(\d{1,6})\b"
@@ -118,6 +133,16 @@ _NOT_TRAINING: Final = _compile(
 _BATCH: Final = _compile(
     r"([a-z_ -]{0,30})batch[ _-]?size(?: \(w\. [^)]*\))?[\"' .:=]+(\d{1,12})\b"
 )
+
+
+class _Timer(NamedTuple):
+    """A kind of timing in a log. Known formats have a lower `order` than named numbers."""
+
+    format: str
+    name: str = ""
+    label: Label = _WHOLE_STEP
+    caveat: str = ""
+    order: int = len(FORMATS)
 
 
 class _Line(NamedTuple):
@@ -163,42 +188,37 @@ class _BatchSize:
 class _Series:
     """The lines of one timer, with the step time in seconds that each implies (or NaN)."""
 
-    format: LogFormat
+    timer: _Timer
     training: bool
     lines: list[_Line] = field(default_factory=list)
     seconds: list[float] = field(default_factory=list)
     problems: dict[str, str] = field(default_factory=dict)
+    is_confirmed: bool = False  # by timestamps
 
     def evaluate(self) -> None:
-        lines, first = self.lines, self.lines[0]
+        self._drop_repeated_steps()
+        lines, first, name = self.lines, self.lines[0], self.timer.format
         values = [_seconds(line) for line in lines]
         if negative := [x.text for x, value in zip(lines, values, strict=True) if value < 0]:
             self.problems["negative time or rate, left out"] = negative[0][:80]
             values = [math.nan if value < 0 else value for value in values]
         cumulative = "total" in first.fields
-        if self.format.name == "tf_cnn_benchmarks":  # the rate is the mean since the first step
+        if name == "tf_cnn_benchmarks":  # the rate is the mean since the first step
             values, cumulative = [v * x.step for v, x in zip(values, lines, strict=True)], True
-        elif self.format.name == _GENERIC and "time" in first.fields and is_running_total(values):
+        elif name in (_GENERIC, _USER) and "time" in first.fields and is_running_total(values):
             self.problems["time that keeps rising, read as a running total"] = first.text[:80]
             cumulative = True
         self.seconds = self._per_step(values) if cumulative else values
-        if cumulative and first.step == 1:
+        if cumulative and first.step == 1 and values[0] < 1e9:  # not a Unix time
             self.seconds[0] = values[0]
-        if "time" in first.fields and "unit" not in first.fields:
-            self.problems["time without a unit, read as seconds"] = first.text[:80]
-        if "samples" in first.fields and math.isfinite(first.batch) and not first.batch_is_global:
-            self.problems["batch size that may be per device, read as global"] = f"{first.batch:g}"
-        self._check_counters()
-        if self.format.caveat:
-            self.problems[self.format.caveat] = first.text[:80]
+        if "interval" in first.fields:
+            self.seconds = self._divide_by_gaps(values)
         if gaps := [gap for gap in self._gaps() if gap > 0]:
-            if median(gaps) > 1:
-                example = (
-                    f"lines are {median(gaps):g} steps apart; if their times are means, the "
-                    "variation between steps is underestimated"
-                )
-                self.problems["step time logged only every few steps"] = example
-            self._check_timestamps()
+            may_be_sum = not (cumulative or self.timer.label.is_per_step)
+            self._check_timestamps(may_be_sum)
+            self._check_gaps(median(gaps), may_be_sum and not self.is_confirmed)
+        self._check_assumptions()
+        self._check_counters()
         # The rounding error of a total is relative to the time since the previous line.
         errors = [
             _rounding_error(line) * (value / (gap * seconds) if cumulative and gap > 0 else 1)
@@ -207,9 +227,55 @@ class _Series:
             )
             if value > 0 and seconds > 0
         ]
-        if errors and self.format.name != "tf_cnn_benchmarks" and median(errors) > TOLERANCE:
+        if errors and name != "tf_cnn_benchmarks" and median(errors) > TOLERANCE:
             example = f"rounding errors of up to {median(errors):.0%}; log more digits"
             self.problems["step time printed with too few digits"] = example
+
+    def _drop_repeated_steps(self) -> None:
+        """Keep the first line of a step that several ranks, or a redrawn progress bar, repeat."""
+        lines, self.lines = self.lines, self.lines[:1]
+        if len({line.step for line in lines}) == 1:  # such as a batch size
+            self.lines = [line._replace(step=-1) for line in lines] if len(lines) > 1 else lines
+            return
+        for line in lines[1:]:
+            if line.step < 0 or line.step != self.lines[-1].step:
+                self.lines.append(line)
+            elif self.timer.format in (_GENERIC, _USER) and line.fields != self.lines[-1].fields:
+                self.problems["line with another time for the same step, left out"] = (
+                    f"if these are passes of one step, set -p accumulation=N: {line.text[:80]}"
+                )
+
+    def _check_assumptions(self) -> None:
+        first, timer = self.lines[0], self.timer
+        # A running mean has the unit of the time itself, so it confirms nothing about that.
+        has_unit = "unit" in first.fields or (self.is_confirmed and "mean" not in first.fields)
+        if first.fields.keys() & _DURATIONS and not has_unit:
+            self.problems["time without a unit, read as seconds"] = first.text[:80]
+        if "samples" in first.fields and math.isfinite(first.batch) and not first.batch_is_global:
+            self.problems["batch size that may be per device, read as global"] = f"{first.batch:g}"
+        if not (timer.label.is_whole or self.is_confirmed):
+            self.problems["timer that may cover only a part of a step"] = f"{timer.name!r}"
+        if timer.format == _GENERIC and first.step < 0 and not (timer.caveat or self.is_confirmed):
+            self.problems["lines without step numbers"] = (
+                "if their times are means, the variation between steps is underestimated"
+            )
+        if timer.caveat:
+            self.problems[timer.caveat] = first.text[:80]
+
+    def _check_gaps(self, gap: float, may_be_sum: bool) -> None:
+        if gap > 1 and may_be_sum:
+            self.problems[_MAY_BE_SUM] = (
+                f"if it covers all {gap:g} steps since the previous line, give a --pattern with "
+                "{step} and {interval}"
+            )
+        elif gap > 1:
+            self.problems["step time logged only every few steps"] = (
+                f"lines are {gap:g} steps apart; if their times are means, the variation between "
+                "steps is underestimated"
+            )
+
+    def _divide_by_gaps(self, sums: Sequence[float]) -> list[float]:
+        return [s / n if n > 0 else math.nan for s, n in zip(sums, self._gaps(), strict=True)]
 
     def _check_counters(self) -> None:
         """Report lines that count iterations, and also optimizer steps that are less frequent."""
@@ -234,20 +300,24 @@ class _Series:
             for i, gap in enumerate(self._gaps())
         ]
 
-    def _check_timestamps(self) -> None:
+    def _check_timestamps(self, may_be_sum: bool) -> None:
         """Compare the step times with the timestamps, which also stand in for missing times."""
         wall = self._per_step([line.clock for line in self.lines])
         if not self.valid() and self.lines[0].step >= 0:
             self.seconds = self._smooth_whole_seconds(np.array(wall))
-        rows = [
-            r for r in zip(self._gaps(), self.seconds, wall, strict=True) if math.isfinite(sum(r))
-        ]
-        steps = sum(n for n, _, _ in rows)
-        stated, elapsed = sum(n * s for n, s, _ in rows), sum(n * w for n, _, w in rows)
-        if not math.isclose(stated, elapsed, rel_tol=TOLERANCE, abs_tol=1):  # 1 s of rounding
+        table = np.array([self._gaps(), self.seconds, wall])
+        gaps, seconds, per_step = table[:, np.isfinite(table).all(axis=0)]
+        stated, elapsed = gaps @ seconds, gaps @ per_step
+        # Timestamps may be rounded to seconds.
+        agrees = partial(math.isclose, elapsed, rel_tol=CLOCK_TOLERANCE, abs_tol=1)
+        if may_be_sum and agrees(seconds.sum()) and not agrees(stated):
+            self.seconds = self._divide_by_gaps(self.seconds)
+        elif not agrees(stated):
             self.problems["step time that disagrees with the timestamps"] = (
-                f"{stated / steps:.4g} s is logged, but {elapsed / steps:.4g} s pass per step"
+                f"{stated / gaps.sum():.4g} s is logged, but {elapsed / gaps.sum():.4g} s pass per step"
             )
+            return
+        self.is_confirmed = elapsed > 1 / TOLERANCE
 
     def _smooth_whole_seconds(self, wall: NDArray[np.float64]) -> list[float]:
         """Average the step times whose differences may be only the rounding of timestamps."""
@@ -267,158 +337,212 @@ class _Series:
     def valid(self) -> list[float]:
         return [s for s in self.seconds if 0 < s < 2**62 / 1e9]
 
-    def preference(self) -> tuple[bool, bool, int, float]:
+    def preference(self) -> tuple[bool, bool, bool, bool, int, float]:
         """Rank a series. Among timers that may measure anything, the longest activity wins."""
-        specific = self.format in FORMATS and self.format.name not in ("tqdm", _GENERIC)
-        order = (
-            FORMATS.index(self.format)
-            if specific
-            else len(FORMATS) + ("samples" in self.lines[0].fields)
-        )
         fields = self.lines[0].fields
         steps_per_line = float(fields["label"]) if "epoch" in fields else 1
         return (
             self.training,
             len(self.valid()) * steps_per_line > 1,
-            -order,
+            self.timer.label.is_whole or self.is_confirmed,
+            _MAY_BE_SUM not in self.problems,
+            -self.timer.order,
             median(self.valid()) * steps_per_line * sum(max(gap, 1) for gap in self._gaps()),
         )
 
 
 def recognises(head: bytes) -> bool:
-    """Detect text with at least two lines of a known format."""
+    """Detect text with at least two lines that have a timer."""
     if b"\0" in head and head[:2] not in UTF16:
         return False
     text = head.decode("utf-16" if head[:2] in UTF16 else "utf-8-sig", errors="replace")
-    return (
-        sum(len(s.lines) for s in _collect(filter(_KEYWORD.search, text.splitlines()), FORMATS)[0])
-        > 1
-    )
+    return any(len(series.lines) > 1 for series in _collect(text.splitlines(), None)[0])
 
 
 def read(source: Source, options: Mapping[str, str]) -> Trace:
     """Read one "step" record per line of the preferred series.
 
     Raises DataError if no line matches (E0802), no step time can be derived (E0803), or the
-    pattern is invalid (E0806).
+    pattern or unit is invalid (E0806).
     """
-    formats = [_user_format(options["pattern"])] if "pattern" in options else FORMATS
-    candidates, n_lines, workers = _collect(source.lines(), formats)
-    if not candidates:
-        what = "has no line that matches the pattern" if options else "is of no known format"
-        help = "for a training log, give a --pattern such as 'step {step} took {time}{unit}'"
-        raise make_error(DataError, "E0802", f"{source.path} {what}", help=help)
-    for series in candidates:
-        series.evaluate()
-    usable = sorted((s for s in candidates if s.valid()), key=_Series.preference, reverse=True)
-    if not usable or not (usable[0].training or "pattern" in options):
-        line = max(candidates, key=lambda s: s.training).lines[0]
-        raise make_error(
-            DataError,
-            "E0803",
-            f"{source.path} contains no step times",
-            notes=[f"line {line.position + 1}: {line.text[:200]}"],
-            help="times must be positive; a rate of samples needs an earlier line such as "
-            "'global batch size: 256', or step numbers and timestamps; "
-            "lines of evaluation or loading are read only with a pattern",
-        )
-    # Of timers that agree on the same lines, a later one is usually a running average.
-    position = usable[0].lines[0].position
-    chosen = next(
-        s
-        for s in candidates
-        if (s.lines[0].position, s.training) == (position, usable[0].training)
-        and s.valid()
-        and _agree(s, usable[0])
-    )
+    pattern = _compile_user_pattern(options["pattern"]) if "pattern" in options else None
+    unit = options.get("unit", "").lower()
+    if unit not in (*UNITS, ""):
+        message = f"{unit!r} is not a unit of time (for {source.path})"
+        raise make_error(DataError, "E0806", message, help="ns, us, ms, s, min or h")
+    candidates, n_lines, workers = _collect(source.lines(), pattern, unit)
+    chosen, others = _choose_series(candidates, source.path, pattern is not None)
     table, first = Table(), chosen.lines[0]
+    if unit and UNITS.get(first.fields.get("unit", "").lower()) != UNITS[unit]:
+        message = f"the unit {unit} does not apply to line {first.position + 1} of {source.path}"
+        raise make_error(DataError, "E0806", message, help="omit it", notes=[first.text[:200]])
     for what, example in chosen.problems.items():
         table.problem(what, example)
-    for other in usable:
-        if not _agree(other, chosen):
-            seconds = median(other.valid())
-            example = f"{seconds:.4g} s from line {other.lines[0].position + 1}: {other.lines[0].text[:80]}"
-            table.problem("line of another timer, left out", example, len(other.lines))
-    about = {
-        "matched": f"{chosen.format.name} format, line {first.position + 1}: {first.text[:200]}"
-    } | ({"workers": workers} if workers > 1 else {})
+    for other in others:
+        name, line = f"{other.timer.name!r} in " if other.timer.name else "", other.lines[0]
+        example = (
+            f"{median(other.valid()):.4g} s from {name}line {line.position + 1}: {line.text[:80]}"
+        )
+        table.problem("line of another timer, left out", example, len(other.lines))
+    name = f"{chosen.timer.name!r} in" if chosen.timer.name else f"{chosen.timer.format} format,"
+    about: dict[str, object] = {"matched": f"{name} line {first.position + 1}: {first.text[:200]}"}
+    about |= {"workers": workers} if workers > 1 else {}
     origin = Origin(
         path=source.path, format="training log", events=n_lines, sha256=source.sha256, about=about
     )
     return _build_trace(table, chosen, origin)
 
 
-def _user_format(pattern: str) -> LogFormat:
-    fields = ("time", "total", "rate", "samples", "step")
+def _choose_series(
+    candidates: Sequence[_Series], path: str, has_pattern: bool
+) -> tuple[_Series, list[_Series]]:
+    """Return the series of the training steps, and the others that cast doubt on it."""
+    help = "for a training log, give a --pattern such as 'step {step} took {time}{unit}'"
+    if not candidates:
+        what = "has no line that matches the pattern" if has_pattern else "is of no known format"
+        raise make_error(DataError, "E0802", f"{path} {what}", help=help)
+    for series in candidates:
+        series.evaluate()
+    usable = sorted((s for s in candidates if s.valid()), key=_Series.preference, reverse=True)
+    if not usable or not (usable[0].training or has_pattern):
+        line = max(candidates, key=lambda s: s.training).lines[0]
+        raise make_error(
+            DataError,
+            "E0803",
+            f"{path} contains no step times",
+            notes=[f"line {line.position + 1}: {line.text[:200]}"],
+            help="times must be positive and have a decimal point; a rate of samples needs an "
+            "earlier line such as 'global batch size: 256', or step numbers and timestamps; "
+            "lines of evaluation or loading are read only with a pattern",
+        )
+    best = usable[0]
+    rivals = [s for s in usable if s.preference()[:3] == best.preference()[:3]]
+    if not best.preference()[2] and len(names := {repr(s.timer.name) for s in rivals}) > 1:
+        message = f"{path} times {join_names(sorted(names)[:8])}, but none seems to be a whole step"
+        raise make_error(DataError, "E0803", message, help=help)
+    # Of timers that agree on the same lines, a later one is usually a running average.
+    position = best.lines[0].position
+    chosen = min(
+        (s for s in rivals if s.lines[0].position == position and _agree(s, best)),
+        key=lambda s: (s.timer.label.is_mean, candidates.index(s)),
+    )
+    # Timestamps show that the step contains the parts that have their own timers.
+    others = [s for s in usable if s.timer.label.is_whole or not chosen.is_confirmed]
+    return chosen, [s for s in others if not _agree(s, chosen)]
+
+
+def _compile_user_pattern(pattern: str) -> re.Pattern[str]:
     try:
         compiled = _compile(pattern)
     except (re.error, OverflowError) as error:
         raise make_error(
             DataError, "E0806", f"the pattern is not a regular expression: {error}"
         ) from None
-    if not set() < compiled.groupindex.keys() - {"unit"} <= set(fields):
-        message = f"the pattern must have fields among {', '.join(f'{{{f}}}' for f in fields)}"
+    if not set() < compiled.groupindex.keys() - {"unit"} <= set(_USER_FIELDS):
+        names = ", ".join(f"{{{name}}}" for name in _USER_FIELDS)
+        message = f"the pattern must have fields among {names}"
         raise make_error(DataError, "E0806", message, help="for example 'took {time}{unit}'")
-    return LogFormat("user-defined", compiled)
+    return compiled
 
 
-def _collect(lines: Iterable[str], formats: Sequence[LogFormat]) -> tuple[list[_Series], int, int]:
-    """Group the matching lines into series, and count all lines and the job's workers."""
+def _collect(
+    lines: Iterable[str], pattern: re.Pattern[str] | None, unit: str = ""
+) -> tuple[list[_Series], int, int]:
+    """Group the timers into series, and count all lines and the job's workers."""
     groups: dict[tuple[object, ...], _Series] = {}
     batch, position, sizes, in_epoch = _BatchSize(), -1, {"": 1}, False
     for position, raw in enumerate(lines):
         text = _COLOUR.sub("", raw[:_MAX_LINE_LENGTH]).rstrip()
         batch.update(text)
+        ranks = _RANK.findall(text)[:1]
         sizes |= {name[:4].lower(): int(size) for name, size in _WORKERS.findall(text)}
-        sizes |= {rank: int(rank) + 1 for rank in _RANK.findall(text)}
+        sizes |= {rank: int(rank) + 1 for rank in ranks}
         in_epoch = in_epoch or text.startswith("Epoch ")
-        if formats is FORMATS and not _KEYWORD.search(text):
+        if pattern is None and not _KEYWORD.search(text):
             continue
-        for occurrence, (kind, match) in enumerate(_find_timers(text, formats)):
-            fields = {k: v for k, v in match.groupdict().items() if v}
-            number = match if "step" in fields else _STEP_NUMBER.search(match.string)
-            step = int(_number(number["step"])) if number else -1
-            training = _is_training(kind, match, number or match)
+        occurrences: Counter[_Timer] = Counter()
+        for timer, fields, training in _match_line(text, pattern):
+            if unit and fields.keys() & _DURATIONS:
+                fields.setdefault("unit", unit)
             # In Keras, only the first bar that finishes after the heading of an epoch is training.
             is_fit, in_epoch = (in_epoch, False) if "epoch" in fields else (False, in_epoch)
-            key = (kind, occurrence, training, is_fit, fields.get("label"), *_RANK.findall(text))
-            series = groups.setdefault(key, _Series(kind, training))
-            # Several ranks, or a redrawn progress bar, repeat a step.
-            if step < 0 or not series.lines or series.lines[-1].step != step:
-                clock, is_global = _clock(text, fields), batch.total > 0
-                series.lines.append(
-                    _Line(position, text.strip(), fields, step, clock, batch.value(), is_global)
-                )
-            elif kind.name in (_GENERIC, "user-defined") and fields != series.lines[-1].fields:
-                series.problems["line with another time for the same step, left out"] = (
-                    f"if these are passes of one step, set -p accumulation=N: {text.strip()[:80]}"
-                )
+            occurrences[timer] += 1
+            key = (timer, occurrences[timer], training, is_fit, fields.get("label"), *ranks)
+            step = int(_number(fields.pop("step", "-1")))
+            clock, is_global = _clock(text, fields, step), batch.total > 0
+            groups.setdefault(key, _Series(timer, training)).lines.append(
+                _Line(position, text.strip(), fields, step, clock, batch.value(), is_global)
+            )
     # Ranks beyond the data-parallel size hold parts of the same replicas.
     return list(groups.values()), position + 1, sizes.get("data") or max(sizes.values())
 
 
-def _find_timers(text: str, formats: Sequence[LogFormat]) -> list[tuple[LogFormat, re.Match[str]]]:
-    """Match the first format that applies. A generic one may match several timers on a line."""
-    if formats is FORMATS:
-        text = _COMPOUND_TIME.sub(_as_seconds, text)
-    for kind in formats:
-        if matches := [(kind, match) for match in kind.pattern.finditer(text)]:
-            return matches if kind.name == _GENERIC else matches[:1]
-    return []
+def _match_line(
+    raw: str, pattern: re.Pattern[str] | None
+) -> Iterator[tuple[_Timer, dict[str, str], bool]]:
+    """Yield each timer of a line with its fields, and whether it times training."""
+    text = _COMPOUND_TIME.sub(_as_seconds, raw)
+    counter = next(filter(None, (p.search(text) for p in (_STEP_NUMBER, *_OTHER_NUMBERS))), None)
+    numbered = {"step": counter["step"]} if counter else {}
+    if pattern:
+        if match := pattern.search(text) or pattern.search(raw):
+            yield (
+                _Timer(_USER),
+                numbered | _read_user_fields(match),
+                _is_training_match(match, counter),
+            )
+        return
+    for order, kind in enumerate(FORMATS):
+        if match := kind.pattern.search(text):
+            # A bar may show any activity, so it has no precedence over named numbers.
+            timer = _Timer(
+                kind.name, caveat=kind.caveat, order=len(FORMATS) if kind.name == "tqdm" else order
+            )
+            is_general = kind.name in ("tqdm", "torchvision", "timm")
+            fields = {k: v for k, v in match.groupdict().items() if v}
+            yield timer, numbered | fields, not is_general or _is_training_match(match, counter)
+            return
+    if text.startswith("total images/sec"):  # tf_cnn_benchmarks ends with the rate of all workers.
+        return
+    start = counter.start() if counter else 0
+    timers = [t for t in find_timers(text) if counter or t.label.is_per_step]
+    for name, label, value, unit, position in timers:
+        fields = {_FIELD_OF_ROLE[label.role]: value} | ({"unit": unit} if unit else {})
+        order = len(FORMATS) + (label.role is Role.SAMPLE_RATE)
+        timer = _Timer(_GENERIC, name, label, _SMOOTHED * label.is_mean, order)
+        yield timer, numbered | fields, _is_training(text, start, position)
+    is_untimed = counter and "loss" in text.lower() and not any(t.label.is_whole for t in timers)
+    if is_untimed and math.isfinite(_clock(text, {}, -1)):
+        timer = _Timer(_GENERIC, "timestamps", order=len(FORMATS) + 2)
+        yield timer, numbered, _is_training(text, start, start)
+
+
+def _read_user_fields(match: re.Match[str]) -> dict[str, str]:
+    """Return the fields of the user's pattern, with a unit that it may contain as literal text."""
+    fields = {k: v for k, v in match.groupdict().items() if v}
+    if invalid := [v for k, v in fields.items() if k != "unit" and math.isnan(_number(v))]:
+        message = f"the pattern matches {invalid[0]!r}, which is not a number"
+        raise make_error(DataError, "E0807", message)
+    starts = set(map(match.start, fields))
+    units = [t.unit for t in find_timers(match.string) if t.start in starts and t.unit]
+    return {"unit": units[0]} | fields if units else fields
+
+
+def _is_training_match(match: re.Match[str], counter: re.Match[str] | None) -> bool:
+    number = match if "step" in match.re.groupindex else counter or match
+    start = min((number.start(k) for k, text in number.groupdict().items() if text), default=0)
+    return _is_training(match.string, start, match.start())
 
 
 def _as_seconds(match: re.Match[str]) -> str:
-    hours, minutes, seconds = map(float, match.groups("0"))
-    return f"{3600 * hours + 60 * minutes + seconds} s"
+    hours, minutes, seconds = map(float, match.groups("0")[3 if match[4] else 0 :][:3])
+    return f"{3600 * hours + 60 * minutes + seconds}s"
 
 
-def _is_training(kind: LogFormat, timer: re.Match[str], step: re.Match[str]) -> bool:
+def _is_training(text: str, counter: int, timer: int) -> bool:
     """Check the words before the step number and the timer; a metric such as val_loss is no label."""
-    if kind in FORMATS and kind.name not in (_GENERIC, "tqdm", "torchvision", "torchtitan"):
-        return True
-    label = re.split(r"[\d,|]", timer.string[: timer.start()])[-1]
-    first_field = min((step.start(n) for n, text in step.groupdict().items() if text), default=0)
-    return not _NOT_TRAINING.search(f"{step.string[:first_field]} {label}")
+    label = re.split(r"[\d,|]", text[:timer])[-1]
+    return not _NOT_TRAINING.search(f"{text[:counter]} {label.replace('_', ' ')}")
 
 
 def _agree(a: _Series, b: _Series) -> bool:
@@ -426,25 +550,27 @@ def _agree(a: _Series, b: _Series) -> bool:
 
 
 def _number(text: str) -> float:
-    if not re.fullmatch(_NUMBER, text.strip(), re.IGNORECASE):
-        raise make_error(DataError, "E0807", f"the pattern matches {text!r}, which is not a number")
-    return max(-(2.0**62), min(float(text.replace(",", "").replace("\u2212", "-")), 2.0**62))
-
-
-def _clock(text: str, fields: Mapping[str, str]) -> float:
-    """Return a line's timestamp, or the elapsed time of its progress bar, in seconds."""
-    if "clock" in fields:
-        return float(np.polyval([float(part) for part in fields["clock"].split(":")], 60))
-    stamp = _TIMESTAMP.search(text)
-    try:
-        return datetime.fromisoformat(f"{stamp[0]}Z").timestamp() if stamp else math.nan
-    except ValueError:
+    """Parse a number such as 1,234.5 or 3.4K, or return NaN."""
+    if not _NUMBER_PATTERN.fullmatch(text := text.strip()):
         return math.nan
+    value = float(text.rstrip("kKM").replace(",", "").replace("\u2212", "-"))
+    return max(-(2.0**62), min(value * {"k": 1e3, "K": 1e3, "M": 1e6}.get(text[-1], 1), 2.0**62))
+
+
+def _clock(text: str, fields: Mapping[str, str], step: int) -> float:
+    """Return a line's timestamp, or the elapsed time that its bar or running mean implies."""
+    if stamp := _DATE_AND_TIME.search(text):
+        with suppress(ValueError):
+            return datetime.fromisoformat(f"{stamp[0]}Z").timestamp()
+    stamp = _TIME_OF_DAY.search(text)
+    if clock := fields.get("clock", stamp and stamp[1].replace(",", ".")):
+        return float(np.polyval([float(part) for part in clock.split(":")], 60))
+    return _number(fields["mean"]) * (step + 1) if "mean" in fields else math.nan
 
 
 def _rounding_error(line: _Line) -> float:
     """Return the largest relative error of the most precise time or rate on a line."""
-    figures = [line.fields.get(key, "") for key in ("total", "time", "rate", "samples", "epoch")]
+    figures = [line.fields.get(key, "") for key in (*_USER_FIELDS[:-1], "epoch")]
     return 0.5 / max(1, *(float(re.sub(r"[eE].*|\D", "", figure) or 0) for figure in figures))
 
 
@@ -457,7 +583,7 @@ def _seconds(line: _Line) -> float:
         mean = float(fields["epoch"]) / float(fields["label"])
         if float(fields["epoch"]) > stated and abs(mean / unit - stated) < 1:
             return mean
-    keys = ("total",) if "total" in fields else ("time", "backward", "update")
+    keys = ("total",) if "total" in fields else ("time", "interval", "backward", "update")
     if parts := [_number(fields[key]) for key in keys if key in fields]:
         # A negative phase must not hide in a positive sum.
         return (
@@ -490,6 +616,3 @@ def _build_trace(table: Table, series: _Series, origin: Origin) -> Trace:
     number = np.array(steps) if steps[0] >= 0 and (np.diff(steps) > 0).all() else position
     marks = Marks(number=number, start_ns=columns.start_ns, duration_ns=columns.duration_ns)
     return finish(table, columns, origin, step=position.astype(np.int32), marks=marks)
-
-
-__all__ = ["read", "recognises"]

@@ -12,6 +12,7 @@ from spn.traces.files import Source, open_sources
 from spn.traces.readers import (
     csv_durations,
     execution_graphs,
+    jsontable,
     jsontrace,
     logs,
     nsight,
@@ -33,16 +34,26 @@ class Reader:
 
 
 LOG = Reader(
-    name="training log", recognises=logs.recognises, read=logs.read, options=frozenset({"pattern"})
+    name="training log",
+    recognises=logs.recognises,
+    read=logs.read,
+    options=frozenset({"pattern", "unit"}),
 )
+_TABLE_OPTIONS = frozenset({"column", "unit"})
 READERS: tuple[Reader, ...] = (
+    Reader(
+        name="JSON table",
+        recognises=jsontable.recognises,
+        read=jsontable.read,
+        options=_TABLE_OPTIONS,
+    ),
     Reader(name="trace in JSON", recognises=jsontrace.recognises, read=jsontrace.read),
     Reader(name="Nsight Systems database", recognises=nsight.recognises, read=nsight.read),
     Reader(
         name="Parquet of durations",
         recognises=parquet.recognises,
         read=parquet.read,
-        options=frozenset({"column", "unit"}),
+        options=_TABLE_OPTIONS,
     ),
     Reader(name="TensorFlow RunMetadata", recognises=stepstats.recognises, read=stepstats.read),
     Reader(name="TensorFlow XSpace", recognises=xplane.recognises, read=xplane.read),
@@ -52,7 +63,7 @@ READERS: tuple[Reader, ...] = (
         name="CSV of durations",
         recognises=csv_durations.recognises,
         read=csv_durations.read,
-        options=frozenset({"column", "unit"}),
+        options=_TABLE_OPTIONS,
     ),
 )
 
@@ -68,11 +79,12 @@ def read(
         Trace files or tar archives, optionally gzipped. The format is detected from the content.
     pattern : str, optional
         Read the files as training logs with this regular expression. It marks values with
-        ``{time}`` (per step), ``{total}`` (since the start), ``{unit}``, ``{rate}`` (steps/s),
+        ``{time}`` (per step), ``{interval}`` (since the previous line), ``{total}``
+        (since the start), ``{unit}``, ``{rate}`` (steps/s),
         ``{samples}`` (samples/s) and ``{step}``, as in ``"step {step} took {time}{unit}"``.
     **options : str
-        For CSV and Parquet, ``column`` names the duration column and ``unit`` gives its unit
-        (ns, us, ms, s, min or h).
+        ``column`` names the duration column of a table. ``unit`` (ns, us, ms, s, min or h) is that
+        of durations for which a table or log states none.
 
     Returns
     -------

@@ -179,7 +179,7 @@ BROKEN = [
     (b'[{"ph": "X", "a" 1}, {"ph": "X"}]', "E0802", "delimiter"),
     (b'{"a": 1}\n{"a": 2}\n', "E0802", "JSON lines"),
     (b'{"nodes": []}', "E0802", "no traceEvents \\(found: nodes\\)"),
-    (b"[1, 2, 3]", "E0802", "not of trace events"),
+    (b"[[1], [2]]", "E0802", "not of trace events"),
     (b"[" * 100_000, "E0802", "too deeply"),
     (b"\x89PNG\0\0", "E0802", "a picture"),
     (b"\x01\0\0", "E0802", "binary file"),

@@ -73,7 +73,7 @@ READABLE: dict[str, tuple[str, dict[str, str], Any, str]] = {
         rows("rank,step,elapsed_s", lambda i: f"0,{i},{END[i]}\n1,{i},{END[i] + 3}"),
         {}, np.repeat(S[1:], 2), "running total",
     ),
-    "coarse clock": (rows("step,elapsed_s", lambda i: f"{i},{i // 8}"), {}, [1 / 8] * 4, "total"),
+    "coarse clock": (rows("step,elapsed_s", lambda i: f"{i},{i // 8}"), {}, [1 / 8] * 32, "total"),
     "sorted": (rows("time_ms", lambda i: np.sort(MS)[i]), {}, np.sort(S), "sorted"),
     "TensorBoard clock": (
         rows("Wall time,Step,Value", lambda i: f"{1.7e9 + 10 * END[i]},{10 * i},2.3"),

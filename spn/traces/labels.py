@@ -1,0 +1,117 @@
+"""The meaning of names such as ``perf/step_time``, ``data (ms)`` or ``it/s`` in logs and tables.
+
+A name stands for the time of a whole step only if every word of it is known to be harmless. Any
+other word may restrict it to a part of the step, as in ``optimizer step time``.
+"""
+
+from __future__ import annotations
+
+import re
+from enum import Enum, auto
+from functools import lru_cache
+from typing import NamedTuple
+
+UNITS = {  # nanoseconds
+    name: scale
+    for names, scale in (
+        ("ns nanoseconds", 1),
+        ("us µs μs usec microseconds", 10**3),
+        ("ms msec millis milliseconds", 10**6),
+        ("s sec secs second seconds", 10**9),
+        ("min minutes", 60 * 10**9),
+        ("h hours", 3600 * 10**9),
+    )
+    for name in names.split()
+}
+STEP = r"(?:steps?|iter(?:ation)?s?|its?|batch(?:es)?|updates)"
+SAMPLES = r"(?:examples|samples|images|imgs?)"
+_UNIT = "|".join(name for name in UNITS if name not in ("min", "h"))  # a minimum, a height
+_TIME = "time|timing|dur|duration|latency|elapsed|took|dt|runtime"
+_MEAN = "avg|average|mean|median|overall|smoothed|ema|running"
+_HARMLESS = re.compile(
+    rf"{STEP}|{_UNIT}|{_TIME}|{_MEAN}|per|in|t|this|last|curr(ent)?|total|global|wall|clock|cost|"
+    r"train(ing|er)?|perf|stats|metrics|speed|throughput|rate|ips|ups|info|done|finished|completed|"
+    r"value"
+)
+# From the least to the most reliable: batches may be accumulated, and W&B counts calls in _step.
+_COUNTERS = ("_step", "batch", "it", "update", "step")
+
+
+class Role(Enum):
+    """What a named number measures."""
+
+    OTHER = auto()
+    TIME = auto()
+    STEP_RATE = auto()
+    SAMPLE_RATE = auto()
+
+
+class Label(NamedTuple):
+    """The meaning of a name.
+
+    Attributes
+    ----------
+    role : Role
+    unit : str
+        A key of ``UNITS``, or "" if the name has none.
+    is_whole : bool
+        Whether it has no word that could restrict it to a part of a step.
+    is_per_step : bool
+        Whether it mentions steps. A bare ``time`` may also cover several of them.
+    is_mean : bool
+        Whether it is an average.
+    """
+
+    role: Role
+    unit: str = ""
+    is_whole: bool = False
+    is_per_step: bool = False
+    is_mean: bool = False
+
+
+def split_words(name: str) -> list[str]:
+    """Split a name into lower-case words, reading a slash as "per"."""
+    spaced = re.sub(r"(?<=[a-z])(?=[A-Z][a-z])", " ", name).replace("/", " per ")
+    return re.findall(r"[^\W\d_]+", spaced.lower())
+
+
+@lru_cache(maxsize=4096)
+def parse_label(name: str) -> Label:
+    """Interpret the name of a column, an operation or a value in a log."""
+    text = " ".join(split_words(name))
+
+    def has(pattern: str) -> bool:
+        return re.search(rf"\b(?:{pattern})\b", text) is not None
+
+    per_second, unit = rf"per (?:s|secs?|second)(?! per {STEP})", ""
+    if has(rf"{STEP} {per_second}|ups"):
+        role = Role.STEP_RATE
+    elif has(rf"{SAMPLES} {per_second}"):
+        role, text = Role.SAMPLE_RATE, re.sub(rf"\b{SAMPLES}\b", "", text)
+    elif has(rf"eta|remaining|left|epochs?|per (?:{_UNIT})(?! per {STEP})|per (?:token|sample)"):
+        return Label(Role.OTHER)
+    elif has(rf"{_TIME}|{_UNIT}|{STEP} t"):
+        role, unit = Role.TIME, ["", *re.findall(rf"\b(?:{_UNIT})\b", text)][-1]
+    else:
+        return Label(Role.OTHER)
+    is_whole = all(map(_HARMLESS.fullmatch, text.split()))
+    return Label(role, unit, is_whole, has(STEP) or role is not Role.TIME, has(_MEAN))
+
+
+def is_step_time(name: str) -> bool:
+    """Return whether a name such as ``step``, ``total`` or ``iter_time`` denotes whole steps."""
+    return parse_label(f"{name} time")[:3:2] == (Role.TIME, True)
+
+
+def rank_counter(name: str) -> int:
+    """Return how reliably a name denotes the step number, or 0 if it does not."""
+    words = [w for w in split_words(name) if not re.fullmatch("idx|id|num|no|n|number", w)]
+    counters = [w for w in words if re.fullmatch(rf"{STEP}|update", w)]
+    if len(counters) != 1 or not is_step_time(" ".join(set(words) - {"update", "optimizer"})):
+        return 0
+    if parse_label(name).role is not Role.OTHER:
+        return 0
+    kind = name if name == "_step" else counters[0]
+    return 2 * next(i for i, c in enumerate(_COUNTERS, 1) if kind.startswith(c)) + (
+        "global" in words
+    )

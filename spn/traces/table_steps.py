@@ -1,0 +1,138 @@
+"""Steps of tables and logs, whose rows give durations but no timeline."""
+
+from __future__ import annotations
+
+import re
+from typing import NamedTuple
+
+import numpy as np
+
+from spn.core.formatting import duration, join_names
+from spn.traces.classify import by_name
+from spn.traces.labels import is_step_time
+from spn.traces.records import Flags, Ints, Kind, Trace
+from spn.traces.statistics import CLOCK_TOLERANCE
+from spn.traces.steps import count_warmup
+
+_EVALUATION = re.compile(r"(?i)(?<![a-z])(eval|val|test)")
+_INPUT = re.compile(r"(?i)data|load|input|batch")
+
+
+class Run(NamedTuple):
+    """The steps of one rank in one file, as arrays of shape (steps,) with times in ns.
+
+    ``number`` is the step number if all are known and rising, and otherwise the position.
+    ``skipped`` counts the warm-up steps, which are not in the arrays.
+    """
+
+    rank: int
+    number: Ints
+    compute: Ints
+    update: Ints
+    is_numbered: bool
+    skipped: int
+
+
+class TableSteps(NamedTuple):
+    """The runs of a table, and the operations that were added up for each step."""
+
+    operations: list[str]
+    runs: list[Run]
+    is_local: bool  # whether the operations are known to contain no communication
+    warnings: list[str]
+
+
+def read_table_steps(trace: Trace, warmup: int | None = None) -> TableSteps | None:
+    """Return the steps of a table or log, or None if it has a timeline or no recognisable steps.
+
+    A step is one operation that denotes whole steps, or the sum of its local phases. Slow steps
+    that recur, as at the start of each epoch, are kept. See :func:`spn.traces.steps` for `warmup`.
+    """
+    totals = {name: int(trace.duration_ns[trace.select(name)].sum()) for name in trace.operations}
+    totals = {name: total for name, total in totals.items() if total}
+    has_row_per_step = len(totals) == 1 and len(trace.mark_number) in (0, len(trace))
+    has_timeline = trace.timed().any() or (trace.mark_duration_ns > 0).any()
+    if not totals or (has_timeline and not (trace.is_table() and has_row_per_step)):
+        return None
+    names, warnings = _choose_operations(totals)
+    if not names:
+        return None
+    is_local = len(names) > 1 or names == ["compute"]
+    main = trace.select(max(names, key=totals.__getitem__))
+    runs = [
+        _add_up(trace, (trace.part == part) & (trace.rank == rank), main, names, warmup)
+        for part, rank in np.unique([trace.part[main], trace.rank[main]], axis=1).T.tolist()
+    ]
+    steps = sum(len(run.number) + run.skipped for run in runs)
+    if len(totals) > 1 and totals.keys() != {"compute", "update"}:
+        unused = [name for name in totals if name not in names]
+        warnings.append(
+            f"a step is taken to be {' + '.join(names)}"
+            + (f", without {join_names(unused[:8])}" if unused else "")
+        )
+    rest = max(filter(is_step_time, totals), key=totals.__getitem__, default="")
+    rest_ns = 2 * totals.get(rest, 0) - sum(totals.values())
+    if is_local and rest not in names and rest_ns > CLOCK_TOLERANCE * totals.get(rest, np.inf):
+        warnings.append(
+            f"{duration(rest_ns / steps / 1e9)} of each {rest} are in no other operation"
+        )
+    if len(names) > 1 and not len(trace.mark_number):
+        warnings += [
+            f"{name} has {rows} rows for {steps} steps, so its time is spread over them: number "
+            "the rows in a column step"
+            for name in names
+            if (rows := int(trace.select(name).sum())) != steps
+        ]
+    return TableSteps(names, runs, is_local, warnings)
+
+
+def _choose_operations(totals: dict[str, int]) -> tuple[list[str], list[str]]:
+    """Return the operations that add up to a step, given their total times, and any warning."""
+    if len(totals) == 1:
+        (name,) = totals
+        is_known = name == "compute" or is_step_time(name)
+        return [name], [] if is_known else [f"{name!r} is taken to be the time of a whole step"]
+    computing = sum(total for name, total in totals.items() if by_name(name) is Kind.COMPUTE)
+    # Beside a longer forward and backward pass, "step" is that of the optimizer.
+    whole = [
+        name
+        for name, total in totals.items()
+        if is_step_time(name) and total >= (1 - CLOCK_TOLERANCE) * computing
+    ]
+    remote = [
+        name
+        for name in totals
+        if by_name(name) in (Kind.COMMUNICATION, Kind.WAIT) and not _INPUT.search(name)
+    ]
+    if whole and "compute" not in totals and not (computing and remote):
+        return [max(whole, key=totals.__getitem__)], []
+    phases = [n for n in totals if n not in whole + remote and not _EVALUATION.search(n)]
+    return phases if computing else [], []
+
+
+def _add_up(trace: Trace, own: Flags, main: Flags, names: list[str], warmup: int | None) -> Run:
+    """Add the operations of one run. The rows of `main` determine its steps."""
+    marks = trace.step[own & main]
+    if len(names) > 1 and marks.min() >= 0:  # a step may have several rows, as of micro-batches
+        marks = marks[np.diff(marks, prepend=-1) != 0]
+    times = np.zeros((2, len(marks)), dtype=np.int64)
+    for name in names:
+        rows = trace.duration_ns[own & trace.select(name)]
+        is_update = len(names) > 1 and (by_name(name) is Kind.UPDATE or name == "step")
+        times[int(is_update)] += _distribute(rows, trace.step[own & trace.select(name)], marks)
+    numbers = np.append(trace.mark_number, -1)[marks]
+    is_numbered = bool(numbers.min() >= 0 and (np.diff(numbers) > 0).all())
+    numbers = numbers if is_numbered else np.arange(len(marks))
+    first = count_warmup(times.sum(axis=0)) if warmup is None else min(warmup, len(marks))
+    rank = int(trace.rank[own][0])
+    return Run(rank, numbers[first:], times[0, first:], times[1, first:], is_numbered, first)
+
+
+def _distribute(rows: Ints, marks: Ints, steps: Ints) -> Ints:
+    """Add rows to the steps with their marks, or else in order, or else spread them evenly."""
+    has_marks = steps.min() >= 0 and len(np.unique(steps)) == len(steps)
+    if len(rows) != len(steps) and has_marks and np.isin(marks, steps).all():
+        return np.bincount(marks, rows, steps.max() + 1)[steps].astype(np.int64)
+    if len(rows) % len(steps) == 0:
+        return np.asarray(rows.reshape(len(steps), -1).sum(axis=1))
+    return np.full(len(steps), rows.sum() // len(steps))
