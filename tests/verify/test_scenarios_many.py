@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from tests.simulation.estimators import test_collapses
 from tests.simulation.estimators.test_scenarios import CASES, NEGLIGIBLE, simulate_case
 
 
@@ -17,3 +18,9 @@ def test_large_effect_is_sampled_or_reported(case: tuple[str, str, str], n: int)
 @pytest.mark.parametrize("case", NEGLIGIBLE, ids=", ".join)
 def test_negligible_effect_is_ignored(case: tuple[str, str, str]) -> None:
     assert simulate_case(case, 8, 1e-5) == (True, True)
+
+
+@pytest.mark.parametrize("case", test_collapses.CASES, ids=str)
+def test_collapse_is_sampled_or_reported(case: tuple[str, str, float]) -> None:
+    converged, covers = test_collapses.simulate_case(case)
+    assert covers or not converged

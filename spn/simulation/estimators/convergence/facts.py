@@ -35,6 +35,7 @@ from spn.simulation.estimators.absorption import memoryless_rate
 from spn.simulation.estimators.convergence.influence import (
     Element,
     InfluenceGraph,
+    find_coefficients,
     measured_elements,
 )
 
@@ -140,6 +141,14 @@ class NetFacts:
             indices.setdefault(self._colours[kind, items[i].name], i)
         return list(indices.values())
 
+    def count_equivalent(self, element: Element) -> int:
+        """Return the size of the class of a place or transition."""
+        return self._class_sizes[self._colours[element]]
+
+    @cached_property
+    def _class_sizes(self) -> collections.Counter[int]:
+        return collections.Counter(self._colours.values())
+
     @cached_property
     def _colours(self) -> dict[Element, int]:
         net, labels = self.net, dict[Element, Hashable]()
@@ -149,7 +158,13 @@ class NetFacts:
             labels["place", place.name] = family, place.initial, place.capacity
         labels |= {("link", link.name): link.capacity for link in net.links}
         readers = collections.Counter(x for elements in self._measured.values() for x in elements)
-        return self.graph.classify({x: (x[0], readers[x], y) for x, y in labels.items()})
+        weights = collections.defaultdict(set)  # the constants that measures apply to each element
+        for measure in self.measures:
+            for element, number in find_coefficients(measure.body, net):
+                weights[element].add(number)
+        return self.graph.classify(
+            {x: (x[0], readers[x], frozenset(weights[x]), y) for x, y in labels.items()}
+        )
 
     def remaining_seconds(self) -> float:
         """Return the seconds until the time limit."""

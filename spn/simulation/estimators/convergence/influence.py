@@ -10,7 +10,7 @@ from collections.abc import Hashable, Iterable, Iterator, Mapping, Set
 from typing import Literal
 
 from spn.core.compiled.dependency import all_token_changes, changed_places, enabling_reads, reads
-from spn.core.expr.nodes import ONE, Node, constant, walk
+from spn.core.expr.nodes import ONE, Binary, Node, constant, walk
 from spn.core.measure import (
     Delay,
     FiringRate,
@@ -67,6 +67,20 @@ def measured_elements(terms: Iterable[Reward], net: Net) -> Iterator[Element]:
                 yield "transition", first
                 yield "transition", second
                 yield from (("place", name) for name in find_token_path(net, first, second).places)
+
+
+def find_coefficients(body: Node, net: Net) -> Iterator[tuple[Element, Hashable]]:
+    """Yield the elements that a measure reads, with each constant that it combines them with."""
+    values = [
+        r.value for r in measure_rewards(body, net) if isinstance(r, TimeAverage | FiringRate)
+    ]
+    for node in (x for expression in (body, *values) for x in walk(expression)):
+        if isinstance(node, Binary):
+            for operand, other in ((node.left, node.right), (node.right, node.left)):
+                if (number := constant(other)) is not None:
+                    elements: set[Element] = {("place", name) for name in reads(operand)}
+                    elements.update(measured_elements(measure_rewards(operand, net), net))
+                    yield from ((element, number) for element in elements)
 
 
 class InfluenceGraph:
@@ -162,8 +176,7 @@ class InfluenceGraph:
         edges = [(source, x) for x, sources in self._sources.items() for source in sources]
         colours, count = dict(labels), 0
         for t in self._net.transitions:
-            nodes = (x for expression in _expressions(t) for x in walk(expression))
-            colours["transition", t.name] = labels["transition", t.name], *map(constant, nodes)
+            colours["transition", t.name] = labels["transition", t.name], *_attributes(t)
         for _ in range(REFINEMENTS):
             numbers = {colour: k for k, colour in enumerate(dict.fromkeys(colours.values()))}
             own = {x: numbers[colour] for x, colour in colours.items()}
@@ -221,6 +234,17 @@ class InfluenceGraph:
                 if not missing[index] and index not in without:
                     marked += self._outputs[index]
         return {index for index, count in enumerate(missing) if not count}
+
+
+def _attributes(transition: Transition) -> Iterator[Hashable]:
+    """Yield all that defines a transition, except its distribution and the names it refers to."""
+    yield transition.priority, *(arc.kind for arc in transition.arcs)
+    if isinstance(transition, Timed):
+        yield transition.servers, transition.memory
+        if transfer := transition.transfer:
+            yield transfer.cap, transfer.latency
+    for node in (x for expression in _expressions(transition) for x in walk(expression)):
+        yield constant(node), getattr(node, "op", None), getattr(node, "function", None)
 
 
 def _expressions(transition: Transition) -> list[Node]:

@@ -86,6 +86,7 @@ class Observation:
     shares: Floats = field(default_factory=lambda: np.zeros(0))  # of time, for each condition
     markings: Sequence[Marking] = ()
     watched: frozenset[str] = frozenset()  # places that are displaced until the net has recovered
+    returned: Node | None = None  # the condition of that recovery, if it is known in advance
     rate: float = 1.0
 
 
@@ -225,7 +226,7 @@ class Observer:
                 expressions,
                 t.name,
                 facts.affected(("transition", t.name)),
-                int((facts.classes == facts.classes[i]).sum()),
+                facts.count_equivalent(("transition", t.name)),
             )
         for name, rewards in self._terms.items():
             values = [r.value for r in rewards if isinstance(r, TimeAverage | FiringRate)]

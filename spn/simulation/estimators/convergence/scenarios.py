@@ -1,7 +1,7 @@
 """A search for behaviour that a simulation has hardly sampled, with its rate and its effect.
 
 A *scenario* starts with a rare event: a transition fires, becomes enabled or draws an unusual delay,
-or a condition in an expression holds. A pilot reaches the event and estimates its rate. The net then
+a condition in an expression holds, or a queue collapses. A pilot reaches the event and estimates its rate. The net then
 runs from there many times, until the replication ends or, in a long run, until it has recovered. That
 gives the effect, and shows the events that are rare even within the scenario, which are examined in
 turn.
@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Hashable, Iterator, Mapping, Set
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import cache, cached_property
 from itertools import islice
@@ -39,6 +40,11 @@ from spn.core.net.model import (
     with_marking,
 )
 from spn.simulation.engines.protocol import Counter, Floats
+from spn.simulation.estimators.convergence.collapses import (
+    find_collapse,
+    find_sensitive_places,
+    is_beyond,
+)
 from spn.simulation.estimators.convergence.facts import (
     MAX_PILOTED,
     MIN_FIRINGS,
@@ -128,6 +134,7 @@ class ScenarioSearch:
         self._pending: list[Observation] = []
         self._baseline: Observation | None = None
         self._pilots = 0
+        self._unexamined_places = find_sensitive_places(facts)[:MAX_PILOTED]
         self._firings: Floats = np.zeros(len(facts.net.transitions))  # of the long runs
         self._rare_delays = cache(lambda distribution: list(find_rare_delays(distribution)))
 
@@ -193,17 +200,46 @@ class ScenarioSearch:
     def _search(self, root: Observation) -> None:
         root, delays = replace(root, idle=self._find_idle(root)), list(self._find_delays(root))
         keys = {scenario.key for _, scenario, _ in self._find_events(root, root.rare)}
-        if delays or keys - self.direct or (self._observer.conditions and not self._baseline):
+        has_conditions = self._observer.conditions or self._unexamined_places
+        if delays or keys - self.direct or (has_conditions and not self._baseline):
             self._baseline = self._observe_baseline(root)
         if self._baseline is None:
             return
         for scenario, indices, part in delays:
             self.scenarios[scenario.key] = self._examine_delay(root, scenario, indices, part)
-        self._expand(replace(root, shares=self._baseline.shares), is_root=True)
+        root = replace(root, shares=self._baseline.shares)
+        self._expand(root, is_root=True)
         while self._pending:
             self._pending.sort(key=lambda observation: -observation.rate)
             self._expand(self._pending[0], is_root=False)
             del self._pending[0]
+        while self._unexamined_places:
+            self._examine_collapses(root, self._unexamined_places[0])
+            del self._unexamined_places[0]
+
+    def _examine_collapses(self, root: Observation, p: int) -> None:
+        """Add a scenario for each side of a place's usual count on which the net can linger."""
+        assert self._baseline is not None
+        facts, name = self.facts, self.facts.net.places[p].name
+        # Later markings of the baseline may have collapsed themselves.
+        early = sorted(self._baseline.markings[:5], key=lambda marking: marking[p])
+        usual = early[len(early) // 2]
+        for sign in (1, -1):
+            with suppress(SpnError):  # The displaced marking need not be reachable.
+                tokens = find_collapse(facts, usual, p, sign, self._observer.pause)
+                if tokens is not None:
+                    scenario = Scenario(
+                        key=("collapses", p, sign),
+                        description=f"{name} {'rises' if sign > 0 else 'falls'} to {tokens} tokens",
+                        measures=facts.affected(("place", name)),
+                    )
+                    self.scenarios[scenario.key] = self._examine(
+                        replace(root, returned=is_beyond(name, usual[p], -sign)),
+                        is_beyond(name, tokens, sign),
+                        scenario,
+                        facts.count_equivalent(("place", name)),
+                    )
+        self._pending.clear()
 
     def _find_delays(self, root: Observation) -> Iterator[tuple[Scenario, list[int], Distribution]]:
         """Yield the new scenarios in which some transitions draw from a rare part of a distribution."""
@@ -357,7 +393,9 @@ class ScenarioSearch:
         assert self._baseline is not None
         horizon, end = self._observer.end or (
             math.inf,
-            self._observer.recovery(self._baseline, watched, event),
+            self._observer.recovery(self._baseline, watched, event)
+            if parent.returned is None
+            else parent.returned,
         )
         net = repeat_net(with_marking(facts.net, marking), horizon, end, self._observer.pause)
         outcome = self._observer.observe(net)

@@ -1,0 +1,131 @@
+"""Nets with a second regime, and replicas of which only one has a costly failure.
+
+True values come from the Markov chain solver or from renewal theory. A result may be marked as not
+converged; otherwise twice its interval must hold the true value, which fails with probability 1e-4.
+"""
+
+from __future__ import annotations
+
+from itertools import product
+
+import numpy as np
+import pytest
+
+import spn
+from spn.core.compiled import compile_net
+from spn.experiments.paired import PairedSimulation
+from spn.simulation.control import Control
+from spn.simulation.estimators.convergence.collapses import displace
+from spn.simulation.estimators.convergence.facts import NetFacts
+from tests.simulation.estimators.test_convergence import assert_covers, parse
+
+# Each family has a parameter x, with a range over which its collapse goes from rare to usual.
+FAMILIES = {
+    "thrashing": (
+        """place think = 40, q  timed arrive : think -> q ~ exp(mean = {x}) servers inf
+        timed serve : q -> think ~ exp(rate = 100 / (1 + (#q / 12.8)^3)) servers 1""",
+        (1.25, 0.85),
+    ),
+    "contention far from the bound": (
+        """place q capacity 150  timed arrive : -> q ~ exp(rate = {x})
+        timed serve : q -> ~ exp(rate = 10 / (1 + (#q / 14)^4)) servers 1
+        timed leave : q -> ~ exp(rate = 0.12) servers inf""",
+        (3.6, 5),
+    ),
+    "retry storm": (
+        """place q capacity 15, orbit capacity 60  timed arrive : -> q ~ exp(rate = {x})
+        timed serve : q -> ~ exp(rate = 10 / (1 + #orbit / 100)) servers 1
+        timed expire : q -> q, orbit ~ exp(rate = 0.4) servers inf when #q > 8
+        timed retry : orbit -> q ~ exp(rate = 0.3) servers inf""",
+        (3.6, 5.2),
+    ),
+    "cooling cache": (
+        """place q = 40, cold  timed evict : q -> cold ~ exp(rate = {x}) servers inf
+        timed serve : cold -> q ~ exp(rate = 0.04 + (#q / 40)^3) servers inf""",
+        (0.1, 0.16),
+    ),
+}
+MEASURES = ("throughput(serve)", "E(#q)", "quantile(0.9, #q)", "E(#q) over 0..300")
+CASES = list(product(FAMILIES, MEASURES, np.linspace(0, 1, 5).tolist()))
+
+
+def simulate_case(case: tuple[str, str, float], seed: int = 1) -> tuple[bool, bool]:
+    """Return whether a simulation converges, and whether twice its interval holds the true value."""
+    (text, ends), measure = FAMILIES[case[0]], case[1]
+    x = np.interp(case[2], [0, 1], ends)
+    model = parse(f"{text.replace('{x}', f'{x:.4g}')}  measure x = {measure}")
+    result = spn.simulate(model, seed=seed, n_jobs=1, max_firings=2e6, precision=0.03)
+    error = abs(result["x"] - spn.solve(model, method="ctmc")["x"])
+    return result.converged, error <= 2 * result.measures["x"].error + 1e-9
+
+
+@pytest.mark.parametrize("case", CASES[2::13], ids=str)
+def test_collapse_is_sampled_or_reported(case: tuple[str, str, float]) -> None:
+    converged, covers = simulate_case(case)
+    assert covers or not converged
+
+
+def test_collapse_is_named() -> None:
+    text = FAMILIES["thrashing"][0].replace("{x}", "0.853") + "  measure x = throughput(serve)"
+    result = spn.simulate(parse(text), seed=1, n_jobs=1, max_firings=1e6)
+    assert "q rises to" in " ".join(result.notes)
+
+
+def test_contention_without_a_second_regime_converges() -> None:
+    model = parse(FAMILIES["thrashing"][0].replace("{x}", "2") + "  measure x = E(#q)")
+    result = spn.simulate(model, seed=1, n_jobs=1, max_firings=1e6, precision=0.03)
+    assert_covers(result, spn.solve(model, method="ctmc")["x"])
+
+
+def test_paired_difference_allows_for_a_collapse() -> None:
+    """None of the 32 replications collapses, and the sample mean is 1.48 instead of 2.17."""
+    text = """place q capacity 40  timed a : -> q ~ exp(rate = 6)
+        timed s : q -> ~ exp(rate = if(#q > 16, 3, 10)) servers 1  measure x = E(#q)"""
+    exact = spn.solve(parse(text + " over 0..200"), method="ctmc")["x"]
+    result = spn.solve(parse(text), method=PairedSimulation(seed=1, horizon=200))
+    assert abs(result["x"] - exact) < result.measures["x"].error
+    assert result.details["unsampled"]["x"][0] > 0.3
+
+
+def test_displacement_keeps_invariants_and_bounds() -> None:
+    net = parse(FAMILIES["thrashing"][0].replace("{x}", "1")).net
+    assert displace(net, (38, 2), 1, 10) == (28, 12)
+    assert displace(net, (38, 2), 1, 100) == (0, 40)
+    assert displace(net, (38, 2), 1, -100) == (40, 0)
+
+
+@pytest.mark.parametrize(
+    ("clauses", "weight"),
+    [
+        ("det(1) servers k[i]", "1"),
+        ("det(1) priority k[i]", "1"),
+        ("det(1) over net cap k[i]", "1"),
+        ("det(1) over net latency k[i]", "1"),
+        ("det(1)", "k[i]"),
+    ],
+)
+@pytest.mark.parametrize("measure", ["sum({} * E(#a[i]) for", "E(sum({} * #a[i] for"])
+def test_replicas_that_differ_have_their_own_class(clauses: str, weight: str, measure: str) -> None:
+    body = measure.format(weight) + " i in 1..3)" + ")" * measure.startswith("E")
+    model = parse(
+        f"""param k[i in 1..3] : count = [2, 2, 3]  link net(capacity = 9)  measure x = {body}
+        for i in 1..3 {{ place a[i] = 4  timed t[i] : a[i] -> ~ {clauses} }}"""
+    )
+    control = Control(n_jobs=1, max_seconds=1, max_firings=1)
+    facts = NetFacts(compile_net(model.net), model.measures, 0.01, control)
+    assert facts.representatives("transition") == [0, 2]
+
+
+def test_slow_link_of_the_last_replica() -> None:
+    """The long-run value is 10 / (1 + 5 / 21600) + 5 / (1 + 4000 / 21600) = 14.22, not 15."""
+    model = spn.parse(
+        """param wan[i in 1..3] : bytes/s = [10 GB/s, 10 GB/s, 12.5 MB/s]
+        link store(capacity = 40 GB/s)  measure x = sum(throughput(step[i]) for i in 1..3)
+        for i in 1..3 { place up[i] = 1, down[i]
+            timed step[i] : ?up[i] -> ~ lognormal(mean = 200 ms, cv = 0.1)
+            timed preempt[i] : up[i] -> down[i] ~ exp(mean = 6 h)
+            timed restore[i] : down[i] -> up[i] ~ 50 GB over store cap wan[i] }"""
+    )
+    result = spn.simulate(model, seed=1, n_jobs=1, max_firings=3e5)
+    assert not result.converged
+    assert "preempt[3]" in " ".join(result.notes)
