@@ -148,6 +148,7 @@ class Calibration:
                 f"workers = {job.logged_workers or job.workers}, "
                 f"{job.step_time * 1e3:.6g} ms per step"
             )
+            yield from [f"// read {' '.join(job.source.split())}"] * bool(job.source)
             yield from (
                 f"// {' '.join(str(problem).split())}"
                 for problem in trace.problems

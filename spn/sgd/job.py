@@ -58,6 +58,8 @@ class Job:
         The collectives, if there are any.
     overheads : ndarray, shape (collectives,)
         Seconds that each collective took beyond its transfer time.
+    source : str
+        For a log or table, what was read as a step.
     warnings : tuple of str
         Limits of the recording that affect predictions.
     """
@@ -71,6 +73,7 @@ class Job:
     link: Link | None = None
     schedule: Schedule | None = None
     overheads: Floats = field(default_factory=lambda: np.zeros(0))
+    source: str = ""
     warnings: tuple[str, ...] = ()
 
     @property
@@ -140,6 +143,7 @@ def detect_job(
         workers=_world_size(trace, steps),
         size=float(sizes[sizes > 0].sum()) or None,
         settings={"accumulation": len(typical.backward)},
+        source=_describe_source(trace, table) if table else "",
     )
     if len(typical.backward) > 1:
         job.settings["microbatches"] = len(typical.backward)
@@ -179,6 +183,11 @@ def select_typical(steps: Sequence[Step]) -> list[Step]:
     """Return the steps that have the most common numbers of passes and gradients."""
     ((shape, _),) = Counter(step.gradient_times.shape for step in steps).most_common(1)
     return [step for step in steps if step.gradient_times.shape == shape]
+
+
+def _describe_source(trace: Trace, table: TableSteps) -> str:
+    steps = count(sum(len(run.number) for run in table.runs), "step")
+    return f"{steps} from {trace.parts[0].about.get('matched', ' + '.join(table.operations))}"
 
 
 def _count_logged_workers(trace: Trace) -> int:

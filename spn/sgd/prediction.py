@@ -166,6 +166,8 @@ class Prediction(ResultTable):
     def blocks(self, verbose: bool = False) -> Iterator[str | Table]:
         """Yield the answer, the checks and caveats, and then the details."""
         yield from self.summary
+        if self.job and self.job.source:
+            yield f"Read {self.job.source}"
         if self.replay:
             yield str(self.replay)
         yield from (w if w.startswith("warning[") else f"warning: {w}" for w in self.warnings())

@@ -18,7 +18,7 @@ UNITS = {  # nanoseconds
         ("us µs μs usec microseconds", 10**3),
         ("ms msec millis milliseconds", 10**6),
         ("s sec secs second seconds", 10**9),
-        ("min minutes", 60 * 10**9),
+        ("min mins minutes", 60 * 10**9),
         ("h hours", 3600 * 10**9),
     )
     for name in names.split()
@@ -78,7 +78,7 @@ def split_words(name: str) -> list[str]:
 @lru_cache(maxsize=4096)
 def parse_label(name: str) -> Label:
     """Interpret the name of a column, an operation or a value in a log."""
-    text = " ".join(split_words(name))
+    text = " ".join(split_words(re.sub(r"[\[(]min\b", " minutes", name)))
 
     def has(pattern: str) -> bool:
         return re.search(rf"\b(?:{pattern})\b", text) is not None
@@ -107,7 +107,9 @@ def rank_counter(name: str) -> int:
     """Return how reliably a name denotes the step number, or 0 if it does not."""
     words = [w for w in split_words(name) if not re.fullmatch("idx|id|num|no|n|number", w)]
     counters = [w for w in words if re.fullmatch(rf"{STEP}|update", w)]
-    if len(counters) != 1 or not is_step_time(" ".join(set(words) - {"update", "optimizer"})):
+    if len(counters) != 1 or not is_step_time(
+        " ".join(set(words) - {"update", "optimizer", "opt", "start", "end"})
+    ):
         return 0
     if parse_label(name).role is not Role.OTHER:
         return 0

@@ -50,7 +50,8 @@ def read_table_steps(trace: Trace, warmup: int | None = None) -> TableSteps | No
     """
     totals = {name: int(trace.duration_ns[trace.select(name)].sum()) for name in trace.operations}
     totals = {name: total for name, total in totals.items() if total}
-    has_row_per_step = len(totals) == 1 and len(trace.mark_number) in (0, len(trace))
+    # A restart may repeat a few steps.
+    has_row_per_step = len(totals) == 1 and not 0 < len(trace.mark_number) < 0.9 * len(trace)
     has_timeline = trace.timed().any() or (trace.mark_duration_ns > 0).any()
     if not totals or (has_timeline and not (trace.is_table() and has_row_per_step)):
         return None

@@ -120,4 +120,4 @@ def test_log_pattern(spn: Run) -> None:
 
 def test_matched_line_of_a_log_is_shown(spn: Run) -> None:
     Path("train.log").write_text("start\niter 1: loss 3, time 20ms\niter 2: loss 2, time 21ms\n")
-    assert "nanoGPT format, line 2: iter 1: loss 3, time 20ms" in spn("trace", "train.log").out
+    assert "'time' in line 2: iter 1: loss 3, time 20ms" in spn("trace", "train.log").out

@@ -17,6 +17,7 @@ import pytest
 import spn
 from spn.sgd.job import detect_job
 from spn.sgd.variation import is_smoothed
+from spn.traces.fitting import fit_file
 from spn.traces.summary import summary
 
 N = 120
@@ -60,12 +61,16 @@ EXACT: dict[str, tuple[str, Line]] = {
     "mean first": ("", lambda i, t, c: f"step {i} avg {c / i:.3f} s/step, last {t:.3f} s/step"),
     "timedelta": ("", lambda i, t, _: f"step {i} took {timedelta(seconds=t + 1e-6)}"),
     "confirmed by a clock": ("", lambda i, t, c: f"I0304 {stamp(c, '%H:%M:%S.%f')} step={i} fit_time={t:.3f}"),
+    "epoch before the step": ("", lambda i, t, c: f"{stamp(c)} Epoch: [{i // 40}/3][{i % 40}/40] Time: {t}s, 9/s ({t}s, 9/s)"),
+    "seconds and milliseconds": ("", lambda i, t, _: f"step {i} took {int(t)}s {t % 1 * 1000:.0f}ms"),
+    "minutes in the key": ("", lambda i, t, _: f"step {i} step time (min): {t / 60:.7f}"),
     "JSON Lines": ("", lambda i, t, _: json.dumps({"step": i, "perf": {"step_time_ms": t * 1000}, "loss": 2})),
     "stamped at the end": ("timestamp,step,step_time_s", lambda i, t, c: f"{UNIX + c},{i},{t}"),
     "stamped in seconds": ("timestamp,step,step_time_s", lambda i, t, c: f"{UNIX + int(c)},{i},{t}"),
     "epochs": ("timestamp,step,step_time_s", lambda i, t, c: f"{UNIX + c - t},{i % 40},{t}"),
     "start and end in epochs": ("step,start_s,end_s", lambda i, t, c: f"{i % 40},{c - t},{c}"),
-    "beside a part": ("step,data_ms,step_time_ms", lambda i, t, _: f"{i},5,{t * 1000}"),
+    "three steps per epoch": ("step,start_s,end_s", lambda i, t, c: f"{i % 3},{c - t},{c}"),
+    "beside a part": ("step,sync_ms,step_time_ms", lambda i, t, _: f"{i},5,{t * 1000}"),
     "beside the time left": ("step,eta_s,sec_per_step", lambda i, t, c: f"{i},{200 - c},{t}"),
 }  # fmt: skip
 
@@ -90,6 +95,13 @@ MEANS: dict[str, tuple[str, Line, int, str]] = {
     "counter beside _step": ("_step,train/step,elapsed_s", lambda i, _, c: f"{i // 4},{i},{c}", 4, "4 steps apart"),
     "batch size beside": ("step,batch,elapsed_s", lambda i, _, c: f"{i},{24 + i * i % 7},{c}", 1, "running total"),
     "coarse clock": ("step,elapsed_s", lambda i, _, c: f"{i},{c // 3 * 3}", 1, "running total"),
+    "total in a known format": ("", lambda i, _, c: f"iter {i}: loss 2.3, time {c:.3f}s, mfu 9%", 1, "running total"),
+    "clock that starts again": ("step,start_s,end_s", lambda i, t, c: f"{i % 60},{c % 60},{c % 60 + t}", 1, ""),
+    "resumed": ("timestamp,step,step_time_s", lambda i, t, c: f"{UNIX + c + 600 * (i > 50)},{i - (i > 50)},{t}", 1, ""),
+    "evaluation between": ("", lambda i, t, _: f"step {i} | train loss 2 | time {t} s\nstep {i} | val loss 2 | time 0.10 s", 1, "another timer"),
+    "evaluation marked last": ("", lambda i, t, _: f"step {i} time {t} s\nstep {i} time 0.10 s (eval)", 1, "another timer"),
+    "evaluation rows": ("step,split,time_s", lambda i, t, _: f"{i},train,{t}\n{i},val,0.1", 1, "without val"),
+    "phases in any column": ("section,time_s", lambda i, t, _: f"forward,{t / 3}\nbackward,{2 * t / 3}", 1, "forward + backward"),
     "optimizer beside": ("", lambda i, t, _: f"iter {i} | total {t * 1000:.1f} ms | opt step time 43.1 ms", 1, "'opt step time'"),
 }  # fmt: skip
 
@@ -108,6 +120,13 @@ DOUBTFUL: dict[str, tuple[str, Line, int, str]] = {
     "sums in a log": ("", lambda i, t, _: f"step {i} time {10 * t:.2f}s", 10, "{interval}"),
     "sums in a table": ("timestamp,train_step,time_s", lambda i, t, c: f"{UNIX + c},{i},{10 * t}", 10, "divide sums by 10"),
     "row per epoch": ("epoch,steps,train_time_s", lambda i, t, _: f"{i // 10},10,{10 * t}", 10, "whole epochs"),
+    "line per epoch": ("", lambda i, t, _: f"Epoch [{i}/120], Step [391/391], Loss: 0.1 Time: {t}s", 1, "for each epoch"),
+    "counter of samples": ("", lambda i, t, c: f"{stamp(c)} loss: 2.3 [{64 * i}/60000]", 1, "what they count"),
+    "name after the time": ("", lambda i, t, _: f"step {i}: {t} s forward", 1, "only a part"),
+    "lines of two kinds": ("", lambda i, t, _: f"step {i} time {t} s" if i % 4 else f"probe step {i} time 0.10 s", 1, "different kinds"),
+    "number of steps": ("n_steps,duration_s", lambda i, t, _: f"10,{10 * t}", 10, "number of steps"),
+    "loading apart": ("data_time_s,step_time_s", lambda i, t, _: f"0.2,{t}", 1, "not added"),
+    "several runs": ("run,step,phase,ms", lambda i, t, _: f"a,{i},forward,{t}\nb,{i},forward,{t}\na,{i},backward,{t}\nb,{i},backward,{t}", 1, "differ in run"),
     "gaps": ("timestamp,global_step,ms", lambda i, t, c: f"{UNIX + 1.1 * c},{i},{t * 1000}", 1, "disagrees with the timestamps"),
     "gaps between dates": ("date,step,ms", lambda i, t, c: f"{stamp(1.1 * c)},{i},{t * 1000}", 1, "disagrees with the timestamps"),
 }  # fmt: skip
@@ -125,6 +144,9 @@ def test_doubtful_times_are_reported(tmp_path: Path, name: str) -> None:
         ("", lambda i, t, _: f"iter {i} | fwd time: {t} s | optimizer step time: 4 ms", "none seems"),
         ("", lambda i, t, _: f"step {i} took {t / 2:.3f} s".replace(".", ","), "decimal point"),
         ("", lambda i, t, _: f"Epoch {i} loss 0.2 time {t} s", "no known format"),
+        ("", lambda i, t, _: f"Epoch: [{i}/400] Loss: 0.1 Time: {t}s", "no known format"),
+        ("", lambda i, t, _: f"iter {i} | fwd {t} s | bwd {t} s | step 0.02 s", "none seems"),
+        ("global batch size: 256", lambda i, t, _: f"step {i} {32 / t:.1f} samples/s/GPU", "all devices"),
         ("perf/data_load_ms,perf/step_time", lambda i, t, _: f"4,{t}", "which column"),
     ],
 )  # fmt: skip
@@ -220,6 +242,23 @@ def test_slowest_rank_of_a_log(tmp_path: Path, prefix: str) -> None:
 def test_ranks_with_names(tmp_path: Path) -> None:
     path = write(tmp_path, lambda i, t, _: f"{i},n01,{t}\n{i},n02,{t}", "step,node,time_s")
     assert detect_job(spn.read_trace(path)).logged_workers == 2
+
+
+@pytest.mark.parametrize("column", ["gpu", "device", "rank_id"])
+def test_phases_of_several_devices(tmp_path: Path, column: str) -> None:
+    def line(i: int, time: float, _: float) -> str:
+        return "\n".join(f"{k},{i},{op},{time / 2}" for k in "01" for op in ("forward", "backward"))
+
+    path = write(tmp_path, line, f"{column},step,phase,time_s")
+    assert read_steps(path)[0] == pytest.approx(np.tile(TIMES, 2))
+    assert fit_file(path, family="det").mean == pytest.approx(TIMES.mean())
+
+
+def test_matched_line_is_shown(tmp_path: Path) -> None:
+    path = write(tmp_path, lambda i, t, _: f"step {i} took {t} s")
+    prediction = spn.predict(path, workers=1, params={"size": 1}, bandwidth=1e9, explain=False)
+    for result in (spn.calibrate(path), prediction):
+        assert "120 steps from 'took' in line 1: step 1 took" in str(result)
 
 
 def test_ranks_of_different_lengths(tmp_path: Path) -> None:

@@ -19,6 +19,7 @@ from spn.traces.readers.csv_durations import flags
 from spn.traces.readers.registry import read
 from spn.traces.records import CENSORING_IGNORED, ZERO_DURATION, Trace
 from spn.traces.steps import PHASES, steps, unknown_operation
+from spn.traces.table_steps import read_table_steps
 
 # Seconds. A phase accumulates the nanosecond rounding of several records.
 RESOLUTION = 4e-9
@@ -100,6 +101,15 @@ def durations(trace: Trace, name: str | None = None, mark: str | None = None) ->
         raise make_error(
             DataError, "E0803", f"{trace.origin.path} holds no durations", help=_problems(trace)
         )
+    is_sum = name is None or (name == "step" and name not in trace.operations)
+    if (
+        is_sum
+        and mark is None
+        and len(trace.operations) > 1
+        and (table := read_table_steps(trace, 0))
+    ):
+        times = np.concatenate([run.compute + run.update for run in table.runs])
+        return times / 1e9, " + ".join(table.operations)
     if name is None:
         name = trace.operations[0] if len(trace.operations) == 1 else "step"
     chosen = trace.select(name)

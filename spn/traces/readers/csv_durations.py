@@ -12,7 +12,7 @@ from __future__ import annotations
 import math
 import re
 from array import array
-from collections import Counter, defaultdict, deque
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
@@ -51,7 +51,7 @@ from spn.traces.records import (
     Trace,
 )
 from spn.traces.statistics import CLOCK_TOLERANCE, is_running_total
-from spn.traces.table import BLOCK, Marks, Table, finish
+from spn.traces.table import BLOCK, Columns, Marks, Table, finish
 
 _UNIT = re.compile(
     r"^(?:(?P<base>.*?)(?:[\s_.-]+|\s*(?=[\[(]))|)[\[(]?(?P<unit>[a-zµμ]+)[\])]?$", re.IGNORECASE
@@ -90,6 +90,7 @@ _CUMULATIVE = re.compile(r"(?i)(?<![a-z])(le|upper|cum(ulative)?)(?![a-z])")
 _CENSORED = re.compile(r"(?i)(is|was|right)?[ _-]?(censored|censor|timed[ _]?out)")
 _MISSING = frozenset({"", "NA", "N/A", "#N/A", "[N/A]", "null", "NULL", "None"})
 _RANK = ("rank", "global_rank", "worker", "worker_id", "node", "local_rank", "gpu_id")
+_LIKELY_RANK = re.compile(r"(?i)(rank|worker|node|gpu|device|host|proc(ess)?)[ _]?(id|idx|name)?")
 _WORKERS = ("world_size", "workers", "num_gpus", "n_gpus", "gpus")
 _GROUP = ("group_size", "comm_group_size")
 _BARE = ("duration", "dur", "time", "latency", "elapsed", "elapsed_time", "step_time")
@@ -100,6 +101,7 @@ _SNIFF_LINES, _LONGEST_NAME, _WORDS = 32, 60, 4
 MAX_HISTOGRAM_SIZE = 10**6  # durations
 # Groups of rows count as different if they have this size and their quartiles are this far apart.
 _MIN_GROUP, _GROUP_RATIO = 8, 1.25
+_RESTART_PERIODS = 20  # a pause of so many usual steps is no part of one
 _OVERLAPPING_STEPS = 3  # of one rank at any time
 MAX_TIME_NS = 2.0**62  # nanoseconds
 MAX_PRECISE_NS = 2.0**45  # smaller doubles resolve 0.01 ns
@@ -292,6 +294,8 @@ def interpret(
         _EPOCH.search(duration.text) or _has_row_per_epoch(cells, layout)
     ):
         report("column that seems to time whole epochs, not steps", duration.text)
+    if "column" not in options:
+        _report_other_columns(cells, layout, report)
     for column in header:
         if _CENSORED.fullmatch(column.text) and set(cells[column]) - {"0", "False", "false"}:
             report(CENSORING_IGNORED, f"pass {column.text} as the option censored of a fit")
@@ -320,12 +324,32 @@ def _count_workers(cells: Mapping[Column, list[str]], report: Report) -> int:
 
 
 def _has_row_per_epoch(cells: Mapping[Column, list[str]], layout: Layout) -> bool:
-    epochs = _parse_floats(next((cells[c] for c in cells if c.text.lower() == "epoch"), []))
+    """Check for a column of epochs that have too few rows for these to be their steps."""
+    epochs = next(
+        (cells[c] for c in cells if re.fullmatch(r"(?i)\W*epochs?\W*(id|idx|no)?", c.text)), []
+    )
+    count = len({*filter(str.isdecimal, epochs)})
     return (
-        len(epochs) > 1
-        and bool((np.diff(epochs) == 1).all())
+        count > 1
+        and len(epochs) <= _MIN_GROUP * count
         and not (layout.step or parse_label(layout.duration.text).is_per_step)
     )
+
+
+def _report_other_columns(
+    cells: Mapping[Column, list[str]], layout: Layout, report: Report
+) -> None:
+    """Report columns that suggest that the chosen one is not the time of one whole step."""
+    for column in (c for c in cells if c not in (layout.duration, layout.start, layout.step)):
+        values = _parse_floats(cells[column])
+        if re.fullmatch(r"(?i)((n|num)[ _]?)?(steps|iters|iterations|batches)", column.text):
+            if (values > 1).all() and not parse_label(layout.duration.text).is_per_step:
+                report("column with a number of steps, but each row is read as one", column.text)
+        elif column.scale and re.search("(?i)data|load|wait", column.text):
+            report(
+                "column of times, not added",
+                f"{column.text}; add it if {layout.duration.text} excludes it",
+            )
 
 
 def _select_first_series(cells: Mapping[Column, list[str]], layout: Layout) -> Flags:
@@ -389,9 +413,15 @@ def _check_spacing(cells: Mapping[Column, list[str]], layout: Layout, report: Re
     """Report rows of one operation that do not follow each other step by step, or in time."""
     selected = _select_first_series(cells, layout)
     gaps = _count_steps_between(cells, layout, selected)
-    if len(gaps) <= _MIN_GROUP or not _has_one_operation(cells, layout) or layout.bytes:
+    if len(gaps) <= _MIN_GROUP or layout.bytes:
         return
-    if (gap := np.median(gaps[1:])) > 1:
+    if not _has_one_operation(cells, layout):
+        if column := _find_separating_column(cells, layout, cells):
+            example = (
+                f"they differ in {column.text}; if it tells workers or runs apart, name it rank"
+            )
+            report("several rows per step and operation, read as its parts", example)
+    elif (gap := np.median(gaps[1:])) > 1:
         example = (
             f"rows are {gap:g} steps apart, but each is read as one step; divide sums by {gap:g}, "
             "and note that means vary less than single steps"
@@ -412,6 +442,28 @@ def _check_spacing(cells: Mapping[Column, list[str]], layout: Layout, report: Re
             n = usable.sum()
             example = f"{stated[0] / n:.4g} s is logged, but {elapsed / n:.4g} s pass per step"
             report("step time that disagrees with the timestamps", example)
+
+
+def _find_separating_column(
+    cells: Mapping[Column, list[str]], layout: Layout, candidates: Iterable[Column]
+) -> Column | None:
+    """Find a column of few labels that tells apart the rows of one step, operation and rank."""
+    if layout.step is None:
+        return None
+    epochs = [c for c in cells if "epoch" in c.text.lower()]
+    keys = [cells[c] for c in (layout.step, layout.operation, layout.rank, *epochs) if c]
+    distinct = len(set(zip(*keys, strict=True)))
+    return next(
+        (
+            c
+            for c in candidates
+            if c.scale is None
+            and c != layout.duration
+            and _MIN_GROUP * len(set(cells[c])) < len(cells[c])
+            and len(set(zip(cells[c], *keys, strict=True))) > 1.5 * distinct
+        ),
+        None,
+    )
 
 
 def _read_clock(cells: Mapping[Column, list[str]], layout: Layout) -> Floats:
@@ -579,18 +631,27 @@ def _find_roles(
         and not any(other.text.lower() in METRIC_COLUMNS for other in header)  # not events
     )
     counters = [c for c in header if c is not duration and _is_counter(c, cells[c])]
-    return Layout(
+    layout = Layout(
         duration=duration,
         scale=scale,
         minus=minus,
         start=minus or next(starts, None),
         group=find_column(*_GROUP),
-        operation=find_column(*OPERATION_COLUMNS),
+        operation=find_column(*OPERATION_COLUMNS) or _find_phases(cells, duration),
         rank=find_column(*_RANK),
         step=max(counters, key=lambda c: rank_counter(c.text), default=None),
         bytes=next(sizes, None),
         device=find_column("device"),
     )
+    # A column such as gpu may also hold a model name or a utilisation.
+    likely_ranks = (c for c in header if _LIKELY_RANK.fullmatch(c.text))
+    return replace(layout, rank=layout.rank or _find_separating_column(cells, layout, likely_ranks))
+
+
+def _find_phases(cells: Mapping[Column, list[str]], duration: Column) -> Column | None:
+    """Find a column of any name whose values are phases, such as train or forward."""
+    columns = cells if is_step_time(duration.text) else ()
+    return next((c for c in columns if {*cells[c]} & {"train", "forward", "fwd"}), None)
 
 
 def _is_counter(column: Column, cells: Sequence[str]) -> bool:
@@ -853,7 +914,7 @@ def with_ranks_and_steps(table: Table, ranks_and_steps: Ints, origin: Origin) ->
     """
     columns = table.columns()
     per_record = ranks_and_steps[columns.key]
-    visits = _count_visits(per_record, columns.start_ns)
+    visits = _count_visits(per_record, columns)
     keys = np.column_stack([per_record[:, 0], visits, per_record[:, 1]])
     keys, step = np.unique(keys, axis=0, return_inverse=True)
     pairs, step = keys[:, ::2], step.reshape(-1)
@@ -871,21 +932,33 @@ def with_ranks_and_steps(table: Table, ranks_and_steps: Ints, origin: Origin) ->
     return finish(table, columns, origin, rank=rank, step=place[step].astype(np.int32), marks=marks)
 
 
-def _count_visits(ranks_and_steps: Ints, start_ns: Ints) -> Ints:
+def _count_visits(ranks_and_steps: Ints, columns: Columns) -> Ints:
     """Return how often the step number of each record was used before, as in earlier epochs.
 
-    Neighbouring steps may overlap, so a number is reused only if it is not among the latest.
+    Neighbouring steps may overlap. So a number counts as used again if it is not among the latest,
+    if an operation returns to it, or after a long pause, as that of a restart.
     """
-    visits = np.zeros(len(start_ns), dtype=np.int64)
-    counts: Counter[tuple[int, int]] = Counter()
-    latest: defaultdict[int, deque[int]] = defaultdict(lambda: deque(maxlen=_OVERLAPPING_STEPS))
-    order = np.argsort(start_ns, kind="stable")
-    order = order[ranks_and_steps[order, 1] >= 0]
-    for i, (rank, number) in zip(order.tolist(), ranks_and_steps[order].tolist(), strict=True):
-        if number not in latest[rank]:
-            latest[rank].append(number)
-            counts[rank, number] += 1
-        visits[i] = counts[rank, number]
+    visits = np.zeros(len(ranks_and_steps), dtype=np.int64)
+    for rank in np.unique(ranks_and_steps[ranks_and_steps[:, 1] >= 0, 0]):
+        rows = np.flatnonzero((ranks_and_steps[:, 0] == rank) & (ranks_and_steps[:, 1] >= 0))
+        if np.ptp(columns.label[rows]) == 0:  # The clock may start again with the numbers.
+            rows = rows[np.argsort(columns.entry[rows])]
+        numbers, starts = ranks_and_steps[rows, 1], columns.start_ns[rows].astype(float)
+        periods = np.diff(starts[np.sort(np.unique(numbers, return_index=True)[1])])
+        pauses = np.diff(starts, prepend=starts[0]) - np.roll(columns.duration_ns[rows], 1)
+        is_restart = pauses > _RESTART_PERIODS * (np.median(periods) if len(periods) else math.inf)
+        counts, last = Counter[int](), dict[int, int]()  # by number, and by operation
+        latest: dict[int, set[int]] = {}  # the operations of each number
+        records = zip(numbers.tolist(), columns.label[rows].tolist(), is_restart, strict=True)
+        for row, (number, operation, has_paused) in zip(rows.tolist(), records, strict=True):
+            has_returned = operation in latest.get(number, ()) and last[operation] != number
+            if has_paused or has_returned:
+                latest.clear()
+            if number not in latest:
+                latest = dict([*latest.items()][1 - _OVERLAPPING_STEPS :]) | {number: set()}
+                counts[number] += 1
+            latest[number].add(operation)
+            last[operation], visits[row] = number, counts[number]
     return visits
 
 

@@ -15,7 +15,8 @@ MULTIPLIER = r"(?:(?-i:[kKM])\b)?"
 UNIT = rf"(?:{'|'.join(name for name in UNITS if name != 'h')})\b"
 _VALUE = re.compile(rf"{MINUS}(?<![\w.])\d+(?:[.,:]\d+)*(?:e[+-]?\d+)?{MULTIPLIER}", re.IGNORECASE)
 _SUFFIX = re.compile(
-    rf" *(?:{UNIT}(?: *(?:/|per )\s*\w+)?|(?:{STEP}|{SAMPLES}) ?(?:/|per )s(?:ec(?:ond)?)?\b)",
+    rf" *(?:{UNIT}(?: *(?:/|per )\s*\w+)?|(?:{STEP}|{SAMPLES}) ?(?:/|per )s(?:ec(?:ond)?)?\b)"
+    r"(?:(?:/| per )[a-z]+)?",
     re.IGNORECASE,
 )
 _BEFORE_KEY = re.compile(r".*(?:[|,;:=\t{\[\]<]| - |  |\((?![^()]*\)))|^[^(]*\)")
@@ -56,6 +57,9 @@ def _split_gap(key: str, gap: str, has_next: bool) -> tuple[Label, str, str]:
         if re.match(r" *[:=]", rest) or (is_complete and not rest.strip()):
             suffix, rest = None, gap
     if suffix:
+        # In "122 ms forward", the name follows.
+        trailing = re.match(r"( [a-zA-Z]+){1,2} *(?:[,|;]|$)", rest + "0" * has_next)
+        key = key or (trailing[0] if trailing else "")
         key = key + " " + re.sub(r"(?i)min\b", "minutes", suffix[0])
     elif re.match(r"[^\W\d]|%|/\D", gap):
         key = ""  # An unknown unit, as in "time 2.05m", must not be read as seconds.

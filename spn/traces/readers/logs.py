@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 import re
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -24,6 +24,7 @@ from numpy.typing import NDArray
 
 from spn.core.errors import DataError, make_error
 from spn.core.formatting import join_names
+from spn.traces.classify import by_name
 from spn.traces.files import UTF16, Source
 from spn.traces.labels import STEP, UNITS, Label, Role
 from spn.traces.readers.log_fields import MINUS, MULTIPLIER, UNIT, find_timers
@@ -46,7 +47,10 @@ _FIELDS: Final = {
 }
 _FIELD_OF_ROLE: Final = {Role.TIME: "time", Role.STEP_RATE: "rate", Role.SAMPLE_RATE: "samples"}
 _SMOOTHED: Final = "smoothed step time, which understates the variance"
+# In "[3/90][10/1251]", the epoch comes first.
+_LAST_FRACTION: Final = r"[\[(|] *{step} ?/ *\d+\b(?!.*[\[(] *\d+ ?/ *\d)"
 _GENERIC: Final = "generic"
+_REPEATING: Final = ("tqdm", "Keras", "DeepSpeed", "tf_cnn_benchmarks")  # redrawn, or by each rank
 _USER: Final = "user-defined"
 _MAY_BE_SUM: Final = "time logged only every few steps, read as that of one step"
 _WHOLE_STEP: Final = Label(Role.TIME, is_whole=True, is_per_step=True)
@@ -72,9 +76,9 @@ FORMATS: Final = tuple(
     LogFormat(name, _compile(pattern), *caveat)
     for name, pattern, *caveat in (
         ("Megatron", r"elapsed.time.per.iteration.\(?{unit}\)?[:=] *{time}"),
-        ("nanoGPT", r"\biter {step}: loss \S+ time:? {time}{unit}"),
+        ("nanoGPT", r"\biter {step}: loss \S+ time:? {time}{unit}, mfu"),
         ("nanoGPT", r"\bstep:{step}/\d+ .*train_time:{total}{unit}"),
-        ("llm.c", r"(?:\bstep +|^){step}(?:/\d+)? \| .*loss .*\| {time} ?{unit} \|"),
+        ("llama2.c", r"^{step} \| loss \S+ \| lr \S+ \| {time}{unit} \| mfu"),
         ("tf_cnn_benchmarks", r"\b{step}\s+images/sec: {samples} \+/-"),
         ("DeepSpeed", r"\bsteps: {step} loss: \S+ iter time \({unit}\): {time}"),
         (
@@ -83,8 +87,11 @@ FORMATS: Final = tuple(
             r".*\| step: {update}",
         ),
         ("DeepSpeed", r"(?:global_step=|\] \d+/){step},.* (?:Curr)?SamplesPerSec={samples}"),
-        ("torchvision", r"\[ *{step}/\d+\].* eta: .*\btime: {time}", _SMOOTHED),
-        ("timm", r"\[ *{step}/\d+[^]]*\].*?\bTime:? +{time}(?:{unit}, +\S+/s)? +\( *{mean}"),
+        ("torchvision", rf"{_LAST_FRACTION}\].* eta: .*\btime: {{time}}", _SMOOTHED),
+        (
+            "timm",
+            _LAST_FRACTION + r"[^]]*\].*?(?<!data )\bTime:? +{time}(?:{unit}, +\S+/s)? +\( *{mean}",
+        ),
         # A finished bar also gives the time of its epoch; the others give the time left.
         (
             "Keras",
@@ -107,15 +114,14 @@ _COMPOUND_TIME: Final = re.compile(
 )
 _NUMBER_PATTERN: Final = re.compile(_NUMBER, re.IGNORECASE)
 _COLOUR: Final = re.compile(r"\x1b\[[\d;]*[A-Za-z]")
-_COUNT: Final = r"""s?["' :=#\[]*{step}(?![.,]\d| ?[mu]?s\b)"""
+_COUNT: Final = r"""s?["' :=#\[]*{step}(?![.,]\d| ?(?:[mu]?s|k)\b)"""
 _STEP_NUMBER: Final = _compile(
     rf"(?<![a-z])(?<!s/)(?<!sec/)(?<!per[ _])(?<!max_)(?:step|iter(?:ation)?){_COUNT}"
 )
-_OTHER_NUMBERS: Final = (
-    _compile(rf"(?<![a-z/])(?<!per[ _])(?:update|batch|it){_COUNT}"),
-    # As in the PyTorch examples, "[640/60000 (1%)]" counts samples.
-    _compile(r"(?:(?<!epoch )(?<!rank )\[|\||epoch \d+:) *{step} ?/ *\d+\b(?! \()"),
-)
+_OTHER_NUMBER: Final = _compile(rf"(?<![a-z/])(?<!per[ _])(?:update|batch|it){_COUNT}")
+# As in the PyTorch examples, "[640/60000 (1%)]" counts samples.
+_UNNAMED_NUMBER: Final = _compile(rf"{_LAST_FRACTION}(?! \()")
+_EPOCH: Final = _compile(r"""\bepoch["' :=#\[(]*(\d+(?:\.\d+)?)""")
 _DATE_AND_TIME: Final = re.compile(r"\d{4}-\d\d-\d\d[ T]\d\d:\d\d:\d\d(?:[.,]\d+)?")
 _TIME_OF_DAY: Final = re.compile(
     r"(?:\d\d[-/]\d\d(?:/\d{4})?[ ,]+|^[IWE]\d{4} |^\[?)(\d\d:\d\d:\d\d(?:[.,]\d+)?)"
@@ -128,7 +134,11 @@ _WORKERS: Final = _compile(
     r"|(?:starting with|training on)(?= \d+ (?:processes|devices|gpus)))[\"' .:=]+(\d{1,6})\b"
 )
 _NOT_TRAINING: Final = _compile(
-    r"\b(?:eval|valid|val\b|test|predict|sanity|(?:down)?loading|fetching|map\b)"
+    r"\b(?:eval|valid|val(?![a-z])|dev\b|test|predict|infer|sanity|(?:down)?loading|fetching|"
+    r"saving|dataloader|map\b)"
+)
+_EVALUATION_FIELD: Final = _compile(
+    r"(?:[\[(]|\b(?:split|mode|phase|stage)\W+)(?:eval|val|test|dev)[a-z]*\b"
 )
 _BATCH: Final = _compile(
     r"([a-z_ -]{0,30})batch[ _-]?size(?: \(w\. [^)]*\))?[\"' .:=]+(\d{1,12})\b"
@@ -199,13 +209,15 @@ class _Series:
         self._drop_repeated_steps()
         lines, first, name = self.lines, self.lines[0], self.timer.format
         values = [_seconds(line) for line in lines]
+        if "samples" in first.fields and first.batch_is_global and not self.timer.label.is_whole:
+            values = [math.nan] * len(lines)  # such as a rate per GPU
         if negative := [x.text for x, value in zip(lines, values, strict=True) if value < 0]:
             self.problems["negative time or rate, left out"] = negative[0][:80]
             values = [math.nan if value < 0 else value for value in values]
         cumulative = "total" in first.fields
         if name == "tf_cnn_benchmarks":  # the rate is the mean since the first step
             values, cumulative = [v * x.step for v, x in zip(values, lines, strict=True)], True
-        elif name in (_GENERIC, _USER) and "time" in first.fields and is_running_total(values):
+        elif name not in ("tqdm", "Keras") and "time" in first.fields and is_running_total(values):
             self.problems["time that keeps rising, read as a running total"] = first.text[:80]
             cumulative = True
         self.seconds = self._per_step(values) if cumulative else values
@@ -214,11 +226,12 @@ class _Series:
         if "interval" in first.fields:
             self.seconds = self._divide_by_gaps(values)
         if gaps := [gap for gap in self._gaps() if gap > 0]:
-            may_be_sum = not (cumulative or self.timer.label.is_per_step)
+            may_be_sum = "time" in first.fields and not (cumulative or self.timer.label.is_per_step)
             self._check_timestamps(may_be_sum)
             self._check_gaps(median(gaps), may_be_sum and not self.is_confirmed)
         self._check_assumptions()
         self._check_counters()
+        self._check_kinds()
         # The rounding error of a total is relative to the time since the previous line.
         errors = [
             _rounding_error(line) * (value / (gap * seconds) if cumulative and gap > 0 else 1)
@@ -240,7 +253,7 @@ class _Series:
         for line in lines[1:]:
             if line.step < 0 or line.step != self.lines[-1].step:
                 self.lines.append(line)
-            elif self.timer.format in (_GENERIC, _USER) and line.fields != self.lines[-1].fields:
+            elif self.timer.format not in _REPEATING and _differ(line, self.lines[-1]):
                 self.problems["line with another time for the same step, left out"] = (
                     f"if these are passes of one step, set -p accumulation=N: {line.text[:80]}"
                 )
@@ -254,11 +267,26 @@ class _Series:
         if "samples" in first.fields and math.isfinite(first.batch) and not first.batch_is_global:
             self.problems["batch size that may be per device, read as global"] = f"{first.batch:g}"
         if not (timer.label.is_whole or self.is_confirmed):
-            self.problems["timer that may cover only a part of a step"] = f"{timer.name!r}"
-        if timer.format == _GENERIC and first.step < 0 and not (timer.caveat or self.is_confirmed):
-            self.problems["lines without step numbers"] = (
-                "if their times are means, the variation between steps is underestimated"
+            name = f"{timer.name!r} in " if timer.name else ""
+            self.problems["timer that may cover only a part of a step"] = name + first.text[:80]
+        if timer.format == _GENERIC and first.step < 0 and not timer.caveat:
+            self.problems["lines without step numbers, each read as one step"] = (
+                "sums over several steps would be too long, and means would vary too little"
             )
+        elif (
+            timer.format == _GENERIC
+            and not timer.label.is_per_step
+            and not _find_named_counter(first.text)
+        ):
+            self.problems["numbered lines that do not say what they count, read as steps"] = (
+                first.text[:80]
+            )
+        epochs = [match[1] for line in self.lines if (match := _EPOCH.search(line.text))]
+        if (
+            not timer.label.is_per_step
+            and 2 * len({*filter(str.isdecimal, epochs)}) > len(self.lines) > 1
+        ):
+            self.problems["line for each epoch, read as one step"] = first.text[:80]
         if timer.caveat:
             self.problems[timer.caveat] = first.text[:80]
 
@@ -276,6 +304,20 @@ class _Series:
 
     def _divide_by_gaps(self, sums: Sequence[float]) -> list[float]:
         return [s / n if n > 0 else math.nan for s, n in zip(sums, self._gaps(), strict=True)]
+
+    def _check_kinds(self) -> None:
+        """Report lines with other words whose times differ, such as those of an evaluation."""
+        kinds = defaultdict(list)
+        for line, seconds in zip(self.lines, self.seconds, strict=True):
+            if seconds > 0:
+                kinds[re.sub(r"[\W\d]+|(?<=\d) ?[mu]?s\b|(?<=\d)[kK]\b", "", line.text)].append(
+                    (seconds, line.text)
+                )
+        common = sorted(sorted(k)[len(k) // 2] for k in kinds.values() if len(k) > 2)
+        if common and not math.isclose(common[0][0], common[-1][0], rel_tol=2 * TOLERANCE):
+            self.problems["lines of different kinds, all read as steps"] = " and ".join(
+                f"{seconds:.4g} s in {text[:60]!r}" for seconds, text in (common[0], common[-1])
+            )
 
     def _check_counters(self) -> None:
         """Report lines that count iterations, and also optimizer steps that are less frequent."""
@@ -317,7 +359,7 @@ class _Series:
                 f"{stated / gaps.sum():.4g} s is logged, but {elapsed / gaps.sum():.4g} s pass per step"
             )
             return
-        self.is_confirmed = elapsed > 1 / TOLERANCE
+        self.is_confirmed = elapsed > 1 / TOLERANCE and self.lines[0].step >= 0
 
     def _smooth_whole_seconds(self, wall: NDArray[np.float64]) -> list[float]:
         """Average the step times whose differences may be only the rounding of timestamps."""
@@ -385,7 +427,7 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
         )
         table.problem("line of another timer, left out", example, len(other.lines))
     name = f"{chosen.timer.name!r} in" if chosen.timer.name else f"{chosen.timer.format} format,"
-    about: dict[str, object] = {"matched": f"{name} line {first.position + 1}: {first.text[:200]}"}
+    about: dict[str, object] = {"matched": f"{name} line {first.position + 1}: {first.text[:120]}"}
     about |= {"workers": workers} if workers > 1 else {}
     origin = Origin(
         path=source.path, format="training log", events=n_lines, sha256=source.sha256, about=about
@@ -412,7 +454,7 @@ def _choose_series(
             f"{path} contains no step times",
             notes=[f"line {line.position + 1}: {line.text[:200]}"],
             help="times must be positive and have a decimal point; a rate of samples needs an "
-            "earlier line such as 'global batch size: 256', or step numbers and timestamps; "
+            "earlier line such as 'global batch size: 256' and must be that of all devices, or needs step numbers and timestamps; "
             "lines of evaluation or loading are read only with a pattern",
         )
     best = usable[0]
@@ -482,7 +524,8 @@ def _match_line(
 ) -> Iterator[tuple[_Timer, dict[str, str], bool]]:
     """Yield each timer of a line with its fields, and whether it times training."""
     text = _COMPOUND_TIME.sub(_as_seconds, raw)
-    counter = next(filter(None, (p.search(text) for p in (_STEP_NUMBER, *_OTHER_NUMBERS))), None)
+    text = re.sub(r"\b(\d+) ?s (\d{1,3}) ?ms\b(?!/)", lambda m: f"{m[1]}.{m[2]:0>3}s", text)
+    counter = _find_named_counter(text) or _find_unnamed_counter(text)
     numbered = {"step": counter["step"]} if counter else {}
     if pattern:
         if match := pattern.search(text) or pattern.search(raw):
@@ -506,15 +549,36 @@ def _match_line(
         return
     start = counter.start() if counter else 0
     timers = [t for t in find_timers(text) if counter or t.label.is_per_step]
-    for name, label, value, unit, position in timers:
+    losses = re.findall(r"(?i)([a-z]*)[ _/]?loss", text)
+    # Lines with only a validation loss are probably those of an evaluation.
+    last = len(FORMATS) + 3 * bool(losses and all(map(_NOT_TRAINING.search, losses)))
+    has_phases = any(by_name(t.name) is Kind.COMPUTE for t in timers)
+    for name, meaning, value, unit, position in timers:
+        # Beside a forward pass, "step" may be that of the optimizer.
+        is_update = (
+            has_phases
+            and re.fullmatch(r"(?i)step([ _]time)?", name)
+            and any(t.unit == unit and _number(t.value) > _number(value) for t in timers)
+        )
+        label = meaning._replace(is_whole=False) if is_update else meaning
         fields = {_FIELD_OF_ROLE[label.role]: value} | ({"unit": unit} if unit else {})
-        order = len(FORMATS) + (label.role is Role.SAMPLE_RATE)
+        order = last + (label.role is Role.SAMPLE_RATE)
         timer = _Timer(_GENERIC, name, label, _SMOOTHED * label.is_mean, order)
         yield timer, numbered | fields, _is_training(text, start, position)
     is_untimed = counter and "loss" in text.lower() and not any(t.label.is_whole for t in timers)
     if is_untimed and math.isfinite(_clock(text, {}, -1)):
-        timer = _Timer(_GENERIC, "timestamps", order=len(FORMATS) + 2)
+        timer = _Timer(_GENERIC, "timestamps", Label(Role.TIME, is_whole=True), order=last + 2)
         yield timer, numbered, _is_training(text, start, start)
+
+
+def _find_named_counter(text: str) -> re.Match[str] | None:
+    return _STEP_NUMBER.search(text) or _OTHER_NUMBER.search(text)
+
+
+def _find_unnamed_counter(text: str) -> re.Match[str] | None:
+    """Find a fraction such as [10/1251], unless it counts epochs or ranks."""
+    match = _UNNAMED_NUMBER.search(text)
+    return None if match and re.search(r"(?i)(epoch|rank)\W*$", text[: match.start()]) else match
 
 
 def _read_user_fields(match: re.Match[str]) -> dict[str, str]:
@@ -542,7 +606,13 @@ def _as_seconds(match: re.Match[str]) -> str:
 def _is_training(text: str, counter: int, timer: int) -> bool:
     """Check the words before the step number and the timer; a metric such as val_loss is no label."""
     label = re.split(r"[\d,|]", text[:timer])[-1]
-    return not _NOT_TRAINING.search(f"{text[:counter]} {label.replace('_', ' ')}")
+    words = f"{text[:counter]} {label.replace('_', ' ')}"
+    return not (_NOT_TRAINING.search(words) or _EVALUATION_FIELD.search(text))
+
+
+def _differ(a: _Line, b: _Line) -> bool:
+    """Return whether two lines of one step have different times, or are seconds apart."""
+    return a.fields != b.fields or abs(a.clock - b.clock) > 1
 
 
 def _agree(a: _Series, b: _Series) -> bool:

@@ -71,6 +71,19 @@ def test_collapse_is_named() -> None:
     assert "q rises to" in " ".join(result.notes)
 
 
+def test_runaway_within_a_horizon() -> None:
+    """The queue never returns, and the horizon ends before it gets far."""
+    text = """place q {}  timed arrive : -> q ~ exp(rate = 6.3)  measure x = E(#q) over 0..30
+        timed serve : q -> ~ exp(rate = 10 / (1 + (#q / 22)^8)) servers 1"""
+    exact = spn.solve(parse(text.format("capacity 400")), method="ctmc")["x"]
+    result = spn.solve(
+        parse(text.format("").replace(" over 0..30", "")),
+        method=PairedSimulation(seed=1, horizon=30),
+    )
+    assert abs(result["x"] - exact) < 2 * result.measures["x"].error
+    assert result.details["unsampled"]["x"][0] > 0
+
+
 def test_contention_without_a_second_regime_converges() -> None:
     model = parse(FAMILIES["thrashing"][0].replace("{x}", "2") + "  measure x = E(#q)")
     result = spn.simulate(model, seed=1, n_jobs=1, max_firings=1e6, precision=0.03)

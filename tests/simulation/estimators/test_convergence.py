@@ -299,7 +299,7 @@ CLOCKED = (
     [
         (QUEUE + "timed u : q -> ~ exp(rate = if(#q < 1e6, 1, 0.1))", "metastable"),
         (QUEUE + "timed u : q -> ~ det(1) speed 1 / (1 + #q / 50)", "metastable"),
-        (QUEUE + "timed u : q, !25*q -> ~ uniform(0, 2)", "metastable"),
+        (QUEUE + "timed u : q, !25*q -> ~ uniform(0, 2)", "may be permanent"),
         (
             """place free = 500, q  measure x = E(#q)  timed t : free -> q ~ exp(rate = 0.2)
             timed u : q -> free ~ exp(rate = if(#free > 480, 1, 0.1))""",

@@ -44,16 +44,25 @@ def is_beyond(place: str, tokens: int, sign: int) -> Node:
 
 
 def find_collapse(facts: NetFacts, usual: Marking, p: int, sign: int, pause: float) -> int | None:
-    """Return the count of place `p` at which the net lingers longest, or None.
+    """Return a count of place `p` from which the net is likely to collapse, or None.
 
     The count is above that in `usual` if `sign` is 1, and below if it is -1. Pilots start again
     about `pause` seconds after they have returned.
     """
-    name = facts.net.places[p].name
-    reach = int(min(FAR_TOKENS + 2 * facts.graph.thresholds[name], MAX_DISTANCE))
-    marking = displace(facts.net, usual, p, sign * reach)
+    reach = min(FAR_TOKENS + 2 * facts.graph.thresholds[facts.net.places[p].name], MAX_DISTANCE)
+    distance = _find_peak(facts, usual, p, sign * int(reach), pause)
+    # A replication may end long before a collapse is complete, so its beginning is the event.
+    while distance and _find_peak(facts, usual, p, sign * (distance // 3), pause):
+        distance = 2 * distance // 3
+    return usual[p] + sign * distance if distance else None
+
+
+def _find_peak(facts: NetFacts, usual: Marking, p: int, tokens: int, pause: float) -> int:
+    """Return the distance at which the net lingers after a displacement by `tokens`, or 0."""
+    name, sign = facts.net.places[p].name, 1 if tokens > 0 else -1
+    marking = displace(facts.net, usual, p, tokens)
     if marking is None or (farthest := abs(marking[p] - usual[p])) < MIN_DISTANCE:
-        return None
+        return 0
     steps = math.ceil(math.log(farthest, GROWTH))
     distances = np.unique(np.geomspace(1, farthest, steps).round()).astype(int)
     rewards = [TimeAverage(is_beyond(name, usual[p] + sign * d, sign)) for d in distances.tolist()]
@@ -64,8 +73,8 @@ def find_collapse(facts: NetFacts, usual: Marking, p: int, sign: int, pause: flo
     for k in np.argsort(-density).tolist():
         valley = density[:k][VALLEY * distances[:k] >= distances[k]].min(initial=math.inf)
         if density[k] > VALLEY * valley:
-            return usual[p] + sign * int(distances[k])
-    return None
+            return int(distances[k])
+    return 0
 
 
 def displace(net: Net, marking: Marking, p: int, tokens: int) -> Marking | None:
