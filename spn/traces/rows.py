@@ -13,7 +13,7 @@ import numpy as np
 
 from spn.core.errors import DataError, make_error
 from spn.traces.files import Source, open_sources
-from spn.traces.readers import csv_durations
+from spn.traces.readers import csv_durations, table_columns
 from spn.traces.readers.csv_rows import Row, is_index, is_number, numbered_rows
 from spn.traces.readers.registry import READERS, read
 from spn.traces.records import Ints, Trace
@@ -60,8 +60,8 @@ def read_rows(
     ):
         lines = numbered_rows(source, lambda what, example: warn(f"{what}: {example}"))
         names = next(lines, (0, []))[1]
-        header = csv_durations.parse_header(names)
-        if not any(map(is_number, names)) and not csv_durations.has_operation_column(header):
+        header = table_columns.parse_header(names)
+        if not any(map(is_number, names)) and not table_columns.has_operation_column(header):
             columns = _read_table(source, header, lines, unit)
             for name in (n for n, v in columns.items() if is_running_total((v / 1e9).tolist())):
                 warn(f"column {name} keeps rising like a running total, but is read as durations")
@@ -92,13 +92,13 @@ def rows(trace: Trace, mark: str | None = None) -> dict[str, Ints]:
 
 
 def _read_table(
-    source: Source, header: list[csv_durations.Column], body: Iterator[Row], unit: str | None
+    source: Source, header: list[table_columns.Column], body: Iterator[Row], unit: str | None
 ) -> dict[str, Ints]:
     columns = [
         c
         for c in header
         if c.text.lower() not in RANK_COLUMNS
-        and not (is_index(c.text) or csv_durations.RATE.search(c.text))
+        and not (is_index(c.text) or table_columns.RATE.search(c.text))
     ]
     if len({c.base for c in columns}) < len(columns):
         raise make_error(
@@ -107,14 +107,14 @@ def _read_table(
     # The unit is meant for the columns without one. If there are none, it must agree.
     mixed = any(c.scale is None for c in columns)
     scales = [
-        csv_durations.scale_of(
+        table_columns.scale_of(
             c, {} if unit is None or (mixed and c.scale) else {"unit": unit}, source.path
         )
         for c in columns
     ]
     lines = [
         [
-            csv_durations.nanoseconds(row, c, s, line, source.path)
+            table_columns.nanoseconds(row, c, s, line, source.path)
             for c, s in zip(columns, scales, strict=True)
         ]
         for line, row in body

@@ -36,7 +36,7 @@ def find_blind_spots(facts: NetFacts, counters: Floats, duration: float) -> Iter
         message = f"{facts.net.transitions[i].name} is often enabled but hardly ever fires"
         yield facts.problem(i, Severity.UNSAMPLED, f"{message}; {ADVICE}")
     for i in {facts.families[i]: i for i in facts.timed if counters[Counter.STARTS, i]}.values():
-        distribution = facts.distributions[facts.kinds[i]]
+        distribution = facts.distributions[facts.distribution_index[i]]
         probability = longest_branch_probability(distribution)
         if has_heavy_tail(distribution) or (
             probability < RARE and pooled[i] * probability < MIN_RARE_EVENTS

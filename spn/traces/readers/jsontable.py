@@ -9,9 +9,11 @@ from typing import Any
 
 from spn.traces.files import Source
 from spn.traces.labels import Role, parse_label
-from spn.traces.readers.csv_durations import build_trace, interpret, parse_header
+from spn.traces.readers.csv_durations import build_trace
 from spn.traces.readers.csv_rows import SAMPLE_ROWS
 from spn.traces.readers.jsonstream import Document
+from spn.traces.readers.table_columns import parse_header
+from spn.traces.readers.table_meaning import interpret
 from spn.traces.records import Trace
 from spn.traces.table import Table
 

@@ -321,7 +321,9 @@ class _Series:
 
     def _check_counters(self) -> None:
         """Report lines that count iterations, and also optimizer steps that are less frequent."""
-        counters = [[_number(m["step"]) for m in _STEP_NUMBER.finditer(x.text)] for x in self.lines]
+        counters = [
+            [_number(m["step"]) for m in _STEP_NUMBER.finditer(x.text)] for x in self.lines[:1000]
+        ]
         if len(counters) > 2 and {len(row) for row in counters} == {2}:
             fewer, more = sorted(np.maximum(np.diff(counters, axis=0), 0).sum(axis=0))
             if 0 < 1.5 * fewer < more:
@@ -640,8 +642,8 @@ def _clock(text: str, fields: Mapping[str, str], step: int) -> float:
 
 def _rounding_error(line: _Line) -> float:
     """Return the largest relative error of the most precise time or rate on a line."""
-    figures = [line.fields.get(key, "") for key in (*_USER_FIELDS[:-1], "epoch")]
-    return 0.5 / max(1, *(float(re.sub(r"[eE].*|\D", "", figure) or 0) for figure in figures))
+    figures = [text for key, text in line.fields.items() if key in (*_USER_FIELDS, "epoch")]
+    return 0.5 / max([1, *(float(re.sub(r"[eE].*|\D", "", figure) or 0) for figure in figures)])
 
 
 def _seconds(line: _Line) -> float:

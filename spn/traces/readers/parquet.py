@@ -7,7 +7,9 @@ from typing import Any
 
 from spn.core.errors import DataError, make_error
 from spn.traces.files import PARQUET, Source, digest_of
-from spn.traces.readers.csv_durations import build_trace, interpret, parse_header
+from spn.traces.readers.csv_durations import build_trace
+from spn.traces.readers.table_columns import parse_header
+from spn.traces.readers.table_meaning import interpret
 from spn.traces.records import Trace
 from spn.traces.table import Table
 

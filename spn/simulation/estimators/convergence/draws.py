@@ -97,7 +97,7 @@ class DrawChecks:
         ``pending`` bounds the clocks of each transition that were still running at the end.
         """
         for i, transition in self.facts.timed.items():
-            mean, variance = self.facts.moments[self.facts.kinds[i]]
+            mean, variance = self.facts.moments[self.facts.distribution_index[i]]
             if not counters[Counter.CLOCK_TIME, i]:
                 continue
             if transition.memory is Memory.REPEAT and np.isinf(
@@ -153,7 +153,7 @@ class DrawChecks:
                 not draws
                 or not active[i]
                 or i in self.facts.memoryless
-                or math.isinf(self.facts.moments[self.facts.kinds[i]][1])
+                or math.isinf(self.facts.moments[self.facts.distribution_index[i]][1])
             ):
                 continue
             if clocks > 1 and draws < MIN_RENEWALS * runs * clocks:
@@ -286,9 +286,11 @@ class DrawChecks:
     ) -> float:
         """Return the probability of the longest delays that a sample must contain; see Tail."""
         distribution = self.facts.timed[i].distribution
-        if not self.facts.moments[self.facts.kinds[i]][1]:
+        if not self.facts.moments[self.facts.distribution_index[i]][1]:
             return 1.0
-        if (key := (self.facts.kinds[i], backlog, degree, slowdown)) not in self._tails:
+        if (
+            key := (self.facts.distribution_index[i], backlog, degree, slowdown)
+        ) not in self._tails:
             # The probability is independent of scale, so all uses of a shared draw have one tail.
             while isinstance(distribution, Scaled):
                 distribution = distribution.distribution

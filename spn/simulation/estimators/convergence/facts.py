@@ -114,7 +114,9 @@ class NetFacts:
             key: distinct.setdefault(d, len(distinct))
             for key, d in {id(d): d for d in marginals.values()}.items()
         }
-        self.kinds = {i: numbers[id(marginals[id(t.distribution)])] for i, t in self.timed.items()}
+        self.distribution_index = {
+            i: numbers[id(marginals[id(t.distribution)])] for i, t in self.timed.items()
+        }
         self.distributions = list(distinct)
         self.moments = [(d.mean(), d.variance()) for d in distinct]
         self.memoryless = {i for i, t in self.timed.items() if memoryless_rate(t)}
@@ -153,7 +155,7 @@ class NetFacts:
     def _colours(self) -> dict[Element, int]:
         net, labels = self.net, dict[Element, Hashable]()
         for i, t in enumerate(net.transitions):
-            labels["transition", t.name] = self.families[i], self.kinds.get(i)
+            labels["transition", t.name] = self.families[i], self.distribution_index.get(i)
         for place, family in zip(net.places, self.place_families, strict=True):
             labels["place", place.name] = family, place.initial, place.capacity
         labels |= {("link", link.name): link.capacity for link in net.links}
@@ -229,7 +231,7 @@ class NetFacts:
         """Return the typical seconds from the enabling to the firing of a timed transition."""
         transition = self.timed[i]
         latency = float(transition.transfer.latency) if transition.transfer else 0.0
-        return self.moments[self.kinds[i]][0] * self.time_scale(i) + latency
+        return self.moments[self.distribution_index[i]][0] * self.time_scale(i) + latency
 
     def time_scale(self, i: int) -> float:
         """Return the typical seconds per unit of work, on idle links."""

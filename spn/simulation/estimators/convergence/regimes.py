@@ -164,7 +164,7 @@ class RegimeChecks:
         """
         firings = counters[Counter.FIRINGS]
         noise = np.array([_noise(d) for d in self.facts.distributions] + [0.0])
-        noise = noise[[self.facts.kinds.get(i, -1) for i in range(len(firings))]]
+        noise = noise[[self.facts.distribution_index.get(i, -1) for i in range(len(firings))]]
         if (firings @ (noise == 1)) > RARE * firings.sum() or not noise.any():
             return
         transfers = [i for i, t in self.facts.timed.items() if t.transfer]
@@ -227,7 +227,7 @@ class RegimeChecks:
         periodic = [
             i
             for i, t in self.facts.timed.items()
-            if rigid[self.facts.kinds[i]]
+            if rigid[self.facts.distribution_index[i]]
             and deviation[i] <= 2
             and firings[0, i] * MAX_PERIOD > runs[0].total_firings
             and self.facts.affected(("transition", t.name))

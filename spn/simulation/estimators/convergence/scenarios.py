@@ -246,8 +246,8 @@ class ScenarioSearch:
         facts, starts = self.facts, root.counters[Counter.STARTS]
         groups: dict[tuple[int, int], list[int]] = {}
         for i in facts.timed:
-            if starts[i] and facts.moments[facts.kinds[i]][1]:
-                groups.setdefault((facts.families[i], facts.kinds[i]), []).append(i)
+            if starts[i] and facts.moments[facts.distribution_index[i]][1]:
+                groups.setdefault((facts.families[i], facts.distribution_index[i]), []).append(i)
         for (_, kind), indices in islice(groups.items(), MAX_EVENTS):
             name = facts.timed[indices[0]].name
             for probability, part in self._rare_delays(facts.distributions[kind]):
@@ -273,7 +273,7 @@ class ScenarioSearch:
         assert self._baseline is not None
         facts, usual = self.facts, self._baseline
         draws = usual.counters[Counter.STARTS, indices].sum()
-        spacing = 100 * part.mean() / facts.moments[facts.kinds[indices[0]]][0]
+        spacing = 100 * part.mean() / facts.moments[facts.distribution_index[indices[0]]][0]
         if root.repeats:
             spacing = 2 * draws / max(1.0, usual.count)
         share = 1 / max(2.0, min(spacing, draws / MIN_RARE_EVENTS))

@@ -1,0 +1,357 @@
+"""Conversion of the rows of a table to one duration each.
+
+The first rows show whether the table is a histogram, has running totals or mixes different things.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from datetime import UTC, datetime
+from decimal import Decimal
+from itertools import chain, count, islice
+
+import numpy as np
+
+from spn.core.distributions.base import Floats
+from spn.core.errors import DataError, make_error
+from spn.traces.labels import UNITS, parse_label
+from spn.traces.readers.csv_rows import (
+    SAMPLE_ROWS,
+    Report,
+    Row,
+)
+from spn.traces.readers.table_columns import (
+    TIME_WORD,
+    Column,
+    Layout,
+    get_cell,
+    parse_floats,
+    parse_integer,
+    parse_time,
+    parse_unit,
+    scale_of,
+    unix_time_scale,
+)
+from spn.traces.readers.table_roles import (
+    GROUP_RATIO,
+    MIN_GROUP,
+    count_workers,
+    find_duration,
+    find_roles,
+    find_separating_column,
+    find_weights,
+)
+from spn.traces.records import (
+    CENSORING_IGNORED,
+    Flags,
+)
+from spn.traces.statistics import CLOCK_TOLERANCE, is_running_total
+
+_CLOCK = re.compile(
+    r"(?i)elapsed|cum|since|stamp|wall|clock|total|relative|(run|up)_?time|start|\bend|_end|"
+    r"^(t|ts|(train(ing)?[ _])?time|s|seconds)$"
+)
+_STATISTIC = re.compile(
+    r"(?i)(?<![a-z])(mean|avg|average|med|median|std|stddev|min|max|p\d\d|ema|smoothed)(?![a-z])"
+)
+_EPOCH = re.compile(
+    rf"(?i)^(?!.*(step|iter|batch)).*(epoch[ _]?{TIME_WORD}|(per[ _]|/)epoch|^epoch)"
+)
+_CUMULATIVE = re.compile(r"(?i)(?<![a-z])(le|upper|cum(ulative)?)(?![a-z])")
+_CENSORED = re.compile(r"(?i)(is|was|right)?[ _-]?(censored|censor|timed[ _]?out)")
+_MISSING = frozenset({"", "NA", "N/A", "#N/A", "[N/A]", "null", "NULL", "None"})
+MAX_HISTOGRAM_SIZE = 10**6  # durations
+
+
+def interpret(
+    header: Sequence[Column],
+    rows: Iterator[Row],
+    path: str,
+    options: Mapping[str, str],
+    report: Report,
+) -> tuple[Layout, Iterator[Row]]:
+    """Identify the columns of a table, and convert its rows to one duration each.
+
+    Raises DataError (E0806) if the meaning of the table is unclear.
+    """
+    sample = list(islice(rows, SAMPLE_ROWS))
+    cells = {c: [get_cell(row, c) for _, row in sample] for c in header}
+    duration, minus = find_duration(cells, path, options)
+    units = next(
+        (c for c in header if c.text.lower() in ("unit", "units") and UNITS.keys() & cells[c]), None
+    )
+    is_stated = units is None or duration.scale is not None or "unit" in options
+    scale = scale_of(duration, options if is_stated else {"unit": "ns"}, path)
+    layout = replace(
+        find_roles(cells, duration, minus, scale), workers=count_workers(cells, report)
+    )
+    rows = _convert_cells(chain(sample, rows), layout, units, is_stated, path)
+    if minus:
+        _check_spacing(cells, layout, report)
+        return layout, rows
+    if _STATISTIC.search(duration.base) and options.get("unit") != "min":
+        report("column of statistics, which hides the variation between steps", duration.text)
+    if "column" not in options and (
+        _EPOCH.search(duration.text) or _has_row_per_epoch(cells, layout)
+    ):
+        report("column that seems to time whole epochs, not steps", duration.text)
+    if "column" not in options:
+        _report_other_columns(cells, layout, report)
+    for column in header:
+        if _CENSORED.fullmatch(column.text) and set(cells[column]) - {"0", "False", "false"}:
+            report(CENSORING_IGNORED, f"pass {column.text} as the option censored of a fit")
+    if weights := find_weights(cells, layout):
+        if len(header) == 2 and all(map(str.isdecimal, cells[weights])):
+            _check_counts(duration, weights, parse_floats(cells[weights]), path, report)
+            return layout, _expand_histogram(list(rows), weights, path)
+        if "column" not in options:
+            message = f"{path} seems to be a summary, since it has the column {weights.text!r}"
+            help = f"give one duration per row; --column {duration.text!r} counts each row once"
+            raise make_error(DataError, "E0806", message, help=help)
+        report("column of counts or weights, ignored", weights.text)
+    return _check_series(cells, layout, rows, path, report) if units is None else (layout, rows)
+
+
+def _has_row_per_epoch(cells: Mapping[Column, list[str]], layout: Layout) -> bool:
+    """Check for a column of epochs that have too few rows for these to be their steps."""
+    epochs = next(
+        (cells[c] for c in cells if re.fullmatch(r"(?i)\W*epochs?\W*(id|idx|no)?", c.text)), []
+    )
+    count = len({*filter(str.isdecimal, epochs)})
+    return (
+        count > 1
+        and len(epochs) <= MIN_GROUP * count
+        and not (layout.step or parse_label(layout.duration.text).is_per_step)
+    )
+
+
+def _report_other_columns(
+    cells: Mapping[Column, list[str]], layout: Layout, report: Report
+) -> None:
+    """Report columns that suggest that the chosen one is not the time of one whole step."""
+    for column in (c for c in cells if c not in (layout.duration, layout.start, layout.step)):
+        values = parse_floats(cells[column])
+        if re.fullmatch(r"(?i)((n|num)[ _]?)?(steps|iters|iterations|batches)", column.text):
+            if (values > 1).all() and not parse_label(layout.duration.text).is_per_step:
+                report("column with a number of steps, but each row is read as one", column.text)
+        elif column.scale and re.search("(?i)data|load|wait", column.text):
+            report(
+                "column of times, not added",
+                f"{column.text}; add it if {layout.duration.text} excludes it",
+            )
+
+
+def _select_first_series(cells: Mapping[Column, list[str]], layout: Layout) -> Flags:
+    """Return a mask of the rows of the first rank and operation that have a duration."""
+    keys = [np.array(cells[c]) for c in (layout.rank, layout.operation) if c]
+    has_value = np.isfinite(parse_floats(cells[layout.duration]))
+    return np.asarray(
+        np.all([has_value, *(key == key[has_value][:1] for key in keys if has_value.any())], axis=0)
+    )
+
+
+def _count_steps_between(cells: Mapping[Column, list[str]], layout: Layout, rows: Flags) -> Floats:
+    """Return the steps from the previous of the selected rows, which is NaN for the first."""
+    numbers = parse_floats(cells[layout.step])[rows] if layout.step else np.arange(rows.sum())
+    return np.diff(numbers, prepend=math.nan)
+
+
+def _has_one_operation(cells: Mapping[Column, list[str]], layout: Layout) -> bool:
+    return not layout.operation or len(set(cells[layout.operation])) == 1
+
+
+def _check_series(
+    cells: Mapping[Column, list[str]],
+    layout: Layout,
+    rows: Iterator[Row],
+    path: str,
+    report: Report,
+) -> tuple[Layout, Iterator[Row]]:
+    """Convert a running total, and report other signs that a row is not one duration."""
+    duration, values = layout.duration, parse_floats(cells[layout.duration])
+    selected = _select_first_series(cells, layout)
+    gaps = _count_steps_between(cells, layout, selected)
+    series = values[selected][gaps != 0].tolist()
+    # Sorted durations and benchmarks of growing messages rise too, but have no step numbers.
+    if (
+        is_running_total(series)
+        and _CLOCK.search(duration.base)
+        and not layout.bytes
+        and (layout.step or max(series) > 10 * series[0] or series[0] > 1e9)
+    ):
+        if not _has_one_operation(cells, layout):
+            message = f"column {duration.text!r} of {path} keeps rising, like a running total"
+            raise make_error(DataError, "E0806", message, help="give each operation's own duration")
+        example = f"{duration.text}; if it holds durations, name it duration"
+        if not layout.step:
+            example += "; each row is taken for one step"
+        elif (gap := np.median(gaps[1:])) > 1:
+            example += f"; rows are {gap:g} steps apart, so their variation is underestimated"
+        report("time that keeps rising, read as a running total", example)
+        return replace(layout, start=None), _take_differences(rows, layout, path)
+    if is_running_total(series) or is_running_total(series[::-1]):
+        example = f"{duration.text}; if it is a running total, name it elapsed and sort it upwards"
+        report("sorted column, read as durations", example)
+    elif _has_one_operation(cells, layout):
+        _report_groups(cells, values, layout, report)
+    _check_spacing(cells, layout, report)
+    return _interpret_timestamps(cells, layout), rows
+
+
+def _check_spacing(cells: Mapping[Column, list[str]], layout: Layout, report: Report) -> None:
+    """Report rows of one operation that do not follow each other step by step, or in time."""
+    selected = _select_first_series(cells, layout)
+    gaps = _count_steps_between(cells, layout, selected)
+    if len(gaps) <= MIN_GROUP or layout.bytes:
+        return
+    if not _has_one_operation(cells, layout):
+        if column := find_separating_column(cells, layout, cells):
+            example = (
+                f"they differ in {column.text}; if it tells workers or runs apart, name it rank"
+            )
+            report("several rows per step and operation, read as its parts", example)
+    elif (gap := np.median(gaps[1:])) > 1:
+        example = (
+            f"rows are {gap:g} steps apart, but each is read as one step; divide sums by {gap:g}, "
+            "and note that means vary less than single steps"
+        )
+        report("step time logged only every few steps", example)
+    elif 3 * (gaps == 0).sum() > len(gaps):
+        what = "read as its parts" if layout.start else "not added up"
+        report(f"several rows per step, {what}", "name them in a column op or rank")
+    elif layout.step or parse_label(layout.duration.text).is_per_step:
+        clock = _read_clock(cells, layout)[selected]
+        seconds = parse_floats(cells[layout.duration])[selected] * layout.scale / 1e9
+        seconds -= clock if layout.minus else 0
+        usable = (gaps == 1) & (np.diff(clock, prepend=math.nan) >= 0)
+        elapsed = np.diff(clock, prepend=math.nan)[usable].sum()
+        # Timestamps may be rounded to seconds, and may mark the start or the end of a step.
+        stated = [seconds[usable].sum(), np.roll(seconds, 1)[usable].sum()]
+        if not any(math.isclose(s, elapsed, rel_tol=CLOCK_TOLERANCE, abs_tol=1) for s in stated):
+            n = usable.sum()
+            example = f"{stated[0] / n:.4g} s is logged, but {elapsed / n:.4g} s pass per step"
+            report("step time that disagrees with the timestamps", example)
+
+
+def _read_clock(cells: Mapping[Column, list[str]], layout: Layout) -> Floats:
+    """Return the time of each row in seconds, from any column that has it, or else NaN."""
+    if layout.start:
+        return parse_floats(cells[layout.start]) * (layout.start.scale or layout.scale) / 1e9
+    for column, texts in cells.items():
+        scale = column.scale or unix_time_scale(texts[0])
+        if column is not layout.duration and scale and _CLOCK.search(column.base):
+            if is_running_total((values := parse_floats(texts)).tolist()):
+                return values * scale / 1e9
+        elif re.match(r"\d{4}-\d\d-\d\d[ T]", texts[0]):
+            with suppress(ValueError):
+                dates = [datetime.fromisoformat(text) for text in texts]
+                return np.array([date.replace(tzinfo=UTC).timestamp() for date in dates])
+    return np.full(len(cells[layout.duration]), math.nan)
+
+
+def _interpret_timestamps(cells: Mapping[Column, list[str]], layout: Layout) -> Layout:
+    """Decide whether a column such as timestamp marks starts or ends, or is too coarse for both."""
+    if not layout.start or re.match("(?i)start|begin|from", layout.start.text):
+        return layout
+    own = _select_first_series(cells, replace(layout, operation=None))
+    clock = _read_clock(cells, layout)[own]
+    seconds = parse_floats(cells[layout.duration])[own] * layout.scale / 1e9
+    if len(clock) <= MIN_GROUP or not np.isfinite(clock).all():
+        return layout
+    if not (clock % 1).any() and (seconds % 1).any() and np.median(seconds) < 100:
+        return replace(layout, start=None)
+    pauses = np.diff(clock) - [seconds[:-1], seconds[1:]]  # if they are starts, and if ends
+    as_start, as_end = np.median(abs(pauses - np.median(pauses, axis=1, keepdims=True)), axis=1)
+    return replace(layout, start_is_end=bool(as_end < as_start))
+
+
+def _convert_cells(
+    rows: Iterator[Row], layout: Layout, units: Column | None, is_stated: bool, path: str
+) -> Iterator[Row]:
+    """Replace missing durations by NaN, and apply a column of units."""
+    column = layout.duration
+    for line, row in rows:
+        if column.index < len(row) and row[column.index] in _MISSING:
+            row[column.index] = "nan"
+        elif units:
+            scale = parse_unit(get_cell(row, units), f"{path}, line {line}")
+            if scale != layout.scale and (is_stated or layout.minus):
+                message = f"{path}, line {line}: the unit {get_cell(row, units)} contradicts that of {column.text!r}"
+                raise make_error(DataError, "E0806", message, help="give the unit only once")
+            value = parse_time(row, column, scale, line, path)
+            row[column.index] = "nan" if value is None else str(value / layout.scale)
+        yield line, row
+
+
+def _check_counts(bins: Column, weights: Column, counts: Floats, path: str, report: Report) -> None:
+    """Reject or report a histogram whose counts seem to be cumulative, as those of Prometheus."""
+    if len(counts) > 1 and counts[0] < counts[-1] and (np.diff(counts) >= 0).all():
+        if _CUMULATIVE.search(f"{bins.base} {weights.text}"):
+            message = f"the counts in {path} are cumulative"
+            help = "give the midpoint of each bin and the number of durations in that bin alone"
+            raise make_error(DataError, "E0806", message, help=help)
+        report("counts that keep rising, not read as cumulative", weights.text)
+
+
+def _expand_histogram(rows: Sequence[Row], weights: Column, path: str) -> Iterator[Row]:
+    counts = [parse_integer(get_cell(row, weights)) for _, row in rows]
+    if min(counts) < 0 or sum(counts) > MAX_HISTOGRAM_SIZE:
+        message = (
+            f"the counts in {path} must be integers with a sum of at most {MAX_HISTOGRAM_SIZE:,}"
+        )
+        raise make_error(DataError, "E0807", message, help="divide them by a common factor")
+    # The order of the bins must not be mistaken for a trend or a warm-up.
+    order = np.random.default_rng(0).permutation(np.repeat(np.arange(len(rows)), counts))
+    return (rows[i] for i in order.tolist())
+
+
+def _take_differences(rows: Iterator[Row], layout: Layout, path: str) -> Iterator[Row]:
+    """Convert each rank's running total to the time per step. The total may start again."""
+    previous: dict[str, tuple[Decimal, int]] = {}
+    waiting: defaultdict[str, dict[int, Row]] = defaultdict(dict)
+    positions: defaultdict[str, Iterator[int]] = defaultdict(count)
+    for line, row in rows:
+        clock, rank = parse_time(row, layout.duration, 1, line, path), get_cell(row, layout.rank)
+        number = parse_integer(get_cell(row, layout.step)) if layout.step else next(positions[rank])
+        if clock is None:
+            continue
+        before, earlier = previous.setdefault(rank, (clock, number))
+        if number == earlier:  # A step may have several rows.
+            continue
+        # A coarse clock shows the same time for several steps, which share its next increase.
+        waiting[rank].setdefault(number, (line, row))
+        if clock != before or number < earlier:
+            previous[rank] = clock, number
+            for line_and_row in waiting.pop(rank).values():
+                if clock > before and number > earlier:
+                    line_and_row[1][layout.duration.index] = str(
+                        (clock - before) / (number - earlier)
+                    )
+                    yield line_and_row
+
+
+def _report_groups(
+    cells: Mapping[Column, list[str]], values: Floats, layout: Layout, report: Report
+) -> None:
+    """Report a column, such as a batch size, that splits the durations into distinct groups."""
+    for column in (c for c in cells if c.scale is None and c is not layout.duration):
+        labels = np.array(cells[column])[values > 0]
+        quartiles = {
+            str(label): np.quantile(values[values > 0][labels == label], [0.25, 0.5, 0.75])
+            for label, size in zip(*np.unique(labels, return_counts=True), strict=True)
+            if size >= MIN_GROUP
+        }
+        order = sorted(quartiles, key=lambda label: quartiles[label][1])
+        if order and quartiles[order[-1]][0] > GROUP_RATIO * quartiles[order[0]][2]:
+            ratio = quartiles[order[-1]][1] / quartiles[order[0]][1]
+            report(
+                "ranks that differ"
+                if column is layout.rank
+                else "column whose groups differ but are pooled",
+                f"{column.text} {order[-1]} takes {ratio:.3g} times as long as {order[0]}",
+            )
