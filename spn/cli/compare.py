@@ -19,6 +19,8 @@ from spn.core.result_table import MODEL, ResultTable
 class Compare(AnalysisCommand):
     """Compare models, or parameter values of one model, by one measure. All options combine.
 
+    Only --over varies parameters; sweep statements in the files are for `spn solve`.
+
     Options for -O:
       common random numbers  horizon=T  warmup=T  replications=N
       ranking                best=max|min  indifference=X

@@ -7,7 +7,7 @@ from typing import Annotated, Any
 
 from spn.cli.command import AnalysisCommand, Checkpoint, Lossy, Method, ModelFile, option
 from spn.cli.inputs import parse_names
-from spn.cli.terminal import status
+from spn.cli.terminal import print_note, status
 
 
 @dataclass(kw_only=True)
@@ -36,6 +36,8 @@ class Sensitivity(AnalysisCommand):
         if self.method not in ("auto", "simulate"):
             self.reject(f"with --method {self.method}", "seed", "precision")
         model, measures = self.load(self.file), parse_names(self.measure) if self.measure else None
+        if model.sweeps:
+            print_note(f"sweeps are evaluated by `spn solve {self.file}`; set values with -p")
         return self.present(
             sensitivity(model, measures, self.method, progress=status.on_points, **options), [model]
         )

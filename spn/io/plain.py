@@ -220,6 +220,11 @@ def omission_warnings(
                     f"written: {names}"
                 )
             )
+    for what, statements in (("sweep", model.sweeps), ("expect", model.expectations)):
+        if statements:
+            warnings.append(
+                export_warning(f"{to}: {count(len(statements), f'{what} statement')} not written")
+            )
     return warnings
 
 

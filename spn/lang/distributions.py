@@ -27,7 +27,7 @@ from spn.core.distributions.families import (
 from spn.core.distributions.family import Argument, Family, Form, Parameter, Role, Shape
 from spn.core.distributions.joint import Column, SharedDraw, columns_of
 from spn.core.distributions.joint import joint as joint_distributions
-from spn.core.distributions.last_arrivals import last_arrivals
+from spn.core.distributions.last_arrivals import ROW_SUFFIX, last_arrivals
 from spn.core.errors import Diagnostic, Severity, SpnError, closest_match
 from spn.core.expr.dimensions import DATA, NUMBER, TIME, Dimension
 from spn.core.expr.nodes import Exact, Node, Number
@@ -647,7 +647,7 @@ class Distributions:
         self._note_lost_tail(node, work, offset)
         if len(set(values)) == 1:
             return build_distribution(FAMILIES["det"], {"value": values[0]})
-        return Column(row=f"{draw.row}.maximum", column=draw.column, values=values)
+        return Column(row=draw.row + ROW_SUFFIX, column=draw.column, values=values)
 
     def _independent(self, node: ast.Expr, what: str) -> Distribution:
         """Build a distribution that must not be correlated with any other."""

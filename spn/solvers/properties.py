@@ -21,9 +21,12 @@ import numpy as np
 from spn.core import budget
 from spn.core.compiled import CompiledNet, compile_net
 from spn.core.compiled.clocks import clockwork
+from spn.core.distributions.arithmetic import is_truncated
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.families import Deterministic, Mixture, Uniform
+from spn.core.distributions.histogram import atom_values
 from spn.core.distributions.joint import Column
+from spn.core.distributions.last_arrivals import ROW_SUFFIX
 from spn.core.distributions.leaves import leaves
 from spn.core.errors import AnalysisError
 from spn.core.expr.evaluate import fold
@@ -63,6 +66,13 @@ LONGEST_RUN = 10_000_000  # firings, all of which a counterexample lists
 SEGMENT = 1_000_000  # token counts that are examined at a time
 MAX_COMPILED = 64  # nets that differ in their first tangible marking
 PERTURBATION = Fraction(1, 10**9)  # of delays that are not multiples of the simulator's tick
+
+_EXACT_RANGE = (
+    "uniform",
+    "triangular",
+    "total",
+    "maximum",
+)  # families with exact quantiles at 0 and 1
 
 Segment = tuple[Ints, Ints, bool]
 
@@ -146,28 +156,37 @@ def _delay_range(t: Timed) -> tuple[tuple[float | Fraction, int], ...] | None:
     Each has a second entry that moves it inwards if its probability is 0.
     """
     scale, speed = constant(fold(t.scale)), constant(fold(t.speed))
-    if t.transfer or not scale or not speed:
+    if t.transfer or not scale or not speed or _is_tabulated(t.distribution):
         return None
     ends: list[tuple[float | Fraction, int]] = []
     for leaf in leaves(t.distribution):
         if (atoms := leaf.distribution.atoms()) is not None:
             own = [(value, 0) for value, _ in atoms]
-        elif leaf.distribution.family in (*FULL_SUPPORT, "uniform", "triangular") and leaf.scale:
+        elif leaf.distribution.family in (*FULL_SUPPORT, *_EXACT_RANGE) and leaf.scale:
             low, high = (
                 float(f"{x:.15g}") for x in leaf.distribution.quantile(np.array([0.0, 1.0]))
             )
-            own = [(exact(low), 1), (exact(high) if high < math.inf else high, -1)]
+            terms = getattr(leaf.distribution, "terms", ())
+            side = 0 if terms and all(atom_values(d) for _, d in terms) else 1
+            own = [(exact(low), side), (exact(high) if high < math.inf else high, -side)]
         else:
             return None
         ends += [((leaf.shift + leaf.scale * x) * scale / speed, side) for x, side in own]
     return min(ends), max(ends)
 
 
+def _is_tabulated(distribution: Distribution) -> bool:
+    """Return whether a delay can take values that its table lacks, so that this proves nothing."""
+    columns = (x.distribution for x in leaves(distribution) if isinstance(x.distribution, Column))
+    return is_truncated(distribution) or any(ROW_SUFFIX in column.row for column in columns)
+
+
 def _check_schedule(
     net: Net, properties: dict[int, Property], limits: Limits, _: GraphChecker | None
 ) -> Iterator[tuple[int, Verdict]]:
     """Decide properties on the graph of markings and remaining delays."""
-    if any(t.distribution.atoms() is None for t in timed_transitions(net)) or any(
+    delays = {t.distribution for t in timed_transitions(net)}
+    if any(d.atoms() is None or _is_tabulated(d) for d in delays) or any(
         True for _ in correlated_rows(net)
     ):
         return
@@ -375,8 +394,14 @@ def _extremes(
             continue
         levels = np.array([] if atoms_only else [1e-9, 2e-9, 1 - 2e-9, 1 - 1e-9])
         ends = float(leaf.scale) * leaf.distribution.quantile(levels)
-        if leaf.distribution.family in FULL_SUPPORT and leaf.scale:
+        # The table of a sum or maximum ends long before its range does.
+        terms = [d for _, d in getattr(leaf.distribution, "terms", ())] or [leaf.distribution]
+        if all(d.family in FULL_SUPPORT for d in terms) and leaf.scale:
             ends = np.append(ends, np.outer(tails, [1, 2]))
+        elif all(d.family == "uniform" for d in terms):
+            ends = float(leaf.scale) * np.interp(
+                levels, [0, 1], leaf.distribution.quantile(np.array([0.0, 1.0]))
+            )
         # A narrower range would round to a few values, which could tie.
         parts += [
             Uniform(low=low, high=high)

@@ -28,6 +28,8 @@ def race(first: str, second: str, *, back: str = EXP) -> str:
     return f"{text} timed w : c -> a ~ {back}" if back else text
 
 
+SELDOM_SLOW = "empirical([10 ms, 50 ms], weights = [99, 1])"
+DRAW = "dist draw = shared(uniform(0 s, 1 s)) "
 LINK = "link net(capacity = 1 MB/s) "
 # Thirty independent jobs have 2^30 markings, and every run ends in a deadlock.
 JOBS = (
@@ -69,6 +71,19 @@ JOBS = (
         (race(EXP, f"{EXP} memory repeat"), "leads(#b > 0, #c > 0)", True),
         (race("det(2 s)", "empirical([1 s, 3 s]) memory repeat", back="det(1 s)"), "live", False),
         (race("det(2 s)", "empirical([1 s, 3 s])", back="det(1 s)"), "live", True),
+        # The tables of sums and maxima omit improbable values, which must not lead to a proof.
+        (race(f"total(64: {SELDOM_SLOW})", "det(3 s)"), "always #c == 0", False),
+        (race(f"total(4: {SELDOM_SLOW})", "det(201 ms)"), "always #c == 0", True),
+        (race("det(1.5 s)", "maximum(empirical([1 s, 2 s]), 1100)"), "always #c == 0", None),
+        (
+            race("total(40: empirical([1 s, 1.013 s, 1.1007 s, 2 s]))", "det(80 s)"),
+            "always #c == 0",
+            None,
+        ),
+        (DRAW + race(f"maximum({EXP}, 8, det(0 s), draw, 1)", "det(11 s)"), "always #c == 0", None),
+        (race("total(3: uniform(1 s, 2 s))", "det(6 s)"), "always #c == 0", True),
+        (race("total(3: uniform(1 s, 2 s))", "det(5.9999 s)"), "always #c == 0", False),
+        (race("maximum(normal(mean = 1 s, sd = 1 ms), 8)", "det(2 s)"), "always #c == 0", False),
         (race("det(0 s)", EXP), "always #c == 0", True),
         (race(f"{EXP} scaled #b", EXP), "live", None),
         (race("det(1 s)", "det(2 s)", back=""), "deadlock_free", True),

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 from abc import abstractmethod
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from fractions import Fraction
 from functools import cached_property, lru_cache
 from typing import ClassVar
@@ -17,7 +17,8 @@ from typing import ClassVar
 import numpy as np
 
 from spn.core.distributions.base import Distribution, Floats, Style
-from spn.core.distributions.convolution import convolve
+from spn.core.distributions.convolution import CUTOFF, convolve
+from spn.core.distributions.empirical import Empirical
 from spn.core.distributions.families import Deterministic, Erlang, Exponential, Gamma, Shifted
 from spn.core.distributions.family import assign
 from spn.core.distributions.histogram import atom_values, decompose
@@ -170,7 +171,7 @@ def maximum(distribution: Distribution, n: int) -> Distribution:
     if n == 1 or constant_value(distribution) is not None:
         return distribution
     result = Maximum(terms=((n, distribution),))
-    return result if distribution.atoms() is None else result._sampled
+    return result if distribution.atoms() is None else _mark_truncation(result._sampled, result)
 
 
 @lru_cache(maxsize=64)
@@ -190,8 +191,28 @@ def _add_random_terms(terms: tuple[tuple[int, Distribution], ...]) -> Distributi
         return Gamma(shape=math.fsum(n * shape for n, shape, _ in gammas), scale=gammas[0][2])
     result = Total(terms=terms)
     if all(d.atoms() for _, d in terms) and result._convolution.atoms():
-        return result._convolution
+        return _mark_truncation(result._convolution, result)
     return result
+
+
+def _mark_truncation(table: Distribution, exact: Combination) -> Distribution:
+    """Record in the table of a discrete combination whether it may lack improbable values."""
+    least = sum(n * math.log(min(p for _, p in d.atoms() or ())) for n, d in exact.terms)
+    if isinstance(table, Empirical) and (
+        least < 2 * math.log(CUTOFF) or any(is_truncated(d) for _, d in exact.terms)
+    ):
+        return replace(table, is_truncated=True)
+    return table
+
+
+def is_truncated(distribution: Distribution) -> bool:
+    """Return whether a table in a distribution may omit values that have a positive probability."""
+    return any(
+        leaf.distribution.is_truncated
+        if isinstance(leaf.distribution, Empirical)
+        else any(is_truncated(d) for _, d in getattr(leaf.distribution, "terms", ()))
+        for leaf in leaves(distribution)
+    )
 
 
 def _gamma_parameters(distribution: Distribution) -> tuple[float, float] | None:

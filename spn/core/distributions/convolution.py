@@ -36,6 +36,7 @@ ZOOM = 8  # ratio of successive ranges
 MAX_RANGES = 200
 RESOLUTION = 1e-8  # shortest range, relative to a typical value
 CUTOFF = 1e-14  # smaller tail probabilities are lost in the rounding errors of the FFT
+LEAST_PROBABILITY = 1e-300  # given to extreme sums that are even less likely
 MAX_ATOMS = 2_000  # of a sum; if there are more, the unlikely ones become continuous
 
 
@@ -134,6 +135,8 @@ def _add_atoms(a: _Term, b: _Term, threshold: float, ticks: int) -> tuple[Floats
     values, index = np.unique(np.rint(sums * ticks) / ticks if ticks else sums, return_inverse=True)
     weights = np.bincount(index, np.outer(a.probabilities[i], b.probabilities[j]).ravel())
     possible = weights > CUTOFF**2
+    if not threshold and len(values):  # The extremes decide whether a deadline can be missed.
+        possible[[0, -1]], weights = True, np.maximum(weights, LEAST_PROBABILITY)
     return values[possible], weights[possible].astype(float)
 
 

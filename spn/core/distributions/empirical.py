@@ -39,11 +39,13 @@ class Empirical(Distribution):
     """Discrete distribution on ``values`` with optional ``weights``.
 
     Values are stored exactly, sorted and without duplicates. Weights are equal by default and are
-    normalised to probabilities. Sampling is by inversion.
+    normalised to probabilities. Sampling is by inversion. ``is_truncated`` marks a computed table that
+    omits values of negligible probability.
     """
 
     values: tuple[Exact, ...]
     weights: tuple[float, ...] = ()
+    is_truncated: bool = field(default=False, repr=False, compare=False)
     sums: tuple[float, ...] = field(init=False, repr=False, compare=False)
     # Thousands of transitions may share one table.
     _atoms: tuple[tuple[Exact, float], ...] = field(init=False, repr=False, compare=False)

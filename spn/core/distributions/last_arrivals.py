@@ -21,6 +21,9 @@ MAX_MEAN_ERROR = 1e-3
 LEVELS = np.concatenate(([0.0], 1 / (1 + np.exp(-np.linspace(-10, 21, 3200))), [1.0]))
 
 
+ROW_SUFFIX = ".maximum"  # of the joint rows that hold these tables
+
+
 class CellMean(float):
     """A value that stands for a range of quantiles, so that ties with it have no meaning."""
 

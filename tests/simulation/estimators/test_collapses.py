@@ -39,6 +39,22 @@ FAMILIES = {
         timed retry : orbit -> q ~ exp(rate = 0.3) servers inf""",
         (3.6, 5.2),
     ),
+    "shared backend": (
+        """place r[i in 1..3] capacity 5  place q capacity 1  timed arrive : -> q ~ exp(rate = 9)
+        timed serve : q -> ~ exp(rate = 9 / (1 + #r[1]))
+        timed a[i in 1..3] : -> r[i] ~ exp(rate = {x})
+        timed s[i in 1..3] : r[i] -> ~ exp(rate = 100 / (1 + (sum(#r[j] for j in 1..3) / 6)^6))
+            servers 1""",
+        (3, 9),
+    ),
+    "thread pool": (
+        """place q capacity 20, free = 12, a, w, b  timed arrive : -> q ~ exp(rate = {x})
+        immediate take : q, free -> a  timed outer : a -> w ~ exp(mean = 0.05) servers inf
+        immediate nest : w, free -> b priority 2
+        timed serve : b -> 2*free ~ exp(mean = 0.02) servers inf
+        timed restart : 12*w -> 12*free ~ exp(mean = 600)""",
+        (8, 32),
+    ),
     "cooling cache": (
         """place q = 40, cold  timed evict : q -> cold ~ exp(rate = {x}) servers inf
         timed serve : cold -> q ~ exp(rate = 0.04 + (#q / 40)^3) servers inf""",
@@ -84,6 +100,31 @@ def test_runaway_within_a_horizon() -> None:
     assert result.details["unsampled"]["x"][0] > 0
 
 
+@pytest.mark.parametrize(
+    "text",
+    [
+        """place fa = 12, fb = 12, a, b  timed x : fa -> a ~ exp(rate = 8) servers 1
+        timed y : fb -> b ~ exp(rate = 8) servers 1
+        timed ab : a, ?fb -> fa ~ exp(rate = 30) servers 1
+        timed ba : b, ?fa -> fb ~ exp(rate = 30) servers 1""",
+        """place a capacity 12, b capacity 12  timed x : -> a ~ exp(rate = 8)
+        timed y : -> b ~ exp(rate = 8)  timed ab : a, !12*b -> ~ exp(rate = 30) servers 1
+        timed ba : b, !12*a -> ~ exp(rate = 30) servers 1""",
+    ],
+    ids=["free slots", "capacities"],
+)
+def test_buffers_that_block_each_other(text: str) -> None:
+    """Both buffers are eventually full, so the long-run throughput is 0."""
+    text += "  measure x = throughput(ab)"
+    assert spn.solve(parse(text), method="ctmc")["x"] == 0
+    # With a queue beside them, the simulator cannot enumerate the markings to find this out.
+    queue = "place q  timed i : -> q ~ exp(rate = 1)  timed o : q -> ~ exp(rate = 2) servers 1"
+    model = parse(f"{text}  {queue}")
+    result = spn.simulate(model, seed=1, n_jobs=1, max_firings=3e5)
+    assert not result.converged
+    assert "blocks the net" in " ".join(result.notes)
+
+
 def test_contention_without_a_second_regime_converges() -> None:
     model = parse(FAMILIES["thrashing"][0].replace("{x}", "2") + "  measure x = E(#q)")
     result = spn.simulate(model, seed=1, n_jobs=1, max_firings=1e6, precision=0.03)
@@ -102,9 +143,9 @@ def test_paired_difference_allows_for_a_collapse() -> None:
 
 def test_displacement_keeps_invariants_and_bounds() -> None:
     net = parse(FAMILIES["thrashing"][0].replace("{x}", "1")).net
-    assert displace(net, (38, 2), 1, 10) == (28, 12)
-    assert displace(net, (38, 2), 1, 100) == (0, 40)
-    assert displace(net, (38, 2), 1, -100) == (40, 0)
+    assert displace(net, (38, 2), [1], 10) == (28, 12)
+    assert displace(net, (38, 2), [1], 100) == (0, 40)
+    assert displace(net, (38, 2), [1], -100) == (40, 0)
 
 
 @pytest.mark.parametrize(

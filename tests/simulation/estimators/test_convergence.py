@@ -305,7 +305,7 @@ CLOCKED = (
             timed u : q -> free ~ exp(rate = if(#free > 480, 1, 0.1))""",
             "may be permanent",
         ),
-        (POPULATION + "timed die : q -> ~ exp(rate = 1) servers inf", "metastable"),
+        (POPULATION + "timed die : q -> ~ exp(rate = 1) servers inf", "may be permanent"),
         (CLOCKED + "det(1.00000001)", "periodically"),
         (CLOCKED + "det(7.0000001) servers 7", "periodically"),
         (CLOCKED + "uniform(0.999999, 1.000001)", "periodically"),

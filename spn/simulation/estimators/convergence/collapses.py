@@ -1,21 +1,25 @@
-"""Detection of token counts at which a net lingers far from its usual state, as when it thrashes.
+"""Detection of states far from the usual ones in which a net lingers, as when it thrashes.
 
-A pilot starts beyond any such count and records where it spends its time on the way back. If the
-count drifts back everywhere, the time per token count is a concave function of the distance, so a
-peak behind a valley reveals a second regime. Whether that is reachable, and how often, is left to
-the search for scenarios.
+A pilot starts beyond any such state and records where it spends its time on the way back. If a token
+count drifts back everywhere, the time per count is a concave function of the distance, so a peak
+behind a valley reveals a second regime. Whether that is reachable, and how often, is left to the
+search for scenarios.
 """
 
 from __future__ import annotations
 
 import math
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 
 import numpy as np
 
-from spn.core.expr.nodes import Node, Tokens
+from spn.core.expr.nodes import BinaryOp, Node, Tokens, balanced_tree, places_of
 from spn.core.measure import TimeAverage
-from spn.core.net.model import Marking, Net, with_marking
-from spn.simulation.estimators.convergence.facts import PATIENCE, NetFacts
+from spn.core.net.model import Marking, Net, place_index, with_marking
+from spn.simulation.estimators.convergence.facts import INDICES, PATIENCE, NetFacts
+from spn.simulation.estimators.convergence.influence import list_expressions
 from spn.simulation.estimators.convergence.observations import FAR_TOKENS, repeat_net
 from spn.simulation.estimators.pilots import average_rewards
 from spn.structural.bounds import bounds
@@ -27,47 +31,81 @@ GROWTH = 1.3  # of the distances at which time is recorded
 VALLEY = 3  # A concave function cannot be this much lower at this fraction of the distance.
 
 
-def find_sensitive_places(facts: NetFacts) -> list[int]:
-    """Return one of each class of places that can hold many tokens and that an expression reads."""
+@dataclass(frozen=True, slots=True)
+class Queue:
+    """The tokens in one place, or in replicas that an expression reads together, by index."""
+
+    places: Mapping[int, str]
+
+    @property
+    def name(self) -> str:
+        """The name of the place, or of the family."""
+        first, *others = self.places.values()
+        return f"the total of {INDICES.sub('', first)}" if others else first
+
+    def count(self, marking: Marking) -> int:
+        """Return the tokens in a marking."""
+        return sum(marking[p] for p in self.places)
+
+    def is_beyond(self, tokens: int, sign: int) -> Node:
+        """Return the condition of at least `tokens`, or at most if `sign` is negative."""
+        total = balanced_tree(BinaryOp.ADD, [Tokens(name) for name in self.places.values()])
+        return total >= tokens if sign > 0 else total <= tokens
+
+
+def find_queues(facts: NetFacts) -> list[tuple[Queue, int]]:
+    """Return one of each class of queues that expressions read, with the size of its class."""
+    index, most = place_index(facts.net), bounds(facts.net).most
+    groups: dict[tuple[int, ...], set[frozenset[str]]] = {}
+    for i in facts.representatives("transition"):
+        for expression in list_expressions(facts.net.transitions[i]):
+            families = defaultdict(set)
+            for name in places_of(expression):
+                families[facts.place_families[index[name]]].add(name)
+            for names in (names for names in families.values() if len(names) > 1):
+                groups.setdefault(facts.describe_classes(names), set()).add(frozenset(names))
+    candidates = [(sorted(min(sets, key=sorted)), len(sets)) for sets in groups.values()]
+    # The first of each family stands for members that also count in a total.
+    summed = {name for names, _ in candidates for name in names[1:]}
+    for name in (facts.net.places[p].name for p in facts.representatives("place")):
+        if name in facts.graph.thresholds and name not in summed:
+            candidates.append(([name], facts.count_equivalent(("place", name))))
     return [
-        p
-        for p in facts.representatives("place")
-        if (name := facts.net.places[p].name) in facts.graph.thresholds
-        and bounds(facts.net).most.get(name, math.inf) >= MIN_DISTANCE
-        and facts.affected(("place", name))
+        (Queue({index[name]: name for name in names}), replicas)
+        for names, replicas in candidates
+        if sum(most.get(name, math.inf) for name in names) >= MIN_DISTANCE
+        and facts.affected(("place", names[0]))
     ]
 
 
-def is_beyond(place: str, tokens: int, sign: int) -> Node:
-    """Return the condition that a place has at least `tokens`, or at most if `sign` is negative."""
-    return Tokens(place) >= tokens if sign > 0 else Tokens(place) <= tokens
+def find_collapse(
+    facts: NetFacts, usual: Marking, queue: Queue, sign: int, pause: float
+) -> int | None:
+    """Return a length of a queue from which the net is likely to collapse, or None.
 
-
-def find_collapse(facts: NetFacts, usual: Marking, p: int, sign: int, pause: float) -> int | None:
-    """Return a count of place `p` from which the net is likely to collapse, or None.
-
-    The count is above that in `usual` if `sign` is 1, and below if it is -1. Pilots start again
+    The length is above that in `usual` if `sign` is 1, and below if it is -1. Pilots start again
     about `pause` seconds after they have returned.
     """
-    reach = min(FAR_TOKENS + 2 * facts.graph.thresholds[facts.net.places[p].name], MAX_DISTANCE)
-    distance = _find_peak(facts, usual, p, sign * int(reach), pause)
+    threshold = max(facts.graph.thresholds[name] for name in queue.places.values())
+    reach = int(min(FAR_TOKENS + 2 * threshold, MAX_DISTANCE))
+    distance = _find_peak(facts, usual, queue, sign * reach, pause)
     # A replication may end long before a collapse is complete, so its beginning is the event.
-    while distance and _find_peak(facts, usual, p, sign * (distance // 3), pause):
+    while distance and _find_peak(facts, usual, queue, sign * (distance // 3), pause):
         distance = 2 * distance // 3
-    return usual[p] + sign * distance if distance else None
+    return queue.count(usual) + sign * distance if distance else None
 
 
-def _find_peak(facts: NetFacts, usual: Marking, p: int, tokens: int, pause: float) -> int:
+def _find_peak(facts: NetFacts, usual: Marking, queue: Queue, tokens: int, pause: float) -> int:
     """Return the distance at which the net lingers after a displacement by `tokens`, or 0."""
-    name, sign = facts.net.places[p].name, 1 if tokens > 0 else -1
-    marking = displace(facts.net, usual, p, tokens)
-    if marking is None or (farthest := abs(marking[p] - usual[p])) < MIN_DISTANCE:
+    start, sign = queue.count(usual), 1 if tokens > 0 else -1
+    marking = displace(facts.net, usual, list(queue.places), tokens)
+    if marking is None or (farthest := abs(queue.count(marking) - start)) < MIN_DISTANCE:
         return 0
     steps = math.ceil(math.log(farthest, GROWTH))
     distances = np.unique(np.geomspace(1, farthest, steps).round()).astype(int)
-    rewards = [TimeAverage(is_beyond(name, usual[p] + sign * d, sign)) for d in distances.tolist()]
+    rewards = [TimeAverage(queue.is_beyond(start + sign * d, sign)) for d in distances.tolist()]
     net = with_marking(facts.net, marking)
-    net = repeat_net(net, math.inf, is_beyond(name, usual[p], -sign), pause)
+    net = repeat_net(net, math.inf, queue.is_beyond(start, -sign), pause)
     (tail,) = average_rewards(net, rewards, PATIENCE // 64, check=facts.check_time)
     density = -np.diff(tail, append=0) / np.diff(distances, append=farthest + 1)
     for k in np.argsort(-density).tolist():
@@ -77,23 +115,40 @@ def _find_peak(facts: NetFacts, usual: Marking, p: int, tokens: int, pause: floa
     return 0
 
 
-def displace(net: Net, marking: Marking, p: int, tokens: int) -> Marking | None:
-    """Change place `p` by up to `tokens` with the fewest firings that the state equation allows.
+def displace(net: Net, marking: Marking, places: Sequence[int], tokens: int) -> Marking | None:
+    """Add up to `tokens` to some places, with the fewest firings that the state equation allows.
 
     The result keeps all invariants and bounds, but need not be reachable.
     """
-    matrix, most = incidence(net), bounds(net).most
-    rows, sign = matrix.by_place(), math.copysign(1, tokens)
-    room = [most.get(name, math.inf) - k for name, k in zip(matrix.places, marking, strict=True)]
-    constraints = [
-        ({j: -v for j, v in row.items()}, k) for row, k in zip(rows, marking, strict=True)
-    ]
-    constraints += [(row, int(k)) for row, k in zip(rows, room, strict=True) if k < math.inf]
-    constraints.append(({j: int(sign) * v for j, v in rows[p].items()}, abs(tokens)))
-    cost = {j: 1e-3 - sign * rows[p].get(j, 0) for j in range(len(matrix.columns))}
-    at_most, limits = zip(*constraints, strict=True)
-    if (firings := minimum(cost, len(cost), at_most=at_most, limits=limits).x) is None:
+    matrix, sign = incidence(net), 1 if tokens > 0 else -1
+    gains = [sign * sum(column.changes.get(p, 0) for p in places) for column in matrix.columns]
+    cost = {j: 1e-3 - gain for j, gain in enumerate(gains)}
+    firings = solve_state_equation(net, marking, cost, [(dict(enumerate(gains)), abs(tokens))])
+    if firings is None:
         return None
-    changes = [sum(v * math.floor(firings[j] + 1e-6) for j, v in row.items()) for row in rows]
-    is_valid = all(-k <= x <= r for x, k, r in zip(changes, marking, room, strict=True))
-    return tuple(k + x for k, x in zip(marking, changes, strict=True)) if is_valid else None
+    result = tuple(
+        k + sum(v * math.floor(firings[j] + 1e-6) for j, v in row.items())
+        for k, row in zip(marking, matrix.by_place(), strict=True)
+    )
+    limits = (bounds(net).most.get(name, math.inf) for name in matrix.places)
+    return result if all(0 <= k <= n for k, n in zip(result, limits, strict=True)) else None
+
+
+def solve_state_equation(
+    net: Net,
+    marking: Marking,
+    cost: Mapping[int, float],
+    limits: Sequence[tuple[Mapping[int, int], int]],
+) -> Sequence[float] | None:
+    """Return the cheapest firing counts that keep all places within their bounds, or None.
+
+    Counts are indexed by the columns of the incidence matrix. Each of the `limits` is a weighting
+    of them with its largest allowed value.
+    """
+    matrix, most, constraints = incidence(net), bounds(net).most, list(limits)
+    for name, row, tokens in zip(matrix.places, matrix.by_place(), marking, strict=True):
+        constraints.append(({j: -v for j, v in row.items()}, tokens))
+        if name in most:
+            constraints.append((row, most[name] - tokens))
+    rows, ends = zip(*constraints, strict=True)
+    return minimum(cost, len(matrix.columns), at_most=rows, limits=ends).x

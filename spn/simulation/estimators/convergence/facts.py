@@ -147,6 +147,10 @@ class NetFacts:
         """Return the size of the class of a place or transition."""
         return self._class_sizes[self._colours[element]]
 
+    def describe_classes(self, places: Iterable[str]) -> tuple[int, ...]:
+        """Return a key that is equal for sets of places that have the same roles."""
+        return tuple(sorted(self._colours["place", name] for name in places))
+
     @cached_property
     def _class_sizes(self) -> collections.Counter[int]:
         return collections.Counter(self._colours.values())

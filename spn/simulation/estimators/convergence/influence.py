@@ -145,7 +145,7 @@ class InfluenceGraph:
             for name in transition.transfer.links:
                 self._sources["link", name].append(node)
                 sources.append(("link", name))
-        for expression in _expressions(transition):
+        for expression in list_expressions(transition):
             if expression is not ONE and (places := reads(expression)):
                 largest = max(abs(float(constant(x) or 0)) for x in walk(expression))
                 for name in places:
@@ -243,11 +243,12 @@ def _attributes(transition: Transition) -> Iterator[Hashable]:
         yield transition.servers, transition.memory
         if transfer := transition.transfer:
             yield transfer.cap, transfer.latency
-    for node in (x for expression in _expressions(transition) for x in walk(expression)):
+    for node in (x for expression in list_expressions(transition) for x in walk(expression)):
         yield constant(node), getattr(node, "op", None), getattr(node, "function", None)
 
 
-def _expressions(transition: Transition) -> list[Node]:
+def list_expressions(transition: Transition) -> list[Node]:
+    """Return the multiplicities, the guard and the other expressions of a transition."""
     nodes = [arc.multiplicity for arc in transition.arcs]
     nodes += transition.weight, ONE if transition.guard is None else transition.guard
     if isinstance(transition, Timed):

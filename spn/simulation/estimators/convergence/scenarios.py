@@ -1,7 +1,8 @@
 """A search for behaviour that a simulation has hardly sampled, with its rate and its effect.
 
 A *scenario* starts with a rare event: a transition fires, becomes enabled or draws an unusual delay,
-a condition in an expression holds, or a queue collapses. A pilot reaches the event and estimates its rate. The net then
+a condition in an expression holds, a queue collapses, or transitions block each other.
+A pilot reaches the event and estimates its rate. The net then
 runs from there many times, until the replication ends or, in a long run, until it has recovered. That
 gives the effect, and shows the events that are rare even within the scenario, which are examined in
 turn.
@@ -11,10 +12,10 @@ from __future__ import annotations
 
 import math
 from collections.abc import Hashable, Iterator, Mapping, Set
-from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import cache, cached_property
 from itertools import islice
+from textwrap import shorten
 
 import numpy as np
 
@@ -37,13 +38,14 @@ from spn.core.net.enabling import enabling_condition
 from spn.core.net.model import (
     Marking,
     Transition,
+    initial_marking,
     with_marking,
 )
 from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.convergence.collapses import (
+    Queue,
     find_collapse,
-    find_sensitive_places,
-    is_beyond,
+    find_queues,
 )
 from spn.simulation.estimators.convergence.facts import (
     MAX_PILOTED,
@@ -60,6 +62,7 @@ from spn.simulation.estimators.convergence.observations import (
     repeat_net,
 )
 from spn.simulation.estimators.convergence.rare_events import NEGLIGIBLE, RareEventPilot, boost
+from spn.simulation.estimators.convergence.stalls import Stall, find_stalls
 from spn.simulation.estimators.convergence.tails import find_rare_delays
 from spn.simulation.estimators.convergence.timeouts import expiry_probability
 from spn.simulation.estimators.recurrent_classes import marking_graph
@@ -134,7 +137,8 @@ class ScenarioSearch:
         self._pending: list[Observation] = []
         self._baseline: Observation | None = None
         self._pilots = 0
-        self._unexamined_places = find_sensitive_places(facts)[:MAX_PILOTED]
+        self._queues = find_queues(facts)[:MAX_PILOTED]  # not yet examined, like the stalls
+        self._stalls: list[Stall] | None = None
         self._firings: Floats = np.zeros(len(facts.net.transitions))  # of the long runs
         self._rare_delays = cache(lambda distribution: list(find_rare_delays(distribution)))
 
@@ -200,7 +204,10 @@ class ScenarioSearch:
     def _search(self, root: Observation) -> None:
         root, delays = replace(root, idle=self._find_idle(root)), list(self._find_delays(root))
         keys = {scenario.key for _, scenario, _ in self._find_events(root, root.rare)}
-        has_conditions = self._observer.conditions or self._unexamined_places
+        if self._stalls is None:
+            stalls = find_stalls(self.facts, initial_marking(root.net), root.rare)
+            self._stalls = list(islice(stalls, MAX_PILOTED // 4))
+        has_conditions = self._observer.conditions or self._queues or self._stalls
         if delays or keys - self.direct or (has_conditions and not self._baseline):
             self._baseline = self._observe_baseline(root)
         if self._baseline is None:
@@ -213,32 +220,48 @@ class ScenarioSearch:
             self._pending.sort(key=lambda observation: -observation.rate)
             self._expand(self._pending[0], is_root=False)
             del self._pending[0]
-        while self._unexamined_places:
-            self._examine_collapses(root, self._unexamined_places[0])
-            del self._unexamined_places[0]
+        while self._queues:
+            self._examine_collapses(root, *self._queues[0])
+            del self._queues[0]
+        while self._stalls:
+            condition, description, place, replicas = self._stalls[0]
+            measures = self.facts.affected(("place", place))
+            scenario = Scenario(
+                key=("holds", condition), description=description, measures=measures
+            )
+            if measures:
+                self._add_scenario(root, condition, scenario, replicas)
+            del self._stalls[0]
 
-    def _examine_collapses(self, root: Observation, p: int) -> None:
-        """Add a scenario for each side of a place's usual count on which the net can linger."""
+    def _examine_collapses(self, root: Observation, queue: Queue, replicas: int) -> None:
+        """Add a scenario for each side of a queue's usual length on which the net can linger."""
         assert self._baseline is not None
-        facts, name = self.facts, self.facts.net.places[p].name
         # Later markings of the baseline may have collapsed themselves.
-        early = sorted(self._baseline.markings[:5], key=lambda marking: marking[p])
+        early = sorted(self._baseline.markings[:5], key=queue.count)
         usual = early[len(early) // 2]
-        for sign in (1, -1):
-            with suppress(SpnError):  # The displaced marking need not be reachable.
-                tokens = find_collapse(facts, usual, p, sign, self._observer.pause)
-                if tokens is not None:
-                    scenario = Scenario(
-                        key=("collapses", p, sign),
-                        description=f"{name} {'rises' if sign > 0 else 'falls'} to {tokens} tokens",
-                        measures=facts.affected(("place", name)),
-                    )
-                    self.scenarios[scenario.key] = self._examine(
-                        replace(root, returned=is_beyond(name, usual[p], -sign)),
-                        is_beyond(name, tokens, sign),
-                        scenario,
-                        facts.count_equivalent(("place", name)),
-                    )
+        for sign, verb in ((1, "rises"), (-1, "falls")):
+            try:
+                tokens = find_collapse(self.facts, usual, queue, sign, self._observer.pause)
+            except SpnError:  # The displaced marking need not be reachable.
+                continue
+            if tokens is not None:
+                event = queue.is_beyond(tokens, sign)
+                scenario = Scenario(
+                    key=("holds", event),
+                    description=f"{queue.name} {verb} to {tokens} tokens",
+                    measures=self.facts.affected(("place", min(queue.places.values()))),
+                )
+                parent = replace(root, returned=queue.is_beyond(queue.count(usual), -sign))
+                self._add_scenario(parent, event, scenario, replicas)
+
+    def _add_scenario(
+        self, root: Observation, event: Node, scenario: Scenario, replicas: int
+    ) -> None:
+        """Examine a condition, but not the events that are rare within its scenario."""
+        try:
+            self.scenarios[scenario.key] = self._examine(root, event, scenario, replicas)
+        except SpnError as error:
+            self._note_failure(scenario, error)
         self._pending.clear()
 
     def _find_delays(self, root: Observation) -> Iterator[tuple[Scenario, list[int], Distribution]]:
@@ -490,7 +513,7 @@ class ScenarioSearch:
         ):
             if min(share, 1 - share) < RARE:
                 event = condition if share < RARE else Unary(UnaryOp.NOT, condition)
-                description = f"the condition {to_text(event)} in {owner} holds"
+                description = f"the condition {shorten(to_text(event), 60, placeholder=' …')} in {owner} holds"
                 yield (
                     event,
                     Scenario(key=("holds", event), description=description, measures=measures),
