@@ -26,7 +26,7 @@ from spn.structural.bounds import bounds
 from spn.structural.incidence import incidence
 from spn.structural.lp import minimum
 
-MIN_DISTANCE, MAX_DISTANCE = 6, 2000  # tokens between the usual count and the start of a pilot
+MIN_DISTANCE, MAX_DISTANCE = 6, 2000  # tokens between the usual count and a collapse
 GROWTH = 1.3  # of the distances at which time is recorded
 VALLEY = 3  # A concave function cannot be this much lower at this fraction of the distance.
 
@@ -110,7 +110,7 @@ def _find_peak(facts: NetFacts, usual: Marking, queue: Queue, tokens: int, pause
     density = -np.diff(tail, append=0) / np.diff(distances, append=farthest + 1)
     for k in np.argsort(-density).tolist():
         valley = density[:k][VALLEY * distances[:k] >= distances[k]].min(initial=math.inf)
-        if density[k] > VALLEY * valley:
+        if density[k] > VALLEY * valley and distances[k] >= MIN_DISTANCE:
             return int(distances[k])
     return 0
 
