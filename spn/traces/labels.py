@@ -31,7 +31,7 @@ _MEAN = "avg|average|mean|median|overall|smoothed|ema|running"
 _HARMLESS = re.compile(
     rf"{STEP}|{_UNIT}|{_TIME}|{_MEAN}|per|in|t|this|last|curr(ent)?|total|global|wall|clock|cost|"
     r"train(ing|er)?|perf|stats|metrics|speed|throughput|rate|ips|ups|info|done|finished|completed|"
-    r"value"
+    r"value|interval"
 )
 # From the least to the most reliable: batches may be accumulated, and W&B counts calls in _step.
 _COUNTERS = ("_step", "batch", "it", "update", "step")
@@ -60,6 +60,8 @@ class Label(NamedTuple):
         Whether it mentions steps. A bare ``time`` may also cover several of them.
     is_mean : bool
         Whether it is an average.
+    is_sum : bool
+        Whether it is the time of an interval of several steps.
     """
 
     role: Role
@@ -67,6 +69,7 @@ class Label(NamedTuple):
     is_whole: bool = False
     is_per_step: bool = False
     is_mean: bool = False
+    is_sum: bool = False
 
 
 def split_words(name: str) -> list[str]:
@@ -95,7 +98,9 @@ def parse_label(name: str) -> Label:
     else:
         return Label(Role.OTHER)
     is_whole = all(map(_HARMLESS.fullmatch, text.split()))
-    return Label(role, unit, is_whole, has(STEP) or role is not Role.TIME, has(_MEAN))
+    return Label(
+        role, unit, is_whole, has(STEP) or role is not Role.TIME, has(_MEAN), has("interval")
+    )
 
 
 def is_step_time(name: str) -> bool:

@@ -33,6 +33,13 @@ def is_running_total(values: Sequence[float]) -> bool:
     return rises >= 5 * falls + (3 if is_clear else 20)
 
 
+def find_usual_gap(gaps: Sequence[float]) -> float:
+    """Return the recurring number of steps between log entries that covers the most steps, or 1."""
+    values, counts = np.unique([gap for gap in gaps if gap > 0], return_counts=True)
+    covered = values * counts * (counts > 2)
+    return float(values[covered.argmax()]) if covered.any() else 1.0
+
+
 def statistics_table(records: list[dict[str, Any]], heading: str, title: str) -> Table:
     """Tabulate results of :func:`duration_statistics`."""
     numbers = (Column(name, Align.RIGHT) for name in ("count", "total", "mean"))

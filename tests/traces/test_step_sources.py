@@ -88,6 +88,9 @@ MEANS: dict[str, tuple[str, Line, int, str]] = {
     "fairseq": ("", lambda i, t, c: f"{stamp(c)} | INFO | train_inner | epoch 001: {i} / 120 loss=9.1, ups={1 / t:.3f}, num_updates={i}, wall={c:.0f}", 10, "10 steps apart"),
     "sums with a clock": ("", lambda i, t, c: f"{stamp(c)} step {i} time {10 * t:.3f}s", 10, "10 steps apart"),
     "clock alone": ("", lambda i, _, c: f"[{stamp(c, '%m/%d %H:%M:%S.%f')} d2] iter: {i} total_loss: 1.2", 4, "4 steps apart"),
+    "time of a block": ("", lambda i, t, _: f"Iteration {i}: 10 iterations took {10 * t:.3f} seconds", 10, "10 steps apart"),
+    "time for a block": ("", lambda i, t, _: f"step {i} time for last 10 steps: {10 * t:.3f}s", 10, "10 steps apart"),
+    "time per block": ("", lambda i, t, _: f"step {i} {10 * t:.3f}s/10 iters", 10, "10 steps apart"),
     "Estimator": ("", lambda i, t, _: f"global_step/sec: {1 / t:.4f}\nloss = 1.2, step = {i} ({10 * t:.3f} sec)", 10, "without step numbers"),
     "Keras": ("", lambda i, t, _: f"Epoch {i // 20}/6\n20/20 ━━━━ {20 * t:.0f}s {t * 1000:.0f}ms/step", 20, "smoothed"),
     "bar without a total": ("", lambda i, t, c: f"{i}it [{int(c) // 60:02}:{int(c) % 60:02}, {1 / t:.3f}it/s]", 5, "smoothed"),
@@ -125,6 +128,7 @@ DOUBTFUL: dict[str, tuple[str, Line, int, str]] = {
     "name after the time": ("", lambda i, t, _: f"step {i}: {t} s forward", 1, "only a part"),
     "lines of two kinds": ("", lambda i, t, _: f"step {i} time {t} s" if i % 4 else f"probe step {i} time 0.10 s", 1, "different kinds"),
     "number of steps": ("n_steps,duration_s", lambda i, t, _: f"10,{10 * t}", 10, "number of steps"),
+    "loading without a unit": ("step,compute_s,data_time", lambda i, t, _: f"{i},{t},0.2", 1, "not added"),
     "loading apart": ("data_time_s,step_time_s", lambda i, t, _: f"0.2,{t}", 1, "not added"),
     "several runs": ("run,step,phase,ms", lambda i, t, _: f"a,{i},forward,{t}\nb,{i},forward,{t}\na,{i},backward,{t}\nb,{i},backward,{t}", 1, "differ in run"),
     "gaps": ("timestamp,global_step,ms", lambda i, t, c: f"{UNIX + 1.1 * c},{i},{t * 1000}", 1, "disagrees with the timestamps"),
@@ -147,6 +151,7 @@ def test_doubtful_times_are_reported(tmp_path: Path, name: str) -> None:
         ("", lambda i, t, _: f"Epoch: [{i}/400] Loss: 0.1 Time: {t}s", "no known format"),
         ("", lambda i, t, _: f"iter {i} | fwd {t} s | bwd {t} s | step 0.02 s", "none seems"),
         ("global batch size: 256", lambda i, t, _: f"step {i} {32 / t:.1f} samples/s/GPU", "all devices"),
+        ("stopped at step 9 | time 500 s", lambda i, t, _: f"{i}/120 loss 2 in {t}", "only one line"),
         ("perf/data_load_ms,perf/step_time", lambda i, t, _: f"4,{t}", "which column"),
     ],
 )  # fmt: skip
@@ -237,6 +242,24 @@ def test_slowest_rank_of_a_log(tmp_path: Path, prefix: str) -> None:
     path = write(tmp_path, line)
     assert read_steps(path)[0] == pytest.approx(3 * TIMES)
     assert detect_job(spn.read_trace(path)).logged_workers == 3
+
+
+@pytest.mark.parametrize(
+    "line", ["step:{0}/2000 train_time:{1:.3f}s", "step {0} elapsed {1:.3f} s", "{0},{1:.3f}"]
+)
+def test_first_steps_logged_more_often(tmp_path: Path, line: str) -> None:
+    """Ten steps of 0.5 s and 1,990 of 1 s have a mean of 0.9975 s."""
+    lines = [line.format(i, i - min(i, 10) / 2) for i in (*range(1, 11), *range(100, 2001, 100))]
+    (path := tmp_path / "steps.txt").write_text(
+        "\n".join(["step,elapsed_s"] * ("," in line) + lines)
+    )
+    assert read_steps(path)[0].mean() == pytest.approx(0.9975, rel=0.005)
+
+
+@pytest.mark.parametrize(("header", "workers"), [("LoRA with rank=16", 1), ("Using 8 GPUs", 8)])
+def test_workers_in_a_preamble(tmp_path: Path, header: str, workers: int) -> None:
+    path = write(tmp_path, lambda i, t, _: f"step {i} took {t} s", header)
+    assert detect_job(spn.read_trace(path)).logged_workers == workers
 
 
 def test_ranks_with_names(tmp_path: Path) -> None:

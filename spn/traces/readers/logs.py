@@ -29,7 +29,7 @@ from spn.traces.files import UTF16, Source
 from spn.traces.labels import STEP, UNITS, Label, Role
 from spn.traces.readers.log_fields import MINUS, MULTIPLIER, UNIT, find_timers
 from spn.traces.records import NO_TIME, Kind, Layer, Origin, Trace
-from spn.traces.statistics import CLOCK_TOLERANCE, is_running_total
+from spn.traces.statistics import CLOCK_TOLERANCE, find_usual_gap, is_running_total
 from spn.traces.table import Marks, Table, finish
 
 TOLERANCE: Final = 0.1  # relative difference above which two timers are reported to disagree
@@ -121,6 +121,10 @@ _STEP_NUMBER: Final = _compile(
 _OTHER_NUMBER: Final = _compile(rf"(?<![a-z/])(?<!per[ _])(?:update|batch|it){_COUNT}")
 # As in the PyTorch examples, "[640/60000 (1%)]" counts samples.
 _UNNAMED_NUMBER: Final = _compile(rf"{_LAST_FRACTION}(?! \()")
+_BLOCK: Final = _compile(  # as in "time for the last 100 steps", but not "20/300 batches"
+    r"(?: (?:for|per|over|of)(?: the)? |(?<=[a-z]) ?/ ?|(?<![\w./])(?<!/ ))(?:last )?"
+    r"([1-9]\d{0,8}) ?(?:steps|iters|iterations|batches)\b"
+)
 _EPOCH: Final = _compile(r"""\bepoch["' :=#\[(]*(\d+(?:\.\d+)?)""")
 _DATE_AND_TIME: Final = re.compile(r"\d{4}-\d\d-\d\d[ T]\d\d:\d\d:\d\d(?:[.,]\d+)?")
 _TIME_OF_DAY: Final = re.compile(
@@ -129,9 +133,10 @@ _TIME_OF_DAY: Final = re.compile(
 _RANK: Final = _compile(
     r"(?:\[(?:default|gpu ?)|\brank(?<!lora.rank)[ :=]*|^\[\d+,(?=\d+\]<)|^ *(?=\d+: \D))(\d{1,6})\b"
 )
+_RANK_PREFIX: Final = _compile(r"\[(?:rank ?|default|gpu ?)\d|^\[\d+,\d+\]<")
 _WORKERS: Final = _compile(
     r"\b(data.parallel.size|world.?size|num.processes|nproc.per.node|nranks"
-    r"|(?:starting with|training on)(?= \d+ (?:processes|devices|gpus)))[\"' .:=]+(\d{1,6})\b"
+    r"|(?:starting with|training on|using)(?= \d+ (?:processes|devices|gpus)))[\"' .:=]+(\d{1,6})\b"
 )
 _NOT_TRAINING: Final = _compile(
     r"\b(?:eval|valid|val(?![a-z])|dev\b|test|predict|infer|sanity|(?:down)?loading|fetching|"
@@ -220,9 +225,13 @@ class _Series:
         elif name not in ("tqdm", "Keras") and "time" in first.fields and is_running_total(values):
             self.problems["time that keeps rising, read as a running total"] = first.text[:80]
             cumulative = True
+        if cumulative or not first.fields:
+            kept = self._select_even_intervals()
+            lines, values = [lines[i] for i in kept], [values[i] for i in kept]
+            self.lines = lines
         self.seconds = self._per_step(values) if cumulative else values
-        if cumulative and first.step == 1 and values[0] < 1e9:  # not a Unix time
-            self.seconds[0] = values[0]
+        if cumulative and first.step == 1 == find_usual_gap(self._gaps()) and values[0] < 1e9:
+            self.seconds[0] = values[0]  # unless that is a Unix time
         if "interval" in first.fields:
             self.seconds = self._divide_by_gaps(values)
         if gaps := [gap for gap in self._gaps() if gap > 0]:
@@ -243,6 +252,14 @@ class _Series:
         if errors and name != "tf_cnn_benchmarks" and median(errors) > TOLERANCE:
             example = f"rounding errors of up to {median(errors):.0%}; log more digits"
             self.problems["step time printed with too few digits"] = example
+
+    def _select_even_intervals(self) -> list[int]:
+        """Return the lines to keep so that, say, ten single steps do not outweigh 500 later ones."""
+        kept, usual = [0], find_usual_gap(self._gaps())
+        for i, line in enumerate(self.lines[1:], 1):
+            if not 0 < line.step - self.lines[kept[-1]].step < usual / 2:
+                kept.append(i)
+        return kept
 
     def _drop_repeated_steps(self) -> None:
         """Keep the first line of a step that several ranks, or a redrawn progress bar, repeat."""
@@ -291,6 +308,14 @@ class _Series:
             self.problems[timer.caveat] = first.text[:80]
 
     def _check_gaps(self, gap: float, may_be_sum: bool) -> None:
+        rows = [(s, n) for s, n in zip(self.seconds, self._gaps(), strict=True) if s > 0 and n > 0]
+        if rows and gap > 1:
+            seconds, steps = np.transpose(rows)
+            weighted = np.average(seconds, weights=steps)
+            if not math.isclose(weighted, seconds.mean(), rel_tol=CLOCK_TOLERANCE / 2):
+                self.problems["unevenly spaced lines, which count equally"] = (
+                    f"weighted by their steps, the mean is {weighted:.4g} s"
+                )
         if gap > 1 and may_be_sum:
             self.problems[_MAY_BE_SUM] = (
                 f"if it covers all {gap:g} steps since the previous line, give a --pattern with "
@@ -460,6 +485,9 @@ def _choose_series(
             "lines of evaluation or loading are read only with a pattern",
         )
     best = usable[0]
+    if not (best.preference()[1] or has_pattern):
+        message = f"{path} has only one line with a step time"
+        raise make_error(DataError, "E0803", message, help=help, notes=[best.lines[0].text[:200]])
     rivals = [s for s in usable if s.preference()[:3] == best.preference()[:3]]
     if not best.preference()[2] and len(names := {repr(s.timer.name) for s in rivals}) > 1:
         message = f"{path} times {join_names(sorted(names)[:8])}, but none seems to be a whole step"
@@ -494,13 +522,14 @@ def _collect(
 ) -> tuple[list[_Series], int, int]:
     """Group the timers into series, and count all lines and the job's workers."""
     groups: dict[tuple[object, ...], _Series] = {}
+    timed_ranks: set[int] = set()
     batch, position, sizes, in_epoch = _BatchSize(), -1, {"": 1}, False
     for position, raw in enumerate(lines):
         text = _COLOUR.sub("", raw[:_MAX_LINE_LENGTH]).rstrip()
         batch.update(text)
         ranks = _RANK.findall(text)[:1]
         sizes |= {name[:4].lower(): int(size) for name, size in _WORKERS.findall(text)}
-        sizes |= {rank: int(rank) + 1 for rank in ranks}
+        sizes |= {rank: int(rank) + 1 for rank in ranks if _RANK_PREFIX.search(text)}
         in_epoch = in_epoch or text.startswith("Epoch ")
         if pattern is None and not _KEYWORD.search(text):
             continue
@@ -511,12 +540,15 @@ def _collect(
             # In Keras, only the first bar that finishes after the heading of an epoch is training.
             is_fit, in_epoch = (in_epoch, False) if "epoch" in fields else (False, in_epoch)
             occurrences[timer] += 1
+            timed_ranks.update(map(int, ranks))
             key = (timer, occurrences[timer], training, is_fit, fields.get("label"), *ranks)
             step = int(_number(fields.pop("step", "-1")))
             clock, is_global = _clock(text, fields, step), batch.total > 0
             groups.setdefault(key, _Series(timer, training)).lines.append(
                 _Line(position, text.strip(), fields, step, clock, batch.value(), is_global)
             )
+    if len(timed_ranks) > 1:  # A single one may be that of a LoRA adapter.
+        sizes["timed"] = max(timed_ranks) + 1
     # Ranks beyond the data-parallel size hold parts of the same replicas.
     return list(groups.values()), position + 1, sizes.get("data") or max(sizes.values())
 
@@ -527,6 +559,8 @@ def _match_line(
     """Yield each timer of a line with its fields, and whether it times training."""
     text = _COMPOUND_TIME.sub(_as_seconds, raw)
     text = re.sub(r"\b(\d+) ?s (\d{1,3}) ?ms\b(?!/)", lambda m: f"{m[1]}.{m[2]:0>3}s", text)
+    if block := None if pattern else _BLOCK.search(text):
+        text = text.replace(block[0], " per interval", 1)
     counter = _find_named_counter(text) or _find_unnamed_counter(text)
     numbered = {"step": counter["step"]} if counter else {}
     if pattern:
@@ -550,7 +584,7 @@ def _match_line(
     if text.startswith("total images/sec"):  # tf_cnn_benchmarks ends with the rate of all workers.
         return
     start = counter.start() if counter else 0
-    timers = [t for t in find_timers(text) if counter or t.label.is_per_step]
+    timers = [t for t in find_timers(text) if counter or t.label.is_per_step or t.label.is_sum]
     losses = re.findall(r"(?i)([a-z]*)[ _/]?loss", text)
     # Lines with only a validation loss are probably those of an evaluation.
     last = len(FORMATS) + 3 * bool(losses and all(map(_NOT_TRAINING.search, losses)))
@@ -564,6 +598,9 @@ def _match_line(
         )
         label = meaning._replace(is_whole=False) if is_update else meaning
         fields = {_FIELD_OF_ROLE[label.role]: value} | ({"unit": unit} if unit else {})
+        if label.is_sum and label.role is Role.TIME:
+            fields |= {"count": block[1]} if block else {"interval": fields.pop("time")}
+            label = label._replace(is_per_step=True)
         order = last + (label.role is Role.SAMPLE_RATE)
         timer = _Timer(_GENERIC, name, label, _SMOOTHED * label.is_mean, order)
         yield timer, numbered | fields, _is_training(text, start, position)
@@ -661,7 +698,7 @@ def _seconds(line: _Line) -> float:
         return (
             (min(parts) if min(parts) < 0 else sum(parts))
             * UNITS.get(fields.get("unit", "s").lower(), math.nan)
-            / 1e9
+            / (1e9 * float(fields.get("count", 1)))
         )
     for key, work in (("rate", 1), ("samples", line.batch)):
         if key in fields:

@@ -19,7 +19,7 @@ import numpy as np
 
 from spn.core.distributions.base import Floats
 from spn.core.errors import DataError, make_error
-from spn.traces.labels import UNITS, parse_label
+from spn.traces.labels import UNITS, Role, parse_label
 from spn.traces.readers.csv_rows import (
     SAMPLE_ROWS,
     Report,
@@ -50,7 +50,7 @@ from spn.traces.records import (
     CENSORING_IGNORED,
     Flags,
 )
-from spn.traces.statistics import CLOCK_TOLERANCE, is_running_total
+from spn.traces.statistics import CLOCK_TOLERANCE, find_usual_gap, is_running_total
 
 _CLOCK = re.compile(
     r"(?i)elapsed|cum|since|stamp|wall|clock|total|relative|(run|up)_?time|start|\bend|_end|"
@@ -139,7 +139,9 @@ def _report_other_columns(
         if re.fullmatch(r"(?i)((n|num)[ _]?)?(steps|iters|iterations|batches)", column.text):
             if (values > 1).all() and not parse_label(layout.duration.text).is_per_step:
                 report("column with a number of steps, but each row is read as one", column.text)
-        elif column.scale and re.search("(?i)data|load|wait", column.text):
+        elif parse_label(column.text).role is Role.TIME and re.search(
+            "(?i)data|load|wait", column.text
+        ):
             report(
                 "column of times, not added",
                 f"{column.text}; add it if {layout.duration.text} excludes it",
@@ -193,7 +195,9 @@ def _check_series(
         elif (gap := np.median(gaps[1:])) > 1:
             example += f"; rows are {gap:g} steps apart, so their variation is underestimated"
         report("time that keeps rising, read as a running total", example)
-        return replace(layout, start=None), _take_differences(rows, layout, path)
+        return replace(layout, start=None), _take_differences(
+            rows, layout, find_usual_gap(gaps.tolist()), path
+        )
     if is_running_total(series) or is_running_total(series[::-1]):
         example = f"{duration.text}; if it is a running total, name it elapsed and sort it upwards"
         report("sorted column, read as durations", example)
@@ -310,8 +314,11 @@ def _expand_histogram(rows: Sequence[Row], weights: Column, path: str) -> Iterat
     return (rows[i] for i in order.tolist())
 
 
-def _take_differences(rows: Iterator[Row], layout: Layout, path: str) -> Iterator[Row]:
-    """Convert each rank's running total to the time per step. The total may start again."""
+def _take_differences(rows: Iterator[Row], layout: Layout, gap: float, path: str) -> Iterator[Row]:
+    """Convert each rank's running total to the time per step. The total may start again.
+
+    Rows much closer than the usual `gap` of steps are skipped, since they would count too much.
+    """
     previous: dict[str, tuple[Decimal, int]] = {}
     waiting: defaultdict[str, dict[int, Row]] = defaultdict(dict)
     positions: defaultdict[str, Iterator[int]] = defaultdict(count)
@@ -321,7 +328,7 @@ def _take_differences(rows: Iterator[Row], layout: Layout, path: str) -> Iterato
         if clock is None:
             continue
         before, earlier = previous.setdefault(rank, (clock, number))
-        if number == earlier:  # A step may have several rows.
+        if 0 <= number - earlier < gap / 2:  # A step may also have several rows.
             continue
         # A coarse clock shows the same time for several steps, which share its next increase.
         waiting[rank].setdefault(number, (line, row))

@@ -125,6 +125,27 @@ def test_buffers_that_block_each_other(text: str) -> None:
     assert "blocks the net" in " ".join(result.notes)
 
 
+POOL = """for i in 1..n {{ place q[i] capacity 200, free[i] = 16, a[i], w[i], b[i]
+    timed arrive[i] : -> q[i] ~ exp(rate = if(i == n, 40, 4 + i))
+    immediate take[i] : q[i], free[i] -> a[i] when {0}
+    timed outer[i] : a[i] -> w[i] ~ exp(mean = 0.05) servers inf
+    immediate nest[i] : w[i], free[i] -> b[i] priority 2 when {0}
+    timed serve[i] : b[i] -> 2*free[i] ~ exp(mean = 0.02) servers inf }}
+    measure x = throughput(serve[n])"""
+
+
+@pytest.mark.parametrize(
+    ("guard", "pools"),
+    [("#free[i] > 2", 1), ("(#a[i] + #w[i]) / 2 + #b[i] <= 6.5", 1), ("true", 6)],
+)
+def test_pool_with_nested_calls(guard: str, pools: int) -> None:
+    """All threads of the last pool eventually wait for a second one, so its throughput is 0."""
+    model = spn.parse(f"units none  let n : count = {pools}  {POOL.format(guard)}")
+    result = spn.simulate(model, seed=1, n_jobs=1, max_firings=3e5)
+    assert not result.converged
+    assert "blocks the net" in " ".join(result.notes)
+
+
 def test_contention_without_a_second_regime_converges() -> None:
     model = parse(FAMILIES["thrashing"][0].replace("{x}", "2") + "  measure x = E(#q)")
     result = spn.simulate(model, seed=1, n_jobs=1, max_firings=1e6, precision=0.03)

@@ -71,6 +71,7 @@ from spn.simulation.remote import OBSERVED
 
 MAX_EVENTS = 2 * MAX_PILOTED
 
+TOO_MANY = "the net has too many rare events to examine them all"
 FIRES = "fires"
 Key = tuple[Hashable, ...]
 Event = int | Node  # a transition that fires, or a condition that holds
@@ -137,7 +138,9 @@ class ScenarioSearch:
         self._pending: list[Observation] = []
         self._baseline: Observation | None = None
         self._pilots = 0
-        self._queues = find_queues(facts)[:MAX_PILOTED]  # not yet examined, like the stalls
+        queues = find_queues(facts)
+        self._queues = queues[:MAX_PILOTED]  # not yet examined, like the stalls
+        self.notes.update([TOO_MANY] * (len(queues) > MAX_PILOTED))
         self._stalls: list[Stall] | None = None
         self._firings: Floats = np.zeros(len(facts.net.transitions))  # of the long runs
         self._rare_delays = cache(lambda distribution: list(find_rare_delays(distribution)))
@@ -206,7 +209,8 @@ class ScenarioSearch:
         keys = {scenario.key for _, scenario, _ in self._find_events(root, root.rare)}
         if self._stalls is None:
             stalls = find_stalls(self.facts, initial_marking(root.net), root.rare)
-            self._stalls = list(islice(stalls, MAX_PILOTED // 4))
+            self._stalls = list(islice(stalls, MAX_PILOTED))
+            self.notes.update([TOO_MANY] * (next(stalls, None) is not None))
         has_conditions = self._observer.conditions or self._queues or self._stalls
         if delays or keys - self.direct or (has_conditions and not self._baseline):
             self._baseline = self._observe_baseline(root)
@@ -358,7 +362,7 @@ class ScenarioSearch:
                     continue
             if self._pilots >= MAX_EVENTS:
                 if known is None:
-                    self.notes.add("the net has too many rare events to examine them all")
+                    self.notes.add(TOO_MANY)
                 continue
             try:
                 examined = self._examine(parent, event, scenario, replicas)

@@ -1,17 +1,21 @@
 """Detection of markings in which the usual transitions wait for each other, as for pooled threads.
 
-They are the empty siphons of those transitions. Room below a capacity or an inhibitor's limit counts
-as a place of its own. Whether such a marking is reachable, and how often, is left to the search for
-scenarios.
+They are the empty siphons of those transitions. Any linear condition of enabling counts as a place
+of its own, such as room below a capacity or a guard's limit. Whether such a marking is reachable, and
+how often, is left to the search for scenarios.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Set
+import math
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Mapping, Sequence, Set
+from fractions import Fraction
 from typing import NamedTuple
 
 from spn.core.compiled.dependency import all_token_changes
-from spn.core.expr.nodes import BinaryOp, Node, Tokens, balanced_tree
+from spn.core.expr.linear import linear_form
+from spn.core.expr.nodes import Binary, BinaryOp, Node, Tokens, balanced_tree
 from spn.core.formatting import join_names
 from spn.core.net.model import Arc, ArcKind, Immediate, Marking, Net, Place, Transition, place_index
 from spn.simulation.estimators.convergence.collapses import solve_state_equation
@@ -22,7 +26,10 @@ from spn.structural.semiflows import Limits
 from spn.structural.siphons import minimal_siphons
 
 LIMITS = Limits(most=4 * MAX_PILOTED, seconds=0.1)
-Resource = tuple[str, int]  # a place, with 1 for its tokens or -1 for its room
+_SIGNS = {BinaryOp.GE: 1, BinaryOp.GT: 1, BinaryOp.LE: -1, BinaryOp.LT: -1}
+# A weighted sum of token counts, of which a transition needs a least value. Room has weight -1.
+Resource = tuple[tuple[str, int], ...]
+Changes = Mapping[str, int | None]  # of the token counts by a firing; None if variable
 
 
 class Stall(NamedTuple):
@@ -37,70 +44,93 @@ class Stall(NamedTuple):
 def find_stalls(facts: NetFacts, marking: Marking, rare: Set[int]) -> Iterator[Stall]:
     """Yield one of each class of stalls that the state equation allows from a marking."""
     net, index = facts.net, place_index(facts.net)
-    usual = [
-        (t, x)
-        for i, (t, x) in enumerate(zip(net.transitions, all_token_changes(net), strict=True))
-        if i not in rare
-    ]
+    usual = [i for i in range(len(net.transitions)) if i not in rare]
+    changes = [all_token_changes(net)[i] for i in usual]
     capacities = {p.name: p.capacity for p in net.places if p.capacity is not None}
-    needs = [_find_needs(t, change, capacities) for t, change in usual]
+    needs = [
+        _find_needs(net.transitions[i], x, capacities) for i, x in zip(usual, changes, strict=True)
+    ]
     least: dict[Resource, int] = {}
     for resource, amount in (item for need in needs for item in need.items()):
         least[resource] = min(amount, least.get(resource, amount))
+    spare = {r: sum(w * marking[index[p]] for p, w in r) - amount for r, amount in least.items()}
     classes: dict[tuple[int, ...], list[list[Resource]]] = {}
-    for siphon in _find_siphons(list(least), needs, [change for _, change in usual]):
+    for siphon in _find_siphons(list(least), needs, changes):
         # A stock that only shrinks is used up on purpose, and one that never does cannot run out.
-        gains = [sum(sign * (x.get(p) or 0) for p, sign in siphon) for _, x in usual]
-        is_empty = all(sign * marking[index[p]] < least[p, sign] for p, sign in siphon)
-        if min(gains, default=0) < 0 < max(gains) and not is_empty:
-            classes.setdefault(facts.describe_classes(p for p, _ in siphon), []).append(siphon)
+        gains = [sum(_gain(resource, change) for resource in siphon) for change in changes]
+        if min(gains) < 0 < max(gains) and any(spare[resource] >= 0 for resource in siphon):
+            key = facts.describe_classes(p for resource in siphon for p, _ in resource)
+            classes.setdefault(key, []).append(siphon)
     rows = incidence(net).by_place() if classes else []
     for siphon, *others in classes.values():
-        limits = [
-            ({j: s * v for j, v in rows[index[p]].items()}, least[p, s] - 1 - s * marking[index[p]])
-            for p, s in siphon
-        ]
+        limits = [(Counter[int](), -1 - spare[resource]) for resource in siphon]
+        for (total, _), resource in zip(limits, siphon, strict=True):
+            for p, weight in resource:
+                total.update({j: weight * v for j, v in rows[index[p]].items()})
         if solve_state_equation(net, marking, {}, limits) is not None:
-            parts: list[Node] = [
-                Tokens(p) < least[p, s] if s > 0 else Tokens(p) > -least[p, s] for p, s in siphon
-            ]
-            names = dict.fromkeys(
-                ("room in " if s < 0 else "") + INDICES.sub("", p) for p, s in siphon
-            )
-            description = f"a lack of {join_names(list(names))} blocks the net"
+            sums = (balanced_tree(BinaryOp.ADD, [w * Tokens(p) for p, w in r]) for r in siphon)
+            parts: list[Node] = [total < least[r] for total, r in zip(sums, siphon, strict=True)]
+            names = {"room in " * (w < 0) + INDICES.sub("", p) for r in siphon for p, w in r}
             yield Stall(
-                balanced_tree(BinaryOp.AND, parts), description, siphon[0][0], 1 + len(others)
+                balanced_tree(BinaryOp.AND, parts),
+                f"a lack of {join_names(sorted(names))} blocks the net",
+                siphon[0][0][0],
+                1 + len(others),
             )
+
+
+def _gain(resource: Resource, changes: Changes) -> int:
+    return sum(weight * (changes.get(place) or 0) for place, weight in resource)
 
 
 def _find_needs(
-    transition: Transition, changes: Mapping[str, int | None], capacities: Mapping[str, int]
+    transition: Transition, changes: Changes, capacities: Mapping[str, int]
 ) -> dict[Resource, int]:
-    """Return the least tokens, times the sign of each resource, that enable a transition."""
-    needs = {}
+    """Return the least value of each resource that enables a transition."""
+    needs = [] if transition.guard is None else list(_find_inequalities(transition.guard))
     for arc in transition.arcs:
         if (tokens := constant(arc)) and arc.kind in NEEDS:
-            needs[arc.place, 1] = tokens
+            needs.append((((arc.place, 1),), tokens))
         elif tokens and arc.kind is ArcKind.INHIBITOR:
-            needs[arc.place, -1] = 1 - tokens
+            needs.append((((arc.place, -1),), 1 - tokens))
     for name, change in changes.items():
         if name in capacities and change and change > 0:
-            needs.setdefault((name, -1), change - capacities[name])
-    return needs
+            needs.append((((name, -1),), change - capacities[name]))
+    return dict(sorted(needs))  # The largest need of each resource comes last.
+
+
+def _find_inequalities(guard: Node) -> Iterator[tuple[Resource, int]]:
+    """Yield the linear inequalities that a guard requires, with coprime integer weights."""
+    if isinstance(guard, Binary) and guard.op is BinaryOp.AND:
+        yield from (*_find_inequalities(guard.left), *_find_inequalities(guard.right))
+    elif isinstance(guard, Binary) and guard.op in _SIGNS:
+        weights, offset = linear_form(_SIGNS[guard.op] * (guard.left - guard.right)) or ({}, 0)
+        if weights := {place: weight for place, weight in weights.items() if weight}:
+            scale = Fraction(
+                math.lcm(*(w.denominator for w in weights.values())),
+                math.gcd(*(w.numerator for w in weights.values())),
+            )
+            is_strict = guard.op in (BinaryOp.GT, BinaryOp.LT)
+            least = math.floor(-offset * scale) + 1 if is_strict else math.ceil(-offset * scale)
+            yield tuple(sorted((p, int(w * scale)) for p, w in weights.items())), least
 
 
 def _find_siphons(
-    resources: list[Resource],
-    needs: list[dict[Resource, int]],
-    changes: list[Mapping[str, int | None]],
+    resources: list[Resource], needs: list[dict[Resource, int]], changes: Sequence[Changes]
 ) -> Iterator[list[Resource]]:
-    """Yield the minimal siphons of transitions with these needs and changes (None if variable)."""
-    transitions, known = [], set(resources)
+    """Yield the minimal siphons of transitions with these needs and changes."""
+    names, readers = {r: str(k) for k, r in enumerate(resources)}, defaultdict(list)
+    for resource in resources:
+        for place, _ in resource:
+            readers[place].append(resource)
+    transitions = []
     for k, (need, change) in enumerate(zip(needs, changes, strict=True)):
-        gives = {(p, s) for p, n in change.items() for s in (1, -1) if n is None or s * n > 0}
-        arcs = [Arc(kind=ArcKind.INPUT, place=str(x)) for x in need]
-        arcs += [Arc(kind=ArcKind.OUTPUT, place=str(x)) for x in gives & known]
+        gives = {
+            r for p, n in change.items() for r in readers[p] if n is None or _gain(r, change) > 0
+        }
+        arcs = [Arc(kind=ArcKind.INPUT, place=names[r]) for r in need]
+        arcs += [Arc(kind=ArcKind.OUTPUT, place=names[r]) for r in gives]
         transitions.append(Immediate(name=str(k), arcs=tuple(arcs)))
-    places = tuple(Place(name=str(x)) for x in resources)
-    for siphon in minimal_siphons(Net(places=places, transitions=tuple(transitions)), LIMITS).sets:
+    net = Net(places=tuple(Place(name=x) for x in names.values()), transitions=tuple(transitions))
+    for siphon in minimal_siphons(net, LIMITS).sets:
         yield [resources[p] for p in sorted(siphon)]
