@@ -30,7 +30,7 @@ _TIME = "time|timing|dur|duration|latency|elapsed|took|dt|runtime"
 _MEAN = "avg|average|mean|median|overall|smoothed|ema|running"
 _HARMLESS = re.compile(
     rf"{STEP}|{_UNIT}|{_TIME}|{_MEAN}|per|in|t|this|last|curr(ent)?|total|global|wall|clock|cost|"
-    r"train(ing|er)?|perf|stats|metrics|speed|throughput|rate|ips|ups|info|done|finished|completed|"
+    r"train(ing|er)?|perf|stats|metrics|speed|throughput|rate|ips|ups|info|done|ran|finished|completed|"
     r"value|interval"
 )
 # From the least to the most reliable: batches may be accumulated, and W&B counts calls in _step.
@@ -97,10 +97,9 @@ def parse_label(name: str) -> Label:
         role, unit = Role.TIME, ["", *re.findall(rf"\b(?:{_UNIT})\b", text)][-1]
     else:
         return Label(Role.OTHER)
+    is_per_step = role is not Role.TIME or has("step|iter(ation)?|it|batch")
     is_whole = all(map(_HARMLESS.fullmatch, text.split()))
-    return Label(
-        role, unit, is_whole, has(STEP) or role is not Role.TIME, has(_MEAN), has("interval")
-    )
+    return Label(role, unit, is_whole, is_per_step, has(_MEAN), has("interval"))
 
 
 def is_step_time(name: str) -> bool:

@@ -116,15 +116,16 @@ _NUMBER_PATTERN: Final = re.compile(_NUMBER, re.IGNORECASE)
 _COLOUR: Final = re.compile(r"\x1b\[[\d;]*[A-Za-z]")
 _COUNT: Final = r"""s?["' :=#\[]*{step}(?![.,]\d| ?(?:[mu]?s|k)\b)"""
 _STEP_NUMBER: Final = _compile(
-    rf"(?<![a-z])(?<!s/)(?<!sec/)(?<!per[ _])(?<!max_)(?:step|iter(?:ation)?){_COUNT}"
+    rf"(?<![a-z])(?<!s/)(?<!sec/)(?<!per[ _])(?<!max_)(?<!after_)(?:step|iter(?:ation)?){_COUNT}"
 )
 _OTHER_NUMBER: Final = _compile(rf"(?<![a-z/])(?<!per[ _])(?:update|batch|it){_COUNT}")
 # As in the PyTorch examples, "[640/60000 (1%)]" counts samples.
 _UNNAMED_NUMBER: Final = _compile(rf"{_LAST_FRACTION}(?! \()")
 _BLOCK: Final = _compile(  # as in "time for the last 100 steps", but not "20/300 batches"
     r"(?: (?:for|per|over|of)(?: the)? |(?<=[a-z]) ?/ ?|(?<![\w./])(?<!/ ))(?:last )?"
-    r"([1-9]\d{0,8}) ?(?:steps|iters|iterations|batches)\b"
+    r"([1-9]\d{0,8}) ?(?:train(?:ing)? )?(?:steps|iters|iterations|batches)\b"
 )
+_ROUNDED_STEP: Final = _compile(r"\b(?:step|iter(?:ation)?)[ :=]*[\d.]+ ?[km]\b")
 _EPOCH: Final = _compile(r"""\bepoch["' :=#\[(]*(\d+(?:\.\d+)?)""")
 _DATE_AND_TIME: Final = re.compile(r"\d{4}-\d\d-\d\d[ T]\d\d:\d\d:\d\d(?:[.,]\d+)?")
 _TIME_OF_DAY: Final = re.compile(
@@ -522,7 +523,7 @@ def _collect(
 ) -> tuple[list[_Series], int, int]:
     """Group the timers into series, and count all lines and the job's workers."""
     groups: dict[tuple[object, ...], _Series] = {}
-    timed_ranks: set[int] = set()
+    timed_ranks, rounded = set[int](), ""
     batch, position, sizes, in_epoch = _BatchSize(), -1, {"": 1}, False
     for position, raw in enumerate(lines):
         text = _COLOUR.sub("", raw[:_MAX_LINE_LENGTH]).rstrip()
@@ -532,6 +533,9 @@ def _collect(
         sizes |= {rank: int(rank) + 1 for rank in ranks if _RANK_PREFIX.search(text)}
         in_epoch = in_epoch or text.startswith("Epoch ")
         if pattern is None and not _KEYWORD.search(text):
+            continue
+        if pattern is None and _ROUNDED_STEP.search(text):
+            rounded = rounded or f"from line {position + 1}: {text[:80]}"
             continue
         occurrences: Counter[_Timer] = Counter()
         for timer, fields, training in _match_line(text, pattern):
@@ -547,6 +551,8 @@ def _collect(
             groups.setdefault(key, _Series(timer, training)).lines.append(
                 _Line(position, text.strip(), fields, step, clock, batch.value(), is_global)
             )
+    for series in groups.values() if rounded else ():
+        series.problems["lines with rounded step numbers, left out"] = rounded
     if len(timed_ranks) > 1:  # A single one may be that of a LoRA adapter.
         sizes["timed"] = max(timed_ranks) + 1
     # Ranks beyond the data-parallel size hold parts of the same replicas.

@@ -204,3 +204,31 @@ def test_slow_link_of_the_last_replica() -> None:
     result = spn.simulate(model, seed=1, n_jobs=1, max_firings=3e5)
     assert not result.converged
     assert "preempt[3]" in " ".join(result.notes)
+
+
+PAUSES = """place ok = 1, out  timed fail : ok -> out ~ exp(mean = 1e9)  timed fix : out -> ok ~ det(5.03)
+    for i in 1..2 { place work[i] = 1, pause[i]
+        timed run[i] : work[i] -> pause[i] ~ det(0.9) when i == 1 or #ok == 1
+        timed resume[i] : pause[i] -> work[i] ~ det(0.1) }"""
+POLLERS = """place idle = 20, late, busy  timed wait : idle -> late ~ det(54) servers inf
+    timed wake : late -> busy ~ uniform(0, 0.01) servers inf
+    timed poll : busy -> idle ~ det(6) servers inf"""
+
+
+@pytest.mark.parametrize(
+    ("text", "measure", "is_sensitive"),
+    [
+        (PAUSES, "P(#pause[1] + #pause[2] > 0)", True),  # 0.1 in phase, 1 - 0.9^2 in the long run
+        (PAUSES, "P(#pause[1] > 0)", False),
+        (POLLERS, "P(#busy > 0)", True),  # 0.1 in phase, 1 - 0.9^20 in the long run
+        (POLLERS, "quantile(0.95, #busy)", True),
+        (POLLERS, "E(#busy) / 20", False),
+    ],
+)
+def test_phases_that_mix_slowly(text: str, measure: str, is_sensitive: bool) -> None:
+    result = spn.simulate(
+        parse(f"{text}  measure x = {measure}"), seed=1, n_jobs=1, max_firings=5e6
+    )
+    assert ("keep their initial phases" in " ".join(result.notes)) == is_sensitive
+    assert result.converged != is_sensitive
+    assert is_sensitive or result["x"] == pytest.approx(0.1, rel=0.01)

@@ -18,6 +18,7 @@ from spn.simulation.estimators.convergence.facts import (
     Severity,
 )
 from spn.simulation.estimators.convergence.firings import FiringChecks
+from spn.simulation.estimators.convergence.phases import PhaseCheck
 from spn.simulation.estimators.convergence.places import PlaceChecks
 from spn.simulation.estimators.convergence.regimes import RegimeChecks
 from spn.simulation.estimators.convergence.scenarios import ScenarioSearch
@@ -33,6 +34,7 @@ class ConvergenceChecker:
         self._firings = FiringChecks(facts, self.search)
         self._draws = DrawChecks(facts)
         self._regimes = RegimeChecks(facts)
+        self._phases = PhaseCheck(facts)
         self.check_replications = self._draws.check_replications
 
     def check_long_runs(
@@ -65,6 +67,7 @@ class ConvergenceChecker:
                 problems += self._regimes.check_traps(runs, counters[Counter.FIRINGS], judged)
                 problems += self._regimes.check_beats(runs, max_growth)
                 problems += self._regimes.check_lockstep(runs, counters, max_growth, estimates)
+                problems += self._phases.check(runs, counters, max_growth)
         except SimulationStoppedError:
             message = "the check for rare and metastable states did not finish; allow more seconds"
             problems.append(Problem(Severity.UNCHECKED, message, frozenset(self.facts.cones)))

@@ -1,0 +1,143 @@
+"""Detection of periodic activities that stay in the phases in which they happened to start.
+
+A rare failure or a tiny random delay shifts such phases for good, so the long run averages over all
+of them. A pilot in which a few constant delays are made random shows whether that matters.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+import numpy as np
+
+from spn.core.distributions.mixture import Mixture
+from spn.core.distributions.uniform import Uniform
+from spn.core.errors import SpnError
+from spn.core.expr.nodes import Tokens
+from spn.core.formatting import join_names
+from spn.core.measure import Quantile, Reward, Special, TimeAverage, value
+from spn.core.net.model import Net
+from spn.simulation.engines.protocol import Counter, Floats
+from spn.simulation.estimators.activity import Activity
+from spn.simulation.estimators.convergence.facts import (
+    INDICES,
+    MIN_RARE_EVENTS,
+    PATIENCE,
+    RARE,
+    NetFacts,
+    Problem,
+    Severity,
+)
+from spn.simulation.estimators.convergence.influence import measured_elements
+from spn.simulation.estimators.pilots import average_rewards
+
+SHIFTS = (1e-3, 1e-2)  # probabilities with which the two pilots shift a delay
+MIN_CHANGE = 0.02  # relative change of a measure that counts
+
+
+class PhaseCheck:
+    """Compares a net with variants whose phases mix, and keeps the result for later samples."""
+
+    def __init__(self, facts: NetFacts) -> None:
+        self.facts = facts
+        self._sensitive: frozenset[str] | None = None
+
+    def check(
+        self, runs: Sequence[Activity], counters: Floats, max_growth: float
+    ) -> Iterator[Problem]:
+        """Report the measures that depend on phases which have not yet mixed."""
+        facts, firings = self.facts, counters[Counter.FIRINGS]
+        moments = {i: facts.moments[facts.distribution_index[i]] for i in facts.timed}
+        rigid = [
+            i
+            for i, (mean, variance) in moments.items()
+            if firings[i] >= MIN_RARE_EVENTS and math.sqrt(variance) < RARE * mean
+        ]
+        clocks = counters[Counter.CLOCK_TIME, rigid].sum() / sum(run.duration for run in runs)
+        if clocks <= 1 + RARE:
+            return
+        cone = facts.graph.cone(("transition", facts.timed[i].name) for i in rigid)
+        firable = facts.graph.potentially_firable(runs[0].marking).intersection(facts.timed)
+        random = [
+            i for i in firable if moments[i][1] and ("transition", facts.timed[i].name) in cone
+        ]
+        period = max(map(facts.mean_delay, rigid))
+        # The variance of a phase grows by that of each delay, in units of the period.
+        mixing = sum(
+            firings[i] * min(1.0, moments[i][1] * (facts.time_scale(i) / period) ** 2)
+            for i in random
+        )
+        if not random or mixing > (required := MIN_RARE_EVENTS * clocks):
+            return
+        if self._sensitive is None:
+            self._sensitive = self._find_sensitive(rigid, int(runs[0].total_firings))
+        names = list(dict.fromkeys(INDICES.sub("", facts.timed[i].name) for i in rigid))[:3]
+        yield Problem(
+            Severity.UNSAMPLED if max(mixing, RARE) * max_growth > required else Severity.HOPELESS,
+            f"the clocks of {join_names(names)} keep their initial phases, which rare or small random "
+            "delays change very slowly; start them at random times, or set a horizon",
+            self._sensitive,
+        )
+
+    def _find_sensitive(self, rigid: Sequence[int], firings: int) -> frozenset[str]:
+        """Return the measures that shifts change by as much whether they are rare or frequent."""
+        try:
+            parts = self._measure(self.facts.net, min(firings, PATIENCE // 16), 5)
+            rare, frequent = (
+                self._measure(self._shift(rigid, p), PATIENCE // 16, 5) for p in SHIFTS
+            )
+        except SpnError:  # With other phases, the net may reach markings that are not defined.
+            return frozenset()
+        usual, noise = parts.mean(axis=0), 5 * np.hypot(rare.std(axis=0), parts.std(axis=0))
+        change = abs(rare.mean(axis=0) - usual)
+        is_lasting = 3 * change > abs(frequent.mean(axis=0) - usual)
+        is_large = change > np.maximum(max(MIN_CHANGE, self.facts.precision) * abs(usual), noise)
+        names = (m.name for m in self.facts.measures)
+        return frozenset(name for name, x in zip(names, is_lasting & is_large, strict=True) if x)
+
+    def _shift(self, rigid: Sequence[int], probability: float) -> Net:
+        """Return the net in which each of these delays is sometimes random, with the same mean."""
+        transitions = list(self.facts.net.transitions)
+        for i in rigid:
+            t = self.facts.timed[i]
+            random = Uniform(low=0.0, high=2 * t.distribution.mean())
+            parts = (1 - probability, t.distribution), (probability, random)
+            transitions[i] = replace(t, distribution=Mixture(parts=parts))
+        return replace(self.facts.net, transitions=tuple(transitions))
+
+    def _measure(self, net: Net, firings: int, parts: int) -> Floats:
+        """Return the measures in all but the first part of a run, shape (parts - 1, measures).
+
+        Second moments stand in for a measure that needs a whole distribution.
+        """
+        facts = self.facts
+        proxies = {
+            name: list(self._find_proxies(terms))
+            for name, terms in facts.terms.items()
+            if any(isinstance(term, Special) for term in terms)
+        }
+        rewards = list({r: None for x, terms in facts.terms.items() for r in proxies.get(x, terms)})
+        rows = average_rewards(net, rewards, firings, parts, facts.check_time)[1:].tolist()
+        return np.array(
+            [
+                [
+                    sum(averages[r] for r in proxies[m.name])
+                    if m.name in proxies
+                    else value(m.body, facts.net, averages)
+                    for m in facts.measures
+                ]
+                for averages in (dict(zip(rewards, row, strict=True)) for row in rows)
+            ]
+        )
+
+    def _find_proxies(self, terms: Sequence[Reward]) -> Iterator[Reward]:
+        for term in (term for term in terms if isinstance(term, Special)):
+            if isinstance(term, Quantile) and term.given is None:
+                yield TimeAverage(term.value * term.value)
+            else:
+                elements = measured_elements([term], self.facts.net)
+                yield from (
+                    TimeAverage(Tokens(p) * Tokens(p)) for kind, p in elements if kind == "place"
+                )
