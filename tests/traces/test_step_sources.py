@@ -176,6 +176,11 @@ def test_options_of_a_log(tmp_path: Path, line: Line, every: int, options: dict[
     assert seconds.mean() == pytest.approx(TIMES[every if every > 1 else 0 :].mean(), rel=1e-4)
 
 
+def test_rising_times_of_a_framework_are_no_total(tmp_path: Path) -> None:
+    path = write(tmp_path, lambda i, *_: f"iteration {i} | elapsed time per iteration (ms): {i}00")
+    assert read_steps(path)[0] == pytest.approx(np.arange(1, N + 1) / 10)
+
+
 def test_unit_that_contradicts_a_log(tmp_path: Path) -> None:
     with pytest.raises(spn.DataError, match="does not apply to line 1"):
         spn.read_trace(write(tmp_path, lambda i, t, _: f"step {i} took {t} s"), unit="ms")

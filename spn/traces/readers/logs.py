@@ -221,9 +221,10 @@ class _Series:
             self.problems["negative time or rate, left out"] = negative[0][:80]
             values = [math.nan if value < 0 else value for value in values]
         cumulative = "total" in first.fields
+        may_be_total = name in (_GENERIC, _USER, "nanoGPT") and "time" in first.fields
         if name == "tf_cnn_benchmarks":  # the rate is the mean since the first step
             values, cumulative = [v * x.step for v, x in zip(values, lines, strict=True)], True
-        elif name not in ("tqdm", "Keras") and "time" in first.fields and is_running_total(values):
+        elif may_be_total and is_running_total(values):
             self.problems["time that keeps rising, read as a running total"] = first.text[:80]
             cumulative = True
         if cumulative or not first.fields:
