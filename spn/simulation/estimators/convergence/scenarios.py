@@ -263,7 +263,10 @@ class ScenarioSearch:
     ) -> None:
         """Examine a condition, but not the events that are rare within its scenario."""
         try:
-            self.scenarios[scenario.key] = self._examine(root, event, scenario, replicas)
+            examined = self._examine(root, event, scenario, replicas)
+            # What most replications contain, such as a phase of a barrier's cycle, is not rare.
+            if not (root.repeats and examined.rate > 0.5):
+                self.scenarios[scenario.key] = examined
         except SpnError as error:
             self._note_failure(scenario, error)
         self._pending.clear()
