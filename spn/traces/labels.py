@@ -81,7 +81,8 @@ def split_words(name: str) -> list[str]:
 @lru_cache(maxsize=4096)
 def parse_label(name: str) -> Label:
     """Interpret the name of a column, an operation or a value in a log."""
-    text = " ".join(split_words(re.sub(r"[\[(]min\b", " minutes", name)))
+    # Before another unit, or in "(min/max)", it is a minimum.
+    text = " ".join(split_words(re.sub(r"[\[(]min[\])]$", " minutes", name)))
 
     def has(pattern: str) -> bool:
         return re.search(rf"\b(?:{pattern})\b", text) is not None
@@ -104,7 +105,8 @@ def parse_label(name: str) -> Label:
 
 def is_step_time(name: str) -> bool:
     """Return whether a name such as ``step``, ``total`` or ``iter_time`` denotes whole steps."""
-    return parse_label(f"{name} time")[:3:2] == (Role.TIME, True)
+    label = parse_label(f"{name} time")
+    return label.role is Role.TIME and label.is_whole
 
 
 def rank_counter(name: str) -> int:

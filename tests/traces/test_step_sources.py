@@ -154,6 +154,7 @@ def test_doubtful_times_are_reported(tmp_path: Path, name: str) -> None:
         ("", lambda i, t, _: f"iter {i} | fwd {t} s | bwd {t} s | step 0.02 s", "none seems"),
         ("global batch size: 256", lambda i, t, _: f"step {i} {32 / t:.1f} samples/s/GPU", "all devices"),
         ("stopped at step 9 | time 500 s", lambda i, t, _: f"{i}/120 loss 2 in {t}", "only one line"),
+        ("", lambda i, t, _: f"step {i} time (min): {t} s time (max): {t + 0.05:.3f} s", "none seems"),
         ("perf/data_load_ms,perf/step_time", lambda i, t, _: f"4,{t}", "which column"),
     ],
 )  # fmt: skip

@@ -59,7 +59,8 @@ def numbered_rows(source: Source, report: Report) -> Iterator[Row]:
     """Yield the first row and then the rows of data, with decimal commas replaced by points.
 
     Blank lines, comments and repeated headers are skipped. Rows of totals and other statistics,
-    and rows that are cut off, are skipped and reported. Raises DataError (E0807) if a row has more cells than the first.
+    and rows that are cut off, are skipped and reported. Raises DataError (E0807) if a row has more
+    cells than the first.
     """
     rows = _split_lines(source)
     sample = list(islice(rows, SAMPLE_ROWS))
