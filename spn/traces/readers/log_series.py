@@ -1,0 +1,359 @@
+"""Step times from the lines of one timer of a log, and the choice among several timers.
+
+Each series is checked against its step numbers and timestamps, and against the other series.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from itertools import pairwise
+from statistics import median
+from typing import Final, NamedTuple
+
+import numpy as np
+from numpy.typing import NDArray
+
+from spn.core.errors import DataError, make_error
+from spn.core.formatting import join_names
+from spn.traces.labels import UNITS
+from spn.traces.readers.log_formats import (
+    DURATIONS,
+    GENERIC,
+    STEP_NUMBER,
+    USER,
+    USER_FIELDS,
+    TimerKind,
+    compile_pattern,
+    find_named_counter,
+    parse_number,
+)
+from spn.traces.statistics import CLOCK_TOLERANCE, find_usual_gap, is_running_total
+
+TOLERANCE: Final = 0.1  # relative difference above which two timers are reported to disagree
+_REPEATING: Final = ("tqdm", "Keras", "DeepSpeed", "tf_cnn_benchmarks")  # redrawn, or by each rank
+_MAY_BE_SUM: Final = "time logged only every few steps, read as that of one step"
+_EPOCH: Final = compile_pattern(r"""\bepoch["' :=#\[(]*(\d+(?:\.\d+)?)""")
+
+
+class Line(NamedTuple):
+    """A line of a log with the fields of one of its timers."""
+
+    position: int
+    text: str
+    fields: Mapping[str, str]
+    step: int  # -1 if unknown
+    clock: float  # seconds; NaN if unknown
+    batch: float  # NaN if unknown or ambiguous
+    batch_is_global: bool  # whether the log says so
+
+
+@dataclass
+class Series:
+    """The lines of one timer, with the step time in seconds that each implies (or NaN)."""
+
+    timer: TimerKind
+    training: bool
+    lines: list[Line] = field(default_factory=list)
+    seconds: list[float] = field(default_factory=list)
+    problems: dict[str, str] = field(default_factory=dict)
+    is_confirmed: bool = False  # by timestamps
+
+    def evaluate(self) -> None:
+        """Fill `seconds` and `problems` from the lines."""
+        self._drop_repeated_steps()
+        lines, first, name = self.lines, self.lines[0], self.timer.format
+        values = [_seconds(line) for line in lines]
+        if "samples" in first.fields and first.batch_is_global and not self.timer.label.is_whole:
+            values = [math.nan] * len(lines)  # such as a rate per GPU
+        if negative := [x.text for x, value in zip(lines, values, strict=True) if value < 0]:
+            self.problems["negative time or rate, left out"] = negative[0][:80]
+            values = [math.nan if value < 0 else value for value in values]
+        cumulative = "total" in first.fields
+        may_be_total = name in (GENERIC, USER, "nanoGPT") and "time" in first.fields
+        if name == "tf_cnn_benchmarks":  # the rate is the mean since the first step
+            values, cumulative = [v * x.step for v, x in zip(values, lines, strict=True)], True
+        elif may_be_total and is_running_total(values):
+            self.problems["time that keeps rising, read as a running total"] = first.text[:80]
+            cumulative = True
+        if cumulative or not first.fields:
+            kept = self._select_even_intervals()
+            lines, values = [lines[i] for i in kept], [values[i] for i in kept]
+            self.lines = lines
+        self.seconds = self._per_step(values) if cumulative else values
+        if cumulative and first.step == 1 == find_usual_gap(self._gaps()) and values[0] < 1e9:
+            self.seconds[0] = values[0]  # unless that is a Unix time
+        if "interval" in first.fields:
+            self.seconds = self._divide_by_gaps(values)
+        if gaps := [gap for gap in self._gaps() if gap > 0]:
+            may_be_sum = "time" in first.fields and not (cumulative or self.timer.label.is_per_step)
+            self._check_timestamps(may_be_sum)
+            self._check_gaps(median(gaps), may_be_sum and not self.is_confirmed)
+        self._check_assumptions()
+        self._check_counters()
+        self._check_kinds()
+        # The rounding error of a total is relative to the time since the previous line.
+        errors = [
+            _rounding_error(line) * (value / (gap * seconds) if cumulative and gap > 0 else 1)
+            for line, value, gap, seconds in zip(
+                lines, values, self._gaps(), self.seconds, strict=True
+            )
+            if value > 0 and seconds > 0
+        ]
+        if errors and name != "tf_cnn_benchmarks" and median(errors) > TOLERANCE:
+            example = f"rounding errors of up to {median(errors):.0%}; log more digits"
+            self.problems["step time printed with too few digits"] = example
+
+    def _select_even_intervals(self) -> list[int]:
+        """Return the lines to keep so that, say, ten single steps do not outweigh 500 later ones."""
+        kept, usual = [0], find_usual_gap(self._gaps())
+        for i, line in enumerate(self.lines[1:], 1):
+            if not 0 < line.step - self.lines[kept[-1]].step < usual / 2:
+                kept.append(i)
+        return kept
+
+    def _drop_repeated_steps(self) -> None:
+        """Keep the first line of a step that several ranks, or a redrawn progress bar, repeat."""
+        lines, self.lines = self.lines, self.lines[:1]
+        if len({line.step for line in lines}) == 1:  # such as a batch size
+            self.lines = [line._replace(step=-1) for line in lines] if len(lines) > 1 else lines
+            return
+        for line in lines[1:]:
+            if line.step < 0 or line.step != self.lines[-1].step:
+                self.lines.append(line)
+            elif self.timer.format not in _REPEATING and _differ(line, self.lines[-1]):
+                self.problems["line with another time for the same step, left out"] = (
+                    f"if these are passes of one step, set -p accumulation=N: {line.text[:80]}"
+                )
+
+    def _check_assumptions(self) -> None:
+        first, timer = self.lines[0], self.timer
+        # A running mean has the unit of the time itself, so it confirms nothing about that.
+        has_unit = "unit" in first.fields or (self.is_confirmed and "mean" not in first.fields)
+        if first.fields.keys() & DURATIONS and not has_unit:
+            self.problems["time without a unit, read as seconds"] = first.text[:80]
+        if "samples" in first.fields and math.isfinite(first.batch) and not first.batch_is_global:
+            self.problems["batch size that may be per device, read as global"] = f"{first.batch:g}"
+        if not (timer.label.is_whole or self.is_confirmed):
+            name = f"{timer.name!r} in " if timer.name else ""
+            self.problems["timer that may cover only a part of a step"] = name + first.text[:80]
+        if timer.format == GENERIC and first.step < 0 and not timer.caveat:
+            self.problems["lines without step numbers, each read as one step"] = (
+                "sums over several steps would be too long, and means would vary too little"
+            )
+        elif (
+            timer.format == GENERIC
+            and not timer.label.is_per_step
+            and not find_named_counter(first.text)
+        ):
+            self.problems["numbered lines that do not say what they count, read as steps"] = (
+                first.text[:80]
+            )
+        epochs = [match[1] for line in self.lines if (match := _EPOCH.search(line.text))]
+        if (
+            not timer.label.is_per_step
+            and 2 * len({*filter(str.isdecimal, epochs)}) > len(self.lines) > 1
+        ):
+            self.problems["line for each epoch, read as one step"] = first.text[:80]
+        if timer.caveat:
+            self.problems[timer.caveat] = first.text[:80]
+
+    def _check_gaps(self, gap: float, may_be_sum: bool) -> None:
+        rows = [(s, n) for s, n in zip(self.seconds, self._gaps(), strict=True) if s > 0 and n > 0]
+        if rows and gap > 1:
+            seconds, steps = np.transpose(rows)
+            weighted = np.average(seconds, weights=steps)
+            if not math.isclose(weighted, seconds.mean(), rel_tol=CLOCK_TOLERANCE / 2):
+                self.problems["unevenly spaced lines, which count equally"] = (
+                    f"weighted by their steps, the mean is {weighted:.4g} s"
+                )
+        if gap > 1 and may_be_sum:
+            self.problems[_MAY_BE_SUM] = (
+                f"if it covers all {gap:g} steps since the previous line, give a --pattern with "
+                "{step} and {interval}"
+            )
+        elif gap > 1:
+            self.problems["step time logged only every few steps"] = (
+                f"lines are {gap:g} steps apart; if their times are means, the variation between "
+                "steps is underestimated"
+            )
+
+    def _divide_by_gaps(self, sums: Sequence[float]) -> list[float]:
+        return [s / n if n > 0 else math.nan for s, n in zip(sums, self._gaps(), strict=True)]
+
+    def _check_kinds(self) -> None:
+        """Report lines with other words whose times differ, such as those of an evaluation."""
+        kinds = defaultdict(list)
+        for line, seconds in zip(self.lines, self.seconds, strict=True):
+            if seconds > 0:
+                kinds[re.sub(r"[\W\d]+|(?<=\d) ?[mu]?s\b|(?<=\d)[kK]\b", "", line.text)].append(
+                    (seconds, line.text)
+                )
+        common = sorted(sorted(k)[len(k) // 2] for k in kinds.values() if len(k) > 2)
+        if common and not math.isclose(common[0][0], common[-1][0], rel_tol=2 * TOLERANCE):
+            self.problems["lines of different kinds, all read as steps"] = " and ".join(
+                f"{seconds:.4g} s in {text[:60]!r}" for seconds, text in (common[0], common[-1])
+            )
+
+    def _check_counters(self) -> None:
+        """Report lines that count iterations, and also optimizer steps that are less frequent."""
+        counters = [
+            [parse_number(m["step"]) for m in STEP_NUMBER.finditer(x.text)]
+            for x in self.lines[:1000]
+        ]
+        if len(counters) > 2 and {len(row) for row in counters} == {2}:
+            fewer, more = sorted(np.maximum(np.diff(counters, axis=0), 0).sum(axis=0))
+            if 0 < 1.5 * fewer < more:
+                self.problems[
+                    "line with two counters, of which the first is taken for the step"
+                ] = f"if a step has {more / fewer:.0f} passes, set -p accumulation={more / fewer:.0f}"
+
+    def _gaps(self) -> list[int]:
+        """Return the steps since the previous line, assuming 1 if they are not numbered."""
+        steps = [line.step for line in self.lines]
+        return [0, *(b - a if a >= 0 else 1 for a, b in pairwise(steps))]
+
+    def _per_step(self, totals: Sequence[float]) -> list[float]:
+        return [
+            (totals[i] - totals[i - 1]) / gap
+            if gap > 0 and totals[i] >= totals[i - 1]
+            else math.nan
+            for i, gap in enumerate(self._gaps())
+        ]
+
+    def _check_timestamps(self, may_be_sum: bool) -> None:
+        """Compare the step times with the timestamps, which also stand in for missing times."""
+        wall = self._per_step([line.clock for line in self.lines])
+        if not self.valid() and self.lines[0].step >= 0:
+            self.seconds = self._smooth_whole_seconds(np.array(wall))
+        table = np.array([self._gaps(), self.seconds, wall])
+        gaps, seconds, per_step = table[:, np.isfinite(table).all(axis=0)]
+        stated, elapsed = gaps @ seconds, gaps @ per_step
+        # Timestamps may be rounded to seconds.
+        agrees = partial(math.isclose, elapsed, rel_tol=CLOCK_TOLERANCE, abs_tol=1)
+        if may_be_sum and agrees(seconds.sum()) and not agrees(stated):
+            self.seconds = self._divide_by_gaps(self.seconds)
+        elif not agrees(stated):
+            self.problems["step time that disagrees with the timestamps"] = (
+                f"{stated / gaps.sum():.4g} s is logged, but {elapsed / gaps.sum():.4g} s pass per step"
+            )
+            return
+        self.is_confirmed = elapsed > 1 / TOLERANCE and self.lines[0].step >= 0
+
+    def _smooth_whole_seconds(self, wall: NDArray[np.float64]) -> list[float]:
+        """Average the step times whose differences may be only the rounding of timestamps."""
+        gaps = np.array(self._gaps())
+        intervals = np.round(wall * gaps, 6)
+        known = intervals[np.isfinite(intervals)]
+        if not len(known) or (known % 1).any() or np.median(known) >= 1 / TOLERANCE:
+            return self.seconds if 0 in known and (known % 1).any() else list(wall)
+        usual = intervals <= np.median(known) + 1  # longer ones are pauses, and stay visible
+        seconds, steps = intervals[usual].sum(), gaps[usual].sum()
+        self.problems["timestamps in whole seconds, which hide the variation of steps"] = (
+            f"{steps} steps in {seconds:g} s are given their mean"
+        )
+        is_too_short = 0 in known and seconds < 1 / TOLERANCE
+        return self.seconds if is_too_short else list(np.where(usual, seconds / steps, wall))
+
+    def valid(self) -> list[float]:
+        """Return the step times that a trace can hold, in seconds."""
+        return [s for s in self.seconds if 0 < s < 2**62 / 1e9]
+
+    def preference(self) -> tuple[bool, bool, bool, bool, int, float]:
+        """Rank a series. Among timers that may measure anything, the longest activity wins."""
+        fields = self.lines[0].fields
+        steps_per_line = float(fields["label"]) if "epoch" in fields else 1
+        return (
+            self.training,
+            len(self.valid()) * steps_per_line > 1,
+            self.timer.label.is_whole or self.is_confirmed,
+            _MAY_BE_SUM not in self.problems,
+            -self.timer.order,
+            median(self.valid()) * steps_per_line * sum(max(gap, 1) for gap in self._gaps()),
+        )
+
+
+def choose_series(
+    candidates: Sequence[Series], path: str, has_pattern: bool
+) -> tuple[Series, list[Series]]:
+    """Return the series of the training steps, and the others that cast doubt on it."""
+    help = "for a training log, give a --pattern such as 'step {step} took {time}{unit}'"
+    if not candidates:
+        what = "has no line that matches the pattern" if has_pattern else "is of no known format"
+        raise make_error(DataError, "E0802", f"{path} {what}", help=help)
+    for series in candidates:
+        series.evaluate()
+    usable = sorted((s for s in candidates if s.valid()), key=Series.preference, reverse=True)
+    if not usable or not (usable[0].training or has_pattern):
+        line = max(candidates, key=lambda s: s.training).lines[0]
+        raise make_error(
+            DataError,
+            "E0803",
+            f"{path} contains no step times",
+            notes=[f"line {line.position + 1}: {line.text[:200]}"],
+            help="times must be positive and have a decimal point; a rate of samples needs an "
+            "earlier line such as 'global batch size: 256' and must be that of all devices, or needs step numbers and timestamps; "
+            "lines of evaluation or loading are read only with a pattern",
+        )
+    best = usable[0]
+    if not (best.preference()[1] or has_pattern):
+        message = f"{path} has only one line with a step time"
+        raise make_error(DataError, "E0803", message, help=help, notes=[best.lines[0].text[:200]])
+    rivals = [s for s in usable if s.preference()[:3] == best.preference()[:3]]
+    if not best.preference()[2] and len(names := {repr(s.timer.name) for s in rivals}) > 1:
+        message = f"{path} times {join_names(sorted(names)[:8])}, but none seems to be a whole step"
+        raise make_error(DataError, "E0803", message, help=help)
+    # Of timers that agree on the same lines, a later one is usually a running average.
+    position = best.lines[0].position
+    chosen = min(
+        (s for s in rivals if s.lines[0].position == position and _agree(s, best)),
+        key=lambda s: (s.timer.label.is_mean, candidates.index(s)),
+    )
+    # Timestamps show that the step contains the parts that have their own timers.
+    others = [s for s in usable if s.timer.label.is_whole or not chosen.is_confirmed]
+    return chosen, [s for s in others if not _agree(s, chosen)]
+
+
+def _differ(a: Line, b: Line) -> bool:
+    """Return whether two lines of one step have different times, or are seconds apart."""
+    return a.fields != b.fields or abs(a.clock - b.clock) > 1
+
+
+def _agree(a: Series, b: Series) -> bool:
+    return math.isclose(median(a.valid()), median(b.valid()), rel_tol=TOLERANCE)
+
+
+def _rounding_error(line: Line) -> float:
+    """Return the largest relative error of the most precise time or rate on a line."""
+    figures = [text for key, text in line.fields.items() if key in (*USER_FIELDS, "epoch")]
+    return 0.5 / max([1, *(float(re.sub(r"[eE].*|\D", "", figure) or 0) for figure in figures)])
+
+
+def _seconds(line: Line) -> float:
+    """Return the time that a line states or that its rate implies, or NaN."""
+    fields = line.fields
+    if "epoch" in fields:
+        # The time of the epoch can be the more precise, unless it includes compilation.
+        stated, unit = (
+            parse_number(fields["time"]),
+            UNITS.get(fields["unit"].lower(), math.nan) / 1e9,
+        )
+        mean = float(fields["epoch"]) / float(fields["label"])
+        if float(fields["epoch"]) > stated and abs(mean / unit - stated) < 1:
+            return mean
+    keys = ("total",) if "total" in fields else ("time", "interval", "backward", "update")
+    if parts := [parse_number(fields[key]) for key in keys if key in fields]:
+        # A negative phase must not hide in a positive sum.
+        return (
+            (min(parts) if min(parts) < 0 else sum(parts))
+            * UNITS.get(fields.get("unit", "s").lower(), math.nan)
+            / (1e9 * float(fields.get("count", 1)))
+        )
+    for key, work in (("rate", 1), ("samples", line.batch)):
+        if key in fields:
+            return work / rate if (rate := parse_number(fields[key])) else math.inf
+    return math.nan
