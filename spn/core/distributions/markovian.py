@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 from abc import abstractmethod
-from collections.abc import Callable
 from dataclasses import dataclass
 from functools import lru_cache
 
@@ -17,38 +16,29 @@ from spn.core.distributions.inversion import invert_unbounded
 BLOCK = 1 << 20  # matrix entries processed per batch
 # Times that need more uniformisation steps than this use the matrix exponential.
 MAX_STEPS = 4_096
-MAX_EXPONENT = 8.0  # largest rate * time that is exponentiated without scaling and squaring
 # An exit rate below this fraction of the total rate is treated as rounding error.
 EXIT_ROUNDING = 1e-12
 
 
 def phase_type_cdf(chain: PhaseType, x: Floats | float) -> Floats:
     """P(absorbed by x), elementwise."""
-    return np.clip(_evaluate_piecewise(chain, x, _cdf_uniformisation, _cdf_expm), 0.0, 1.0)
+    return np.asarray(_evaluate(chain, x)[0])
 
 
 def phase_type_survival(chain: PhaseType, x: Floats | float) -> Floats:
     """Return P(not absorbed by x), summing only positive terms for accuracy in the tail."""
-    probabilities = np.clip(
-        _evaluate_piecewise(chain, x, _survival_uniformisation, _survival_expm), 0.0, 1.0
-    )
-    return np.where(np.asarray(x) <= 0, 1.0, probabilities)
+    return np.where(np.asarray(x) <= 0, 1.0, _evaluate(chain, x)[1])
 
 
-Evaluator = Callable[[PhaseType, Floats], Floats]
-
-
-def _evaluate_piecewise(
-    chain: PhaseType, x: Floats | float, soon: Evaluator, late: Evaluator
-) -> Floats:
-    """Apply ``soon`` to times within reach of uniformisation and ``late`` to the rest."""
+def _evaluate(chain: PhaseType, x: Floats | float) -> Floats:
+    """Return the distribution function and the survival function, shape (2, *x.shape)."""
     flat = np.maximum(np.ravel(to_floats(x)), 0.0)
-    reached = _steps(_max_rate(chain) * flat) <= MAX_STEPS
-    probabilities = np.empty(flat.shape)
-    for part, evaluate in ((reached, soon), (~reached, late)):
+    is_early = _steps(_max_rate(chain) * flat) <= MAX_STEPS
+    probabilities = np.empty((2, len(flat)))
+    for part, evaluate in ((is_early, _uniformise), (~is_early, _exponentiate)):
         if part.any():
-            probabilities[part] = evaluate(chain, flat[part])
-    return probabilities.reshape(np.shape(x))
+            probabilities[:, part] = evaluate(chain, flat[part])
+    return np.clip(probabilities, 0.0, 1.0).reshape(2, *np.shape(x))
 
 
 # --- one uniformisation for all times -------------------------------------------------------------
@@ -107,57 +97,29 @@ def _uniformise(chain: PhaseType, x: Floats) -> Floats:
     return np.asarray(sums / sums.sum(axis=0))
 
 
-def _cdf_uniformisation(chain: PhaseType, x: Floats) -> Floats:
-    return np.asarray(_uniformise(chain, x)[0])
-
-
-def _survival_uniformisation(chain: PhaseType, x: Floats) -> Floats:
-    return np.asarray(_uniformise(chain, x)[1])
-
-
 # --- by the matrix exponential --------------------------------------------------------------------
 
 
-def _cdf_expm(chain: PhaseType, x: Floats) -> Floats:
-    """1 - alpha exp(T x) 1."""
+@lru_cache(maxsize=256)
+def _transition_matrix(chain: PhaseType, seconds: float) -> Floats:
     from scipy.linalg import expm
 
-    alpha, generator = np.array(chain.alpha), np.array(chain.generator)
-    # far beyond any time scale of the chain all is absorbed; this keeps T x finite
-    times = np.minimum(x, 1e18 / np.abs(generator).max())
-    probabilities = np.empty(len(x))
-    step = max(1, BLOCK // generator.size)
-    for start in range(0, len(x), step):
-        probabilities[start : start + step] = (
-            1 - expm(generator * times[start : start + step, None, None]).sum(axis=2) @ alpha
-        )
-    return probabilities
+    return np.maximum(expm(np.array(chain.generator) * seconds), 0.0)
 
 
-def _survival_expm(chain: PhaseType, x: Floats) -> Floats:
-    """Compute the survival function by scaling and squaring.
-
-    With q the largest rate, T + q I is non-negative, and exp(T x) = (exp((T + q I) x / 2^k) exp(-q
-    x / 2^k))^(2^k).
-    """
-    from scipy.linalg import expm
-
-    alpha, generator = np.array(chain.alpha), np.array(chain.generator)
-    fastest = _max_rate(chain)
-    jumps = np.maximum(generator + fastest * np.eye(len(alpha)), 0.0)
-    flat = np.minimum(x, 1e18 / fastest)
-    probabilities = np.empty(len(x))
-    step = max(1, BLOCK // generator.size)
-    for start in range(0, len(flat), step):
-        times = flat[start : start + step]
-        halvings = np.ceil(np.log2(np.maximum(1.0, fastest * times / MAX_EXPONENT)))
-        short = times / 2.0**halvings
-        moved = expm(jumps * short[:, None, None]) * np.exp(-fastest * short)[:, None, None]
-        for done in range(int(halvings.max(initial=0))):
-            more = halvings > done
-            moved[more] = moved[more] @ moved[more]
-        probabilities[start : start + step] = moved.sum(axis=2) @ alpha
-    return probabilities
+def _exponentiate(chain: PhaseType, x: Floats) -> Floats:
+    """Return the same as `_uniformise`, by advancing the phases for each binary digit of x."""
+    # Far beyond any time scale of the chain, all is absorbed. The limit keeps the exponent finite.
+    remaining = np.minimum(x, 1e18 / _max_rate(chain))
+    phases = np.tile(chain.alpha, (len(x), 1))
+    while (longest := np.nanmax(remaining, initial=0.0)) > 0:
+        budget.check()
+        seconds = math.ldexp(0.5, math.frexp(longest)[1])
+        has_digit = remaining >= seconds
+        phases[has_digit] = phases[has_digit] @ _transition_matrix(chain, seconds)
+        remaining[has_digit] -= seconds
+    survival = np.where(np.isnan(x), math.nan, phases.sum(axis=1))
+    return np.array([1 - survival, survival])
 
 
 def moments(chain: PhaseType) -> tuple[float, float]:

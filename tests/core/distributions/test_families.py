@@ -22,6 +22,7 @@ from spn.core.distributions.families import (
     Empirical,
     Exponential,
     HyperExponential,
+    HypoExponential,
     Mixture,
     Role,
     Scaled,
@@ -341,3 +342,13 @@ def test_families_import_no_heavy_library() -> None:
     )
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
     assert done.stdout.strip() == "[]"
+
+
+@pytest.mark.parametrize("fast", [1e3, 1e9, 1e15])
+def test_stiff_hypoexponential(fast):
+    """Two stages with rates a and 1 survive with probability (a exp(-x) - exp(-a x)) / (a - 1)."""
+    x = np.array([0.3, 1.0, 7.7, 30.0, 500.0])
+    expected = (fast * np.exp(-x) - np.exp(-fast * x)) / (fast - 1)
+    distribution = HypoExponential(rates=(fast, 1.0))
+    np.testing.assert_allclose(distribution.survival(x), expected, rtol=1e-9)
+    np.testing.assert_allclose(distribution.cdf(x), 1 - expected, rtol=1e-9)
