@@ -49,6 +49,14 @@ def test_link_out_of_the_cache_is_rejected(folder, tmp_path):
     assert cache_folder("grammar") is None
 
 
+def test_writable_file_with_a_second_name_is_rejected(folder, tmp_path):
+    (folder / "tables").touch()
+    (folder / "tables").chmod(0o666)
+    assert cache_folder("grammar") == folder
+    (tmp_path / "public").hardlink_to(folder / "tables")
+    assert cache_folder("grammar") is None
+
+
 def test_readable_cache_is_adopted_only_if_no_entry_is_writable(folder):
     folder.parent.chmod(0o755)
     (folder / "tables").touch()

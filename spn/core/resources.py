@@ -85,7 +85,10 @@ def _make_private(root: Path, name: str) -> Path:
         root.chmod(0o700)
     for path in target.rglob("*"):
         with suppress(FileNotFoundError):  # a concurrent run renamed its temporary file
-            if path.is_symlink() or path.lstat().st_uid != os.getuid():
+            status = path.lstat()
+            # A second name of a file may lie outside the private folder.
+            is_shared = path.is_file() and status.st_nlink > 1 and status.st_mode & 0o022
+            if path.is_symlink() or status.st_uid != os.getuid() or is_shared:
                 raise PermissionError(path)
     if not os.access(target, os.W_OK):
         raise PermissionError(target)
