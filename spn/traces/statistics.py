@@ -30,7 +30,11 @@ def is_running_total(values: Sequence[float]) -> bool:
     rises, falls = int((changes > 0).sum()), int((changes < 0).sum())
     # A short rise can be a coincidence, unless the time more than doubles or is a Unix time.
     is_clear = rises > 0 and (max(values) > 2 * values[0] or 1e9 < values[0] < 2e9)
-    return rises >= 5 * falls + (3 if is_clear else 20)
+    if rises >= 5 * falls + (3 if is_clear else 20):
+        return True
+    # After each of many restarts, a total holds one step, which is also what it usually rises by.
+    restarts, steps = np.asarray(values)[1:][changes < 0], changes[changes > 0]
+    return rises >= 2 * falls - 1 > 20 and np.median(restarts) < 1.5 * np.quantile(steps, 0.25)
 
 
 def find_usual_gap(gaps: Sequence[float]) -> float:

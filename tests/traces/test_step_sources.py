@@ -121,6 +121,7 @@ def test_mean_is_read_with_a_warning(tmp_path: Path, name: str) -> None:
 DOUBTFUL: dict[str, tuple[str, Line, int, str]] = {
     "part in a log": ("", lambda i, t, _: f"step {i} | load batch time: {t:.3f}s", 1, "only a part"),
     "part in a table": ("step,data_ms", lambda i, t, _: f"{i},{t}", 1, "'data' is taken to be"),
+    "further phase": ("", lambda i, t, _: f"[Rank 0] time (ms) | forward: {300 * t:.1f} | backward: {500 * t:.1f} | step: 9.1 | batch generator: 64.5", 1, "batch generator"),
     "sums in a log": ("", lambda i, t, _: f"step {i} time {10 * t:.2f}s", 10, "{interval}"),
     "sums in a table": ("timestamp,train_step,time_s", lambda i, t, c: f"{UNIX + c},{i},{10 * t}", 10, "divide sums by 10"),
     "row per epoch": ("epoch,steps,train_time_s", lambda i, t, _: f"{i // 10},10,{10 * t}", 10, "whole epochs"),
@@ -155,6 +156,7 @@ def test_doubtful_times_are_reported(tmp_path: Path, name: str) -> None:
         ("global batch size: 256", lambda i, t, _: f"step {i} {32 / t:.1f} samples/s/GPU", "all devices"),
         ("stopped at step 9 | time 500 s", lambda i, t, _: f"{i}/120 loss 2 in {t}", "only one line"),
         ("", lambda i, t, _: f"step {i} time (min): {t} s time (max): {t + 0.05:.3f} s", "none seems"),
+        ("step,rank,time_s", lambda i, t, _: f"{i},0,{t}\n{i},chief,{t}", "mix names"),
         ("perf/data_load_ms,perf/step_time", lambda i, t, _: f"4,{t}", "which column"),
     ],
 )  # fmt: skip
@@ -175,6 +177,16 @@ def test_unclear_times_are_errors(tmp_path: Path, header: str, line: Line, messa
 def test_options_of_a_log(tmp_path: Path, line: Line, every: int, options: dict[str, str]) -> None:
     seconds, _ = read_steps(write(tmp_path, line, every=every), **options)
     assert seconds.mean() == pytest.approx(TIMES[every if every > 1 else 0 :].mean(), rel=1e-4)
+
+
+@pytest.mark.parametrize("period", [3, 4, 5, 8])
+def test_total_that_restarts_often(tmp_path: Path, period: int) -> None:
+    def line(i: int, _: float, __: float) -> str:
+        return f"step {i} time {TIMES[(i - 1) // period * period : i].sum():.3f} s"
+
+    seconds, warnings = read_steps(write(tmp_path, line))
+    assert seconds.mean() == pytest.approx(TIMES.mean(), rel=0.02)
+    assert "running total" in warnings
 
 
 def test_rising_times_of_a_framework_are_no_total(tmp_path: Path) -> None:

@@ -132,7 +132,7 @@ def build_trace(
     columns = (layout.rank, layout.step, layout.bytes, layout.group)
     labels: dict[str, int] = {}
     hosts: dict[str, int] = {}  # ranks that have names
-    entry, remaining = -1, iter(rows)
+    entry, remaining, numbered_line = -1, iter(rows), 0
     if not any((*columns, layout.minus, layout.start, layout.operation)):
         entry, remaining = _add_duration_blocks(layout, remaining, path, table, thread)
         ranks_and_steps.extend([-1] * (2 * (entry + 1)))
@@ -147,6 +147,12 @@ def build_trace(
         )
         if rank < 0 and not is_number(host := get_cell(row, layout.rank) or "0"):
             rank = hosts.setdefault(host, len(hosts))
+        elif rank >= 0:
+            numbered_line = numbered_line or line
+        if hosts and numbered_line:
+            message = f"the ranks in {path} mix names ({min(hosts)!r}) and numbers"
+            notes = [f"line {numbered_line} has a number"]
+            raise make_error(DataError, "E0806", message, notes=notes, help="use one of the two")
         if name not in labels:
             labels[name] = _label(table, name, on_device=bool(layout.device))
         start_ns = NO_TIME if start is None else round(start)

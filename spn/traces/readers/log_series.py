@@ -37,6 +37,9 @@ from spn.traces.statistics import CLOCK_TOLERANCE, find_usual_gap, is_running_to
 TOLERANCE: Final = 0.1  # relative difference above which two timers are reported to disagree
 _REPEATING: Final = ("tqdm", "Keras", "DeepSpeed", "tf_cnn_benchmarks")  # redrawn, or by each rank
 _MAY_BE_SUM: Final = "time logged only every few steps, read as that of one step"
+_OTHER_PHASE: Final = re.compile(
+    r"\| (?!fwd|forward|bwd|backward|step|optimizer)([a-z][\w -]*): \d"
+)
 _EPOCH: Final = compile_pattern(r"""\bepoch["' :=#\[(]*(\d+(?:\.\d+)?)""")
 
 
@@ -159,6 +162,8 @@ class Series:
             and 2 * len({*filter(str.isdecimal, epochs)}) > len(self.lines) > 1
         ):
             self.problems["line for each epoch, read as one step"] = first.text[:80]
+        if "backward" in first.fields and (names := _OTHER_PHASE.findall(first.text)):
+            self.problems["timer beside forward, backward and step, left out"] = join_names(names)
         if timer.caveat:
             self.problems[timer.caveat] = first.text[:80]
 
