@@ -27,6 +27,31 @@ MAX_CLOCKS = 2**31  # stands for infinitely many servers
 
 def enabling_condition(t: Transition, net: Net) -> Node:
     """Return the marking expression that is true when a transition is enabled."""
+    return _conjunction(_enabling_terms(t, net))
+
+
+def unopposed_condition(t: Transition, net: Net) -> Node:
+    """Return the condition that a transition is enabled and no immediate one takes its tokens first.
+
+    Conditions that it shares with such a rival are left out of the rival's, so that
+    :func:`spn.core.expr.deficit.deficit` measures the distance to markings in which it can fire.
+    """
+    terms = _enabling_terms(t, net)
+    needed = {arc.place for arc in t.arcs if arc.kind in (ArcKind.INPUT, ArcKind.TEST)}
+    obstacles: list[Node] = []
+    for rival in net.transitions:
+        is_first = isinstance(t, Timed) or rival.priority > t.priority
+        if is_first and not isinstance(rival, Timed) and needed & _inputs(rival).keys():
+            further = [x for x in _enabling_terms(rival, net) if x not in terms]
+            obstacles += [Unary(UnaryOp.NOT, _conjunction(further))] * bool(further)
+    return _conjunction(terms + obstacles)
+
+
+def _conjunction(terms: list[Node]) -> Node:
+    return balanced_tree(BinaryOp.AND, terms) if terms else ONE
+
+
+def _enabling_terms(t: Transition, net: Net) -> list[Node]:
     takes = _inputs(t)
     parts: list[Node] = [] if t.guard is None else [t.guard]
     parts += [Tokens(p) >= a for p, a in takes.items()]
@@ -41,7 +66,7 @@ def enabling_condition(t: Transition, net: Net) -> Node:
         if p in capacities:
             left: Node = as_node(0) if p in flushed else Tokens(p) - takes.get(p, as_node(0))
             parts.append(left + b <= capacities[p])
-    return balanced_tree(BinaryOp.AND, parts) if parts else ONE
+    return parts
 
 
 def whenever_enabled(condition: Node, transition: str, net: Net) -> Node:

@@ -162,7 +162,14 @@ def average_rewards(
 
     ``check`` is called before each part, and may raise to stop.
     """
-    engine, observations = _start(compile_net(net, rewards), 0), [[0.0] * (1 + len(rewards))]
+    return average_parts(_start(compile_net(net, rewards), 0), firings, parts, check)
+
+
+def average_parts(
+    engine: CompiledTrajectory, firings: int, parts: int, check: Callable[[], None]
+) -> Floats:
+    """Continue a run, and return its averages as :func:`average_rewards` does."""
+    observations = [[engine.time, *engine.totals()]]
     for _ in range(parts):
         check()
         engine.run(firings // parts, math.inf)

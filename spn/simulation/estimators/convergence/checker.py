@@ -10,6 +10,7 @@ import numpy as np
 from spn.simulation.control import SimulationStoppedError
 from spn.simulation.engines.protocol import Counter
 from spn.simulation.estimators.activity import Activity
+from spn.simulation.estimators.convergence.disturbances import DisturbanceCheck
 from spn.simulation.estimators.convergence.draws import DrawChecks
 from spn.simulation.estimators.convergence.facts import (
     MIN_RENEWALS,
@@ -35,6 +36,7 @@ class ConvergenceChecker:
         self._draws = DrawChecks(facts)
         self._regimes = RegimeChecks(facts)
         self._phases = PhaseCheck(facts)
+        self._disturbances = DisturbanceCheck(facts)
         self.check_replications = self._draws.check_replications
 
     def check_long_runs(
@@ -68,6 +70,7 @@ class ConvergenceChecker:
                 problems += self._regimes.check_beats(runs, max_growth)
                 problems += self._regimes.check_lockstep(runs, counters, max_growth, estimates)
                 problems += self._phases.check(runs, counters, max_growth)
+                problems += self._disturbances.check(runs, counters)
         except SimulationStoppedError:
             message = "the check for rare and metastable states did not finish; allow more seconds"
             problems.append(Problem(Severity.UNCHECKED, message, frozenset(self.facts.cones)))

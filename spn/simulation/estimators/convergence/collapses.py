@@ -17,7 +17,7 @@ import numpy as np
 
 from spn.core.expr.nodes import BinaryOp, Node, Tokens, balanced_tree, places_of
 from spn.core.measure import TimeAverage
-from spn.core.net.model import Marking, Net, place_index, with_marking
+from spn.core.net.model import Marking, Net, initial_marking, place_index, with_marking
 from spn.simulation.estimators.convergence.facts import INDICES, PATIENCE, NetFacts
 from spn.simulation.estimators.convergence.influence import list_expressions
 from spn.simulation.estimators.convergence.observations import FAR_TOKENS, repeat_net
@@ -132,6 +132,12 @@ def displace(net: Net, marking: Marking, places: Sequence[int], tokens: int) -> 
     )
     limits = (bounds(net).most.get(name, math.inf) for name in matrix.places)
     return result if all(0 <= k <= n for k, n in zip(result, limits, strict=True)) else None
+
+
+def can_recur(net: Net, transition: int) -> bool:
+    """Return whether the state equation lets a transition fire again and again."""
+    limits = [({transition: -1}, -PATIENCE)]
+    return solve_state_equation(net, initial_marking(net), {}, limits) is not None
 
 
 def solve_state_equation(

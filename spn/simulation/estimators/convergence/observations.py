@@ -258,7 +258,7 @@ class Observer:
             tokens, saturation = Tokens(place.name), facts.graph.saturation[place.name]
             if place.name in watched or low == high > 0:
                 parts.append(tokens >= (low if low == high else min(low, saturation)))
-            if low >= saturation:
+            if low >= saturation and not facts.measuring((), ("place", place.name)):
                 free.add(place.name)
             elif (limit := high if place.name in watched else 3 * high - 2 * low + 2) < most.get(
                 place.name, math.inf

@@ -10,14 +10,10 @@ import math
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-import numpy as np
-
 from spn.core.distributions.mixture import Mixture
 from spn.core.distributions.uniform import Uniform
 from spn.core.errors import SpnError
-from spn.core.expr.nodes import Tokens
 from spn.core.formatting import join_names
-from spn.core.measure import Quantile, Reward, Special, TimeAverage, value
 from spn.core.net.model import Net
 from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.activity import Activity
@@ -30,18 +26,17 @@ from spn.simulation.estimators.convergence.facts import (
     Problem,
     Severity,
 )
-from spn.simulation.estimators.convergence.influence import measured_elements
+from spn.simulation.estimators.convergence.probes import Probe
 from spn.simulation.estimators.pilots import average_rewards
 
 SHIFTS = (1e-3, 1e-2)  # probabilities with which the two pilots shift a delay
-MIN_CHANGE = 0.02  # relative change of a measure that counts
 
 
 class PhaseCheck:
     """Compares a net with variants whose phases mix, and keeps the result for later samples."""
 
     def __init__(self, facts: NetFacts) -> None:
-        self.facts = facts
+        self.facts, self._probe = facts, Probe(facts)
         self._sensitive: frozenset[str] | None = None
 
     def check(
@@ -84,18 +79,12 @@ class PhaseCheck:
     def _find_sensitive(self, rigid: Sequence[int], firings: int) -> frozenset[str]:
         """Return the measures that shifts change by as much whether they are rare or frequent."""
         try:
-            parts = self._measure(self.facts.net, min(firings, PATIENCE // 16), 5)
-            rare, frequent = (
-                self._measure(self._shift(rigid, p), PATIENCE // 16, 5) for p in SHIFTS
-            )
+            usual = self._measure(self.facts.net, min(firings, PATIENCE // 16))
+            rare, frequent = (self._measure(self._shift(rigid, p), PATIENCE // 16) for p in SHIFTS)
         except SpnError:  # With other phases, the net may reach markings that are not defined.
             return frozenset()
-        usual, noise = parts.mean(axis=0), 5 * np.hypot(rare.std(axis=0), parts.std(axis=0))
-        change = abs(rare.mean(axis=0) - usual)
-        is_lasting = 3 * change > abs(frequent.mean(axis=0) - usual)
-        is_large = change > np.maximum(max(MIN_CHANGE, self.facts.precision) * abs(usual), noise)
-        names = (m.name for m in self.facts.measures)
-        return frozenset(name for name, x in zip(names, is_lasting & is_large, strict=True) if x)
+        is_lasting = 3 * abs((rare - usual).mean(axis=0)) > abs((frequent - usual).mean(axis=0))
+        return self._probe.select(is_lasting & self._probe.has_changed(usual, rare, 5))
 
     def _shift(self, rigid: Sequence[int], probability: float) -> Net:
         """Return the net in which each of these delays is sometimes random, with the same mean."""
@@ -107,37 +96,7 @@ class PhaseCheck:
             transitions[i] = replace(t, distribution=Mixture(parts=parts))
         return replace(self.facts.net, transitions=tuple(transitions))
 
-    def _measure(self, net: Net, firings: int, parts: int) -> Floats:
-        """Return the measures in all but the first part of a run, shape (parts - 1, measures).
-
-        Second moments stand in for a measure that needs a whole distribution.
-        """
-        facts = self.facts
-        proxies = {
-            name: list(self._find_proxies(terms))
-            for name, terms in facts.terms.items()
-            if any(isinstance(term, Special) for term in terms)
-        }
-        rewards = list({r: None for x, terms in facts.terms.items() for r in proxies.get(x, terms)})
-        rows = average_rewards(net, rewards, firings, parts, facts.check_time)[1:].tolist()
-        return np.array(
-            [
-                [
-                    sum(averages[r] for r in proxies[m.name])
-                    if m.name in proxies
-                    else value(m.body, facts.net, averages)
-                    for m in facts.measures
-                ]
-                for averages in (dict(zip(rewards, row, strict=True)) for row in rows)
-            ]
-        )
-
-    def _find_proxies(self, terms: Sequence[Reward]) -> Iterator[Reward]:
-        for term in (term for term in terms if isinstance(term, Special)):
-            if isinstance(term, Quantile) and term.given is None:
-                yield TimeAverage(term.value * term.value)
-            else:
-                elements = measured_elements([term], self.facts.net)
-                yield from (
-                    TimeAverage(Tokens(p) * Tokens(p)) for kind, p in elements if kind == "place"
-                )
+    def _measure(self, net: Net, firings: int) -> Floats:
+        """Return the measures in the last four of five parts of a run, shape (4, measures)."""
+        averages = average_rewards(net, self._probe.rewards, firings, 5, self.facts.check_time)
+        return self._probe.evaluate(averages[1:])

@@ -20,7 +20,7 @@ from spn.core.expr.deficit import deficit
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import Node, Tokens, conditional, places_of
 from spn.core.measure import TimeAverage
-from spn.core.net.enabling import enabling_condition
+from spn.core.net.enabling import unopposed_condition
 from spn.core.net.model import Arc, ArcKind, Marking, Net, Place, Timed, with_marking
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.direct import clock_rates, obstacle
@@ -107,7 +107,10 @@ class RareEventPilot:
         self._rng = np.random.default_rng(0)
         goal, net = event, replace(net, places=(*net.places, Place(name=MARKER)))
         if isinstance(goal, int):
-            net, goal = _stop_after(net, goal), fold(enabling_condition(net.transitions[goal], net))
+            net, goal = (
+                _stop_after(net, goal),
+                fold(unopposed_condition(net.transitions[goal], net)),
+            )
         level: Node = conditional(goal, 0, -1) if (distance := deficit(goal)) is None else -distance
         # An arc such as #w*d brings the event closer only in some markings.
         read, arcs = places_of(goal), (a for t in net.transitions for a in t.arcs)

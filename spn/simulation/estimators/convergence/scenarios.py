@@ -34,7 +34,7 @@ from spn.core.expr.nodes import (
 )
 from spn.core.expr.text import to_text
 from spn.core.measure import FiringRate, Reward
-from spn.core.net.enabling import enabling_condition
+from spn.core.net.enabling import unopposed_condition
 from spn.core.net.model import (
     Marking,
     Transition,
@@ -44,6 +44,7 @@ from spn.core.net.model import (
 from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.convergence.collapses import (
     Queue,
+    can_recur,
     find_collapse,
     find_queues,
 )
@@ -415,7 +416,8 @@ class ScenarioSearch:
         followers = set() if i is None else facts.graph.followers(i, parent.rare)
         if marking is None:
             delays = [facts.mean_delay(j) for j in followers if j in facts.timed]
-            return replace(scenario, seconds=max(delays, default=0.0))
+            is_final = i is not None and not self._observer.end and not can_recur(parent.net, i)
+            return replace(scenario, seconds=math.inf if is_final else max(delays, default=0.0))
         watched = parent.watched.union(
             () if isinstance(event, int) else places_of(event),
             *(changed_places(facts.net.transitions[j]) for j in followers),
@@ -514,7 +516,7 @@ class ScenarioSearch:
                 enabled = replace(
                     scenario, key=("enabled", facts.classes[i]), description=f"{t.name} is enabled"
                 )
-                yield fold(enabling_condition(t, facts.net)), enabled, len(members)
+                yield fold(unopposed_condition(t, facts.net)), enabled, len(members)
         for (condition, (owner, measures, replicas)), share in zip(
             self._observer.conditions.items(), run.shares, strict=False
         ):

@@ -1,0 +1,70 @@
+"""The measures of a net in the parts of a pilot run."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+import numpy as np
+
+from spn.core.expr.nodes import Tokens
+from spn.core.measure import Quantile, Reward, Special, TimeAverage, value
+from spn.simulation.engines.protocol import Floats
+from spn.simulation.estimators.convergence.facts import NetFacts
+from spn.simulation.estimators.convergence.influence import measured_elements
+
+MIN_CHANGE = 0.02  # relative change of a measure that counts
+
+
+class Probe:
+    """Evaluates the measures from the averages of `rewards`.
+
+    Second moments stand in for a measure that needs a whole distribution.
+    """
+
+    def __init__(self, facts: NetFacts) -> None:
+        self.facts = facts
+        self._proxies = {
+            name: list(self._find_proxies(terms))
+            for name, terms in facts.terms.items()
+            if any(isinstance(term, Special) for term in terms)
+        }
+        self.rewards = list(
+            {r: None for name, terms in facts.terms.items() for r in self._proxies.get(name, terms)}
+        )
+
+    def evaluate(self, rows: Floats) -> Floats:
+        """Convert averages of shape (parts, rewards) to values of shape (parts, measures)."""
+        return np.array(
+            [
+                [
+                    sum(averages[r] for r in self._proxies[m.name])
+                    if m.name in self._proxies
+                    else value(m.body, self.facts.net, averages)
+                    for m in self.facts.measures
+                ]
+                for averages in (dict(zip(self.rewards, row, strict=True)) for row in rows.tolist())
+            ]
+        )
+
+    def has_changed(self, usual: Floats, other: Floats, deviations: float) -> Floats:
+        """Return a mask of the measures whose means differ by more than the precision, and by
+        more than a number of standard `deviations` of the parts.
+        """
+        with np.errstate(all="ignore"):  # A part may have no firings to divide by.
+            noise = deviations * np.hypot(usual.std(axis=0), other.std(axis=0))
+            least = max(MIN_CHANGE, self.facts.precision) * abs(usual.mean(axis=0))
+            return np.asarray(abs((other - usual).mean(axis=0)) > np.maximum(least, noise))
+
+    def select(self, mask: Floats) -> frozenset[str]:
+        """Return the names of the measures in a mask."""
+        return frozenset(m.name for m, x in zip(self.facts.measures, mask, strict=True) if x)
+
+    def _find_proxies(self, terms: Sequence[Reward]) -> Iterator[Reward]:
+        for term in (term for term in terms if isinstance(term, Special)):
+            if isinstance(term, Quantile) and term.given is None:
+                yield TimeAverage(term.value * term.value)
+            else:
+                elements = measured_elements([term], self.facts.net)
+                yield from (
+                    TimeAverage(Tokens(p) * Tokens(p)) for kind, p in elements if kind == "place"
+                )

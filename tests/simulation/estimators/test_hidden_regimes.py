@@ -1,0 +1,82 @@
+"""Regimes that only a rare order of firings ends, and fallbacks that a priority usually prevents."""
+
+from __future__ import annotations
+
+import numpy as np
+import pytest
+from scipy import stats
+
+import spn
+from spn.core.expr.deficit import deficit
+from spn.core.expr.evaluate import evaluate
+from spn.core.net.enabling import unopposed_condition
+from tests.simulation.estimators.test_convergence import assert_covers, parse
+
+CLIENTS = 16
+BATCHING = """place think = n, q, run, gpu = 1, busy
+    timed ask : think -> q ~ exp(mean = {pause}) servers inf
+    immediate start : gpu, #q*q -> #q*run, busy when #q > 0
+    timed infer : busy, #run*run -> gpu, #run*think ~ {work} scaled 1 + #run / 4 servers 1
+    measure x = {measure}"""
+SLOTS = """place q, slots = 16, busy, down
+    timed arrive : !down -> q ~ exp(rate = 30)
+    immediate admit : q, slots -> busy priority 2
+    timed serve : busy -> slots ~ exp(mean = 0.1) servers inf
+"""
+RESTART = "timed restart : down -> ~ exp(mean = 86400) servers 1  measure x = throughput(serve)"
+FALLBACKS = {
+    "immediate": f"{SLOTS} immediate fail : q -> down  {RESTART}",
+    "timed": f"{SLOTS} timed fail : q -> down ~ det(0.0001) servers 1  {RESTART}",
+    "penalty": f"""{SLOTS} immediate fail : q -> down
+        measure x = 1e6 * (P(#down > 0) at 10) + (E(#busy) at 10)""",
+    "pool that never shrinks": """place q, idle, busy  timed arrive : -> q ~ exp(rate = 5)
+        immediate warm : q, idle -> busy priority 2  immediate cold : q -> busy
+        timed serve : busy -> idle ~ lognormal(mean = 0.1, cv = 0.5) servers inf
+        measure x = E(#idle)""",
+    "spares that run out": """place active = 8, spare = 6, need, broken, lost
+        timed fail : active -> need, broken ~ weibull(mean = 100, cv = 0.8) servers inf
+        immediate swap : need, spare -> active priority 2  immediate shrink : need -> lost
+        timed fix : broken -> spare ~ det(2) servers inf  measure x = throughput(fail)""",
+}
+
+
+def mean_batch_size(pause: float) -> float:
+    """Return E(#run) from the chain of batch sizes: a batch holds those who asked during the last."""
+    sizes = np.arange(1, CLIENTS + 1)
+    durations = 10 * (1 + sizes / 4)
+    asked = stats.binom.pmf(
+        np.arange(CLIENTS + 1), CLIENTS - sizes[:, None], -np.expm1(-durations / pause)[:, None]
+    )
+    asked[:, 1] += asked[:, 0]
+    shares = np.linalg.matrix_power(asked[:, 1:], 2**16)[0] * durations
+    idle = asked[:, 0] * pause / CLIENTS * shares / durations
+    return float(shares @ sizes / (shares.sum() + idle.sum()))
+
+
+@pytest.mark.parametrize("work", ["det(10)", "gamma(mean = 10, cv = 0.2)"])
+@pytest.mark.parametrize("measure", ["E(#run)", "sojourn(q)", "quantile(0.9, #q)"])
+def test_cohorts_that_hardly_mix(work: str, measure: str) -> None:
+    """The clients start as cohorts of 1 and 15, for E(#run) = 12.1; the long-run value is 8.01."""
+    model = parse(BATCHING.format(pause=1, work=work, measure=measure), CLIENTS)
+    result = spn.simulate(model, seed=1, max_firings=3e5)
+    assert not result.converged
+    assert "regime in which they start" in "".join(result.notes)
+
+
+@pytest.mark.parametrize("pause", [5, 20])
+def test_cohorts_that_mix(pause: float) -> None:
+    model = parse(BATCHING.format(pause=pause, work="det(10)", measure="E(#run)"), CLIENTS)
+    assert_covers(spn.simulate(model, seed=1), mean_batch_size(pause))
+
+
+@pytest.mark.parametrize("name", FALLBACKS)
+def test_fallback_behind_a_priority(name: str) -> None:
+    """Each rare firing changes the result by more than 15 %, and no run of this length samples it."""
+    assert not spn.simulate(parse(FALLBACKS[name]), seed=1, max_firings=1e6).converged
+
+
+def test_distance_to_a_fallback() -> None:
+    net = parse(FALLBACKS["immediate"]).net
+    (fail,) = (t for t in net.transitions if t.name == "fail")
+    distance = deficit(unopposed_condition(fail, net))
+    assert [evaluate(distance, {"q": 1, "slots": k}) for k in (0, 1, 5)] == [0, 1, 5]
