@@ -216,7 +216,8 @@ class ModelCommand(Command):
             raise make_error(
                 ModelError, "E0201", f"{source} sets no parameter of the model", help=help
             )
-        if unused := [n for n, v in available.items() if n not in declared and v.needs != n]:
+        optional = {n for n, v in available.items() if getattr(v, "needs", "") == n}
+        if unused := [n for n in available if n not in declared | optional]:
             print_note(f"no model uses {', '.join(unused)} from {source}")
         return {n: v for n, v in available.items() if n in declared} | explicit
 

@@ -20,6 +20,7 @@ from spn.core.errors import DataError, SpnError, make_error
 from spn.core.expr.dimensions import TIME
 from spn.core.formatting import count, number, quantity
 from spn.core.table import Align, Column, Table
+from spn.lang.distribution_files import FILE_OPTIONS
 from spn.traces.fitting import Bootstrap, Fit, bootstrap, durations, fit_file
 from spn.traces.fitting.select import RANKED_FAMILIES
 from spn.traces.readers.registry import read
@@ -112,9 +113,11 @@ class FitDurations(TraceCommand):
             f"{fit.source}: {count(fit.n, 'duration')}{special and f' ({special})'}, "
             f"mean {quantity(fit.mean, TIME, 4)}, cv {number(fit.cv, 4)}\n"
         )
-        family = "" if self.family == "auto" else f", family = {fit.family}"
-        reference = f'fit("{self.file}", name = "{self.name}"{family})'
-        yield f"  {fit.literal() if len(fit.literal()) <= MAX_LITERAL else reference}"
+        options = {n: getattr(self, n) for n in FILE_OPTIONS["fit"] if n in {"name", *self.typed}}
+        arguments = [f'"{self.file}"', *(f'{n} = "{value}"' for n, value in options.items())]
+        is_quotable = all(text.count('"') == 2 for text in arguments)
+        is_long = len(fit.literal()) > MAX_LITERAL and is_quotable
+        yield f"  fit({', '.join(arguments)})" if is_long else f"  {fit.literal()}"
         yield from islice(fit.blocks(), 1, None)
 
     def _list_contents(self, trace: Trace) -> int:

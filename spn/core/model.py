@@ -213,8 +213,13 @@ class Model(NotebookDisplay):
         return "\n".join([*lines, *(f"warning: {w.message}" for w in self.warnings)])
 
 
+def declare_sample_size(size: int) -> str:
+    """Return the statement that keeps W0403 for a model in which literals replace the data."""
+    return f"param {RECORDED_STEPS} : count = {size}  // for the warning about extrapolated tails"
+
+
 class FileSetting(str):
-    """A value from a parameter file, which serves many models and so need not affect each."""
+    """A value from a calibration, which serves many models and so need not affect each."""
 
     sample_size = 0  # of the data behind a fitted distribution
     # A model without the parameter `needs` gets `fallback` instead, or no value if that is empty.

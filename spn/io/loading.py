@@ -51,6 +51,7 @@ from spn.lang.parameters import Declared, Given
 from spn.lang.parse import parse as parse_text
 
 MAX_FILE = 32 * 2**20  # bytes
+MAX_SEARCHED = 50  # transitions of a net whose declared number of workers is checked
 LANGUAGE = "spn"  # format key of the model language
 STDIN = Path("/dev/stdin")  # the path that means standard input, on every system
 
@@ -386,7 +387,7 @@ def _flag_extrapolation(model: Model, sample_sizes: list[int], maxima: _Maxima) 
     )
     if not n:
         return model
-    k = _count_workers(model, counts.get("workers", 0), maxima)
+    k = _count_workers(model, counts.get("workers", 0), maxima, RECORDED_STEPS in counts)
     limit = largest_supported_group(n)
     if k <= limit:
         return model
@@ -400,10 +401,12 @@ def _flag_extrapolation(model: Model, sample_sizes: list[int], maxima: _Maxima) 
     return replace(model, warnings=(*model.warnings, warning))
 
 
-def _count_workers(model: Model, declared: int, maxima: _Maxima) -> int:
+def _count_workers(model: Model, declared: int, maxima: _Maxima, has_literals: bool) -> int:
     """Count the measured durations that are drawn at once near the initial marking.
 
-    A clock with ``maximum(work, n)`` counts n times. A `declared` number replaces the search.
+    A clock with ``maximum(work, n)`` counts n times. The result is at least the `declared` number,
+    which replaces the search in a large net. If the model `has_literals` in place of its fits, every
+    random duration counts as measured.
     """
     from spn.statespace.bounded_search import max_concurrent_clocks
 
@@ -417,13 +420,14 @@ def _count_workers(model: Model, declared: int, maxima: _Maxima) -> int:
             return max(count_draws(part) for _, part in distribution.terms)
         if distribution.sample_size > 0 or isinstance(distribution, Empirical):
             return 1
-        return max((count_draws(part) for *_, part in distribution.components() or ()), default=0)
+        draws = [count_draws(part) for *_, part in distribution.components() or ()]
+        return max(draws or [int(has_literals and distribution.variance() > 0)])
 
-    if declared:
+    if declared and len(model.net.transitions) > MAX_SEARCHED:
         return max([declared, *(count_draws(largest) for largest, *_ in maxima.values())])
     measured = [(t, k) for t in timed_transitions(model.net) if (k := count_draws(t.distribution))]
     clocks = max_concurrent_clocks(model.net, [t for t, _ in measured])
-    return sum(n * k for n, (_, k) in zip(clocks, measured, strict=True))
+    return max(declared, sum(n * k for n, (_, k) in zip(clocks, measured, strict=True)))
 
 
 def _parse_query(
@@ -789,7 +793,7 @@ class Files(Resolver, Reader):
         from spn.traces.fitting import durations
         from spn.traces.fitting.clean import outlier_warnings
 
-        reading = {k: v for k, v in options.items() if k in ("column", "unit")}
+        reading = {k: v for k, v in options.items() if k in ("column", "unit", "pattern")}
         trace = read(self._find(file), **reading)
         seconds, _ = durations(trace, options.get("name"), options.get("mark"))
         self.warnings += [*trace.warnings(), *outlier_warnings(seconds)]

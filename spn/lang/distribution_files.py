@@ -7,9 +7,10 @@ from spn.core.expr.dimensions import Dimension
 from spn.lang import ast
 from spn.lang.infer import Context, Inference, describe_dimension
 
+_READING = ("name", "mark", "column", "unit", "pattern")
 FILE_OPTIONS = {
-    "fit": ("name", "family", "criterion", "mark", "column", "unit", "method", "zeros", "censored"),
-    "empirical": ("name", "mark", "column", "unit"),
+    "fit": (*_READING, "family", "criterion", "method", "zeros", "censored"),
+    "empirical": _READING,
     "joint": ("mark", "unit"),
 }
 

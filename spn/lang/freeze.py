@@ -5,6 +5,7 @@ from __future__ import annotations
 import textwrap
 from dataclasses import fields
 
+from spn.core.model import RECORDED_STEPS, declare_sample_size
 from spn.core.source import Source
 from spn.lang import ast
 from spn.lang.concrete_syntax import nodes, statements
@@ -17,12 +18,13 @@ from spn.lang.parse import parse
 def freeze_distributions(source: Source, resolver: Resolver) -> str:
     """Return model text with each ``fit(...)`` replaced by its result at full precision.
 
-    A comment above each statement records the fit. Raises DataError for an unreadable file and
+    A comment above each statement records the fit, and a parameter the size of the smallest sample.
+    Raises DataError for an unreadable file and
     ModelError for syntax errors.
     """
     file = parse(source)
     unit = "" if any(isinstance(s, ast.UnitsNone) for s in file.statements) else "s"
-    text = source.text
+    text, sizes = source.text, list[int]()
     for statement in sorted(statements(file), key=lambda s: s.span.start, reverse=True):
         calls = [
             n
@@ -33,11 +35,15 @@ def freeze_distributions(source: Source, resolver: Resolver) -> str:
         notes: list[str] = []
         for call in sorted(calls, key=lambda c: c.span.start, reverse=True):
             fit = resolver.fit(*file_arguments(call))
+            sizes.append(fit.distribution.sample_size)
             notes.insert(0, f"{' '.join(call.span.text.split())}: {fit.description}")
             text = text[: call.span.start] + fit.distribution.literal(unit) + text[call.span.end :]
         if notes:
             at = _above(text, statement.span.start)
             text = text[:at] + _comment(notes, at > 0 and text[at - 1] != "\n") + text[at:]
+    declared = {s.name.text for s in file.statements if isinstance(s, ast.Param)}
+    if (size := min(sizes, default=0)) and RECORDED_STEPS not in declared:
+        text += f"\n{declare_sample_size(size)}\n"
     return format_source(Source(source.name, text))
 
 

@@ -290,12 +290,13 @@ def _parse_settings(source: Source) -> dict[str, Setting]:
     if not size.isdecimal():
         message = f"{RECORDED_STEPS} in {source.name} must be a non-negative integer, got {size}"
         raise make_error(DataError, "E0802", message)
-    if int(size) and {"host", "compute"} <= values.keys():
+    if not int(size):  # The file was written by hand, so each value is meant to have an effect.
+        return {name: str(value) for name, value in values.items()}
+    if {"host", "compute"} <= values.keys():
         values["compute"] = FileSetting(f"({values['compute']}) + ({values.pop('host')})")
     for name in values.keys() - _PARAMETERS.keys():
         values[name].sample_size = int(size)
-    if int(size):
-        _add_fallbacks(values)
+    _add_fallbacks(values)
     return dict(values)
 
 

@@ -15,7 +15,7 @@ from spn.core.distributions.base import Distribution, Floats
 from spn.core.errors import ModelError, make_error, suggest
 from spn.core.files import write
 from spn.core.formatting import quantity
-from spn.core.model import Model
+from spn.core.model import FileSetting, Model, declare_sample_size
 from spn.core.net.model import timed_transitions
 from spn.core.resources import folder
 from spn.core.source import Source
@@ -58,6 +58,7 @@ class Configuration:
     file: Path
     values: dict[str, Setting]
     tables: dict[str, Table] = field(default_factory=dict)
+    recorded_steps: int = 0  # behind the distributions; 0 without a trace
 
     @property
     def params(self) -> dict[str, Setting]:
@@ -119,6 +120,15 @@ class Configuration:
                     str(p.value) if p.kind == "count" else quantity(p.value, p.dimension, 7)
                 )
                 lines.append(f"param {p.name} : {p.kind} = {text}")
+        sizes = [self.recorded_steps, *(getattr(v, "sample_size", 0) for v in others.values())]
+        if any(sizes):
+            lines.append(declare_sample_size(min(filter(None, sizes))))
+        if self.values.get("fine"):
+            lines += [
+                "",
+                "// Editing step has its full effect only with fine = false; otherwise the",
+                "// table of operations gives the durations of the last pass.",
+            ]
         tables = dict(self.tables)
         for name, value in others.items():
             text = value.literal("s") if isinstance(value, Distribution) else str(value)
@@ -156,6 +166,9 @@ def align_means(inputs: Inputs, mechanism: str, workers: int) -> Inputs:
             if not isinstance(text, str) or parameter in text:
                 text = timed.distribution.literal("s")
             scaled = f"scale({text}, {parameter} / {mean:.12g} s)" if mean else text
+            if size := timed.distribution.sample_size:
+                scaled = FileSetting(scaled)
+                scaled.sample_size = size
             inputs = inputs.with_params({parameter: f"{mean:.12g} s", name: scaled})
     return inputs
 
@@ -267,7 +280,12 @@ def configure(
         n: v for n, v in (values | dict(inputs.params)).items() if n in declared
     }
     return Configuration(
-        mechanism=mechanism, workers=workers, file=file, values=values, tables=tables
+        mechanism=mechanism,
+        workers=workers,
+        file=file,
+        values=values,
+        tables=tables,
+        recorded_steps=len(job.steps) if job else 0,
     )
 
 

@@ -130,6 +130,8 @@ def predict(  # noqa: PLR0913
     require(detail in ("fine", "coarse"), "detail", "fine or coarse", detail)
     level = options.pop("confidence", accuracy.CONFIDENCE)
     require(level == accuracy.CONFIDENCE, "confidence", "0.9 for prediction intervals", level)
+    for name, value in ((n, options.get(n)) for n in ("horizon", "replications")):
+        require(value is None, name, "omitted, since predictions are for the long run", value)
     params = dict(params or {})
     require("workers" not in params, "workers", "set by its own option", "a parameter")
     if bandwidth is not None:
@@ -149,7 +151,8 @@ def predict(  # noqa: PLR0913
         work = _Predictor(replace(inputs, coarse=detail == "coarse"), mechanisms, context)
         work.check_parameters(params)
         if measured:
-            work.runs, work.warnings = read_runs(measured, mechanisms, work.declared())
+            work.runs, warnings = read_runs(measured, mechanisms, work.declared())
+            work.warnings += warnings
         logged = work.add_logged_run(unknown) if "size" in params else None
         counts = work.resolve_workers(workers, "size" in params)
         work.warn_unused(counts)
@@ -203,6 +206,11 @@ class _Predictor:
             if name not in declared:
                 message = f"{name} is not a parameter of {' or '.join(self.mechanisms)}"
                 raise make_error(ModelError, "E0212", message, help=suggest(name, declared))
+            if lacking := [m for m in self.mechanisms if name not in parameter_names(m)]:
+                self.warnings.append(
+                    f"there is no parameter {name} in {', '.join(lacking)}, so it affects only the "
+                    "other mechanisms"
+                )
             if (
                 job
                 and not self.inputs.coarse
@@ -221,6 +229,12 @@ class _Predictor:
                     f"{mechanism} has no parameter compute or step, so it cannot use the trace"
                 )
                 raise make_error(ModelError, "E0212", message, help='import "library/workers.spn"')
+            if "step" not in (names := parameter_names(mechanism)):
+                self.warnings.append(
+                    f"{mechanism} gets only the mean{' and the cv' * ('spread' in names)} of the "
+                    "traced steps, but the cost of a barrier depends on their distribution: declare "
+                    "and use `dist step` in it"
+                )
 
     def add_logged_run(self, unknown: list[str]) -> Run | None:
         """Count a log of several workers as a measured run, if `compute` can be fitted to it."""

@@ -45,9 +45,11 @@ class Weibull(Distribution):
         mean = self.mean()
         return mean * mean * _exp_minus_1(log_second_ratio(self.shape))
 
+    @np.errstate(over="ignore")
     def cdf(self, x: Floats | float) -> Floats:
         return np.asarray(-np.expm1(-((np.maximum(to_floats(x), 0.0) / self.scale) ** self.shape)))
 
+    @np.errstate(over="ignore")
     def survival(self, x: Floats | float) -> Floats:
         return np.asarray(np.exp(-((np.maximum(to_floats(x), 0.0) / self.scale) ** self.shape)))
 

@@ -1,0 +1,84 @@
+"""What was fitted or given reaches the model, or the user is warned."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+import spn
+from spn.core.model import check_overrides
+from spn.io.loading import format_model
+from spn.sgd.calibrate import read_settings
+
+TIMES = np.random.default_rng(0).lognormal(-1.5, 0.3, 40).round(5)  # support 10 workers
+JOB = {"size": "1 MB", "bandwidth": "10 Gbit/s"}
+QUICK = {"seed": 1, "precision": 0.05, "explain": False, "n_jobs": 1}
+BARRIER = """place idle = {n}, done  timed run : idle -> done ~ {work} servers inf
+    immediate join_all : ({n})*done -> ({n})*idle  measure steps = {n} * throughput(join_all)"""
+
+
+@pytest.fixture
+def table(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> str:
+    monkeypatch.chdir(tmp_path)
+    np.savetxt("steps.csv", TIMES, header="step_time_s", comments="")
+    return "steps.csv"
+
+
+def extrapolates(model: spn.Model) -> bool:
+    return "W0403" in [w.code for w in model.warnings]
+
+
+def test_own_mechanism_that_lacks_inputs(table: str) -> None:
+    text = BARRIER.format(n="workers", work="det(compute)")
+    Path("own.spn").write_text(f"param workers : count = 2  param compute : time = 1 s  {text}")
+    prediction = spn.predict(table, mechanism="all-reduce,own.spn", workers=4, params=JOB, **QUICK)
+    assert "own.spn gets only the mean of" in str(prediction)
+    assert "no parameter size in own.spn" in str(prediction)
+
+
+def test_export_keeps_the_sample_size(table: str) -> None:
+    spn.predict(table, workers=8, params=JOB, **QUICK).focus.export("job.spn")
+    assert [extrapolates(spn.load("job.spn", workers=n)) for n in (10, 11)] == [False, True]
+
+
+def test_fitted_object_keeps_the_sample_size() -> None:
+    params = JOB | {"step": spn.fit(TIMES, samples=0).distribution}
+    assert "extrapolate" in str(spn.predict(workers=64, params=params, **QUICK))
+
+
+@pytest.mark.parametrize("freeze", [False, True])
+@pytest.mark.parametrize("name", ["workers", "nodes"])
+def test_every_device_counts_as_a_worker(table: str, name: str, freeze: bool) -> None:
+    text = BARRIER.format(n=f"{name} * 5", work=f'fit("{table}")')
+    (path := Path("m.spn")).write_text(f"param {name} : count = 2\n{text}")
+    path.write_text(format_model(path, freeze=freeze)[1])
+    assert [extrapolates(spn.load(path, params={name: n})) for n in (2, 3)] == [False, True]
+
+
+def test_hand_written_value_without_effect(tmp_path: Path) -> None:
+    (path := tmp_path / "p.spn").write_text("param compute : time = 1 s\ndist step = det(0.1 s)")
+    model = check_overrides(spn.load("sgd/ring.spn", params=read_settings(path)))
+    assert ["compute has no effect" in w.message for w in model.warnings] == [True]
+
+
+@pytest.mark.parametrize(
+    ("header", "line", "options"),
+    [
+        ("a_s,b_s\n9,0", "9,{}", ["--column", "b_s", "--zeros", "drop"]),
+        ("start", "step took 9 s, kernel {} s", ["--pattern", r"kernel\s{time} {unit}"]),
+    ],
+)
+def test_printed_fit_keeps_its_options(
+    tmp_path: Path, header: str, line: str, options: list[str]
+) -> None:
+    values = np.random.default_rng(0).uniform(0.1, 0.3, 300).round(5)
+    (path := tmp_path / "x.txt").write_text("\n".join([header, *map(line.format, values)]))
+    command = [sys.executable, "-m", "spn", "fit", str(path), "--family", "empirical", *options]
+    lines = subprocess.run(command, capture_output=True, text=True, check=True).stdout.splitlines()
+    (call,) = (text for text in lines if text.startswith("  fit("))
+    (timed,) = spn.parse(f"timed t : -> ~ {call}").net.transitions
+    assert timed.distribution.mean() == pytest.approx(values.mean())
