@@ -68,7 +68,7 @@ def test_hand_written_value_without_effect(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("header", "line", "options"),
     [
-        ("a_s,b_s\n9,0", "9,{}", ["--column", "b_s", "--zeros", "drop"]),
+        ("load_s,wait_s\n9,0", "9,{}", ["--column", "wait_s", "--zeros", "drop"]),
         ("start", "step took 9 s, kernel {} s", ["--pattern", r"kernel\s{time} {unit}"]),
     ],
 )
