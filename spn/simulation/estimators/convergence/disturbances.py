@@ -12,13 +12,14 @@ import math
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import cached_property
+from operator import is_
 
 import numpy as np
 
 from spn.core.compiled import CompiledNet, compile_net
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.histogram import Histogram
-from spn.core.distributions.joint import Column
+from spn.core.distributions.joint import columns_of
 from spn.core.distributions.leaves import leaves
 from spn.core.errors import SpnError
 from spn.simulation.engines.compiled import CompiledTrajectory
@@ -81,16 +82,21 @@ class DisturbanceCheck:
 
     @cached_property
     def _nets(self) -> list[CompiledNet]:
-        """The net and its variant with widened delays, or nothing if no delay can be widened."""
+        """The net and its variant with widened delays, or nothing if no delay can be widened.
+
+        The variant has the same tick and the same joint draws, and so the same layout of its state.
+        """
         facts, transitions = self.facts, list(self.facts.net.transitions)
         widened = [widen(distribution) for distribution in facts.distributions]
         for i, t in facts.timed.items():
-            if (wide := widened[facts.distribution_index[i]]) and not isinstance(
-                t.distribution, Column
-            ):
+            if (wide := widened[facts.distribution_index[i]]) and not columns_of(t.distribution):
                 transitions[i] = replace(t, distribution=wide)
+        if all(map(is_, transitions, facts.net.transitions)):
+            return []
         nets = facts.net, replace(facts.net, transitions=tuple(transitions))
-        return [compile_net(net, self._probe.rewards) for net in nets if any(widened)]
+        plain, wild = (compile_net(net, self._probe.rewards) for net in nets)
+        assert (plain.ticks, plain.clockwork.joint) == (wild.ticks, wild.clockwork.joint)
+        return [plain, wild]
 
     def _find_lasting(self, length: int, rare: list[int]) -> frozenset[str]:
         rng, lasting = np.random.default_rng(0), frozenset[str]()
