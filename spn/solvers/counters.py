@@ -12,6 +12,7 @@ from dataclasses import replace
 from fractions import Fraction
 from typing import Any
 
+from spn.core import budget
 from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import (
     ONE,
@@ -123,7 +124,8 @@ def solve_reduced(model: Model, options: Mapping[str, Any], solver: SolveFunctio
         place: Measure(name=f"growth of #{place}", body=_growth_rate(model.net, place))
         for place in sorted(averaged)
     }
-    result = solve_for([*independent, *probes.values()])
+    with budget.share(0.75):  # Some measures may need a second run.
+        result = solve_for([*independent, *probes.values()])
     rates = {place: result.measures[probe.name] for place, probe in probes.items()}
     # A fluid limit only approaches a rate of 0, so it cannot show that a counter keeps growing.
     growing = {

@@ -80,3 +80,20 @@ def test_distance_to_a_fallback() -> None:
     (fail,) = (t for t in net.transitions if t.name == "fail")
     distance = deficit(unopposed_condition(fail, net))
     assert [evaluate(distance, {"q": 1, "slots": k}) for k in (0, 1, 5)] == [0, 1, 5]
+
+
+@pytest.mark.parametrize(
+    "service",
+    [
+        "timed serve : ?run, flush run -> ~ det(0.001) scaled 10 + #run * if(#run > 11, 20, 2)",
+        """timed serve : ?run, flush run -> ~ det(0.015) when #run <= 12
+        timed swap : ?run, flush run -> ~ det(1) when #run > 12""",
+    ],
+)
+def test_batch_that_makes_all_later_ones_large(service: str) -> None:
+    """A large batch takes so long that the queue fills; the throughput then falls from 100 for good."""
+    text = f"""place q capacity 64, run  timed arrive : -> q ~ exp(rate = 100)
+        immediate start : !run, #q*q -> #q*run when #q > 0  {service}
+        measure x = throughput(arrive)"""
+    result = spn.simulate(parse(text), seed=1, max_firings=1e6)
+    assert not result.converged and "only about once in" in "".join(result.notes)

@@ -26,6 +26,7 @@ from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.direct import clock_rates, obstacle
 from spn.simulation.engines.protocol import Counter, Floats, StopReason
 from spn.simulation.estimators.convergence.facts import NetFacts
+from spn.structural.symmetry.trees import map_expression
 
 BLOCKS = 256  # parts of a plain pilot run
 TRIALS = 100  # per stage of splitting
@@ -80,6 +81,19 @@ def _stop_after(net: Net, i: int) -> Net:
     return replace(net, transitions=tuple(transitions))
 
 
+def _list_levels(net: Net, goal: Node) -> Iterator[Node]:
+    """Yield measures of the closeness to a goal, in the order in which to try them."""
+    level: Node = conditional(goal, 0, -1) if (distance := deficit(goal)) is None else -distance
+    read, arcs = places_of(goal), (a for t in net.transitions for a in t.arcs)
+    outputs = (a for a in arcs if a.kind is ArcKind.OUTPUT and a.place in read)
+    if (batch := next((a for a in outputs if places_of(a.multiplicity)), None)) is None:
+        yield level
+        return
+    # An arc such as #q*run brings the goal closer only in some markings, and then by a leap.
+    yield level - conditional(batch.multiplicity > 0, 0, 0.25)
+    yield map_expression(level, lambda x: batch.multiplicity if x.place == batch.place else x)
+
+
 class RareEventPilot:
     """Reaches an event by fixed-effort splitting, and forces improbable firings where that stalls.
 
@@ -111,15 +125,11 @@ class RareEventPilot:
                 _stop_after(net, goal),
                 fold(unopposed_condition(net.transitions[goal], net)),
             )
-        level: Node = conditional(goal, 0, -1) if (distance := deficit(goal)) is None else -distance
-        # An arc such as #w*d brings the event closer only in some markings.
-        read, arcs = places_of(goal), (a for t in net.transitions for a in t.arcs)
-        sizes = [a.multiplicity for a in arcs if a.kind is ArcKind.OUTPUT and a.place in read]
-        if (size := next(filter(places_of, sizes), None)) is not None:
-            level -= conditional(size > 0, 0, 0.25)
         occurred = Tokens(MARKER) > 0 if isinstance(event, int) else event
-        self._net, self._reward = net, TimeAverage(conditional(occurred, EVENT, level))
-        self._start(net)
+        self._net = net
+        self._rewards = [
+            TimeAverage(conditional(occurred, EVENT, x)) for x in _list_levels(net, goal)
+        ]
 
     def reach(self) -> tuple[float, Marking | None]:
         """Return the events per firing of the net, and a marking just after one.
@@ -127,6 +137,17 @@ class RareEventPilot:
         If the event was not reached, the marking is None and the rate is an upper bound. That is 0
         if the pilot got no closer than a plain run often does.
         """
+        bounds = []
+        for reward in self._rewards:
+            self._reward, self._effort, self._elapsed = reward, 0, 0
+            self._start(self._net)
+            rate, marking = self._climb()
+            if marking is not None:
+                return rate, marking
+            bounds.append(rate)
+        return bounds[0], None
+
+    def _climb(self) -> tuple[float, Marking | None]:
         ends, peaks = self._observe_blocks()
         usual, typical, largest = float(np.median(ends)), float(np.median(peaks)), max(peaks)
         # If the highest level is common, the event still depends on the time spent there.
