@@ -4,6 +4,7 @@ from .core.errors import AnalysisError as AnalysisError
 from .core.errors import DataError as DataError
 from .core.errors import ModelError as ModelError
 from .core.errors import SpnError as SpnError
+from .core.expr.nodes import equal as equal
 from .core.expr.nodes import tokens as tokens
 from .core.measure import Average as Average
 from .core.measure import Measure as Measure

@@ -95,7 +95,9 @@ timed send : computed[1] -> idle[1] ~ det(1 s)""")
 
 def test_calibrated_values_are_not_reported(tmp_path, capsys):
     (tmp_path / "net.spn").write_text(TEXT)
-    (tmp_path / "job.spn").write_text("param mean : time = 2 s\ndist work = det(2 s)")
+    (tmp_path / "job.spn").write_text(
+        "param mean : time = 2 s\ndist work = det(2 s)\nparam recorded_steps : count = 99"
+    )
     common = [str(tmp_path / "net.spn"), "--params", str(tmp_path / "job.spn")]
     assert main(["solve", *common]) == 0 and "no effect" not in "".join(capsys.readouterr())
     assert main(["compare", *common, "--over", "mean=3s,4s", "-On_jobs=1", "--json"]) == 0
@@ -158,3 +160,38 @@ def test_input_uncertainty_names_the_models_without_data(tmp_path):
     }
     table = spn.compare(models, uncertainty=20, seed=1, n_jobs=1)
     assert table.complete and "constant reads no durations" in " ".join(table.notes)
+
+
+@pytest.mark.parametrize("analysis", [spn.solve, spn.simulate])
+@pytest.mark.parametrize(("name", "value"), [("precision", 0.5), ("seed", 3)])
+def test_option_with_the_name_of_a_parameter(analysis, name, value):
+    model = spn.parse(TEXT.replace("factor", name))
+    notes = analysis(model, **{name: value}).notes
+    assert "".join(notes).count(f"not the model's parameter {name}") == 1
+
+
+def test_untested_sweep_is_noted(tmp_path, capsys):
+    (tmp_path / "net.spn").write_text(TEXT + "sweep mean in [1 s, 2 s]")
+    assert main(["test", str(tmp_path / "net.spn")]) == 0
+    assert "sweeps are evaluated by" in capsys.readouterr().err
+
+
+def test_absent_coordinate_is_an_error():
+    table = spn.sweep(spn.parse(TEXT), {"mean": ["1 s", "2 s"]}, n_jobs=1)
+    assert table.select(mean=2)["rate"][0] == pytest.approx(0.5)
+    with pytest.raises(KeyError, match="mean must be one of"):
+        table.select(mean="2 s")
+
+
+def test_python_equality_is_not_taken_for_a_condition():
+    up, down = spn.tokens("up"), spn.tokens("down")
+    for compare in (lambda: up == 0, lambda: up + down != 1.0):
+        with pytest.raises(TypeError, match="do not build a condition"):
+            compare()
+    with pytest.raises(spn.ModelError, match="when must be a condition"):
+        spn.NetBuilder().immediate("t", when=up == down)
+
+
+def test_only_a_property_that_holds_is_true():
+    text = TEXT + "property one : always #p == 1  property none : always #p == 0"
+    assert list(map(bool, spn.solve(spn.parse(text)).properties.values())) == [True, False]

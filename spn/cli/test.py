@@ -12,7 +12,15 @@ from spn.cli.check import diagnostic_record
 from spn.cli.codes import Code
 from spn.cli.command import Json, Method, ModelCommand, ModelFiles, Seed, Verbose, option
 from spn.cli.inputs import model_files, parse_duration
-from spn.cli.terminal import echo, print_blocks, print_diagnostics, print_error, print_json, status
+from spn.cli.terminal import (
+    echo,
+    print_blocks,
+    print_diagnostics,
+    print_error,
+    print_json,
+    print_note,
+    status,
+)
 from spn.core import budget
 from spn.core.errors import Diagnostic, RunInterruptedError, SpnError
 from spn.core.formatting import count, shorten
@@ -151,6 +159,8 @@ class Test(ModelCommand):
         try:
             with budget.limit(self.max_seconds), status.stage(str(report.path)):
                 model = self.load(report.path)
+                if model.sweeps:
+                    print_note(f"sweeps are evaluated by `spn solve {report.path}`, and not tested")
                 with budget.share(MEASURES_SHARE if model.properties else 1):
                     report.expectations.extend(
                         check_expectations(

@@ -358,6 +358,15 @@ def _format_parameter(p: Parameter) -> str:
     return p.word or f"{float(p.value):.6g} {base_unit(p.dimension)}".rstrip()
 
 
+def shadowing_notes(model: Model, options: Mapping[str, Any]) -> list[str]:
+    """Return a note for each given option that has the name of a parameter of the model."""
+    return [
+        f"{name} sets the option of the analysis, not the model's parameter {name}"
+        for name, value in options.items()
+        if value is not None and name in model.overridable
+    ]
+
+
 def tabulation_notes(model: Model) -> list[str]:
     """Return a note if measures evaluate the step function that replaces a continuous CDF."""
     measures = [

@@ -155,6 +155,10 @@ class PropertyResult:
     marking: Mapping[str, int] | None = None
     untimed: bool | None = None
 
+    def __bool__(self) -> bool:
+        """Whether the property is known to hold."""
+        return self.holds is True
+
     @property
     def verdict(self) -> str:
         """The outcome in one word."""

@@ -117,7 +117,13 @@ class ResultTable(Tabular):
         return [r.measures[name].value if name in r.measures else math.nan for r in self.rows]
 
     def select(self, **coordinates: Any) -> ResultTable:
-        """Return the rows with these coordinates, without the conclusions of the whole table."""
+        """Return the rows with these coordinates, without the conclusions of the whole table.
+
+        Numbers are in base units. Raises KeyError if no row has one of the values.
+        """
+        for name, value in coordinates.items():
+            if value not in (values := list(dict.fromkeys(r.coordinates[name] for r in self.rows))):
+                raise KeyError(f"{name} must be one of {values}, got {value!r}")
         rows = (r for r in self.rows if all(r.coordinates[n] == v for n, v in coordinates.items()))
         return replace(self, rows=tuple(rows), summary=(), details={})
 

@@ -19,7 +19,7 @@ from spn.core.measure import (
     Sojourn,
     atoms,
 )
-from spn.core.model import Model, check_overrides, tabulation_notes, validate_model
+from spn.core.model import Model, check_overrides, shadowing_notes, tabulation_notes, validate_model
 from spn.core.provenance import provenance
 from spn.core.result import Estimate, Result
 from spn.simulation.checkpoint import Identity, identity, open_checkpoint, read_seed
@@ -157,7 +157,18 @@ def simulate(  # noqa: PLR0913
     >>> round(spn.simulate(model, seed=1)["rate"], 1)
     0.5
     """
-    horizon_notes = tuple(_find_window_notes(validate_model(model), horizon, warmup))
+    given = {
+        "seed": seed,
+        "precision": precision,
+        "absolute": absolute,
+        "replications": replications,
+        "horizon": horizon,
+        "warmup": warmup,
+    }
+    option_notes = (
+        *shadowing_notes(validate_model(model), given),
+        *_find_window_notes(model, horizon),
+    )
     model = substitute_constant_averages(expand_mean_delays(model))
     unsupported = list(check_measures_supported(model))
     if unsupported:
@@ -234,7 +245,7 @@ def simulate(  # noqa: PLR0913
         details = {**result.details, "interrupted": control.interrupted}
         result = replace(result, details=details, seconds=time.monotonic() - started)
     notes = (
-        *horizon_notes,
+        *option_notes,
         *tabulation_notes(model),
         *(backend.notes if backend is not None else ()),
         *(store.notes(done=result.converged) if store is not None else ()),
@@ -242,11 +253,8 @@ def simulate(  # noqa: PLR0913
     return replace(result, notes=(*result.notes, *notes)).with_warnings(model.warnings)
 
 
-def _find_window_notes(model: Model, horizon: float | None, warmup: float | None) -> Iterator[str]:
-    """Yield notes on the ways in which `horizon` and `warmup` may not mean what users expect."""
-    for name, value in {"horizon": horizon, "warmup": warmup}.items():
-        if value is not None and name in model.overridable:
-            yield f"{name} sets the option of the simulation, not the model's parameter {name}"
+def _find_window_notes(model: Model, horizon: float | None) -> Iterator[str]:
+    """Yield a note if the ends of a `horizon` bias a measure."""
     delays = [
         m.name
         for m in model.measures

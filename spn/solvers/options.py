@@ -9,7 +9,7 @@ from typing import Any
 
 from spn.core.errors import AnalysisError, make_error
 from spn.core.measure import Horizon, Passage, measure_rewards
-from spn.core.model import Model, tabulation_notes
+from spn.core.model import Model, shadowing_notes, tabulation_notes
 from spn.core.result import Result
 from spn.solvers.base import unused_option_note
 from spn.solvers.ctmc.solver import CTMCSolver
@@ -96,6 +96,7 @@ def with_notes(result: Result, model: Model, options: Mapping[str, Any]) -> Resu
         is_simulated = any(e.confidence for e in result.measures.values())
         unused += ["tolerance"] * (is_simulated or (result.residual or 0.0) > tolerance)
     notes = [unused_option_note(name, result.method) for name in unused]
+    notes += shadowing_notes(model, options)
     if result.method != Simulation.name:  # the simulator adds them itself
         notes += tabulation_notes(model)
     return replace(result, notes=tuple(dict.fromkeys((*result.notes, *notes)))) if notes else result

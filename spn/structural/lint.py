@@ -13,6 +13,7 @@ from operator import sub
 
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.joint import columns_of
+from spn.core.distributions.leaves import leaves
 from spn.core.errors import Diagnostic, Severity, SpnError
 from spn.core.expr.nodes import ONE, Number, places_of
 from spn.core.net import semantics
@@ -63,6 +64,7 @@ def lint_net(net: Net, hints: SourceHints) -> Iterator[Diagnostic]:
     yield from _check_confusion(net)
     yield from _check_ties(net)
     yield from _check_sources(net, hints)
+    yield from _check_tie_breakers(net)
 
 
 def _warning(code: str, message: str, span: Span | None, help: str, *notes: str) -> Diagnostic:
@@ -366,6 +368,28 @@ def _check_sources(net: Net, hints: SourceHints) -> Iterator[Diagnostic]:
                 f"{'ever more' if t.servers == 'inf' else t.servers}",
                 t.span,
                 "leave `servers` out, and give the rate of all arrivals together",
+            )
+
+
+def _check_tie_breakers(net: Net) -> Iterator[Diagnostic]:
+    """Warn about a priority or weight on a continuous delay, which never ties with another."""
+    for t in timed_transitions(net):
+        if (
+            (t.priority == 1 and t.weight == ONE)
+            or columns_of(t.distribution)
+            or places_of(t.scale)
+        ):
+            continue
+        if not any(leaf.distribution.atoms() for leaf in leaves(t.distribution)):
+            clause = "weight" if t.priority == 1 else "priority"
+            yield _warning(
+                "W0307",
+                f"the {clause} of {t.name} has no effect: it only breaks ties, and a continuous "
+                "delay has none",
+                t.span,
+                "use `share` to divide a link"
+                if t.transfer
+                else "choose with immediate transitions before the delay starts",
             )
 
 

@@ -92,7 +92,8 @@ def test_an_exported_model_can_be_edited(tmp_path):
     prediction = predict(write_job(tmp_path), workers=4, bandwidth=BANDWIDTH)
     prediction.focus.export(tmp_path / "job.spn")
     model = spn.load(tmp_path / "job.spn", workers=8, bucket="10 MB")
-    assert not model.warnings and len((tmp_path / "job.spn").read_text().splitlines()) < 25
+    assert [w.code for w in model.warnings] == ["W0403"]  # from six recorded steps
+    assert len((tmp_path / "job.spn").read_text().splitlines()) < 25
     assert spn.simulate(model, seed=1)["steps"] == pytest.approx(8 / step_time(8, 4), rel=0.01)
 
 

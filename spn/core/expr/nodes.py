@@ -12,10 +12,13 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from enum import StrEnum
 from fractions import Fraction
+from numbers import Real
+from typing import TypeVar
 
 from spn.core.source import Span
 
 Exact = Fraction | float
+T = TypeVar("T")
 
 
 class UnaryOp(StrEnum):
@@ -132,6 +135,19 @@ class Operators:
         )
 
 
+def _reject_numbers(cls: type[T]) -> type[T]:
+    """Make ``node == 3`` an error; it would be False, and a model would take that for 0."""
+    compare = cls.__eq__
+
+    def equals(self: T, other: object) -> bool:
+        if (result := compare(self, other)) is NotImplemented and isinstance(other, Real):
+            raise TypeError("== and != do not build a condition; use spn.equal(a, b), or ~ of it")
+        return result
+
+    cls.__eq__ = equals  # type: ignore[method-assign, assignment]  # dataclass has generated it
+    return cls
+
+
 @dataclass(frozen=True, slots=True)
 class Number(Operators):
     """A numeric constant in base units."""
@@ -140,6 +156,7 @@ class Number(Operators):
     span: Span | None = field(default=None, compare=False, kw_only=True, repr=False)
 
 
+@_reject_numbers
 @dataclass(frozen=True, slots=True)
 class Tokens(Operators):
     """``#place``: the number of tokens in a place."""
@@ -148,6 +165,7 @@ class Tokens(Operators):
     span: Span | None = field(default=None, compare=False, kw_only=True, repr=False)
 
 
+@_reject_numbers
 @dataclass(frozen=True, slots=True)
 class Unary(Operators):
     """Arithmetic or logical negation."""
@@ -157,6 +175,7 @@ class Unary(Operators):
     span: Span | None = field(default=None, compare=False, kw_only=True, repr=False)
 
 
+@_reject_numbers
 @dataclass(frozen=True, slots=True)
 class Binary(Operators):
     """An arithmetic, comparison or logical operation on two operands."""
@@ -167,6 +186,7 @@ class Binary(Operators):
     span: Span | None = field(default=None, compare=False, kw_only=True, repr=False)
 
 
+@_reject_numbers
 @dataclass(frozen=True, slots=True)
 class Conditional(Operators):
     """``if(test, then, otherwise)``; only the branch taken is evaluated."""
@@ -177,6 +197,7 @@ class Conditional(Operators):
     span: Span | None = field(default=None, compare=False, kw_only=True, repr=False)
 
 
+@_reject_numbers
 @dataclass(frozen=True, slots=True)
 class Call(Operators):
     """A call of a built-in function."""
@@ -247,11 +268,16 @@ def equal(left: Operand, right: Operand) -> Binary:
     Returns
     -------
     Binary
-        A condition on markings. In contrast, ``==`` compares the trees and returns a bool.
+        A condition on markings. In contrast, ``==`` compares two trees, and is an error with a number.
+
+    Raises
+    ------
+    TypeError
+        If an operand is neither a number nor an expression.
 
     Examples
     --------
-    >>> empty = equal(spn.tokens("queue"), 0)
+    >>> empty = spn.equal(spn.tokens("queue"), 0)
     """
     return Binary(BinaryOp.EQ, as_node(left), as_node(right))
 
