@@ -97,3 +97,22 @@ def test_batch_that_makes_all_later_ones_large(service: str) -> None:
         measure x = throughput(arrive)"""
     result = spn.simulate(parse(text), seed=1, max_firings=1e6)
     assert not result.converged and "only about once in" in "".join(result.notes)
+
+
+FLEET = """place up = 256, down
+    timed step : ?240*up -> ~ uniform(0.9 * {step}, 1.1 * {step}) servers 1
+    timed expire : up -> down ~ {life} servers inf
+    timed renew : down -> up ~ exp(mean = 12) servers inf  measure x = {step} * throughput(step)"""
+
+
+@pytest.mark.parametrize("life", ["det(168)", "empirical([100, 150, 254])"])
+def test_fleet_that_has_not_aged(life: str) -> None:
+    """No node expires during a run, but in the long run more than 16 are down half of the time."""
+    model = parse(FLEET.format(step=2e-5, life=life))
+    assert not spn.simulate(model, seed=1, max_firings=1.5e7).converged
+
+
+def test_fleet_that_has_aged() -> None:
+    """The nodes are independent alternating renewal processes, so the number down is binomial."""
+    text = FLEET.format(step=1, life="empirical([100, 150, 254])") + "  measure y = P(#up >= 240)"
+    assert_covers(spn.simulate(parse(text), seed=1), stats.binom.cdf(16, 256, 12 / 180), "y")

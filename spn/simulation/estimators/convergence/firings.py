@@ -175,7 +175,15 @@ class FiringChecks:
             observed = self._search.count_observed(scenario)
             expected, seconds = max(observed, scenario.rate * duration), scenario.seconds
             error = min(expected, math.sqrt(expected) + RULE_OF_THREE)  # of the number of events
-            if 0 < expected < MIN_FIRINGS and error * seconds > facts.precision / 10 * duration:
+            sampled = expected
+            if scenario.is_firing and scenario.reached:
+                # Long delays that start together fire much less often at first than in the long run.
+                sampled, error = observed, max(error, expected - observed)
+            if (
+                expected
+                and sampled < MIN_FIRINGS
+                and error * seconds > facts.precision / 10 * duration
+            ):
                 effect = (
                     f"lasts about {seconds:.2g} s" if seconds < math.inf else "may be permanent"
                 )
