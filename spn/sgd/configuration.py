@@ -24,6 +24,7 @@ from spn.io.loading import Setting, find, load, overridable_names, parse
 from spn.lang.format import format_source
 from spn.sgd.inputs import Inputs, evaluate
 from spn.sgd.job import DEFAULT_BUCKET, Job, reduces_every_pass
+from spn.sgd.variation import Variation, fit_variation
 from spn.sgd.workload import Table, Workload, build_workload, follow_schedule
 
 MAX_LAYERS = 32
@@ -368,19 +369,28 @@ def _describe_step(
     times = workload.times.combine(np.full((1, len(workload.names)), passes))
     (mean, deviation), update = times.total(), float(workload.updates.mean())
     compute = "compute" if "compute" in declared else f"{mean:.7g} s"
-    parts = [
-        f"{p:.12g}: gamma(mean = {m / mean:.6g} * {compute}, cv = {np.sqrt(v) / m:.3g})"
-        for p, m, v in zip(times.frequency, times.mean[0], times.variance[0], strict=True)
-    ]
-    single = f"gamma(mean = {compute}, cv = {deviation / mean:.3g})"
     update_mean = "update" if "update" in declared else f"{update:.7g} s"
+    apply = f"gamma(mean = {update_mean}, cv = {workload.updates.std() / (update or 1):.3f})"
+    if workload.updates.std() > NEGLIGIBLE * mean:  # Only then can its shape decide a barrier.
+        apply = _format_variants(fit_variation(workload.updates[:, None]), update_mean)
     values: dict[str, Setting] = {
         "compute": float(f"{mean:.6g}"),
         "update": float(f"{update:.4g}"),
-        "step": single if len(parts) == 1 else f"mix({', '.join(parts)})",
-        "apply": f"gamma(mean = {update_mean}, cv = {workload.updates.std() / (update or 1):.3f})",
+        "step": _format_variants(times, compute),
+        "apply": apply,
     }
     return values if "step" in declared else values | {"spread": deviation / mean}
+
+
+def _format_variants(times: Variation, mean_text: str) -> str:
+    """Write the variants of one operation as a distribution whose mean is `mean_text`."""
+    mean, deviation = times.total()
+    parts = [
+        f"{p:.12g}: gamma(mean = {m / mean:.6g} * {mean_text}, cv = {np.sqrt(v) / (m or 1):.3g})"
+        for p, m, v in zip(times.frequency, times.mean[0].clip(0), times.variance[0], strict=True)
+    ]
+    single = f"gamma(mean = {mean_text}, cv = {deviation / mean:.3g})"
+    return single if len(parts) == 1 else f"mix({', '.join(parts)})"
 
 
 def _describe_operations(workload: Workload, size: float) -> dict[str, Table]:

@@ -13,6 +13,7 @@ import spn
 from spn.core.model import check_overrides
 from spn.io.loading import format_model
 from spn.sgd.calibrate import read_settings
+from spn.traces.fitting.maxima import estimate_maximum
 
 TIMES = np.random.default_rng(0).lognormal(-1.5, 0.3, 40).round(5)  # support 10 workers
 JOB = {"size": "1 MB", "bandwidth": "10 Gbit/s"}
@@ -82,3 +83,34 @@ def test_printed_fit_keeps_its_options(
     (call,) = (text for text in lines if text.startswith("  fit("))
     (timed,) = spn.parse(f"timed t : -> ~ {call}").net.transitions
     assert timed.distribution.mean() == pytest.approx(values.mean())
+
+
+def test_sum_of_a_fitted_gamma_keeps_the_sample_size(table: str) -> None:
+    work = f'total(4: fit("{table}", family = erlang))'
+    models = (spn.parse(BARRIER.format(n=n, work=work)) for n in (10, 11))
+    assert list(map(extrapolates, models)) == [False, True]
+
+
+@pytest.mark.parametrize(
+    ("usual", "unusual", "share"), [(100, 0, 0.1), (20, 120, 0.3), (60, 310, 0.03)]
+)
+def test_maximum_of_the_update_is_kept(
+    tmp_path: Path, usual: int, unusual: int, share: float
+) -> None:
+    """The expected maximum of 32 steps is that of the recorded ones, by order statistics."""
+    rng = np.random.default_rng(0)
+    updates = np.where(rng.random(400) < share, unusual, usual) + rng.uniform(0.1, 1, 400)
+    passes = rng.normal(90, 1, (2, 400))
+    rows = (
+        f"{i},{phase},{times[i]:.3f}\n"
+        for i in range(400)
+        for phase, times in zip(
+            ("forward", "backward", "optimizer"), (*passes, updates), strict=True
+        )
+    )
+    (path := tmp_path / "phases.csv").write_text("step,phase,duration_ms\n" + "".join(rows))
+    prediction = spn.predict(
+        path, workers=32, params=JOB | {"size": "1 kB"}, **QUICK | {"precision": 0.01}
+    )
+    expected = estimate_maximum(np.sort(updates + passes.sum(axis=0)), 32)[0] / 1000
+    assert prediction["step_time"][0] == pytest.approx(expected, rel=0.03)

@@ -188,7 +188,9 @@ def total(terms: tuple[tuple[int, Distribution], ...]) -> Distribution:
 def _add_random_terms(terms: tuple[tuple[int, Distribution], ...]) -> Distribution:
     gammas = [(n, *parameters) for n, d in terms if (parameters := _gamma_parameters(d))]
     if len(gammas) == len(terms) and len({scale for *_, scale in gammas}) == 1:
-        return Gamma(shape=math.fsum(n * shape for n, shape, _ in gammas), scale=gammas[0][2])
+        gamma = Gamma(shape=math.fsum(n * shape for n, shape, _ in gammas), scale=gammas[0][2])
+        assign(gamma, sample_size=max(leaves(d)[0].distribution.sample_size for _, d in terms))
+        return gamma
     result = Total(terms=terms)
     if all(d.atoms() for _, d in terms) and result._convolution.atoms():
         return _mark_truncation(result._convolution, result)
