@@ -116,3 +116,17 @@ def test_fleet_that_has_aged() -> None:
     """The nodes are independent alternating renewal processes, so the number down is binomial."""
     text = FLEET.format(step=1, life="empirical([100, 150, 254])") + "  measure y = P(#up >= 240)"
     assert_covers(spn.simulate(parse(text), seed=1), stats.binom.cdf(16, 256, 12 / 180), "y")
+
+
+POOL = """place pool = 64, used, done  timed take : pool -> used ~ exp(rate = 100) servers 1
+    timed serve : used -> done ~ empirical([0.005, 0.01]) servers inf
+    immediate give_back : done -> pool weight 1 - 1e-5  immediate leak : done -> weight 1e-5
+    measure x = throughput(give_back)  """
+
+
+@pytest.mark.parametrize(
+    "restart", ["", "timed restart : flush pool, flush used -> 64*pool ~ det(7 * 86400)"]
+)
+def test_pool_that_leaks(restart: str) -> None:
+    """The pool is empty after 64,000 s, so the throughput is 0, or 10.6 with restarts, and not 100."""
+    assert not spn.simulate(parse(POOL + restart), seed=1, max_firings=1e7).converged

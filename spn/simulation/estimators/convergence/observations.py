@@ -252,18 +252,19 @@ class Observer:
         facts, markings = self.facts, np.array(baseline.markings)
         parts: list[Node] = [] if isinstance(event, int) else [Unary(UnaryOp.NOT, event)]
         most = bounds(facts.net).most
-        free = set()  # places whose further tokens change nothing
+        free = set()  # places whose tokens never matter
         lows, highs = markings.min(axis=0).tolist(), markings.max(axis=0).tolist()
         for place, low, high in zip(facts.net.places, lows, highs, strict=True):
             tokens, saturation = Tokens(place.name), facts.graph.saturation[place.name]
             if place.name in watched or low == high > 0:
                 parts.append(tokens >= (low if low == high else min(low, saturation)))
-            if low >= saturation and not facts.measuring((), ("place", place.name)):
-                free.add(place.name)
-            elif (limit := high if place.name in watched else 3 * high - 2 * low + 2) < most.get(
-                place.name, math.inf
-            ):
+            is_saturated = low >= saturation and not facts.measuring((), ("place", place.name))
+            limit = high if place.name in watched else 3 * high - 2 * low + 2
+            if not is_saturated and limit < most.get(place.name, math.inf):
                 parts.append(tokens <= limit)
+            # A pool with slack is no such place: one lost token changes nothing, but losses add up.
+            if is_saturated and not saturation:
+                free.add(place.name)
         changes = []
         for i in np.flatnonzero(baseline.counters[Counter.FIRINGS]).tolist():
             change = all_token_changes(facts.net)[i]
