@@ -13,6 +13,7 @@ from spn.core.formatting import number, quantity
 from spn.core.table import Align, Column, Table
 
 CLOCK_TOLERANCE = 0.03  # relative difference between step times and timestamps that is reported
+MIN_RESTARTS = 20  # with fewer, independent times can rise twice as often as they fall
 NAME_END = 22  # characters kept at each end of a long name; kernel names differ at the end
 
 
@@ -25,7 +26,7 @@ def duration_statistics(name: str, nanoseconds: NDArray[Any]) -> dict[str, Any]:
 
 
 def is_running_total(values: Sequence[float]) -> bool:
-    """Detect times that rise on nearly every line; a total may start again with each epoch."""
+    """Return whether times are cumulative, possibly starting again every three or more lines."""
     changes = np.diff(values)
     rises, falls = int((changes > 0).sum()), int((changes < 0).sum())
     # A short rise can be a coincidence, unless the time more than doubles or is a Unix time.
@@ -34,7 +35,8 @@ def is_running_total(values: Sequence[float]) -> bool:
         return True
     # After each of many restarts, a total holds one step, which is also what it usually rises by.
     restarts, steps = np.asarray(values)[1:][changes < 0], changes[changes > 0]
-    return rises >= 2 * falls - 1 > 20 and np.median(restarts) < 1.5 * np.quantile(steps, 0.25)
+    is_periodic = falls >= MIN_RESTARTS and rises >= 2 * falls - 1
+    return is_periodic and bool(np.median(restarts) < 1.5 * np.quantile(steps, 0.25))
 
 
 def find_usual_gap(gaps: Sequence[float]) -> float:

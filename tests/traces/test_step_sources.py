@@ -18,6 +18,7 @@ import spn
 from spn.sgd.job import detect_job
 from spn.sgd.variation import is_smoothed
 from spn.traces.fitting import fit_file
+from spn.traces.statistics import is_running_total
 from spn.traces.summary import summary
 
 N = 120
@@ -187,6 +188,12 @@ def test_total_that_restarts_often(tmp_path: Path, period: int) -> None:
     seconds, warnings = read_steps(write(tmp_path, line))
     assert seconds.mean() == pytest.approx(TIMES.mean(), rel=0.02)
     assert "running total" in warnings
+
+
+def test_independent_times_are_no_total() -> None:
+    """With 33 independent times, the rule for restarts once matched about one sample in 1,000."""
+    samples = np.random.default_rng(0).lognormal(0, 1, (5000, 33))
+    assert not any(map(is_running_total, samples.tolist()))
 
 
 def test_rising_times_of_a_framework_are_no_total(tmp_path: Path) -> None:
