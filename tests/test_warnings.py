@@ -9,6 +9,7 @@ import pytest
 import spn
 from spn.cli.main import main
 from spn.core.model import LARGE_NET, check_overrides
+from spn.sgd.calibrate import read_settings
 
 TEXT = """param mean : time = 1 s  param on : bool = false  param factor : number = 2
 dist work = exp(mean = mean)  dist extra = exp(mean = 1 s)
@@ -185,11 +186,31 @@ def test_absent_coordinate_is_an_error():
 
 def test_python_equality_is_not_taken_for_a_condition():
     up, down = spn.tokens("up"), spn.tokens("down")
-    for compare in (lambda: up == 0, lambda: up + down != 1.0):
+    for compare in (lambda: up == 0, lambda: up + down != 1.0, lambda: spn.Throughput("t") == 1):
         with pytest.raises(TypeError, match="do not build a condition"):
             compare()
-    with pytest.raises(spn.ModelError, match="when must be a condition"):
+    with pytest.raises(TypeError, match="do not build a condition"):
         spn.NetBuilder().immediate("t", when=up == down)
+    with pytest.raises(TypeError, match="do not build a condition"):
+        spn.Average(up * (up == down))
+
+
+@pytest.mark.parametrize("line", ["param n : count = 5 in 1..4", "param n[i in 1..2] : count = i"])
+def test_parameter_file_has_no_ranges_or_indices(tmp_path, line):
+    (tmp_path / "p.spn").write_text(line)
+    with pytest.raises(spn.DataError, match="no ranges or indices"):
+        read_settings(tmp_path / "p.spn")
+
+
+@pytest.mark.parametrize("family", ["auto", "empirical", "det", "smooth", "coxian"])
+def test_moments_need_a_family_that_is_fitted_by_them(family):
+    with pytest.raises(spn.DataError, match=f"{family} cannot be fitted by moments"):
+        spn.fit([0.1] * 20, family, method="moments")
+
+
+def test_precision_is_a_fraction():
+    with pytest.raises(spn.SpnError, match="precision must be between 0 and 1, got 5"):
+        spn.simulate(spn.parse(TEXT), precision=5)
 
 
 def test_only_a_property_that_holds_is_true():

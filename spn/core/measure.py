@@ -14,11 +14,12 @@ from dataclasses import dataclass, field
 from spn.core.errors import Diagnostic, closest_match
 from spn.core.expr.dimensions import NUMBER, Dimension
 from spn.core.expr.evaluate import UndefinedError, arithmetic
-from spn.core.expr.nodes import ONE, Atom, Exact, Node, Tokens, places_of, walk
+from spn.core.expr.nodes import ONE, Atom, Exact, Node, Tokens, places_of, reject_numbers, walk
 from spn.core.net.model import INFINITE, ArcKind, Net, Timed
 from spn.core.source import Span
 
 
+@reject_numbers
 @dataclass(frozen=True, slots=True)
 class Average(Atom):
     """Long-run average of a marking expression, written ``E(value)`` in a model.
@@ -41,6 +42,7 @@ class Average(Atom):
     span: Span | None = field(default=None, compare=False, kw_only=True, repr=False)
 
 
+@reject_numbers
 @dataclass(frozen=True, slots=True)
 class Throughput(Atom):
     """Long-run number of firings per second.
@@ -59,6 +61,7 @@ class Throughput(Atom):
     span: Span | None = field(default=None, compare=False, kw_only=True, repr=False)
 
 
+@reject_numbers
 @dataclass(frozen=True, slots=True)
 class Utilisation(Atom):
     """Mean fraction of a transition's servers, or of a link's capacity, in use.
@@ -77,6 +80,7 @@ class Utilisation(Atom):
     span: Span | None = field(default=None, compare=False, kw_only=True, repr=False)
 
 
+@reject_numbers
 @dataclass(frozen=True, slots=True)
 class Sojourn(Atom):
     """Mean time in seconds that a token spends in a place.
@@ -97,6 +101,7 @@ class Sojourn(Atom):
     span: Span | None = field(default=None, compare=False, kw_only=True, repr=False)
 
 
+@reject_numbers
 @dataclass(frozen=True, slots=True)
 class Horizon(Atom):
     """A transient measure at a time point or over an interval.
@@ -113,6 +118,7 @@ class Horizon(Atom):
     span: Span | None = field(default=None, compare=False, kw_only=True, repr=False)
 
 
+@reject_numbers
 @dataclass(frozen=True, slots=True)
 class Passage(Atom):
     """First-passage time to a tangible marking that satisfies ``condition``.
@@ -129,6 +135,7 @@ class Passage(Atom):
     span: Span | None = field(default=None, compare=False, kw_only=True, repr=False)
 
 
+@reject_numbers
 @dataclass(frozen=True, slots=True)
 class Delay(Atom):
     """Long-run delay of a token between firings of ``first`` and ``second``.
@@ -145,6 +152,7 @@ class Delay(Atom):
     span: Span | None = field(default=None, compare=False, kw_only=True, repr=False)
 
 
+@reject_numbers
 @dataclass(frozen=True, slots=True)
 class Quantile(Atom):
     """Quantile of a marking expression over time, or over the firings of ``given``."""

@@ -276,14 +276,14 @@ def _parse_settings(source: Source) -> dict[str, Setting]:
     values: dict[str, FileSetting] = {}
     for s in parse(source).statements:
         match s:
-            case ast.Dist(distribution=value) | ast.Param(default=value) if (
-                value and s.name.text not in values
+            case ast.Dist(distribution=value) | ast.Param(default=value, low=None, high=None) if (
+                value and not s.index and s.name.text not in values
             ):
                 values[s.name.text] = FileSetting(value.span.text)
             case _:
                 message = (
                     "a parameter file must have only param and dist statements with values, "
-                    "each name once"
+                    "each name once, and no ranges or indices"
                 )
                 raise make_error(DataError, "E0802", message, span=s.span)
     size = values.pop(RECORDED_STEPS, "0")

@@ -78,7 +78,9 @@ def check_engine(engine: object) -> None:
 
 def check_options(options: SimulationOptions) -> None:
     """Check the ranges of the options and their combination."""
-    for name in ("precision", "absolute", "horizon"):
+    precision = options.precision
+    require(precision is None or 0 < precision < 1, "precision", "between 0 and 1", precision)
+    for name in ("absolute", "horizon"):
         value = getattr(options, name)
         require(value is None or 0 < value < math.inf, name, "positive and finite", value)
     replications, warmup, estimator = options.replications, options.warmup, options.estimator

@@ -19,6 +19,7 @@ from spn.core.source import Span
 
 Exact = Fraction | float
 T = TypeVar("T")
+_USE_EQUAL = "== and != do not build a condition: use spn.equal(a, b), or ~ of it"
 
 
 class UnaryOp(StrEnum):
@@ -135,13 +136,13 @@ class Operators:
         )
 
 
-def _reject_numbers(cls: type[T]) -> type[T]:
+def reject_numbers(cls: type[T]) -> type[T]:
     """Make ``node == 3`` an error; it would be False, and a model would take that for 0."""
     compare = cls.__eq__
 
     def equals(self: T, other: object) -> bool:
         if (result := compare(self, other)) is NotImplemented and isinstance(other, Real):
-            raise TypeError("== and != do not build a condition; use spn.equal(a, b), or ~ of it")
+            raise TypeError(_USE_EQUAL)
         return result
 
     cls.__eq__ = equals  # type: ignore[method-assign, assignment]  # dataclass has generated it
@@ -156,7 +157,7 @@ class Number(Operators):
     span: Span | None = field(default=None, compare=False, kw_only=True, repr=False)
 
 
-@_reject_numbers
+@reject_numbers
 @dataclass(frozen=True, slots=True)
 class Tokens(Operators):
     """``#place``: the number of tokens in a place."""
@@ -165,7 +166,7 @@ class Tokens(Operators):
     span: Span | None = field(default=None, compare=False, kw_only=True, repr=False)
 
 
-@_reject_numbers
+@reject_numbers
 @dataclass(frozen=True, slots=True)
 class Unary(Operators):
     """Arithmetic or logical negation."""
@@ -175,7 +176,7 @@ class Unary(Operators):
     span: Span | None = field(default=None, compare=False, kw_only=True, repr=False)
 
 
-@_reject_numbers
+@reject_numbers
 @dataclass(frozen=True, slots=True)
 class Binary(Operators):
     """An arithmetic, comparison or logical operation on two operands."""
@@ -186,7 +187,7 @@ class Binary(Operators):
     span: Span | None = field(default=None, compare=False, kw_only=True, repr=False)
 
 
-@_reject_numbers
+@reject_numbers
 @dataclass(frozen=True, slots=True)
 class Conditional(Operators):
     """``if(test, then, otherwise)``; only the branch taken is evaluated."""
@@ -197,7 +198,7 @@ class Conditional(Operators):
     span: Span | None = field(default=None, compare=False, kw_only=True, repr=False)
 
 
-@_reject_numbers
+@reject_numbers
 @dataclass(frozen=True, slots=True)
 class Call(Operators):
     """A call of a built-in function."""
@@ -223,7 +224,9 @@ def as_node(value: Operand) -> Node:
     """Convert a number to an exact constant node; return nodes unchanged."""
     if isinstance(value, Number | Tokens | Unary | Binary | Conditional | Call | Atom):
         return value
-    if isinstance(value, bool | int | Fraction):
+    if isinstance(value, bool):  # It is most likely the result of == between two expressions.
+        raise TypeError(f"expected a number or an expression, got {value}; {_USE_EQUAL}")
+    if isinstance(value, int | Fraction):
         return Number(Fraction(value))
     if isinstance(value, float):
         return Number(exact(value))

@@ -326,8 +326,6 @@ def _quantity(value: Operand) -> Node:
 
 
 def _optional(value: Operand | None) -> Node | None:
-    if isinstance(value, bool):
-        raise _value_error(f"when must be a condition, got {value}", "use spn.equal(a, b)")
     return None if value is None else _quantity(value)
 
 

@@ -207,6 +207,9 @@ def fit(  # noqa: PLR0913
         message = f"criterion has no effect with the family {family}"
         help = f"it applies to {', '.join(RANKED_FAMILIES)}"
         raise make_error(DataError, "E0811", message, help=help)
+    if method == "moments" and options.kind not in MOMENTS:
+        message = f"the family {family} cannot be fitted by moments"
+        raise make_error(DataError, "E0811", message, help="use one of " + ", ".join(MOMENTS))
     sample = clean(durations, censored, zeros)
     dependence_test = independence(sample.x) if sample.cut is None else None
     warnings = [
@@ -263,13 +266,6 @@ def _fit_positive(sample: Sample, options: _FitOptions, warnings: list[str]) -> 
             (),
             warnings,
             options,
-        )
-    if options.method == "moments":
-        raise make_error(
-            DataError,
-            "E0811",
-            "the method of moments requires an explicit family",
-            help="name one: " + ", ".join(MOMENTS),
         )
     if len(x) < LEAST:
         raise make_error(
@@ -423,11 +419,6 @@ def _evaluate_candidate(
 
 
 def _by_moments(name: str, data: _Data) -> Alternative:
-    if name not in MOMENTS:
-        return Alternative(
-            family=name,
-            note=f"{name} cannot be fitted by moments; supported families: {', '.join(MOMENTS)}",
-        )
     try:
         distribution = by_moments(name, data.x)
         scored = _evaluate_candidate(

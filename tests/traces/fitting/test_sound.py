@@ -325,13 +325,6 @@ def test_zeros_are_resampled() -> None:
         ([1.0, 2.0], {"censored": [True]}, "E0813", "each of the 2"),
         ([1.0, 2.0], {"censored": [True, True]}, "E0810", "all 2 durations are censored"),
         ([1.0, 2.0], {"censored": [True, False], "family": "pareto"}, "E0812", "censored"),
-        ([1.0, 2.0, 4.0], {"method": "moments"}, "E0811", "explicit family"),
-        (
-            [1.0, 2.0, 4.0],
-            {"method": "moments", "family": "coxian"},
-            "E0812",
-            "coxian cannot be fitted by moments",
-        ),
         ([1.0, 2.0, 4.0], {"method": "least squares"}, "E0811", "likelihood or moments"),
         ([1.0] * 9, {"family": "mix_lognormal"}, "E0812", "at least 20"),
         ([1.0], {"family": "coxian"}, "E0812", "cv 0"),

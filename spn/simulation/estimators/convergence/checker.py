@@ -57,13 +57,15 @@ class ConvergenceChecker:
             *self._draws.check_draws(counters, duration, len(runs), max_growth),
             *self._places.check_switches(runs, counters),
         ]
-        scarce = self._firings.find_scarce(runs, counters, duration)
+        undersampled = self._firings.find_undersampled(runs, counters, duration)
         limit = MIN_RENEWALS * len(runs) / max_growth
-        check_firings = partial(self._firings.check_firings, scarce, counters, duration, limit)
+        check_firings = partial(
+            self._firings.check_firings, undersampled, counters, duration, limit
+        )
         try:
             # Pilots need to know the usual behaviour, so they wait until some measure has passed.
             if self._has_unblocked_measure(problems):
-                self._firings.search_scenarios(runs, counters, duration, scarce)
+                self._firings.search_scenarios(runs, counters, duration, undersampled)
             if self._has_unblocked_measure([*problems, *check_firings()]):
                 judged = self.search.judged_transitions()
                 problems += self._regimes.check_traps(runs, counters[Counter.FIRINGS], judged)

@@ -38,16 +38,16 @@ def _describe_firings(count: float) -> str:
 
 
 @dataclass(frozen=True, slots=True)
-class Scarcity:
+class Undersampling:
     """Why a transition needs more firings than the ``expected`` ones, which are 0 if unknown.
 
-    An ``incident`` happens beside the usual behaviour, like a failure, instead of holding it up.
+    An interruption, such as a failure, is an event that the usual behaviour does not wait for.
     """
 
     message: str
     expected: float
-    evident: bool  # that it can fire
-    incident: bool
+    can_fire: bool  # False if that is not known
+    is_interruption: bool
 
 
 class FiringChecks:
@@ -56,9 +56,9 @@ class FiringChecks:
     def __init__(self, facts: NetFacts, search: ScenarioSearch) -> None:
         self.facts, self._search = facts, search
 
-    def find_scarce(
+    def find_undersampled(
         self, runs: Sequence[Activity], counters: Floats, duration: float
-    ) -> dict[int, Scarcity]:
+    ) -> dict[int, Undersampling]:
         """Return the transitions that fired too rarely for their effect to be known."""
         facts, active = self.facts, self.facts.active_time(counters)
         firings, offers = counters[Counter.FIRINGS], counters[Counter.OFFERS]
@@ -75,7 +75,7 @@ class FiringChecks:
         }
         # A timer is beside the usual behaviour if all of that would not fit into its pauses.
         idle_limit = active[(firings >= required) & (active > 0)].min(initial=duration) / 10
-        scarce = {}
+        undersampled = {}
         # causes before their consequences
         for i in sorted(indices, key=lambda i: (-offers[i], -active[i])):
             name, fired = facts.net.transitions[i].name, _describe_firings(firings[i])
@@ -83,52 +83,64 @@ class FiringChecks:
             slow = active[i] and facts.mean_delay(i) * RARE > duration / max(1.0, busiest)
             if offers[i] > significant * busiest or (offers[i] and long_delays):
                 message = f"the unlikely branch {name} {fired} in {offers[i]:,.0f} choices"
-                scarce[i] = Scarcity(message, expected, evident=True, incident=True)
+                undersampled[i] = Undersampling(
+                    message, expected, can_fire=True, is_interruption=True
+                )
             elif i in timeouts:
                 message = f"the timeout {name} {fired}, so its effect is unknown"
-                scarce[i] = Scarcity(message, expected, evident=expected > 0, incident=True)
+                undersampled[i] = Undersampling(
+                    message, expected, can_fire=expected > 0, is_interruption=True
+                )
             elif slow or active[i] > significant * duration:
                 message = (
                     f"the slow transition {name} {fired} although it was enabled for "
                     f"{active[i]:.3g} s"
                 )
-                incident = bool(slow and not firings[i] and expected)
+                is_interruption = bool(slow and not firings[i] and expected)
                 if slow and duration - active[i] < idle_limit:
-                    incident, expected = True, max(expected, active[i] / facts.mean_delay(i))
+                    is_interruption, expected = True, max(expected, active[i] / facts.mean_delay(i))
                 if transfer := facts.timed[i].transfer:  # It also occupies its links.
                     occupied = expected * (facts.mean_delay(i) - float(transfer.latency))
-                    incident &= bool(occupied < significant * duration / 10)
-                scarce[i] = Scarcity(message, expected, evident=True, incident=incident)
+                    is_interruption &= bool(occupied < significant * duration / 10)
+                undersampled[i] = Undersampling(
+                    message, expected, can_fire=True, is_interruption=is_interruption
+                )
             elif i in long_delays:
                 message = (
                     f"{name} {fired}, and its delay of about {facts.mean_delay(i):.3g} s is "
                     "assumed not to matter"
                 )
-                scarce[i] = Scarcity(message, expected, evident=False, incident=False)
-        return scarce
+                undersampled[i] = Undersampling(
+                    message, expected, can_fire=False, is_interruption=False
+                )
+        return undersampled
 
     def search_scenarios(
         self,
         runs: Sequence[Activity],
         counters: Floats,
         duration: float,
-        scarce: Mapping[int, Scarcity],
+        undersampled: Mapping[int, Undersampling],
     ) -> None:
-        """Examine rare events, and the incidents that a somewhat longer run would not sample."""
+        """Examine rare events, and the interruptions that a somewhat longer run would not sample."""
         growth = max(1.0, PATIENCE / 4 / max(1.0, counters[Counter.FIRINGS].sum()))
-        incidents = {
+        interruptions = {
             i
-            for i, x in scarce.items()
-            if x.incident and x.expected * self.facts.replicas[i] * growth < MIN_FIRINGS
+            for i, x in undersampled.items()
+            if x.is_interruption and x.expected * self.facts.replicas[i] * growth < MIN_FIRINGS
         }
         self._search.search_long_runs(
-            tuple(map(int, runs[0].marking)), counters, duration, incidents
+            tuple(map(int, runs[0].marking)), counters, duration, interruptions
         )
 
     def check_firings(
-        self, scarce: Mapping[int, Scarcity], counters: Floats, duration: float, limit: float
+        self,
+        undersampled: Mapping[int, Undersampling],
+        counters: Floats,
+        duration: float,
+        limit: float,
     ) -> Iterator[Problem]:
-        """Report the scarce transitions whose effect no scenario has measured, and large effects.
+        """Report the undersampled transitions whose effect no scenario has measured, and large effects.
 
         `limit` is the number of expected firings below which no affordable run samples one.
         """
@@ -139,7 +151,7 @@ class FiringChecks:
             if s.is_firing and s.key in search.direct
         }
         followers = set[int]().union(
-            *(facts.graph.followers(i, scarce.keys()) for i in search.judged_transitions())
+            *(facts.graph.followers(i, undersampled.keys()) for i in search.judged_transitions())
         )
         missed = [s.transition for s in search.scenarios.values() if not (s.reached or s.rate)]
         explained = {
@@ -149,15 +161,20 @@ class FiringChecks:
         yield from self._check_scenarios(duration, limit)
         # Pilots restart all clocks, so they miss work that is preempted again and again.
         trusted = all(t.memory is not Memory.REPEAT for t in facts.timed.values())
-        for i, x in scarce.items():
+        for i, x in undersampled.items():
             scenario, name = outcomes.get(facts.classes[i]), facts.net.transitions[i].name
-            if x.incident and scenario and scenario.reached and (trusted or not scenario.rate):
+            if (
+                x.is_interruption
+                and scenario
+                and scenario.reached
+                and (trusted or not scenario.rate)
+            ):
                 if scenario.rate:
-                    later = facts.graph.followers(i, scarce.keys()) - {i}
+                    later = facts.graph.followers(i, undersampled.keys()) - {i}
                     measures = facts.measuring(later, ("transition", name))
                     yield Problem(Severity.SUSPICION, x.message, measures)
             elif (
-                x.incident
+                x.is_interruption
                 or facts.classes[i] not in explained
                 or active[i] > facts.precision * duration
             ):
@@ -165,8 +182,8 @@ class FiringChecks:
                 severity = (
                     Severity.HOPELESS if (expected or RULE_OF_THREE) < limit else Severity.UNSAMPLED
                 )
-                is_evident = x.evident or (x.incident and expected)
-                yield facts.problem(i, severity if is_evident else Severity.SUSPICION, x.message)
+                can_fire = x.can_fire or (x.is_interruption and expected)
+                yield facts.problem(i, severity if can_fire else Severity.SUSPICION, x.message)
 
     def _check_scenarios(self, duration: float, limit: float) -> Iterator[Problem]:
         """Report events that the runs hardly ever reach, but from which they recover slowly."""

@@ -80,7 +80,7 @@ class Observation:
     duration: float
     rare: Set[int]  # transitions that hardly fire
     idle: Set[int] = frozenset()  # those of them that hardly have a running clock
-    incidents: Set[int] = frozenset()  # see ScenarioSearch.search_long_runs
+    interruptions: Set[int] = frozenset()  # see ScenarioSearch.search_long_runs
     seconds: float = 1.0  # per repetition, including the estimated rest of an unfinished one
     totals: Floats = field(default_factory=lambda: np.zeros(0))  # of the rewards, per repetition
     shares: Floats = field(default_factory=lambda: np.zeros(0))  # of time, for each condition

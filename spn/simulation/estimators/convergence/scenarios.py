@@ -147,11 +147,11 @@ class ScenarioSearch:
         self._rare_delays = cache(lambda distribution: list(find_rare_delays(distribution)))
 
     def search_long_runs(
-        self, marking: Marking, counters: Floats, duration: float, incidents: Set[int]
+        self, marking: Marking, counters: Floats, duration: float, interruptions: Set[int]
     ) -> None:
         """Search from the last marking of runs with these totals over `duration` seconds.
 
-        Of the transitions that had many opportunities to fire, only the `incidents` are examined.
+        Of the transitions with many opportunities to fire, only the `interruptions` are examined.
         Events that earlier calls have examined are skipped.
         """
         firings = counters[Counter.FIRINGS]
@@ -163,8 +163,8 @@ class ScenarioSearch:
             count=duration,
             counters=counters,
             duration=duration,
-            rare=self._observer.find_rare(counters, threshold) | set(incidents),
-            incidents=incidents,
+            rare=self._observer.find_rare(counters, threshold) | set(interruptions),
+            interruptions=interruptions,
         )
         self._search(root)
 
@@ -338,15 +338,15 @@ class ScenarioSearch:
         return scenario
 
     def _observe_baseline(self, root: Observation) -> Observation:
-        """Observe the net without incidents and transitions that never fired.
+        """Observe the net without interruptions and transitions that never fired.
 
         One long scenario would otherwise distort its averages.
         """
         transitions = list(root.net.transitions)
         classes = self.facts.classes
-        incidents = np.flatnonzero(np.isin(classes, classes[list(root.incidents)])).tolist()
-        for i in self._observer.find_rare(root.counters, 1).union(incidents):
-            transitions[i] = replace(transitions[i], guard=as_node(False))
+        interruptions = np.flatnonzero(np.isin(classes, classes[list(root.interruptions)])).tolist()
+        for i in self._observer.find_rare(root.counters, 1).union(interruptions):
+            transitions[i] = replace(transitions[i], guard=as_node(0))
         try:
             baseline = self._observer.observe(replace(root.net, transitions=tuple(transitions)))
         except SpnError:  # One of them keeps the net out of an undefined marking.
@@ -499,7 +499,7 @@ class ScenarioSearch:
             opportunities = counters[[Counter.STARTS, Counter.OFFERS], i].sum()
             if not (
                 run.repeats
-                or run.incidents & {*members}
+                or run.interruptions & {*members}
                 or (i in run.idle and opportunities < MIN_FIRINGS)
             ):
                 continue  # Other checks judge it from the long run itself.
