@@ -167,6 +167,9 @@ class Test(ModelCommand):
                             model, self.method, seed=self.seed, progress=status.on_simulation
                         )
                     )
+                print_diagnostics(
+                    *dict.fromkeys(w for e in report.expectations for w in e.warnings)
+                )
                 if model.properties:
                     report.properties = solve(replace(model, measures=())).properties
         except RunInterruptedError:

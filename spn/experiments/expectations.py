@@ -14,7 +14,7 @@ from enum import StrEnum
 from typing import Any
 
 from spn.core import budget
-from spn.core.errors import AnalysisError, make_error
+from spn.core.errors import AnalysisError, Diagnostic, make_error
 from spn.core.expr.nodes import Binary, BinaryOp, Number
 from spn.core.measure import Expectation, Measure
 from spn.core.model import Model
@@ -45,6 +45,7 @@ class ExpectationResult:
     right: float
     half_width: float | None
     method: str
+    warnings: tuple[Diagnostic, ...] = ()  # that only the values after `where` cause
 
     @property
     def outcome(self) -> Outcome:
@@ -84,7 +85,9 @@ def check_expectations(
         # Most groups finish early, so each may use half of the remaining time.
         with budget.share(1 if k == len(groups) else 0.5):
             result = _solve_sides(variant, members, method, options)
-        results |= {i: _evaluate(e, i, result.measures, result.method) for i, e in members.items()}
+        warnings = tuple(w for w in variant.warnings if w not in model.warnings)
+        for i, e in members.items():
+            results[i] = replace(_evaluate(e, i, result.measures, result.method), warnings=warnings)
         if interrupted := result.interrupted:
             break
     yield from (results[i] for i in sorted(results))

@@ -6,7 +6,7 @@ import os
 import stat
 import sys
 import unicodedata
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from fractions import Fraction
 from functools import lru_cache, partial
@@ -14,10 +14,7 @@ from pathlib import Path
 from typing import Any, TextIO
 
 from spn.core import resources
-from spn.core.distributions.arithmetic import Combination
-from spn.core.distributions.base import SAMPLES_PER_MEMBER, Distribution, largest_supported_group
-from spn.core.distributions.empirical import Empirical
-from spn.core.distributions.joint import Column
+from spn.core.distributions.base import Distribution
 from spn.core.errors import (
     DataError,
     Diagnostic,
@@ -37,21 +34,20 @@ from spn.core.model import (
     Override,
     check_overrides,
 )
-from spn.core.net.model import timed_transitions
 from spn.core.source import Source
 from spn.io import TARGETS, Format, as_bytes, format_of, target_of
 from spn.io.importer import Choice
 from spn.io.plain import ExportedModel, export_warning, omission_warnings
-from spn.lang.ast import File, Param
+from spn.lang.ast import File, Include, Param
 from spn.lang.distributions import Fitted, Resolver
 from spn.lang.elaborate import elaborate
 from spn.lang.include import Reader, resolve_includes
 from spn.lang.overrides import Setting, names
 from spn.lang.parameters import Declared, Given
 from spn.lang.parse import parse as parse_text
+from spn.structural.extrapolation import flag_extrapolation
 
 MAX_FILE = 32 * 2**20  # bytes
-MAX_SEARCHED = 50  # transitions of a net whose declared number of workers is checked
 LANGUAGE = "spn"  # format key of the model language
 STDIN = Path("/dev/stdin")  # the path that means standard input, on every system
 
@@ -263,6 +259,16 @@ def overridable_names(path: str | os.PathLike[str] | Source, /) -> tuple[str, ..
     return names(resolve_includes(parse_text(_read(file)), Files(file.parent)))
 
 
+def list_own_names(path: Path) -> tuple[str, ...]:
+    """Return the names that can be overridden and are not declared by the bundled models."""
+    file, shipped = (
+        resolve_includes(parse_text(_read(path)), Files(path.parent)),
+        resources.folder("models"),
+    )
+    own = (s for s in file.statements if not Path(s.span.source.name).is_relative_to(shipped))
+    return names(replace(file, statements=tuple(own)))
+
+
 def source(data: bytes, name: str) -> Source:
     """Decode model source from bytes, using ``name`` in diagnostics."""
     return _source(name, _decode(data, name))
@@ -353,18 +359,18 @@ def _build_model(
         and not step.needs
     ):
         model = replace(model, warnings=(*model.warnings, UNKNOWN_PASSES))
-    model = _flag_extrapolation(
+    model = flag_extrapolation(
         model,
         [*files.sample_sizes, *(getattr(value, "sample_size", 0) for value in settings.values())],
         files.maxima,
     )
     build = partial(_build_model, file, name, base)
+    given = (n for n, value in settings.items() if not isinstance(value, FileSetting))
     return replace(
         model,
-        overrides=tuple(
-            Override(n, settings, build, model)
-            for n, value in settings.items()
-            if not isinstance(value, FileSetting)
+        overrides=(
+            *(Override(n, settings, build, model) for n in given),
+            *_list_redeclarations(file, base, settings, model),
         ),
         variant=partial(_variant, file, name, base, settings),
         overridable=names(file),
@@ -373,61 +379,18 @@ def _build_model(
     )
 
 
-# (maximum, part, n) by the identity of the maximum: a tabulated one has forgotten its n.
-_Maxima = dict[int, tuple[Distribution, Distribution, int]]
-
-
-def _flag_extrapolation(model: Model, sample_sizes: list[int], maxima: _Maxima) -> Model:
-    """Add W0403 if the model has more workers than its smallest sample supports."""
-    counts = {
-        p.name: int(p.value) for p in model.parameters if p.name in ("workers", RECORDED_STEPS)
-    }
-    n = min(
-        (size for size in (*sample_sizes, counts.get(RECORDED_STEPS, 0)) if size > 0), default=0
-    )
-    if not n:
-        return model
-    k = _count_workers(model, counts.get("workers", 0), maxima, RECORDED_STEPS in counts)
-    limit = largest_supported_group(n)
-    if k <= limit:
-        return model
-    warning = Diagnostic(
-        code="W0403",
-        severity=Severity.WARNING,
-        message=f"predictions for more than {limit} worker{'s' * (limit > 1)} extrapolate the "
-        f"tail beyond the sample of size {n}",
-        help=f"record at least {SAMPLES_PER_MEMBER * k} durations for {k} workers",
-    )
-    return replace(model, warnings=(*model.warnings, warning))
-
-
-def _count_workers(model: Model, declared: int, maxima: _Maxima, has_literals: bool) -> int:
-    """Count the measured durations that are drawn at once near the initial marking.
-
-    A clock with ``maximum(work, n)`` counts n times. The result is at least the `declared` number,
-    which replaces the search in a large net. If the model `has_literals` in place of its fits, every
-    random duration counts as measured.
-    """
-    from spn.statespace.bounded_search import max_concurrent_clocks
-
-    def count_draws(distribution: Distribution) -> int:
-        if id(distribution) in maxima:
-            _, part, n = maxima[id(distribution)]
-            return n * count_draws(part)
-        if isinstance(distribution, Column):
-            return count_draws(distribution.marginal)
-        if isinstance(distribution, Combination):
-            return max(count_draws(part) for _, part in distribution.terms)
-        if distribution.sample_size > 0 or isinstance(distribution, Empirical):
-            return 1
-        draws = [count_draws(part) for *_, part in distribution.components() or ()]
-        return max(draws or [int(has_literals and distribution.variance() > 0)])
-
-    if declared and len(model.net.transitions) > MAX_SEARCHED:
-        return max([declared, *(count_draws(largest) for largest, *_ in maxima.values())])
-    measured = [(t, k) for t in timed_transitions(model.net) if (k := count_draws(t.distribution))]
-    clocks = max_concurrent_clocks(model.net, [t for t, _ in measured])
-    return max(declared, sum(n * k for n, (_, k) in zip(clocks, measured, strict=True)))
+def _list_redeclarations(
+    file: File, base: Path, settings: Mapping[str, Setting], model: Model
+) -> Iterator[Override]:
+    """Yield the values with which a hand-written file may replace those that it imports."""
+    is_shipped = Path(file.source.name).is_relative_to(resources.folder("models"))
+    if is_shipped or RECORDED_STEPS in names(file):
+        return
+    for s in file.statements if any(isinstance(s, Include) for s in file.statements) else ():
+        if isinstance(s, Param) and not s.derived and s.name.text not in settings:
+            without = replace(file, statements=tuple(x for x in file.statements if x is not s))
+            build = partial(_build_model, without, model.name, base)
+            yield Override(s.name.text, settings, build, model)
 
 
 def _parse_query(
@@ -717,7 +680,7 @@ class Files(Resolver, Reader):
         self.base = base
         self.sample_sizes: list[int] = []
         self.warnings: list[str] = []
-        self.maxima: _Maxima = {}
+        self.maxima: dict[int, tuple[Distribution, Distribution, int]] = {}
 
     def library(self, file: str, importer: Source) -> Source:
         """Read an imported file, or raise DataError.

@@ -42,11 +42,15 @@ def check_file(inference: Inference, node: ast.Call) -> None:
     if first is None or first.name is not None or not isinstance(first.value, ast.Text):
         report.error("E0207", f'{name}(…) takes a file first: {name}("file.csv", …)', node.span)
         return
+    given = [a.name.text for a in rest if a.name]
     for a in rest:
         if a.name is None or a.name.text not in options:
             near = closest_match(a.name.text, options) if a.name else None
             help = f"did you mean {near} = …?" if near else f"options are {', '.join(options)}"
             report.error("E0207", f"{name}(…) does not take this", a.span, help=help)
+        elif given.count(a.name.text) > 1:
+            report.error("E0207", f"{name}(…) takes {a.name.text} only once", a.span)
+            return
         elif not isinstance(a.value, ast.Text | ast.Name):
             report.error(
                 "E0207", f"{a.name.text} must be a word or a string in double quotes", a.value.span

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import os
-from collections.abc import Mapping
+from collections.abc import Container, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from pathlib import Path
@@ -20,7 +20,7 @@ from spn.core.net.model import timed_transitions
 from spn.core.resources import folder
 from spn.core.source import Source
 from spn.experiments.runner import Point
-from spn.io.loading import Setting, find, load, overridable_names, parse
+from spn.io.loading import Setting, find, list_own_names, load, overridable_names, parse
 from spn.lang.format import format_source
 from spn.sgd.inputs import Inputs, evaluate
 from spn.sgd.job import DEFAULT_BUCKET, Job, reduces_every_pass
@@ -152,9 +152,32 @@ def align_means(inputs: Inputs, mechanism: str, workers: int) -> Inputs:
 
     The efficiency and the explanation of a prediction read and vary only these parameters.
     """
-    declared = parameter_names(mechanism)
+    for name, parameter, distribution in _find_misaligned(
+        inputs, mechanism, workers, inputs.params
+    ):
+        text, mean = inputs.params[name], distribution.mean()
+        if not isinstance(text, str) or parameter in text:
+            text = distribution.literal("s")
+        scaled = f"scale({text}, {parameter} / {mean:.12g} s)" if mean else text
+        if size := distribution.sample_size:
+            scaled = FileSetting(scaled)
+            scaled.sample_size = size
+        inputs = inputs.with_params({parameter: f"{mean:.12g} s", name: scaled})
+    return inputs
+
+
+def find_own_means(inputs: Inputs, mechanism: str, workers: int) -> dict[str, float]:
+    """Return ``compute`` and ``update`` in seconds if a user's model does not follow its own."""
+    own = () if inputs.job else list_own_names(mechanism_file(mechanism))
+    return {p: d.mean() for _, p, d in _find_misaligned(inputs, mechanism, workers, own)}
+
+
+def _find_misaligned(
+    inputs: Inputs, mechanism: str, workers: int, names: Container[str]
+) -> Iterator[tuple[str, str, Distribution]]:
+    """Yield each named distribution that differs from the parameter that stands for its mean."""
     for name, parameter in (("step", "compute"), ("apply", "update")):
-        if name not in inputs.params or not {name, parameter} <= declared:
+        if name not in names or not {name, parameter} <= parameter_names(mechanism):
             continue
         coarse = configure(replace(inputs, coarse=True), mechanism, workers)
         probe = f'import "{coarse.file.resolve().as_posix()}"\ntimed `<probe>` : -> ~ {name}'
@@ -163,15 +186,7 @@ def align_means(inputs: Inputs, mechanism: str, workers: int) -> Inputs:
         mean = timed.distribution.mean()
         (declared_mean,) = (float(p.value) for p in model.parameters if p.name == parameter)
         if math.isfinite(mean) and not math.isclose(mean, declared_mean, rel_tol=1e-3):
-            text = inputs.params[name]
-            if not isinstance(text, str) or parameter in text:
-                text = timed.distribution.literal("s")
-            scaled = f"scale({text}, {parameter} / {mean:.12g} s)" if mean else text
-            if size := timed.distribution.sample_size:
-                scaled = FileSetting(scaled)
-                scaled.sample_size = size
-            inputs = inputs.with_params({parameter: f"{mean:.12g} s", name: scaled})
-    return inputs
+            yield name, parameter, timed.distribution
 
 
 def keep_throughput(model: Model) -> Model:

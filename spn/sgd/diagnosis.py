@@ -17,7 +17,13 @@ from spn.core.result import Result
 from spn.experiments.pool import LocalPool
 from spn.experiments.runner import Context
 from spn.io.loading import Setting
-from spn.sgd.configuration import COARSE_LAYERS, Configuration, configure, parameter_names
+from spn.sgd.configuration import (
+    COARSE_LAYERS,
+    Configuration,
+    configure,
+    find_own_means,
+    parameter_names,
+)
 from spn.sgd.inputs import Inputs
 from spn.sgd.job import PIPELINES
 from spn.sgd.prediction import Breakdown, Change, format_quantity
@@ -45,9 +51,9 @@ def parameter_values(result: Result) -> dict[str, float]:
     return dict(result.provenance.parameters) if result.provenance else {}
 
 
-def local_time(result: Result) -> float:
+def local_time(values: Mapping[str, float]) -> float:
     """Return the mean seconds that a worker computes in a step, or NaN if that is unknown."""
-    get = parameter_values(result).get
+    get = values.get
     work = get("compute", math.nan) * get("accumulation", 1) + get("update", 0)
     return work / get("steps_per_cycle", 1) / get("stages", 1)
 
@@ -87,13 +93,20 @@ def _split_step(
 ) -> Breakdown:
     job, step_time, declared = inputs.job, result["step_time"], parameter_names(mechanism)
     local = step_time * result["efficiency"]
+    means = find_own_means(inputs, mechanism, workers)
+
+    def solve_network(compute: float) -> float:
+        """Return the step time with hardly any computation."""
+        work: dict[str, Setting] = {"compute": compute, "update": 0}
+        work |= {"step": f"det({compute!r} s)", "apply": "det(0 s)"} if means else {}
+        return float(workers / solve([configure(inputs.with_params(work), mechanism, workers)])[0])
+
     coordinated = min(step_time, max(local, workers / instant))
     # The difference of two simulations cannot resolve a transfer that is shorter than their error,
     # but the network adds at most the time that it takes alone.
     difference = abs(step_time - workers / instant)
     if 0 < difference < step_time * RESOLUTION:
-        alone = inputs.with_params({"compute": local * 1e-9, "update": 0})
-        network = np.fmin(difference, workers / solve([configure(alone, mechanism, workers)])[0])
+        network = np.fmin(difference, solve_network(local * 1e-9))
         coordinated = (
             max(local, step_time - float(network)) if network < difference else coordinated
         )
@@ -106,17 +119,14 @@ def _split_step(
         if "link_load" in result.measures:
             link_time = step_time * result["link_load"]
         else:
-            no_work = inputs.with_params({"compute": local / 100, "update": 0})
-            link_time = workers / solve([configure(no_work, mechanism, workers)])[0]
+            link_time = solve_network(local / 100)
         demands["network"] = max(parts["network"], link_time)
     bottleneck = max(demands, key=demands.__getitem__)
     names = {"waiting": "pipeline bubble" if "stages" in declared else "stragglers"}
     if "sharing" in declared:
         names["network"] = "server link"
-        if (
-            mechanism != "sync-ps"
-            and workers * parameter_values(result)["update"] > coordinated / 2
-        ):
+        update = (parameter_values(result) | means)["update"]
+        if mechanism != "sync-ps" and workers * update > coordinated / 2:
             names["waiting"] = "server update"
     recorded = np.array([step.local for step in job.steps] if job else [])
     if job and (spread_extra_work(recorded, job.steps) != recorded).any():

@@ -28,7 +28,7 @@ from spn.core.model import (
 from spn.core.result import Estimate
 from spn.core.result_table import ResultTable, Row
 from spn.experiments.runner import Context, run
-from spn.io.loading import Setting
+from spn.io.loading import Setting, list_own_names
 from spn.sgd import accuracy
 from spn.sgd.configuration import (
     LINK_LOADS,
@@ -37,7 +37,9 @@ from spn.sgd.configuration import (
     as_traced,
     canonical_name,
     configure,
+    find_own_means,
     keep_throughput,
+    mechanism_file,
     parameter_names,
 )
 from spn.sgd.diagnosis import break_down, local_time, parameter_values, suggest_changes
@@ -156,6 +158,7 @@ def predict(  # noqa: PLR0913
         logged = work.add_logged_run(unknown) if "size" in params else None
         counts = work.resolve_workers(workers, "size" in params)
         work.warn_unused(counts)
+        work.warn_replaced(counts[-1])
         work.inputs = align_means(work.inputs, mechanisms[0], counts[0])
         replay = work.replay()
         if logged:
@@ -292,6 +295,19 @@ class _Predictor:
 
         self.warnings += [w.headline() for w in override_warnings(map(overrides, names))]
 
+    def warn_replaced(self, workers: int) -> None:
+        """Warn about the declarations in a user's model that measurements take the place of."""
+        for mechanism in self.mechanisms:
+            if own := list_own_names(mechanism_file(mechanism)):
+                measured = {*configure(self.inputs, mechanism, workers).params}
+                measured |= {"spread"} if "step" in measured else set()
+                measured -= {"workers", *self.inputs.params}
+                if names := [name for name in own if name in measured]:
+                    self.warnings.append(
+                        f"the recorded values replace {join_names(names)} of {mechanism}: "
+                        "to keep a value, give it with -p"
+                    )
+
     def resolve_workers(self, workers: int | Iterable[int] | None, has_size: bool) -> list[int]:
         job = self.inputs.job
         traced, node = job.workers if job else 1, self.inputs.per_node
@@ -360,7 +376,7 @@ class _Predictor:
             measured=job.step_time,
             modelled=origin.workers / result["steps"],
             measured_local=float(np.mean([s.local + s.server_update for s in job.steps])),
-            modelled_local=local_time(result),
+            modelled_local=local_time(parameter_values(result)),
             tolerance=float(np.fmax(REPLAY_TOLERANCE, accuracy.sampling_error(job, "duration"))),
         )
 
@@ -480,7 +496,9 @@ class _Predictor:
         )
         observed = max([job.workers if job else 1, *(r.workers for r in self.runs)])
         rows = tuple(
-            _add_interval(row, job, observed, error, self.ambiguity.get(_key(row), np.zeros(2)))
+            _add_interval(
+                row, self.inputs, observed, error, self.ambiguity.get(_key(row), np.zeros(2))
+            )
             for row in table.rows
         )
         last = {row.coordinates["mechanism"]: row for row in rows if row.result}
@@ -490,8 +508,12 @@ class _Predictor:
         with budget.suspended():  # The finished points must not be lost.
             parameters = self.parameters([_key(row) for row in last.values()])
             focus = configure(self.inputs, largest[0].mechanism, largest[0].workers, editable=True)
+            means = find_own_means(self.inputs, focus.mechanism, focus.workers)
+        parameters |= {name: replace(parameters[name], value=mean) for name, mean in means.items()}
         assumptions = tuple(
-            accuracy.list_assumptions(self.inputs, largest, parameters, self.fitted)
+            accuracy.list_assumptions(
+                self.inputs.with_params(means), largest, parameters, self.fitted
+            )
         )
         return Prediction(
             rows=rows,
@@ -577,7 +599,7 @@ def _key(row: Row) -> tuple[str, int]:
     return str(row.coordinates["mechanism"]), int(row.coordinates["workers"])
 
 
-def _add_interval(row: Row, job: Job | None, observed: int, error: float, ambiguity: Floats) -> Row:
+def _add_interval(row: Row, inputs: Inputs, observed: int, error: float, ambiguity: Floats) -> Row:
     """Replace the simulation's confidence interval by a prediction interval."""
     if row.result is None:
         return row
@@ -589,7 +611,8 @@ def _add_interval(row: Row, job: Job | None, observed: int, error: float, ambigu
             row.coordinates,
             error=make_error(ModelError, "E0404", "the model completes no steps", help=help),
         )
-    efficiency = min(local_time(row.result) * value / workers, 1.0)
+    job, values = inputs.job, parameter_values(row.result) | find_own_means(inputs, *_key(row))
+    efficiency = min(local_time(values) * value / workers, 1.0)
     contended = row.measures.get("downlink") if _key(row)[0] != "sync-ps" and workers > 1 else None
     width = accuracy.relative_half_width(
         job,

@@ -59,6 +59,7 @@ from spn.simulation.options import (
 )
 from spn.simulation.streams import EngineChoice, Simulator, fresh_seed
 from spn.structural.constant_measures import substitute_constant_averages
+from spn.structural.extrapolation import check_samples
 from spn.structural.token_delay import expand_mean_delays, is_mean
 
 
@@ -202,7 +203,7 @@ def simulate(  # noqa: PLR0913
     )
     check_options(options)
     with budget.limit(max_seconds):
-        model = check_overrides(model)
+        model = check_samples(check_overrides(model))
     store = (
         None
         if checkpoint is None

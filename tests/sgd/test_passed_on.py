@@ -10,6 +10,7 @@ import numpy as np
 import pytest
 
 import spn
+from spn.cli.main import main
 from spn.core.model import check_overrides
 from spn.io.loading import format_model
 from spn.sgd.calibrate import read_settings
@@ -114,3 +115,69 @@ def test_maximum_of_the_update_is_kept(
     )
     expected = estimate_maximum(np.sort(updates + passes.sum(axis=0)), 32)[0] / 1000
     assert prediction["step_time"][0] == pytest.approx(expected, rel=0.03)
+
+
+@pytest.mark.parametrize("replicated", [False, True])
+def test_workers_are_counted_far_from_the_initial_marking(table: str, replicated: bool) -> None:
+    stages = """timed load{i} : idle{i} -> loaded{i} ~ exp(mean = 1 ms) servers inf
+        timed pull{i} : loaded{i} -> ready{i} ~ exp(mean = 1 ms) servers inf
+        timed run{i} : ready{i} -> done ~ fit("steps.csv", family = gamma) servers inf"""
+    if replicated:
+        places = "place idle[i] = 1, loaded[i], ready[i]"
+        text = f"for i in 1..256 {{ {places}\n{stages.format(i='[i]')} }}\nplace done"
+    else:
+        text = f"place idle = 256, loaded, ready, done\n{stages.format(i='')}"
+    (warning,) = (w for w in spn.parse(text).warnings if w.code == "W0403")
+    assert "for 256 workers" in warning.help
+
+
+@pytest.mark.parametrize("workers", [10, 11])
+def test_net_built_by_hand_keeps_the_sample_size(workers: int) -> None:
+    builder = spn.NetBuilder()
+    builder.place("idle", workers)
+    work = spn.fit(TIMES, "gamma", samples=0).distribution
+    builder.timed("run", "idle", "idle", distribution=work, servers="inf")
+    measures = (spn.Measure(name="steps", body=spn.Throughput("run")),)
+    model = spn.Model(name="loop", net=builder.build(), measures=measures)
+    for result in (spn.solve(model), spn.simulate(model, seed=1, precision=0.1, n_jobs=1)):
+        assert str(result).count("W0403") == (workers > 10)
+
+
+def test_expectation_with_more_workers(table: str, capsys: pytest.CaptureFixture[str]) -> None:
+    text = BARRIER.format(n="n", work=f'fit("{table}", family = gamma)')
+    Path("m.spn").write_text(f"param n : count = 2\n{text}\nexpect steps > 0/s where n = 64")
+    assert main(["test", "m.spn"]) == 0
+    assert "W0403" in capsys.readouterr().err
+
+
+def test_repeated_option_of_a_fit(table: str) -> None:
+    with pytest.raises(spn.ModelError, match="takes family only once"):
+        spn.parse(BARRIER.format(n=2, work=f'fit("{table}", family = gamma, family = exp)'))
+
+
+def test_trace_replaces_declarations_of_an_own_mechanism(table: str) -> None:
+    Path("own.spn").write_text("""import "sgd/all_reduce.spn"
+        param accumulation : count = 4  param compression : number = 0.5  dist step = det(compute)""")
+    prediction = spn.predict(table, mechanism="own.spn", workers=4, params=JOB, **QUICK)
+    assert "replace accumulation and step of own.spn" in str(prediction)
+
+
+def test_diagnosis_follows_the_step_of_an_own_mechanism(tmp_path: Path) -> None:
+    """A ring of 4 sends 1.5 times the gradients: 150 ms after 50 ms of computation."""
+    (path := tmp_path / "own.spn").write_text(
+        'import "sgd/all_reduce.spn"  dist step = det(50 ms)  dist apply = det(0 s)'
+    )
+    job = {"size": "100 MB", "bandwidth": "1 GB/s"}
+    prediction = spn.predict(mechanism=path, workers=4, params=job, seed=1, n_jobs=1)
+    assert prediction["efficiency"][0] == pytest.approx(0.25, rel=0.01)
+    (breakdown,) = prediction.breakdowns
+    assert breakdown.parts == pytest.approx(
+        {"compute": 0.05, "waiting": 0, "network": 0.15}, abs=0.002
+    )
+    assert breakdown.bottleneck == "network"
+
+
+@pytest.mark.parametrize(("name", "warns"), [("slow_factor", True), ("spread", False)])
+def test_redeclared_parameter_without_effect(name: str, warns: bool) -> None:
+    model = spn.parse(f'import "sgd/all_reduce.spn"  param {name} : number = 1.5')
+    assert [w.code for w in check_overrides(model).warnings] == ["W0202"] * warns

@@ -1,0 +1,99 @@
+"""The warning that a net draws more measured durations at once than their sample supports."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
+
+from spn.core.distributions.arithmetic import Combination
+from spn.core.distributions.base import SAMPLES_PER_MEMBER, Distribution, largest_supported_group
+from spn.core.distributions.empirical import Empirical
+from spn.core.distributions.joint import Column
+from spn.core.errors import Diagnostic, Severity
+from spn.core.model import RECORDED_STEPS, Model
+from spn.core.net.model import INFINITE, ArcKind, Net, Timed, place_index, timed_transitions
+from spn.structural.incidence import constant, incidence
+from spn.structural.lp import minimum
+
+MAX_CHECKED = 50  # transitions of a net whose declared number of workers is checked
+
+# (maximum, part, n) by the identity of the maximum: a tabulated one has forgotten its n.
+Maxima = Mapping[int, tuple[Distribution, Distribution, int]]
+
+
+def flag_extrapolation(
+    model: Model, sample_sizes: Iterable[int] = (), maxima: Maxima | None = None
+) -> Model:
+    """Add W0403 if the model has more workers than its smallest sample supports."""
+    counts = {
+        p.name: int(p.value) for p in model.parameters if p.name in ("workers", RECORDED_STEPS)
+    }
+    n = min(filter(None, (*sample_sizes, counts.get(RECORDED_STEPS, 0))), default=0)
+    if not n:
+        return model
+    k = _count_workers(model.net, counts.get("workers", 0), maxima or {}, RECORDED_STEPS in counts)
+    limit = largest_supported_group(n)
+    if k <= limit:
+        return model
+    warning = Diagnostic(
+        code="W0403",
+        severity=Severity.WARNING,
+        message=f"predictions for more than {limit} worker{'s' * (limit > 1)} extrapolate the "
+        f"tail beyond the sample of size {n}",
+        help=f"record at least {SAMPLES_PER_MEMBER * k} durations for {k} workers",
+    )
+    return replace(model, warnings=tuple(dict.fromkeys((*model.warnings, warning))))
+
+
+def check_samples(model: Model) -> Model:
+    """Add W0403 to a model that was built by hand; a loaded one has it already."""
+    if model.source is not None:
+        return model
+    distributions = (t.distribution for t in timed_transitions(model.net))
+    return flag_extrapolation(model, (d.sample_size for d in distributions))
+
+
+def _count_workers(net: Net, declared: int, maxima: Maxima, has_literals: bool) -> int:
+    """Count the measured durations that can be drawn at once.
+
+    A clock with ``maximum(work, n)`` counts n times. The result is at least the `declared` number,
+    which is trusted in a large net. If the model `has_literals` in place of its fits, every random
+    duration counts as measured.
+    """
+
+    def count_draws(distribution: Distribution) -> int:
+        if id(distribution) in maxima:
+            _, part, n = maxima[id(distribution)]
+            return n * count_draws(part)
+        if isinstance(distribution, Column):
+            return count_draws(distribution.marginal)
+        if isinstance(distribution, Combination):
+            return max(count_draws(part) for _, part in distribution.terms)
+        if distribution.sample_size > 0 or isinstance(distribution, Empirical):
+            return 1
+        draws = [count_draws(part) for *_, part in distribution.components() or ()]
+        return max(draws or [int(has_literals and distribution.variance() > 0)])
+
+    if declared and len(net.transitions) > MAX_CHECKED:
+        return max([declared, *(count_draws(largest) for largest, *_ in maxima.values())])
+    measured = [(t, k) for t in timed_transitions(net) if (k := count_draws(t.distribution))]
+    return max(declared, _bound_draws(net, measured))
+
+
+def _bound_draws(net: Net, measured: Sequence[tuple[Timed, int]]) -> int:
+    """Maximise the clocks of transitions, each times its draws, subject to the state equation."""
+    matrix, index = incidence(net), place_index(net)
+    first = len(matrix.columns)  # The variables are firing counts, and then numbers of clocks.
+    rows = [{j: -change for j, change in row.items()} for row in matrix.by_place()]
+    # An open net has no bound, but only the tokens of one job wait for each other.
+    largest = max((constant(a) or 1 for t in net.transitions for a in t.arcs), default=1)
+    job = max(1, sum(matrix.initial)) * largest
+    high = [math.inf] * first
+    for j, (t, _) in enumerate(measured, first):
+        high.append(job if t.servers == INFINITE else t.servers)
+        for arc in (a for a in t.arcs if a.kind is ArcKind.INPUT):
+            rows[index[arc.place]][j] = constant(arc) or 0
+    cost = {j: -draws for j, (_, draws) in enumerate(measured, first)}
+    solution = minimum(cost, len(high), at_most=rows, limits=matrix.initial, high=high)
+    return int(1e-6 - (sum(cost.values()) if solution.x is None else solution.value))
