@@ -57,6 +57,7 @@ from spn.simulation.options import (
     check_types,
     require,
 )
+from spn.simulation.rounding import add_rounding_error
 from spn.simulation.streams import EngineChoice, Simulator, fresh_seed
 from spn.structural.constant_measures import substitute_constant_averages
 from spn.structural.extrapolation import check_samples
@@ -226,8 +227,7 @@ def simulate(  # noqa: PLR0913
                 backend=backend,
             )
             try:
-                estimation = _estimation_class(kind)(part, options, control, until, engine)
-                results.append(estimation.result())
+                results.append(_estimate(kind, part, options, control, until, engine))
             except SimulationStoppedError:
                 errors.append(no_estimate_error(control))
             except SpnError as error:
@@ -252,6 +252,33 @@ def simulate(  # noqa: PLR0913
         *(store.notes(done=result.converged) if store is not None else ()),
     )
     return replace(result, notes=(*result.notes, *notes)).with_warnings(model.warnings)
+
+
+def _estimate(
+    kind: MeasureKind,
+    model: Model,
+    options: SimulationOptions,
+    control: Control,
+    until: Callable[[Estimates], bool] | None,
+    engine: EngineChoice,
+) -> Result:
+    """Estimate measures of one kind."""
+    estimation = _estimation_class(kind)(model, options, control, until, engine)
+    result = estimation.result()
+    if not (estimation.terminating and result.converged):
+        return result
+
+    def repeat(variant: Model) -> Result:
+        own = Control(
+            n_jobs=1,
+            max_seconds=control.max_seconds - control.seconds(),
+            max_firings=control.max_firings,
+        )
+        return type(estimation)(
+            variant, replace(options, replications=2), own, None, engine
+        ).result()
+
+    return add_rounding_error(result, model, repeat, options.precision or PRECISION)
 
 
 def _find_window_notes(model: Model, horizon: float | None) -> Iterator[str]:

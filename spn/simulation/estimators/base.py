@@ -72,6 +72,7 @@ from spn.simulation.streams import EngineChoice, Simulator
 PRECISION = 0.01  # default relative half-width
 # default absolute half-width of probabilities, utilisations and mean token counts
 NEAR_ZERO = 0.001
+SCENARIOS_PER_EVENT = 3  # A firing, its enabling and a condition can all describe one event.
 MAX_REPORTED = 3  # convergence problems listed in a result
 MAX_BATCH_CORRELATION = 0.3  # lag-1 autocorrelation above which batches are too short
 MAX_STEPS = 16  # rounding to finer steps within an interval counts as continuous
@@ -305,6 +306,11 @@ class Estimation:
         ):
             self.min_replications = self._rule_of_three()
             raise NotErgodicError("runs make an irreversible choice")
+        if any(map(self.checker.phases.are_drawn_once, sample.activity)):
+            self.min_replications = self._rule_of_three()
+            raise NotErgodicError(
+                "a random delay that occurs once fixes the phases of periodic ones"
+            )
         if sample.disagree and not (self.graph is not None and self.graph.ergodic):
             raise NotErgodicError("independent runs settle at different values")
 
@@ -320,6 +326,7 @@ class Estimation:
             *self.settling_problems,
             *self._diagnose_long_runs(sample),
             *self._diagnose_jumps(sample),
+            *self._diagnose_denominators(sample),
             *self._diagnose_tails(sample),
         ]
         # Behaviour that a long run has not sampled can move its averages by any amount.
@@ -340,6 +347,19 @@ class Estimation:
             if 0 < high - low <= MAX_STEPS:
                 message = f"{name} rounds or compares an estimate that is too close to a threshold"
                 yield Problem(Severity.UNSAMPLED, message, frozenset([name]))
+
+    def _diagnose_denominators(self, sample: Outcome) -> Iterator[Problem]:
+        """Report measures that are undefined only until a transition has fired."""
+        means = dict(zip(self.rewards, sample.averages(), strict=True))
+        for name in (name for name, i in self.intervals.items() if math.isnan(i.value)):
+            rates = (p for p in self.checker.facts.terms[name] if isinstance(p, FiringRate))
+            missing = {p.transition for p in rates if not means[p] and self._may_vary(p, 0)}
+            if missing and (sample.random or not self.terminating):
+                yield Problem(
+                    Severity.UNSAMPLED if self.effort < 4 * PATIENCE else Severity.HOPELESS,
+                    f"{name} needs firings of {join_names(sorted(missing))}, but none has occurred",
+                    frozenset([name]),
+                )
 
     def _diagnose_tails(self, sample: Outcome) -> Iterator[Problem]:
         """Report quantiles beyond which too few observations are expected to show an error."""
@@ -469,10 +489,13 @@ class Estimation:
         """
         for message in sorted(self.checker.search.notes):
             yield Problem(Severity.NOTE, message, frozenset(self.functions))
+        minor = dict.fromkeys(self.functions, 0.0)  # total effect of the insignificant ones
         for scenario, frequent, effects in self._scenario_effects(sample):
             moved = [x for x in effects if not frequent and self._moves_quantile(scenario, x)]
             effects.update(dict.fromkeys(moved, math.inf))
             names = [name for name, effect in effects.items() if self._is_significant(name, effect)]
+            for name in () if frequent else effects.keys() - names:
+                minor[name] += effects[name]
             for name in names:
                 interval = self.intervals[name]
                 self.intervals[name] = interval.with_width(interval.half_width + 2 * effects[name])
@@ -485,6 +508,15 @@ class Estimation:
                     "exact method",
                     frozenset(names),
                 )
+        for name, effect in minor.items():
+            if self._is_significant(name, effect / SCENARIOS_PER_EVENT):
+                interval = self.intervals[name]
+                self.intervals[name] = interval.with_width(interval.half_width + 2 * effect)
+                message = (
+                    f"many rare events together have a large effect on {name}; simulate longer, "
+                    "or use an exact method"
+                )
+                yield Problem(Severity.UNSAMPLED, message, frozenset([name]))
 
     def _blocked(self, severity: Severity) -> set[str]:
         """Return the measures that must be precise and have a problem of at least this severity."""

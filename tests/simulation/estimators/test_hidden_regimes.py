@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import numpy as np
 import pytest
 from scipy import stats
@@ -130,3 +132,61 @@ POOL = """place pool = 64, used, done  timed take : pool -> used ~ exp(rate = 10
 def test_pool_that_leaks(restart: str) -> None:
     """The pool is empty after 64,000 s, so the throughput is 0, or 10.6 with restarts, and not 100."""
     assert not spn.simulate(parse(POOL + restart), seed=1, max_firings=1e7).converged
+
+
+TWO_JOBS = """link l(capacity = 1)  place start = 1, ta = 1, tb, qa, qb
+    timed boot : start -> tb ~ uniform(0, 60)
+    timed a : ta -> ta, qa ~ det(60)  timed b : tb -> tb, qb ~ det(60)
+    timed xa : qa -> ~ det(3) over l  timed xb : qb -> ~ det(3) over l
+    measure x = sojourn(qa)"""
+
+
+def test_random_start_of_periodic_jobs_is_averaged() -> None:
+    """The transfers overlap with probability 0.1, and then take 4.5 on average."""
+    assert_covers(spn.simulate(parse(TWO_JOBS), seed=2, n_jobs=1), 3.15)
+
+
+UNSAMPLED = {
+    # Each failure costs 0.09 % of the throughput, and all of them 2.5 %.
+    "many rare events together": """place run = 1, down[i in 1..30]
+        timed step : run -> run ~ lognormal(mean = 0.2, cv = 0.1)
+        timed fail[i in 1..30] : run -> down[i] ~ exp(mean = 1e6 * (1 + i / 1000))
+        timed fix[i in 1..30] : down[i] -> run ~ det(900)  measure x = throughput(step)""",
+    # With all requests outstanding, none can finish in time: the long-run value is 0.
+    "req (holds|rises)": """link l(capacity = 100)  place idle = 200, req
+        timed think : idle -> req ~ exp(mean = 3) servers inf
+        timed send : req -> idle ~ det(1) over l
+        timed retry : req -> req ~ det(0.6) servers inf resets send  measure x = throughput(send)""",
+    "needs firings of fail": """place run = 1, down
+        timed step : run -> run ~ lognormal(mean = 0.02, cv = 0.1)
+        timed fail : run -> down ~ exp(mean = 1e9)  timed fix : down -> run ~ det(1)
+        measure x = throughput(step) / throughput(fail)""",
+    # Every pulse of a meets one of b at first, but only 12 % do in the long run.
+    "a and b fire periodically": """place ta = 1, tb = 1, qa, qb
+        timed a : ta -> ta, qa ~ det(60)  timed b : tb -> tb, qb ~ det(0.016666667)
+        timed xa : qa -> ~ det(0.002) servers 1  timed xb : qb -> ~ det(0.002) servers 1
+        measure x = P(#qb > 0 | xa)""",
+}
+
+
+@pytest.mark.parametrize("cause", UNSAMPLED)
+def test_cause_is_named(cause: str) -> None:
+    seed, firings = (1, 2e4) if cause.startswith("many") else (2, 3e5)  # before the first event
+    result = spn.simulate(parse(UNSAMPLED[cause]), seed=seed, max_firings=firings, n_jobs=1)
+    assert not result.converged and re.search(cause, "\n".join(result.notes))
+
+
+@pytest.mark.parametrize(("seconds", "is_exact"), [(5, True), (60, False)])
+def test_amplified_rounding_is_reported(seconds: int, is_exact: bool) -> None:
+    """An independent simulator with rational arithmetic counts 342 transfers in 60 s."""
+    jobs = [(100, 40, 1, 2), (100, 40, 2, 2), (120, 40, 2, 1), (120, 78, 2, 1)]
+    text = "link l(capacity = 1 GB/s)" + "".join(
+        f"""\nplace a{i} = 1, b{i}  timed c{i} : a{i} -> b{i} ~ det({compute} ms)
+        timed x{i} : b{i} -> a{i} ~ {size} MB over l latency {latency} ms share {share}"""
+        for i, (compute, size, latency, share) in enumerate(jobs)
+    )
+    model = spn.parse(f"{text}\nmeasure x = throughput(x0) total over 0 s..{seconds} s")
+    result = spn.simulate(model, seed=1, n_jobs=1)
+    estimate = result.measures["x"]
+    assert result.converged == is_exact == (estimate.error == 0)
+    assert is_exact or abs(estimate.value - 342) <= estimate.error

@@ -35,7 +35,7 @@ class ConvergenceChecker:
         self._firings = FiringChecks(facts, self.search)
         self._draws = DrawChecks(facts)
         self._regimes = RegimeChecks(facts)
-        self._phases = PhaseCheck(facts)
+        self.phases = PhaseCheck(facts)
         self._disturbances = DisturbanceCheck(facts)
         self.check_replications = self._draws.check_replications
 
@@ -71,7 +71,7 @@ class ConvergenceChecker:
                 problems += self._regimes.check_traps(runs, counters[Counter.FIRINGS], judged)
                 problems += self._regimes.check_beats(runs, max_growth)
                 problems += self._regimes.check_lockstep(runs, counters, max_growth, estimates)
-                problems += self._phases.check(runs, counters, max_growth)
+                problems += self.phases.check(runs, counters, max_growth)
                 problems += self._disturbances.check(runs, counters)
         except SimulationStoppedError:
             message = "the check for rare and metastable states did not finish; allow more seconds"

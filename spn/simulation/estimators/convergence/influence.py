@@ -10,6 +10,7 @@ from collections.abc import Hashable, Iterable, Iterator, Mapping, Set
 from typing import Literal
 
 from spn.core.compiled.dependency import all_token_changes, changed_places, enabling_reads, reads
+from spn.core.distributions.exponential import Exponential
 from spn.core.expr.nodes import ONE, Binary, Node, constant, walk
 from spn.core.measure import (
     Delay,
@@ -32,6 +33,7 @@ from spn.core.net.model import (
     Timed,
     Transition,
     initial_marking,
+    timed_transitions,
 )
 from spn.structural.marked_graph import precedence_graph
 from spn.structural.token_path import find_token_path
@@ -83,6 +85,18 @@ def find_coefficients(body: Node, net: Net) -> Iterator[tuple[Element, Hashable]
                     yield from ((element, number) for element in elements)
 
 
+def _find_deadlines(net: Net) -> set[str]:
+    """Return the places whose tokens wait longer the more they are, while a timer runs for each."""
+    queues, timers = set[str](), set[str]()
+    for t in timed_transitions(net):
+        inputs = (arc.place for arc in t.arcs if arc.kind in NEEDS)
+        if t.transfer or t.servers != INFINITE:
+            queues.update(inputs)
+        elif not isinstance(t.distribution, Exponential):
+            timers.update(inputs)
+    return queues & timers
+
+
 class InfluenceGraph:
     """Dependencies between the elements of a net.
 
@@ -93,7 +107,7 @@ class InfluenceGraph:
         behaviour; infinite if there is no such count.
     thresholds : dict of str to float
         For each place that an expression or a multiple test or inhibitor arc reads, the largest
-        constant that appears there.
+        constant that appears there. It is 0 for a queue in which each token has a deadline.
     """
 
     def __init__(self, net: Net) -> None:
@@ -110,6 +124,8 @@ class InfluenceGraph:
         for index, transition in enumerate(net.transitions):
             self._add_arcs(index, transition)
             self._add_sources(transition, changes[index], capped)
+        for place in _find_deadlines(net):
+            self.thresholds.setdefault(place, 0)
 
     def _add_arcs(self, index: int, transition: Transition) -> None:
         servers = 1.0

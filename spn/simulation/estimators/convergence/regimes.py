@@ -6,7 +6,7 @@ import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cache
-from itertools import islice
+from itertools import combinations, islice
 
 import numpy as np
 
@@ -30,6 +30,7 @@ from spn.simulation.estimators.convergence.facts import (
 from spn.simulation.estimators.convergence.influence import (
     measured_elements,
 )
+from spn.simulation.estimators.intervals import ROUNDING
 from spn.simulation.estimators.pilots import (
     MAX_PERIOD,
     NOISE,
@@ -57,6 +58,15 @@ def _noise(distribution: Distribution) -> float:
     if squared_cv < RARE**2 or constant_share > 1 - RARE:
         return min(squared_cv, 1 - constant_share)
     return 1.0
+
+
+def _slip_period(first: float, second: float) -> float:
+    """Return the seconds in which two periods slip by a cycle, if one is almost a multiple of the
+    other; else 0.
+    """
+    short, long = sorted((first, second))
+    slip = abs(math.remainder(long, short))
+    return long * short / slip if ROUNDING * long < slip < RARE * short else 0.0
 
 
 class RegimeChecks:
@@ -229,11 +239,21 @@ class RegimeChecks:
             for i, t in self.facts.timed.items()
             if rigid[self.facts.distribution_index[i]]
             and deviation[i] <= 2
-            and firings[0, i] * MAX_PERIOD > runs[0].total_firings
             and self.facts.affected(("transition", t.name))
-        ][:MAX_PILOTED]
+        ]
+        frequent = [i for i in periodic if firings[0, i] * MAX_PERIOD > runs[0].total_firings]
+        frequent = frequent[:MAX_PILOTED]
+        beats = list(find_beats(self.facts.compiled, frequent)) if frequent[1:] else []
+        # A pilot cannot follow a rare transition, but a clock that always runs has a known period.
+        clock_time = runs[0].counters[Counter.CLOCK_TIME] / runs[0].duration
+        timers = [i for i in periodic if math.isclose(clock_time[i], 1)][:MAX_PILOTED]
+        beats += [
+            (i, j, _slip_period(self.facts.mean_delay(i), self.facts.mean_delay(j)))
+            for i, j in combinations(timers, 2)
+            if not {i, j} <= {*frequent}
+        ]
         cone = cache(lambda term: self.facts.graph.cone(measured_elements([term], self.facts.net)))
-        for i, j, seconds in find_beats(self.facts.compiled, periodic) if periodic[1:] else ():
+        for i, j, seconds in beats:
             a, b = self.facts.timed[i].name, self.facts.timed[j].name
             measures = frozenset(
                 name

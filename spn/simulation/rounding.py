@@ -1,0 +1,67 @@
+"""The error of a run without random numbers whose shared links amplify rounding."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from fractions import Fraction
+
+from spn.core.expr.evaluate import fold
+from spn.core.formatting import join_names
+from spn.core.measure import atoms
+from spn.core.model import Model
+from spn.core.net.model import Net, Timed
+from spn.core.result import Result
+from spn.simulation.estimators.transient import is_quantile
+
+FACTORS = (Fraction(7, 3), Fraction(11, 13), Fraction(19, 17))  # not powers of two
+HARMLESS = 1e-9  # relative difference
+
+
+def add_rounding_error(
+    result: Result, model: Model, estimate: Callable[[Model], Result], precision: float
+) -> Result:
+    """Repeat a run with other units of data, which changes nothing but the rounding.
+
+    A value that had no error, but differs, gets twice the largest difference as its error.
+    """
+    # A quantile can have no error although the runs differ.
+    constant = {
+        m: e
+        for m in model.measures
+        if (e := result.measures[m.name]).error == 0 and not any(map(is_quantile, atoms(m.body)))
+    }
+    if not (model.net.links and constant):
+        return result
+    model = replace(model, measures=tuple(constant))
+    others = [estimate(replace(model, net=_scale_data(model.net, x))).measures for x in FACTORS]
+    changed = {
+        m.name: replace(e, error=2 * difference, note="depends on rounding")
+        for m, e in constant.items()
+        if (difference := max(abs(x[m.name].value - e.value) for x in others))
+        > HARMLESS * abs(e.value)
+    }
+    if not changed:
+        return result
+    note = (
+        f"{join_names(list(changed))}: the shared links amplify rounding errors, so constant delays "
+        "do not determine the value; give the delays some variance"
+    )
+    is_precise = all((e.error or 0) <= precision * abs(e.value) for e in changed.values())
+    return replace(
+        result,
+        measures={**result.measures, **changed},
+        converged=result.converged and is_precise,
+        notes=(*result.notes, note),
+    )
+
+
+def _scale_data(net: Net, factor: Fraction) -> Net:
+    """Multiply all sizes and bandwidths by a factor."""
+    transitions = list(net.transitions)
+    for i, t in enumerate(transitions):
+        if isinstance(t, Timed) and (transfer := t.transfer):
+            transfer = replace(transfer, cap=transfer.cap and transfer.cap * factor)
+            transitions[i] = replace(t, scale=fold(t.scale * factor), transfer=transfer)
+    links = tuple(replace(link, capacity=link.capacity * factor) for link in net.links)
+    return replace(net, transitions=tuple(transitions), links=links)
