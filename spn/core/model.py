@@ -120,6 +120,9 @@ class Model(NotebookDisplay):
         The ``param`` and ``dist`` names of the model file.
     resample : callable or None
         Rebuilds the model from a bootstrap sample of its data, given a seed. None without data.
+    fixed_fits : tuple of str
+        The given values that were fitted to data which the model does not read, and
+        ``recorded_steps`` if the file declares it. They cannot be resampled.
     reader : callable or None
         Parses a measure such as ``E(#q)`` in the scope of the model. None if built by hand.
 
@@ -153,6 +156,7 @@ class Model(NotebookDisplay):
     reader: Callable[[str], Node] | None = field(default=None, compare=False, repr=False)
     overridable: tuple[str, ...] = field(default=(), compare=False, repr=False)
     resample: Callable[[int], Model] | None = field(default=None, compare=False, repr=False)
+    fixed_fits: tuple[str, ...] = field(default=(), compare=False, repr=False)
     _original: tuple[object, ...] = field(default=(), compare=False, repr=False)
 
     def __post_init__(self) -> None:

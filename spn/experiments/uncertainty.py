@@ -17,6 +17,7 @@ from statistics import NormalDist
 import numpy as np
 
 from spn.core.errors import AnalysisError, make_error
+from spn.core.formatting import join_names
 from spn.core.model import Model
 from spn.core.result import Estimate
 from spn.core.result_table import MODEL, ResultTable, Row
@@ -93,6 +94,12 @@ def add_input_uncertainty(
             for name, e in row.measures.items()
         }
         rows.append(_drop_confidence_note(row.with_measures(widened)))
+    complete = len(notes) == 1
+    if held := dict.fromkeys(n for point in models.values() for n in point.load().fixed_fits):
+        notes.append(
+            f"the intervals omit the uncertainty of {join_names(list(held))}, whose data the model "
+            'does not read, and may be much too narrow: use fit("FILE") there too'
+        )
     return replace(
         table,
         rows=tuple(rows),
@@ -101,7 +108,7 @@ def add_input_uncertainty(
             *notes,
             *(f"{x} reads no durations to resample, so it has no input uncertainty" for x in fixed),
         ),
-        complete=len(notes) == 1,
+        complete=complete,
         seconds=table.seconds + bootstrap.seconds,
     )
 

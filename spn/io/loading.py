@@ -192,6 +192,9 @@ def parse(
     >>> spn.parse(text, n=3).net.places[0].initial
     3
     """
+    for keyword, value in {"name": name, "base": base or ""}.items():
+        if not isinstance(value, str | os.PathLike):
+            raise TypeError(f"{keyword} must be a str, got {value!r}; set a parameter with params=")
     if not isinstance(text, str):
         raise TypeError(
             f"the text of a model must be a str, got {type(text).__name__}; spn.load(path) reads "
@@ -359,10 +362,14 @@ def _build_model(
         and not step.needs
     ):
         model = replace(model, warnings=(*model.warnings, UNKNOWN_PASSES))
+    sizes = {n: getattr(value, "sample_size", 0) for n, value in settings.items()}
+    if "step" in settings:  # It takes the place of this parameter of a calibration.
+        sizes.pop("spread", None)
+    sizes |= {p.name: int(p.value) for p in model.parameters if p.name == RECORDED_STEPS}
+    model = replace(model, fixed_fits=tuple(n for n in sizes if sizes[n]))
+    has_literals = any(not isinstance(settings.get(n), Distribution) for n in model.fixed_fits)
     model = flag_extrapolation(
-        model,
-        [*files.sample_sizes, *(getattr(value, "sample_size", 0) for value in settings.values())],
-        files.maxima,
+        model, [*files.sample_sizes, *sizes.values()], files.maxima, has_literals=has_literals
     )
     build = partial(_build_model, file, name, base)
     given = (n for n, value in settings.items() if not isinstance(value, FileSetting))

@@ -41,10 +41,23 @@ def freeze_distributions(source: Source, resolver: Resolver) -> str:
         if notes:
             at = _above(text, statement.span.start)
             text = text[:at] + _comment(notes, at > 0 and text[at - 1] != "\n") + text[at:]
-    declared = {s.name.text for s in file.statements if isinstance(s, ast.Param)}
-    if (size := min(sizes, default=0)) and RECORDED_STEPS not in declared:
-        text += f"\n{declare_sample_size(size)}\n"
+    if size := min(sizes, default=0):
+        text = _record_sample_size(Source(source.name, text), size)
     return format_source(Source(source.name, text))
+
+
+def _record_sample_size(source: Source, size: int) -> str:
+    """Declare the size of a sample, unless an earlier one was smaller."""
+    for s in parse(source).statements:
+        if isinstance(s, ast.Param) and s.name.text == RECORDED_STEPS and s.default:
+            old = s.default.span
+            new = (
+                min(size, int(old.text) or size)
+                if old.text.isdecimal()
+                else f"min({size}, {old.text})"
+            )
+            return f"{source.text[: old.start]}{new}{source.text[old.end :]}"
+    return f"{source.text}\n{declare_sample_size(size)}\n"
 
 
 def _own_parts(statement: ast.Statement) -> list[object]:

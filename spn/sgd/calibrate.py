@@ -294,7 +294,7 @@ def _parse_settings(source: Source) -> dict[str, Setting]:
         return {name: str(value) for name, value in values.items()}
     if {"host", "compute"} <= values.keys():
         values["compute"] = FileSetting(f"({values['compute']}) + ({values.pop('host')})")
-    for name in values.keys() - _PARAMETERS.keys():
+    for name in values.keys() - (_PARAMETERS.keys() - {"spread"}):
         values[name].sample_size = int(size)
     _add_fallbacks(values)
     return dict(values)

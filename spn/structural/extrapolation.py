@@ -11,7 +11,7 @@ from spn.core.distributions.base import SAMPLES_PER_MEMBER, Distribution, larges
 from spn.core.distributions.empirical import Empirical
 from spn.core.distributions.joint import Column
 from spn.core.errors import Diagnostic, Severity
-from spn.core.model import RECORDED_STEPS, Model
+from spn.core.model import Model
 from spn.core.net.model import INFINITE, ArcKind, Net, Timed, place_index, timed_transitions
 from spn.structural.incidence import constant, incidence
 from spn.structural.lp import minimum
@@ -23,16 +23,13 @@ Maxima = Mapping[int, tuple[Distribution, Distribution, int]]
 
 
 def flag_extrapolation(
-    model: Model, sample_sizes: Iterable[int] = (), maxima: Maxima | None = None
+    model: Model, sample_sizes: Iterable[int], maxima: Maxima, *, has_literals: bool = False
 ) -> Model:
     """Add W0403 if the model has more workers than its smallest sample supports."""
-    counts = {
-        p.name: int(p.value) for p in model.parameters if p.name in ("workers", RECORDED_STEPS)
-    }
-    n = min(filter(None, (*sample_sizes, counts.get(RECORDED_STEPS, 0))), default=0)
-    if not n:
+    if not (n := min(filter(None, sample_sizes), default=0)):
         return model
-    k = _count_workers(model.net, counts.get("workers", 0), maxima or {}, RECORDED_STEPS in counts)
+    declared = sum(int(p.value) for p in model.parameters if p.name == "workers")
+    k = _count_workers(model.net, declared, maxima, has_literals)
     limit = largest_supported_group(n)
     if k <= limit:
         return model
@@ -51,7 +48,7 @@ def check_samples(model: Model) -> Model:
     if model.source is not None:
         return model
     distributions = (t.distribution for t in timed_transitions(model.net))
-    return flag_extrapolation(model, (d.sample_size for d in distributions))
+    return flag_extrapolation(model, (d.sample_size for d in distributions), {})
 
 
 def _count_workers(net: Net, declared: int, maxima: Maxima, has_literals: bool) -> int:

@@ -181,3 +181,33 @@ def test_diagnosis_follows_the_step_of_an_own_mechanism(tmp_path: Path) -> None:
 def test_redeclared_parameter_without_effect(name: str, warns: bool) -> None:
     model = spn.parse(f'import "sgd/all_reduce.spn"  param {name} : number = 1.5')
     assert [w.code for w in check_overrides(model).warnings] == ["W0202"] * warns
+
+
+@pytest.mark.parametrize(
+    "declarations",
+    [
+        "dist step = det(1 s)",
+        "param compute : time = 1 s  param spread : number = 0.1\n"
+        "dist step_ = lognormal(mean = compute, cv = spread)",
+    ],
+)
+def test_calibration_in_a_model_with_other_names(table: str, declarations: str) -> None:
+    Path("p.spn").write_text(str(spn.calibrate(table)))
+    work = "step_" if "step_" in declarations else "step"
+    text = f"param n : count = 2  {declarations}\n{BARRIER.format(n='n', work=work)}"
+    params = {n: v for n, v in read_settings("p.spn").items() if f" {n} " in declarations}
+    assert [extrapolates(spn.parse(text, params=params, n=n)) for n in (10, 11)] == [False, True]
+
+
+@pytest.mark.parametrize(("earlier", "expected"), [(600, 40), (12, 12)])
+def test_freezing_again_keeps_the_smallest_sample(table: str, earlier: int, expected: int) -> None:
+    text = BARRIER.format(n=2, work=f'fit("{table}", family = gamma)')
+    (path := Path("m.spn")).write_text(f"param recorded_steps : count = {earlier}\n{text}")
+    assert spn.parse(format_model(path, freeze=True)[1]).parameters[0].value == expected
+
+
+def test_uncertainty_names_the_fits_that_it_omits(table: str) -> None:
+    step = spn.fit(TIMES, "gamma", samples=0).distribution
+    model = spn.load("sgd/ring.spn", step=step, apply=f'fit("{table}", family = gamma)')
+    result = spn.sweep(model, {}, uncertainty=20, seed=1, n_jobs=1)
+    assert result.converged and "omit the uncertainty of step," in str(result)
