@@ -354,6 +354,11 @@ class Estimation:
         for name in (name for name, i in self.intervals.items() if math.isnan(i.value)):
             rates = (p for p in self.checker.facts.terms[name] if isinstance(p, FiringRate))
             missing = {p.transition for p in rates if not means[p] and self._may_vary(p, 0)}
+            missing -= {  # such as a timeout that always loses its race
+                self.model.net.transitions[s.transition].name
+                for s in self.checker.search.scenarios.values()
+                if s.transition is not None and s.is_firing and not s.rate
+            }
             if missing and (sample.random or not self.terminating):
                 yield Problem(
                     Severity.UNSAMPLED if self.effort < 4 * PATIENCE else Severity.HOPELESS,

@@ -9,8 +9,6 @@ import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from fractions import Fraction
-from itertools import combinations
 
 import numpy as np
 
@@ -21,23 +19,19 @@ from spn.core.expr.nodes import Binary, BinaryOp, Node, as_node
 from spn.core.measure import Reward, TimeAverage
 from spn.core.net.model import ArcKind, Marking, Net, Timed, with_marking
 from spn.simulation.engines.compiled import CompiledTrajectory
-from spn.simulation.engines.protocol import Counter, Floats
+from spn.simulation.engines.protocol import Floats
 from spn.structural.bounds import bounds
 from spn.structural.incidence import constant
 
 WARM_UP = 2000  # firings
 ATTEMPTS = 400  # to push a token count further; a quarter of them may fail in a row
-MAX_PERIOD = 1000  # firings of the net per firing of a transition whose phase is examined
 MIN_BARRIER = 8  # tokens; a smaller barrier has rounds that are short compared with a batch
-CYCLES = 4000  # over which a phase is observed
 MAX_LOG = 500_000  # firings
-JITTER = 0.003  # relative, over STRIDE cycles; a larger one mixes phases within 10,000 cycles
-MAX_HARMONIC = 32  # largest denominator of a ratio of periods
 NOISE = 0.02  # relative half-width of the delays of a net with jitter
-STRIDE = 12  # cycles between observations of a phase, which hides patterns of 2, 3, 4 or 6 firings
 
 
-def _start(compiled: CompiledNet, warm_up: int, seed: int = 0) -> CompiledTrajectory:
+def start_pilot(compiled: CompiledNet, warm_up: int, seed: int = 0) -> CompiledTrajectory:
+    """Return a pilot run after `warm_up` firings."""
     engine = CompiledTrajectory(compiled, np.random.default_rng(seed), check=lambda: None)
     engine.run(warm_up, math.inf)
     return engine
@@ -63,7 +57,7 @@ class Excursion:
 
     def find_trap(self) -> int | None:
         """Return a token count from which a pilot did not return, or None."""
-        engine = _start(self.compiled, WARM_UP)
+        engine = start_pilot(self.compiled, WARM_UP)
         # Batches may always end in the same phase of a cycle, so ``usual`` can be too narrow.
         extreme = max(self._observe(engine, 64 * self.spacing + WARM_UP), key=self._progress)
         if self._progress(extreme) >= 1:
@@ -85,11 +79,13 @@ class Excursion:
         if (self.free or not stalled) and (marking := self._extrapolate(path)):
             with suppress(SpnError):  # This marking need not be reachable.
                 displaced = compile_net(with_marking(self.compiled.net, marking))
-                engine = _start(displaced, 0)
+                engine = start_pilot(displaced, 0)
                 # Only firings can show that the last tokens may leave.
                 for seed in range(0 if self.target else ATTEMPTS // 4):
                     self.check()
-                    if not (trial := _start(displaced, 4 * self.spacing, seed)).marking[self.place]:
+                    if not (trial := start_pilot(displaced, 4 * self.spacing, seed)).marking[
+                        self.place
+                    ]:
                         engine, marking = trial, trial.marking
                         break
                 if not self._returns(engine):
@@ -162,7 +158,7 @@ def average_rewards(
 
     ``check`` is called before each part, and may raise to stop.
     """
-    return average_parts(_start(compile_net(net, rewards), 0), firings, parts, check)
+    return average_parts(start_pilot(compile_net(net, rewards), 0), firings, parts, check)
 
 
 def average_parts(
@@ -218,7 +214,7 @@ def find_barrier(net: Net) -> int | None:
 
 def count_round_firings(compiled: CompiledNet, barrier: int, firings: int) -> int:
     """Return the firings in each round of a barrier, or 0 unless only its duration varies."""
-    engine = _start(compiled, 0)
+    engine = start_pilot(compiled, 0)
     engine.take_log()
     engine.run(min(firings, 10 * MAX_LOG), math.inf)
     log = engine.take_log()
@@ -226,57 +222,3 @@ def count_round_firings(compiled: CompiledNet, barrier: int, firings: int) -> in
     lengths, durations = np.diff(ends), np.diff(log["time"][ends])
     regular = len(lengths) > 1 and np.ptp(lengths) == 0
     return int(lengths[0]) if regular and np.ptp(durations) > 1000 * math.ulp(engine.time) else 0
-
-
-def find_beats(
-    compiled: CompiledNet, transitions: Sequence[int]
-) -> Iterator[tuple[int, int, float]]:
-    """Yield the pairs of periodic transitions whose relative phase moves, each with the seconds
-    that it takes to pass through all values.
-    """
-    engine = _start(compiled, WARM_UP)
-    engine.take_log()
-    period = WARM_UP / max(1, engine.counters()[Counter.FIRINGS, transitions].min())
-    pairs = list(combinations(transitions, 2))
-    # A short first look suffices for most nets, whose phases are either locked or random.
-    for cycles in (5 * STRIDE, CYCLES):
-        engine.run(int(min(period * cycles, MAX_LOG)), math.inf)
-        log = engine.take_log()
-        times = {i: log["time"][log["transition"] == i][::STRIDE] for i in transitions}
-        regular = {
-            i
-            for i, t in times.items()
-            if len(t) > 2 and np.diff(t).std() < JITTER * np.diff(t).mean()
-        }
-        phases = {
-            (i, j): _relative_phase(times[i], times[j]) for i, j in pairs if {i, j} <= regular
-        }
-        rounding = 1000 * math.ulp(engine.time)
-        pairs = [pair for pair, (x, _, _) in phases.items() if len(x) < 2 or np.ptp(x) > rounding]
-        if not pairs:
-            break
-    for pair in pairs:
-        yield *pair, _beat_period(*phases[pair])
-
-
-def _relative_phase(first: Floats, second: Floats) -> tuple[Floats, float, float]:
-    """Return the lags between two series of times, the lag of a full cycle, and their spacing."""
-    fast, slow = sorted((first, second), key=lambda times: np.diff(times).mean())
-    short, long = float(np.diff(fast).mean()), float(np.diff(slow).mean())
-    p, q = Fraction(long / short).limit_denominator(MAX_HARMONIC).as_integer_ratio()
-    slow, fast = slow[::q], fast[::p]
-    return slow[: len(fast)] - fast[: len(slow)], short / STRIDE / q, long * q
-
-
-def _beat_period(phase: Floats, cycle: float, spacing: float) -> float:
-    """Return the seconds in which a phase drifts or diffuses by a cycle, or 0 if it does not."""
-    steps = np.diff(phase)
-    if len(steps) < 8:
-        return 0.0
-    early, late = (np.mean(half**2) for half in np.array_split(steps, 2))
-    # The phase settles, or only jitters: von Neumann's ratio is 2 for independent values.
-    if late < early / 4 or late > phase.var() / 4:
-        return 0.0
-    trend, noise = abs(steps.mean()), steps.std()
-    count = cycle / trend if trend * math.sqrt(len(steps)) > 4 * noise else (cycle / noise) ** 2
-    return float(count * spacing)

@@ -176,6 +176,44 @@ def test_cause_is_named(cause: str) -> None:
     assert not result.converged and re.search(cause, "\n".join(result.notes))
 
 
+FLUSHES = """for i in 1..2 {{ place due[i]  immediate full[i] : 200*level[i] -> due[i]
+    timed save[i] : due[i] -> ~ det(0.4) servers 1 }}  place level[i in 1..2]
+    {writes}  measure x = P(#due[1] + #due[2] < 2)"""
+SLOW_PHASES = {
+    # In the long run the phases are independent, which gives 0.96 instead of about 0.8.
+    "counters": FLUSHES.format(
+        writes="timed write[i in 1..2] : -> level[i] ~ uniform(0.009, 0.011)"
+    ),
+    "counters of one stream": FLUSHES.format(
+        writes="""timed write : -> level[*] ~ exp(rate = 100)
+        timed repair : -> level[1] ~ exp(mean = 600)"""
+    ),
+    # Independent phases give 35 / 36 instead of 5 / 6.
+    "timers that rarely wait": """for i in 1..2 { place up[i] = 1, due[i], snap[i], busy[i]
+        timed timer[i] : up[i] -> due[i] ~ det(50)  immediate begin[i] : due[i], !busy[i] -> snap[i]
+        timed restart[i] : snap[i] -> up[i] ~ det(10)
+        timed arrive[i] : !busy[i], !snap[i] -> busy[i] ~ exp(rate = 0.2)
+        timed write[i] : busy[i] -> ~ exp(mean = 0.02) }  measure x = P(#snap[1] + #snap[2] < 2)""",
+}
+
+
+@pytest.mark.parametrize("text", SLOW_PHASES.values(), ids=SLOW_PHASES)
+def test_slowly_diffusing_phases(text: str) -> None:
+    result = spn.simulate(parse(text), seed=1, max_firings=1e6, n_jobs=1)
+    assert not result.converged and "fire periodically" in "\n".join(result.notes)
+
+
+def test_counters_of_one_loop_are_locked() -> None:
+    """A cycle has 400 steps, 4 checkpoints and one evaluation."""
+    text = """place run = 1, a, b, saving, testing
+        timed step : run -> run, a, b ~ lognormal(mean = 0.2, cv = 0.1)
+        immediate checkpoint : run, 100*a -> saving priority 2
+        immediate evaluate : run, 400*b -> testing
+        timed save : saving -> run ~ lognormal(mean = 5, cv = 0.2)
+        timed score : testing -> run ~ det(8)  measure x = throughput(step)"""
+    assert_covers(spn.simulate(parse(text), seed=1, n_jobs=1), 400 / (80 + 20 + 8))
+
+
 @pytest.mark.parametrize(("seconds", "is_exact"), [(5, True), (60, False)])
 def test_amplified_rounding_is_reported(seconds: int, is_exact: bool) -> None:
     """An independent simulator with rational arithmetic counts 342 transfers in 60 s."""

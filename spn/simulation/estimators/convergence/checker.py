@@ -10,6 +10,7 @@ import numpy as np
 from spn.simulation.control import SimulationStoppedError
 from spn.simulation.engines.protocol import Counter
 from spn.simulation.estimators.activity import Activity
+from spn.simulation.estimators.convergence.beats import BeatCheck
 from spn.simulation.estimators.convergence.disturbances import DisturbanceCheck
 from spn.simulation.estimators.convergence.draws import DrawChecks
 from spn.simulation.estimators.convergence.facts import (
@@ -35,6 +36,7 @@ class ConvergenceChecker:
         self._firings = FiringChecks(facts, self.search)
         self._draws = DrawChecks(facts)
         self._regimes = RegimeChecks(facts)
+        self._beats = BeatCheck(facts)
         self.phases = PhaseCheck(facts)
         self._disturbances = DisturbanceCheck(facts)
         self.check_replications = self._draws.check_replications
@@ -69,7 +71,7 @@ class ConvergenceChecker:
             if self._has_unblocked_measure([*problems, *check_firings()]):
                 judged = self.search.judged_transitions()
                 problems += self._regimes.check_traps(runs, counters[Counter.FIRINGS], judged)
-                problems += self._regimes.check_beats(runs, max_growth)
+                problems += self._beats.check(runs, max_growth)
                 problems += self._regimes.check_lockstep(runs, counters, max_growth, estimates)
                 problems += self.phases.check(runs, counters, max_growth)
                 problems += self._disturbances.check(runs, counters)

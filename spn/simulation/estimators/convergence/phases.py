@@ -109,7 +109,11 @@ class PhaseCheck:
         except SpnError:  # With other phases, the net may reach markings that are not defined.
             return frozenset()
         is_lasting = 3 * abs((rare - usual).mean(axis=0)) > abs((frequent - usual).mean(axis=0))
-        return self._probe.select(is_lasting & self._probe.has_changed(usual, rare, 5))
+        # Few shifts give a noisy average, so the significance comes from the frequent ones.
+        changed = self._probe.has_changed(usual, frequent, 5) & self._probe.has_changed(
+            usual, rare, 1
+        )
+        return self._probe.select(is_lasting & (changed | self._probe.has_changed(usual, rare, 5)))
 
     def _shift(self, rigid: Sequence[int], probability: float) -> Net:
         """Return the net in which each of these delays is sometimes random, with the same mean."""

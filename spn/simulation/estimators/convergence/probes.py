@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 import numpy as np
+from numpy.typing import NDArray
 
 from spn.core.expr.nodes import Tokens
 from spn.core.measure import Quantile, Reward, Special, TimeAverage, value
@@ -46,7 +47,7 @@ class Probe:
             ]
         )
 
-    def has_changed(self, usual: Floats, other: Floats, deviations: float) -> Floats:
+    def has_changed(self, usual: Floats, other: Floats, deviations: float) -> NDArray[np.bool_]:
         """Return a mask of the measures whose means differ by more than the precision, and by
         more than a number of standard `deviations` of the parts.
         """
@@ -55,7 +56,7 @@ class Probe:
             least = max(MIN_CHANGE, self.facts.precision) * abs(usual.mean(axis=0))
             return np.asarray(abs((other - usual).mean(axis=0)) > np.maximum(least, noise))
 
-    def select(self, mask: Floats) -> frozenset[str]:
+    def select(self, mask: NDArray[np.bool_]) -> frozenset[str]:
         """Return the names of the measures in a mask."""
         return frozenset(m.name for m, x in zip(self.facts.measures, mask, strict=True) if x)
 

@@ -1,12 +1,10 @@
-"""Pilot checks for regimes that a run does not leave: metastability, lockstep and beats."""
+"""Pilot checks for regimes that a run does not leave: metastability and lockstep."""
 
 from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import replace
-from functools import cache
-from itertools import combinations, islice
+from itertools import islice
 
 import numpy as np
 
@@ -27,17 +25,11 @@ from spn.simulation.estimators.convergence.facts import (
     Problem,
     Severity,
 )
-from spn.simulation.estimators.convergence.influence import (
-    measured_elements,
-)
-from spn.simulation.estimators.intervals import ROUNDING
 from spn.simulation.estimators.pilots import (
-    MAX_PERIOD,
     NOISE,
     Excursion,
     add_jitter,
     average_rewards,
-    find_beats,
 )
 from spn.structural.bounds import bounds
 
@@ -60,22 +52,12 @@ def _noise(distribution: Distribution) -> float:
     return 1.0
 
 
-def _slip_period(first: float, second: float) -> float:
-    """Return the seconds in which two periods slip by a cycle, if one is almost a multiple of the
-    other; else 0.
-    """
-    short, long = sorted((first, second))
-    slip = abs(math.remainder(long, short))
-    return long * short / slip if ROUNDING * long < slip < RARE * short else 0.0
-
-
 class RegimeChecks:
     """Each check yields the problems that it finds, and keeps what later checks can reuse."""
 
     def __init__(self, facts: NetFacts) -> None:
         self.facts = facts
         self._traps: dict[int, int] | None = None
-        self._beats: list[tuple[float, Problem]] | None = None
         self._jittered: dict[str, list[float]] | None = None
 
     def check_traps(
@@ -217,51 +199,3 @@ class RegimeChecks:
             return {}
         averages = [dict(zip(rewards, part, strict=True)) for part in parts]
         return {m.name: [value(m.body, self.facts.net, x) for x in averages] for m in plain}
-
-    def check_beats(self, runs: Sequence[Activity], max_growth: float) -> Iterator[Problem]:
-        """Report periodic transitions whose relative phase changes slowly compared with the run."""
-        if self._beats is None:
-            self._beats = list(self._find_beats(runs))
-        for seconds, problem in self._beats:
-            if (growth := MIN_RENEWALS * seconds / runs[0].duration) > 1:
-                yield (
-                    problem if growth < max_growth else replace(problem, severity=Severity.HOPELESS)
-                )
-
-    def _find_beats(self, runs: Sequence[Activity]) -> Iterator[tuple[float, Problem]]:
-        firings = np.array([run.counters[Counter.FIRINGS] for run in runs])
-        durations = np.array([[run.duration] for run in runs])
-        # A periodic transition has the same rate in all runs, up to a firing at either end.
-        deviation = np.abs(firings - durations * firings.sum(axis=0) / durations.sum()).max(axis=0)
-        rigid = [math.sqrt(variance) < RARE * mean for mean, variance in self.facts.moments]
-        periodic = [
-            i
-            for i, t in self.facts.timed.items()
-            if rigid[self.facts.distribution_index[i]]
-            and deviation[i] <= 2
-            and self.facts.affected(("transition", t.name))
-        ]
-        frequent = [i for i in periodic if firings[0, i] * MAX_PERIOD > runs[0].total_firings]
-        frequent = frequent[:MAX_PILOTED]
-        beats = list(find_beats(self.facts.compiled, frequent)) if frequent[1:] else []
-        # A pilot cannot follow a rare transition, but a clock that always runs has a known period.
-        clock_time = runs[0].counters[Counter.CLOCK_TIME] / runs[0].duration
-        timers = [i for i in periodic if math.isclose(clock_time[i], 1)][:MAX_PILOTED]
-        beats += [
-            (i, j, _slip_period(self.facts.mean_delay(i), self.facts.mean_delay(j)))
-            for i, j in combinations(timers, 2)
-            if not {i, j} <= {*frequent}
-        ]
-        cone = cache(lambda term: self.facts.graph.cone(measured_elements([term], self.facts.net)))
-        for i, j, seconds in beats:
-            a, b = self.facts.timed[i].name, self.facts.timed[j].name
-            measures = frozenset(
-                name
-                for name, terms in self.facts.terms.items()
-                if any({("transition", a), ("transition", b)} <= cone(term) for term in terms)
-            )
-            message = (
-                f"{a} and {b} fire periodically and take about {seconds:.2g} s to drift through "
-                "one cycle; make their periods equal, or set a horizon"
-            )
-            yield seconds, Problem(Severity.UNSAMPLED, message, measures)

@@ -1,0 +1,185 @@
+"""Detection of almost periodic transitions whose relative phase drifts or diffuses slowly.
+
+A period comes from constant delays, or from a counter, as for a checkpoint every 500 steps.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from fractions import Fraction
+from functools import cache
+from itertools import combinations
+
+import numpy as np
+
+from spn.simulation.engines.protocol import Counter, Floats
+from spn.simulation.estimators.activity import Activity
+from spn.simulation.estimators.convergence.facts import (
+    MAX_PILOTED,
+    MIN_RENEWALS,
+    PATIENCE,
+    RARE,
+    NetFacts,
+    Problem,
+    Severity,
+)
+from spn.simulation.estimators.convergence.influence import NEEDS, measured_elements
+from spn.simulation.estimators.intervals import ROUNDING
+from spn.simulation.estimators.pilots import MAX_LOG, WARM_UP, start_pilot
+from spn.structural.bounds import bounds
+from spn.structural.incidence import constant
+
+MIN_CYCLES, CYCLES = 60, 4000  # over which a phase is observed
+MIN_COUNT = 8  # tokens that a transition must wait for to be periodic by counting
+JITTER = 0.04  # of a period; a larger one mixes phases within a few hundred cycles
+MAX_HARMONIC = 32  # largest denominator of a ratio of periods
+STRIDE = 12  # cycles between observations of a phase, which hides patterns of 2, 3, 4 or 6 firings
+
+Beat = tuple[int, int, float]  # two transitions, and the seconds of a cycle of their phase
+
+
+class BeatCheck:
+    """Finds the beats once, and compares them with the length of the runs."""
+
+    def __init__(self, facts: NetFacts) -> None:
+        self.facts = facts
+        self._problems: list[tuple[float, Problem]] | None = None
+
+    def check(self, runs: Sequence[Activity], max_growth: float) -> Iterator[Problem]:
+        """Report periodic transitions whose relative phase changes slowly compared with the run."""
+        if self._problems is None:
+            self._problems = list(self._describe(self._find_beats(runs)))
+        for seconds, problem in self._problems:
+            if (growth := MIN_RENEWALS * seconds / runs[0].duration) > 1:
+                yield (
+                    problem if growth < max_growth else replace(problem, severity=Severity.HOPELESS)
+                )
+
+    def _describe(self, beats: Iterator[Beat]) -> Iterator[tuple[float, Problem]]:
+        facts = self.facts
+        cone = cache(lambda term: facts.graph.cone(measured_elements([term], facts.net)))
+        for i, j, seconds in beats:
+            a, b = facts.net.transitions[i].name, facts.net.transitions[j].name
+            measures = frozenset(
+                name
+                for name, terms in facts.terms.items()
+                if any({("transition", a), ("transition", b)} <= cone(term) for term in terms)
+            )
+            message = (
+                f"{a} and {b} fire periodically and take about {seconds:.2g} s to drift through "
+                "one cycle; give their periods more variance, or set a horizon"
+            )
+            yield seconds, Problem(Severity.UNSAMPLED, message, measures)
+
+    def _find_beats(self, runs: Sequence[Activity]) -> Iterator[Beat]:
+        facts, total = self.facts, sum(run.total_firings for run in runs)
+        firings = np.array([run.counters[Counter.FIRINGS] for run in runs])
+        durations = np.array([[run.duration] for run in runs])
+        # A periodic transition has the same rate in all runs, up to a firing at either end.
+        deviation = np.abs(firings - durations * firings.sum(axis=0) / durations.sum()).max(axis=0)
+        rigid = [math.sqrt(variance) < RARE * mean for mean, variance in facts.moments]
+        constants = {
+            i for i in facts.timed if rigid[facts.distribution_index[i]] and deviation[i] <= 2
+        }
+        # Next to a much busier transition, a small variance also takes too long to add up.
+        slow = (firings.sum(axis=0) < RARE * firings.sum(axis=0).max()) & (deviation <= 2)
+        periodic = [
+            i
+            for i, t in enumerate(facts.net.transitions)
+            if (i in constants or slow[i] or self._is_counter(i))
+            and facts.affected(("transition", t.name))
+        ]
+        length = int(min(10 * total, PATIENCE // 2))
+        cycles = firings.sum(axis=0) * length / total
+        observable = [i for i in periodic if cycles[i] >= MIN_CYCLES][:MAX_PILOTED]
+        if observable[1:]:
+            yield from self._observe(observable, length / cycles[observable].min(), length)
+        # A pilot cannot follow a rare transition, but a clock that always runs has a known period.
+        clock_time = runs[0].counters[Counter.CLOCK_TIME] / runs[0].duration
+        timers = [i for i in periodic if i in constants and math.isclose(clock_time[i], 1)]
+        for i, j in combinations(timers[:MAX_PILOTED], 2):
+            if not {i, j} <= {*observable}:
+                yield i, j, _slip_period(facts.mean_delay(i), facts.mean_delay(j))
+
+    def _is_counter(self, i: int) -> bool:
+        """Return whether a transition waits for many tokens in one place."""
+        thresholds = self.facts.graph.thresholds
+        return any(
+            (arc.kind in NEEDS and (constant(arc) or 0) >= MIN_COUNT)
+            or (constant(arc) != 1 and thresholds.get(arc.place, 0) >= MIN_COUNT)
+            for arc in self.facts.net.transitions[i].arcs
+        )
+
+    def _are_consecutive(self, i: int, j: int) -> bool:
+        """Return whether one transition passes a single token to the other, which locks their phase."""
+        pair = [self.facts.net.transitions[k] for k in (i, j)]
+        names = {t.name for t in pair}
+        between = (a.place for a in pair[0].arcs if self.facts.graph.writers(a.place) == names)
+        return any(bounds(self.facts.net).most.get(place) == 1 for place in between)
+
+    def _observe(self, transitions: Sequence[int], period: float, length: int) -> Iterator[Beat]:
+        """Follow transitions, the slowest of which fires once in `period` firings."""
+        engine = start_pilot(self.facts.compiled, WARM_UP)
+        engine.take_log()
+        # Counters of one random stream are regular in the number of firings, but not in time.
+        clocks = {i: np.zeros((2, 0)) for i in transitions}
+        length, done = int(min(length, period * CYCLES)), 0
+        while done < length and len(clocks) > 1:
+            self.facts.check_time()
+            firings = min(length - done, MAX_LOG if done else int(period * MIN_CYCLES) + 1)
+            engine.run(firings, math.inf)
+            log = engine.take_log()
+            for i, earlier in clocks.items():
+                (at,) = np.nonzero(log["transition"] == i)
+                clocks[i] = np.hstack([earlier, [log["time"][at], done + at]])
+            clocks = {i: x for i, x in clocks.items() if any(map(_is_regular, x))}
+            done += firings
+        units = 1.0, engine.time / (WARM_UP + done)  # seconds
+        for i, j in combinations(clocks, 2):
+            if self._are_consecutive(i, j):
+                continue
+            beats = (
+                unit * _beat_period(first, second)
+                for unit, first, second in zip(units, clocks[i], clocks[j], strict=True)
+                if _is_regular(first) and _is_regular(second)
+            )
+            yield i, j, max(beats, default=0.0)
+
+
+def _is_regular(times: Floats) -> bool:
+    """Return whether a series of times is almost periodic, apart from a short pattern."""
+    gaps = np.diff(times[::STRIDE])
+    return len(gaps) > 2 and bool(gaps.std() < JITTER / math.sqrt(STRIDE) * gaps.mean())
+
+
+def _slip_period(first: float, second: float) -> float:
+    """Return the seconds in which two periods slip by a cycle, if one is almost a multiple of the
+    other; else 0.
+    """
+    short, long = sorted((first, second))
+    slip = abs(math.remainder(long, short))
+    return long * short / slip if ROUNDING * long < slip < RARE * short else 0.0
+
+
+def _beat_period(first: Floats, second: Floats) -> float:
+    """Return the time in which the lag between two series drifts or diffuses by a cycle, or 0."""
+    fast, slow = sorted((first, second), key=lambda times: np.diff(times).mean())
+    short, long = float(np.diff(fast).mean()), float(np.diff(slow).mean())
+    # High harmonics have little effect, and rare transitions could not sample them.
+    harmonic = max(2, MAX_HARMONIC * min(len(slow) + MIN_CYCLES, CYCLES) // CYCLES)
+    p, q = Fraction(long / short).limit_denominator(harmonic).as_integer_ratio()
+    stride = STRIDE if len(slow) > STRIDE * MIN_CYCLES * q else 1
+    slow, fast = slow[:: q * stride], fast[:: p * stride]
+    phase = slow[: len(fast)] - fast[: len(slow)]
+    steps, cycle = np.diff(phase), short / q
+    if len(steps) < 8 or np.ptp(phase) <= 1000 * math.ulp(slow[-1]):
+        return 0.0
+    early, late = (np.mean(half**2) for half in np.array_split(steps, 2))
+    # The phase settles, or only jitters: von Neumann's ratio is 2 for independent values.
+    if late < RARE * early or late > phase.var() / 4:
+        return 0.0
+    trend, noise = abs(steps.mean()), steps.std()
+    drift = trend / cycle if trend * math.sqrt(len(steps)) > 4 * noise else 0.0
+    return float(long * q * stride / max(drift, (noise / cycle) ** 2))
