@@ -203,6 +203,46 @@ def test_slowly_diffusing_phases(text: str) -> None:
     assert not result.converged and "fire periodically" in "\n".join(result.notes)
 
 
+LOCKS = """place clients = 8, job = 1, A = 1, B = 1, needs_a, needs_b, has_a, has_b, busy, tidying
+    timed think : clients -> needs_a ~ exp(mean = 1) servers inf
+    timed wake : job -> needs_b ~ exp(mean = 600)
+    timed first_a : needs_a, A -> has_a ~ {lock} servers 1
+    timed first_b : needs_b, B -> has_b ~ {lock} servers 1
+    timed then_b : has_a, B -> busy ~ {lock} servers 1 priority 2
+    timed then_a : has_b, A -> tidying ~ {lock} servers 1 priority 2
+    timed done : busy -> clients, A, B ~ lognormal(mean = 0.005, cv = 0.5)
+    timed tidied : tidying -> job, A, B ~ lognormal(mean = 0.005, cv = 0.5)
+    measure x = throughput(done)"""
+DEADLOCKS = {
+    "tasks that wait for their own pool": """place think = 200, q, threads = 18, parent, need, child
+        timed ask : think -> q ~ exp(mean = 2) servers inf  immediate admit : q, threads -> parent
+        timed prepare : parent -> need ~ lognormal(mean = 0.02, cv = 0.5) servers inf
+        immediate spawn : need, threads -> child priority 2
+        timed finish : child -> think, 2*threads ~ lognormal(mean = 0.03, cv = 0.5) servers inf
+        measure x = throughput(finish)""",
+    "locks in two orders, constant": LOCKS.format(lock="det(1e-5)"),
+    # The queue makes the markings too many to list.
+    "locks in two orders, random": LOCKS.format(lock="lognormal(mean = 1e-9, cv = 0.3)")
+    + " place q  timed put : -> q ~ exp(rate = 1)  timed get : q -> ~ exp(rate = 2) servers 1",
+}
+
+
+@pytest.mark.parametrize("text", DEADLOCKS.values(), ids=DEADLOCKS)
+def test_rare_but_certain_deadlock(text: str) -> None:
+    """In each net, the measured transition eventually stops for good."""
+    result = spn.simulate(parse(text), seed=3, max_firings=1e7, n_jobs=1)
+    assert result["x"] == 0 or not result.converged
+
+
+def test_next_failure_does_not_prolong_a_repair() -> None:
+    """All arrivals are served, also during a rebuild."""
+    text = """place up = 8, down, q  timed fail : up -> down ~ exp(mean = 3.6e8) servers inf
+        timed rebuild : down -> up ~ det(3600) servers 1  timed arrive : -> q ~ exp(rate = 300)
+        timed serve : q -> ~ lognormal(mean = 0.0016, cv = 0.5) servers 1 scaled if(#down == 0, 1, 1.5)
+        measure x = throughput(serve)"""
+    assert_covers(spn.simulate(parse(text), seed=1, n_jobs=1), 300)
+
+
 def test_counters_of_one_loop_are_locked() -> None:
     """A cycle has 400 steps, 4 checkpoints and one evaluation."""
     text = """place run = 1, a, b, saving, testing

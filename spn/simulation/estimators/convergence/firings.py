@@ -15,6 +15,7 @@ from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.convergence.facts import (
     MIN_FIRINGS,
+    MIN_RARE_EVENTS,
     MIN_RENEWALS,
     PATIENCE,
     RARE,
@@ -23,6 +24,7 @@ from spn.simulation.estimators.convergence.facts import (
     Problem,
     Severity,
 )
+from spn.simulation.estimators.convergence.rare_events import NEGLIGIBLE
 from spn.simulation.estimators.convergence.scenarios import ScenarioSearch
 from spn.simulation.estimators.convergence.timeouts import is_timeout
 
@@ -198,15 +200,18 @@ class FiringChecks:
                 sampled, error = observed, max(error, expected - observed)
             if (
                 expected
-                and sampled < MIN_FIRINGS
+                # If only a few events are permanent, it takes many to show one.
+                and sampled < max(MIN_FIRINGS, MIN_RARE_EVENTS * scenario.recoveries)
                 and error * seconds > facts.precision / 10 * duration
             ):
                 effect = (
                     f"lasts about {seconds:.2g} s" if seconds < math.inf else "may be permanent"
                 )
+                frequency = f"only about once in {duration / expected:.2g} s"
+                frequency = "very rarely" if scenario.rate == NEGLIGIBLE else frequency
                 yield Problem(
                     Severity.HOPELESS if expected < limit else Severity.UNSAMPLED,
-                    f"{scenario.description} only about once in {duration / expected:.2g} s, but "
-                    f"the effect {effect}; set a horizon, or use an exact method",
+                    f"{scenario.description} {frequency}, but the effect {effect}; "
+                    "set a horizon, or use an exact method",
                     scenario.measures,
                 )

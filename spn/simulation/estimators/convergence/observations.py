@@ -85,6 +85,7 @@ class Observation:
     totals: Floats = field(default_factory=lambda: np.zeros(0))  # of the rewards, per repetition
     shares: Floats = field(default_factory=lambda: np.zeros(0))  # of time, for each condition
     markings: Sequence[Marking] = ()
+    is_dead: bool = False  # whether no transition can fire at the end
     watched: frozenset[str] = frozenset()  # places that are displaced until the net has recovered
     returned: Node | None = None  # the condition of that recovery, if it is known in advance
     rate: float = 1.0
@@ -276,14 +277,18 @@ class Observer:
         parts.append(call("abs", balanced_tree(BinaryOp.ADD, [as_node(0), *drift])) < 1e-5)
         return balanced_tree(BinaryOp.AND, parts)
 
-    def observe(self, net: Net) -> Observation:
-        """Run a net and return the means per repetition, or per second if it does not repeat."""
-        try:
-            return self._run(net, [*self.rewards, *map(TimeAverage, self.conditions)])
-        except SpnError:  # A condition need only be defined where its transition is enabled.
-            return replace(self._run(net, self.rewards), shares=np.full(len(self.conditions), 0.5))
+    def observe(self, net: Net, causes: Set[int] = frozenset()) -> Observation:
+        """Run a net and return the means per repetition, or per second if it does not repeat.
 
-    def _run(self, net: Net, rewards: Sequence[Reward]) -> Observation:
+        The `causes` are rare transitions that start such repetitions, and so do not end one.
+        """
+        try:
+            return self._run(net, [*self.rewards, *map(TimeAverage, self.conditions)], causes)
+        except SpnError:  # A condition need only be defined where its transition is enabled.
+            shares = np.full(len(self.conditions), 0.5)
+            return replace(self._run(net, self.rewards, causes), shares=shares)
+
+    def _run(self, net: Net, rewards: Sequence[Reward], causes: Set[int]) -> Observation:
         size = len(self.facts.net.transitions)
         rng, repeats = np.random.default_rng(0), len(net.transitions) > size
         engine = CompiledTrajectory(compile_net(net, rewards), rng, check=self.facts.check_time)
@@ -303,7 +308,9 @@ class Observer:
         _, duration, counters, totals = state if is_stuck else last
         seconds, count = duration, cycles + is_stuck if repeats else duration or 1.0
         if is_stuck:
-            seconds += self._remaining_time(counters - last[2], duration - last[1], is_dead=is_dead)
+            seconds += self._remaining_time(
+                counters - last[2], duration - last[1], causes, is_dead=is_dead
+            )
         averages = totals / duration if duration else np.zeros_like(totals)
         return Observation(
             net=net,
@@ -316,14 +323,17 @@ class Observer:
             totals=averages[: len(self.rewards)] * (seconds if seconds < math.inf else 0) / count,
             shares=averages[len(self.rewards) :],
             markings=markings,
+            is_dead=is_dead,
         )
 
-    def _remaining_time(self, counters: Floats, elapsed: float, *, is_dead: bool) -> float:
+    def _remaining_time(
+        self, counters: Floats, elapsed: float, causes: Set[int], *, is_dead: bool
+    ) -> float:
         """Estimate the seconds until a scenario ends that has already lasted `elapsed` seconds."""
         facts, waits = self.facts, [0.0]
         exposure = facts.active_time(counters) + counters[Counter.EXPECTED]
         for i in np.flatnonzero((exposure > 0) & (counters[Counter.FIRINGS] == 0)).tolist():
-            if i < len(facts.families):
+            if i < len(facts.families) and i not in causes:
                 expected = facts.expected_firings(i, counters)
                 waits.append(elapsed / expected if expected else facts.mean_delay(i))
         longest = max(waits) if max(waits) > elapsed / 10 and not is_dead else math.inf

@@ -63,7 +63,7 @@ from spn.simulation.estimators.convergence.observations import (
     repeat_net,
 )
 from spn.simulation.estimators.convergence.rare_events import NEGLIGIBLE, RareEventPilot, boost
-from spn.simulation.estimators.convergence.stalls import Stall, find_stalls
+from spn.simulation.estimators.convergence.stalls import Stall, find_stalls, search_stall
 from spn.simulation.estimators.convergence.tails import find_rare_delays
 from spn.simulation.estimators.convergence.timeouts import expiry_probability
 from spn.simulation.estimators.recurrent_classes import marking_graph
@@ -73,7 +73,7 @@ from spn.simulation.remote import OBSERVED
 MAX_EVENTS = 2 * MAX_PILOTED
 
 TOO_MANY = "the net has too many rare events to examine them all"
-FIRES = "fires"
+FIRES, STALLS = "fires", "stalls"
 Key = tuple[Hashable, ...]
 Event = int | Node  # a transition that fires, or a condition that holds
 
@@ -96,6 +96,8 @@ class Scenario:
         Events per replication, or per second of a long run; an upper bound unless `reached`.
     seconds : float
         Mean time until the net has recovered, or by which a replication becomes longer.
+    recoveries : float
+        How often a pilot recovered before it got stuck; infinite if it reached a dead marking.
     excess : mapping of Reward to float
         Mean change in the total of each reward.
     extent : mapping of Reward to float
@@ -109,6 +111,7 @@ class Scenario:
     rate: float = 0.0
     reached: bool = False
     seconds: float = 0.0
+    recoveries: float = 0.0
     excess: Mapping[Reward, float] = field(default_factory=dict)
     extent: Mapping[Reward, float] = field(default_factory=dict)
 
@@ -209,9 +212,16 @@ class ScenarioSearch:
         root, delays = replace(root, idle=self._find_idle(root)), list(self._find_delays(root))
         keys = {scenario.key for _, scenario, _ in self._find_events(root, root.rare)}
         if self._stalls is None:
-            stalls = find_stalls(self.facts, initial_marking(root.net), root.rare)
-            self._stalls = list(islice(stalls, MAX_PILOTED))
-            self.notes.update([TOO_MANY] * (next(stalls, None) is not None))
+            # A rare transition can end a stall, but also be a part of one.
+            stalls = {
+                stall.condition: stall
+                for rare in dict.fromkeys([frozenset(root.rare), frozenset[int]()])
+                for stall in islice(
+                    find_stalls(self.facts, initial_marking(root.net), rare), MAX_PILOTED + 1
+                )
+            }
+            self._stalls = list(stalls.values())[:MAX_PILOTED]
+            self.notes.update([TOO_MANY] * (len(stalls) > MAX_PILOTED))
         has_conditions = self._observer.conditions or self._queues or self._stalls
         if delays or keys - self.direct or (has_conditions and not self._baseline):
             self._baseline = self._observe_baseline(root)
@@ -231,9 +241,7 @@ class ScenarioSearch:
         while self._stalls:
             condition, description, place, replicas = self._stalls[0]
             measures = self.facts.affected(("place", place))
-            scenario = Scenario(
-                key=("holds", condition), description=description, measures=measures
-            )
+            scenario = Scenario(key=(STALLS, condition), description=description, measures=measures)
             if measures:
                 self._add_scenario(root, condition, scenario, replicas)
             del self._stalls[0]
@@ -410,6 +418,10 @@ class ScenarioSearch:
         else:
             rate, marking = RareEventPilot(facts, parent.net, event, counters, length).reach()
             rate *= factor * firings
+            is_stall = scenario.key[0] == STALLS and not parent.repeats
+            if marking is None and is_stall and not isinstance(event, int):
+                marking = search_stall(parent.net, event)
+                rate = rate if marking is None else max(rate, NEGLIGIBLE)
         self._pilots += 1
         scenario = replace(scenario, rate=min(rate, parent.rate) if parent.repeats else rate)
         i = scenario.transition
@@ -430,7 +442,10 @@ class ScenarioSearch:
             else parent.returned,
         )
         net = repeat_net(with_marking(facts.net, marking), horizon, end, self._observer.pause)
-        outcome = self._observer.observe(net)
+        writers = {facts.index[name] for place in watched for name in facts.graph.writers(place)}
+        outcome = self._observer.observe(
+            net, writers & facts.memoryless & parent.rare - parent.idle
+        )
         for group in set(facts.classes[list(parent.rare - outcome.rare)].tolist()):
             self.consequences[group] = max(scenario.rate, self.consequences.get(group, 0.0))
         if outcome.count:
@@ -446,7 +461,8 @@ class ScenarioSearch:
         assert self._baseline is not None
         seconds = outcome.seconds - (self._baseline.seconds if self._observer.end else 0.0)
         if seconds == math.inf:
-            return replace(scenario, reached=True, seconds=seconds)
+            recoveries = math.inf if outcome.is_dead else outcome.count
+            return replace(scenario, reached=True, seconds=seconds, recoveries=recoveries)
         totals = outcome.totals - self._baseline.totals * (1.0 if self._observer.end else seconds)
         excess = dict(zip(self._observer.rewards, totals.tolist(), strict=True))
         tokens = {place.name: place.initial for place in outcome.net.places}

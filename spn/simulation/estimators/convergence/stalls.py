@@ -15,17 +15,21 @@ from typing import NamedTuple
 
 from spn.core.compiled.dependency import all_token_changes
 from spn.core.expr.linear import linear_form
-from spn.core.expr.nodes import Binary, BinaryOp, Node, Tokens, balanced_tree
+from spn.core.expr.nodes import Binary, BinaryOp, Node, Tokens, Unary, UnaryOp, balanced_tree
 from spn.core.formatting import join_names
+from spn.core.model import Property
 from spn.core.net.model import Arc, ArcKind, Immediate, Marking, Net, Place, Transition, place_index
 from spn.simulation.estimators.convergence.collapses import solve_state_equation
 from spn.simulation.estimators.convergence.facts import INDICES, MAX_PILOTED, NetFacts
 from spn.simulation.estimators.convergence.influence import NEEDS
+from spn.statespace import space
+from spn.statespace.properties import decide
 from spn.structural.incidence import constant, incidence
 from spn.structural.semiflows import Limits
 from spn.structural.siphons import minimal_siphons
 
 LIMITS = Limits(most=4 * MAX_PILOTED, seconds=0.1)
+MAX_STATES = 200_000
 _SIGNS = {BinaryOp.GE: 1, BinaryOp.GT: 1, BinaryOp.LE: -1, BinaryOp.LT: -1}
 # A weighted sum of token counts, of which a transition needs a least value. Room has weight -1.
 Resource = tuple[tuple[str, int], ...]
@@ -77,6 +81,13 @@ def find_stalls(facts: NetFacts, marking: Marking, rare: Set[int]) -> Iterator[S
                 siphon[0][0][0],
                 1 + len(others),
             )
+
+
+def search_stall(net: Net, condition: Node) -> Marking | None:
+    """Return a marking with this condition that a timed run can reach, if a short search finds one."""
+    never = Property(name="stall", claim="always", conditions=(Unary(UnaryOp.NOT, condition),))
+    (verdict,) = decide(net, [never], space.Limits(states=MAX_STATES))
+    return verdict.marking if verdict.holds is False else None
 
 
 def _gain(resource: Resource, changes: Changes) -> int:
