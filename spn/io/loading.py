@@ -264,12 +264,13 @@ def overridable_names(path: str | os.PathLike[str] | Source, /) -> tuple[str, ..
 
 def list_own_names(path: Path) -> tuple[str, ...]:
     """Return the names that can be overridden and are not declared by the bundled models."""
-    file, shipped = (
-        resolve_includes(parse_text(_read(path)), Files(path.parent)),
-        resources.folder("models"),
-    )
-    own = (s for s in file.statements if not Path(s.span.source.name).is_relative_to(shipped))
+    file = resolve_includes(parse_text(_read(path)), Files(path.parent))
+    own = (s for s in file.statements if not _is_bundled(s.span.source))
     return names(replace(file, statements=tuple(own)))
+
+
+def _is_bundled(source: Source) -> bool:
+    return Path(source.name).is_relative_to(resources.folder("models"))
 
 
 def source(data: bytes, name: str) -> Source:
@@ -390,8 +391,7 @@ def _list_redeclarations(
     file: File, base: Path, settings: Mapping[str, Setting], model: Model
 ) -> Iterator[Override]:
     """Yield the values with which a hand-written file may replace those that it imports."""
-    is_shipped = Path(file.source.name).is_relative_to(resources.folder("models"))
-    if is_shipped or RECORDED_STEPS in names(file):
+    if _is_bundled(file.source) or RECORDED_STEPS in names(file):
         return
     for s in file.statements if any(isinstance(s, Include) for s in file.statements) else ():
         if isinstance(s, Param) and not s.derived and s.name.text not in settings:

@@ -98,7 +98,7 @@ def _split_step(
     def solve_network(compute: float) -> float:
         """Return the step time with hardly any computation."""
         work: dict[str, Setting] = {"compute": compute, "update": 0}
-        work |= {"step": f"det({compute!r} s)", "apply": "det(0 s)"} if means else {}
+        work |= {"step": f"det({compute:.12g} s)", "apply": "det(0 s)"} if means else {}
         return float(workers / solve([configure(inputs.with_params(work), mechanism, workers)])[0])
 
     coordinated = min(step_time, max(local, workers / instant))

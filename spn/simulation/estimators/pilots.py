@@ -83,9 +83,8 @@ class Excursion:
                 # Only firings can show that the last tokens may leave.
                 for seed in range(0 if self.target else ATTEMPTS // 4):
                     self.check()
-                    if not (trial := start_pilot(displaced, 4 * self.spacing, seed)).marking[
-                        self.place
-                    ]:
+                    trial = start_pilot(displaced, 4 * self.spacing, seed)
+                    if not trial.marking[self.place]:
                         engine, marking = trial, trial.marking
                         break
                 if not self._returns(engine):

@@ -157,6 +157,12 @@ UNSAMPLED = {
         timed think : idle -> req ~ exp(mean = 3) servers inf
         timed send : req -> idle ~ det(1) over l
         timed retry : req -> req ~ det(0.6) servers inf resets send  measure x = throughput(send)""",
+    # The mean outage is the sum of 1.1^k.
+    "may be permanent": """place up = 1, down, tried, k
+        timed step : up -> up ~ exp(mean = 0.01)  timed fail : up -> down ~ exp(mean = 2.6e6)
+        timed retry : down -> tried ~ det(1) scaled 2^#k
+        immediate works : tried, flush k -> up weight 0.45
+        immediate fails : tried -> down, k weight 0.55  measure x = throughput(step)""",
     "needs firings of fail": """place run = 1, down
         timed step : run -> run ~ lognormal(mean = 0.02, cv = 0.1)
         timed fail : run -> down ~ exp(mean = 1e9)  timed fix : down -> run ~ det(1)

@@ -265,7 +265,8 @@ class DrawChecks:
                 Severity.HOPELESS
                 if expected * max_growth < MIN_RARE_EVENTS
                 else Severity.UNSAMPLED,
-                f"{cause} (probability {probability:.2g}), which {draws:,.0f} draws do not sample",
+                f"{cause} (probability {probability:.2g}), which {draws:,.0f} draws do not sample; "
+                f"that takes about {MIN_RARE_EVENTS / probability:.1g}, so bound the delay if you can",
             )
 
     def _repeated_probability(self, i: int, time_share: float, seconds: float) -> float:

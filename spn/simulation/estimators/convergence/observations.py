@@ -66,6 +66,8 @@ BLOCK, MIN_BLOCKS = 4000, 64  # firings between looks at a run, and their number
 MAX_CYCLES = 4096  # repetitions that make further blocks unnecessary
 MAX_CONDITIONS = 4 * MAX_PILOTED
 EXPONENTS = (1, 2, 3, 4, 6, 8, 10, 12, 16, 20)  # token counts at which a back-off is examined
+TAIL_RANKS = (12, 40, 100)
+MIN_TAIL_WEIGHT = 0.6  # 1 / index; at index 1 it is missed with a probability of about 0.1
 FAR_TOKENS = 200  # by which a queue is pushed to see whether it collapses
 
 
@@ -136,6 +138,19 @@ def random_invariant(net: Net, changes: Sequence[Mapping[str, int]]) -> list[flo
     incidence = csr_array((tokens, (rows.astype(int), columns.astype(int))), shape=shape)
     weights = np.random.default_rng(0).standard_normal(shape[0])
     return list(weights - incidence @ lsqr(incidence, weights, atol=1e-14, btol=1e-14)[0])
+
+
+def may_have_infinite_mean(times: Floats) -> bool:
+    """Return whether the longest times follow a power law with an index of about 1 or less.
+
+    This is Hill's estimator (Annals of Statistics 3, 1975) on three ranges of ranks. A few long
+    times of one size raise it in only one of them.
+    """
+    longest = np.sort(times)[::-1][: TAIL_RANKS[-1] + 1]
+    if len(times) < 4 * TAIL_RANKS[-1] or not longest[-1] > 0:
+        return False
+    spacings = -np.diff(np.log(longest)) * np.arange(1, len(longest))
+    return all(part.mean() > MIN_TAIL_WEIGHT for part in np.split(spacings, TAIL_RANKS[:-1]))
 
 
 def repeat_net(net: Net, horizon: float, end: Node | None, pause: float) -> Net:
@@ -294,11 +309,14 @@ class Observer:
         engine = CompiledTrajectory(compile_net(net, rewards), rng, check=self.facts.check_time)
         markings, cycles, is_stuck = list[Marking](), 0.0, False
         last = 0, 0.0, engine.counters(), np.zeros(len(rewards))  # soon after the last restart
+        ends = [np.zeros(1)]  # of the repetitions
+        engine.take_log()
         # Random lengths cannot match a cycle of the net.
         for block in rng.poisson(BLOCK, math.ceil(self.patience / BLOCK)).tolist():
             self.facts.check_time()
             is_dead = engine.run(block, math.inf) is StopReason.STILL
             markings.append(engine.marking)
+            ends.append((log := engine.take_log())["time"][log["transition"] >= size])
             state = engine.firings, engine.time, engine.counters(), engine.totals()
             if (restarts := state[2][Counter.FIRINGS, size:].sum()) > cycles or not repeats:
                 cycles, last = restarts, state
@@ -311,6 +329,8 @@ class Observer:
             seconds += self._remaining_time(
                 counters - last[2], duration - last[1], causes, is_dead=is_dead
             )
+        elif self.end is None and may_have_infinite_mean(np.diff(np.concatenate(ends))):
+            seconds = math.inf
         averages = totals / duration if duration else np.zeros_like(totals)
         return Observation(
             net=net,

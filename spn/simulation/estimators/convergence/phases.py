@@ -9,6 +9,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 
 import numpy as np
 
@@ -110,10 +111,9 @@ class PhaseCheck:
             return frozenset()
         is_lasting = 3 * abs((rare - usual).mean(axis=0)) > abs((frequent - usual).mean(axis=0))
         # Few shifts give a noisy average, so the significance comes from the frequent ones.
-        changed = self._probe.has_changed(usual, frequent, 5) & self._probe.has_changed(
-            usual, rare, 1
-        )
-        return self._probe.select(is_lasting & (changed | self._probe.has_changed(usual, rare, 5)))
+        differs = partial(self._probe.has_changed, usual)
+        changed = differs(rare, 5) | (differs(frequent, 5) & differs(rare, 1))
+        return self._probe.select(is_lasting & changed)
 
     def _shift(self, rigid: Sequence[int], probability: float) -> Net:
         """Return the net in which each of these delays is sometimes random, with the same mean."""
