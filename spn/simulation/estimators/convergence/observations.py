@@ -31,6 +31,7 @@ from spn.core.expr.nodes import (
     as_node,
     balanced_tree,
     call,
+    has_power,
     places_of,
     walk,
 )
@@ -203,6 +204,11 @@ class Observer:
         return set(np.flatnonzero(pooled < threshold).tolist())
 
     @cached_property
+    def _has_back_off(self) -> bool:
+        """Whether a delay can grow geometrically. Without that, a power law rarely continues."""
+        return any(has_power(t.scale * t.speed) for t in self.facts.timed.values())
+
+    @cached_property
     def _terms(self) -> dict[str, list[Reward]]:
         """The rewards that trajectories accumulate for each measure."""
         net, terms = self.facts.net, dict[str, list[Reward]]()
@@ -329,7 +335,11 @@ class Observer:
             seconds += self._remaining_time(
                 counters - last[2], duration - last[1], causes, is_dead=is_dead
             )
-        elif self.end is None and may_have_infinite_mean(np.diff(np.concatenate(ends))):
+        elif (
+            self.end is None
+            and self._has_back_off
+            and may_have_infinite_mean(np.diff(np.concatenate(ends)))
+        ):
             seconds = math.inf
         averages = totals / duration if duration else np.zeros_like(totals)
         return Observation(

@@ -443,9 +443,9 @@ class ScenarioSearch:
         )
         net = repeat_net(with_marking(facts.net, marking), horizon, end, self._observer.pause)
         writers = {facts.index[name] for place in watched for name in facts.graph.writers(place)}
-        outcome = self._observer.observe(
-            net, writers & facts.memoryless & parent.rare - parent.idle
-        )
+        # Within a scenario or a replication, a rare transition with a clock may be the repair.
+        waiting = set[int]() if parent.repeats else parent.rare - parent.idle
+        outcome = self._observer.observe(net, writers & facts.memoryless & waiting)
         for group in set(facts.classes[list(parent.rare - outcome.rare)].tolist()):
             self.consequences[group] = max(scenario.rate, self.consequences.get(group, 0.0))
         if outcome.count:
