@@ -153,10 +153,14 @@ def compare(
         analyses.check(points, context)
         loaded = first_models(points)
         caveats += _describe_differences(loaded, grid)
+        if swept := [name for name, model in loaded.items() if model.sweeps]:
+            caveats.append(f"the sweep statements of {join_names(swept)} are not evaluated")
         uses_library = any(
             {"steps", "step_time"} <= {m.name for m in model.measures} for model in loaded.values()
         )
         points, measure, is_time = _select_measure(points, loaded, measure, analyses)
+        if analyses.properties and not any(m.properties for m in first_models(points).values()):
+            caveats.append("no model declares a property to check")
         over = next(iter(grid), "")
         sign = -1 if analyses.best == "min" or (is_time and not analyses.best) else 1
         derive = partial(analyses.derive, measure=measure, over=over)

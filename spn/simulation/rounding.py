@@ -1,4 +1,4 @@
-"""The error of a run without random numbers whose shared links amplify rounding."""
+"""The error of values that have no sampling error, but depend on rounding in shared links."""
 
 from __future__ import annotations
 
@@ -15,15 +15,16 @@ from spn.core.result import Result
 from spn.simulation.estimators.transient import is_quantile
 
 FACTORS = (Fraction(7, 3), Fraction(11, 13), Fraction(19, 17))  # not powers of two
-HARMLESS = 1e-9  # relative difference
+TOLERANCE = 1e-9  # relative difference between reruns that counts as none
 
 
 def add_rounding_error(
-    result: Result, model: Model, estimate: Callable[[Model], Result], precision: float
+    result: Result, model: Model, estimate: Callable[[Model], Result | None], precision: float
 ) -> Result:
     """Repeat a run with other units of data, which changes nothing but the rounding.
 
     A value that had no error, but differs, gets twice the largest difference as its error.
+    `estimate` returns None if a limit has ended the run.
     """
     # A quantile can have no error although the runs differ.
     constant = {
@@ -34,12 +35,17 @@ def add_rounding_error(
     if not (model.net.links and constant):
         return result
     model = replace(model, measures=tuple(constant))
-    others = [estimate(replace(model, net=_scale_data(model.net, x))).measures for x in FACTORS]
+    others = []
+    for factor in FACTORS:
+        if (rerun := estimate(replace(model, net=_scale_data(model.net, factor)))) is None:
+            note = "the check for rounding errors did not finish; allow more seconds or firings"
+            return replace(result, converged=False, notes=(*result.notes, note))
+        others.append(rerun.measures)
     changed = {
         m.name: replace(e, error=2 * difference, note="depends on rounding")
         for m, e in constant.items()
         if (difference := max(abs(x[m.name].value - e.value) for x in others))
-        > HARMLESS * abs(e.value)
+        > TOLERANCE * abs(e.value)
     }
     if not changed:
         return result

@@ -268,17 +268,23 @@ def _estimate(
     if not (estimation.terminating and result.converged):
         return result
 
-    def repeat(variant: Model) -> Result:
-        own = Control(
-            n_jobs=1,
-            max_seconds=control.max_seconds - control.seconds(),
-            max_firings=control.max_firings,
-        )
-        return type(estimation)(
-            variant, replace(options, replications=2), own, None, engine
-        ).result()
+    def repeat(variant: Model) -> Result | None:
+        # A rerun must not read or write the checkpoint.
+        own = replace(control, n_jobs=1, progress=None, record=None, backend=None)
+        try:
+            return type(estimation)(
+                variant, replace(options, replications=2), own, None, engine
+            ).result()
+        except (SimulationStoppedError, SpnError):
+            if own.exhausted():
+                return None
+            raise
+        finally:
+            control.firings, control.interrupted = own.firings, own.interrupted
 
-    return add_rounding_error(result, model, repeat, options.precision or PRECISION)
+    result = add_rounding_error(result, model, repeat, options.precision or PRECISION)
+    totals = {"firings": control.firings, "interrupted": control.interrupted}
+    return replace(result, details={**result.details, **totals}, seconds=control.seconds())
 
 
 def _find_window_notes(model: Model, horizon: float | None) -> Iterator[str]:

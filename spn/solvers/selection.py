@@ -95,7 +95,8 @@ def solve(
     Parameters
     ----------
     model : Model
-        The model.
+        The model, which is solved at its current parameter values. Its sweep statements are for
+        :func:`spn.sweep`.
     method : str or Solver
         A solver, or its name. The exact methods are "ctmc", "product-form", "fork-join",
         "deterministic", "mrp" and "state-classes". The others are "phase-type", "meanfield" and

@@ -174,3 +174,11 @@ def test_shared_parameters_that_differ_are_listed():
     models = {f"m{n}": spn.parse(text.format(n) + "  measure x = throughput(t)") for n in (1, 2)}
     assert "Note that the models differ in n (1, 2)." in spn.compare(models, n_jobs=1).summary
     assert "differ in" not in " ".join(spn.compare(models, {"n": [3]}, n_jobs=1).summary)
+
+
+def test_sweeps_and_missing_properties_are_mentioned():
+    model = spn.parse("""param n : count = 1  place p = n  sweep n in 1..3
+        timed t : p -> p ~ exp(rate = 1/s) servers inf  measure x = throughput(t)""")
+    text = " ".join(str(spn.compare(model, {"n": [4, 5]}, properties=True)).split())
+    assert "sweep statements of text are not evaluated" in text
+    assert "no model declares a property" in text

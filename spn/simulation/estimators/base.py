@@ -81,14 +81,14 @@ MARGIN = 1.1  # safety factor on the estimated sample size
 Estimates = Mapping[str, Estimate]
 
 
-def no_estimate_error(control: Control) -> Exception:
+def no_estimate_error(control: Control, help: str = "") -> Exception:
     """Create the error for a run that stopped before its first estimate."""
     message = f"{control.exhausted() or 'stopped'} before any estimate was available"
     return make_error(
         RunInterruptedError if control.interrupted else AnalysisError,
         "E0706",
         message,
-        help="allow more seconds or firings, or a shorter horizon",
+        help=help or "allow more seconds or firings, or a shorter horizon",
     )
 
 
@@ -186,7 +186,7 @@ class Estimation:
         started = time.monotonic()
         sample = self._sample()
         if sample is None:
-            raise no_estimate_error(self.control)
+            raise no_estimate_error(self.control, self._explain_no_sample())
         self._assess(sample)
         # A limit can end the run with a larger sample than the one that was last judged.
         self.settled &= self.until is not None or self._worst() <= 1
@@ -222,6 +222,19 @@ class Estimation:
     def _replications(self) -> Replications | None:
         """Return the replications if they end at a time or an event; None for the long run."""
         return None
+
+    def _explain_no_sample(self) -> str:
+        """Describe a dead marking if the long run ends in one, but the runs have not yet."""
+        if self.terminating or self.graph is None or self.graph.evadable:
+            return ""
+        if not all(c.absorbing for c in self.graph.closed):
+            return ""
+        marking = zip(self.model.net.places, min(self.graph.closed[0].markings), strict=True)
+        tokens = ", ".join(f"{place.name}={k}" for place, k in marking if k) or "no tokens"
+        return (
+            f"the net ends in a deadlock, such as ({tokens}), that takes long to reach; remove it, "
+            "or set a horizon"
+        )
 
     def _is_negligible(self, name: str) -> bool:
         """Return whether a measure's whole interval is within the default absolute tolerance of
@@ -502,8 +515,7 @@ class Estimation:
             for name in () if frequent else effects.keys() - names:
                 minor[name] += effects[name]
             for name in names:
-                interval = self.intervals[name]
-                self.intervals[name] = interval.with_width(interval.half_width + 2 * effects[name])
+                self._allow_for_bias(name, effects[name])
             if names:
                 unit = "replications" if self.terminating else "s"
                 yield Problem(
@@ -515,13 +527,17 @@ class Estimation:
                 )
         for name, effect in minor.items():
             if self._is_significant(name, effect / SCENARIOS_PER_EVENT):
-                interval = self.intervals[name]
-                self.intervals[name] = interval.with_width(interval.half_width + 2 * effect)
+                self._allow_for_bias(name, effect)
                 message = (
                     f"many rare events together have a large effect on {name}; simulate longer, "
                     "or use an exact method"
                 )
                 yield Problem(Severity.UNSAMPLED, message, frozenset([name]))
+
+    def _allow_for_bias(self, name: str, bias: float) -> None:
+        """Widen an interval by twice a bias, which pilots estimate only roughly."""
+        interval = self.intervals[name]
+        self.intervals[name] = interval.with_width(interval.half_width + 2 * bias)
 
     def _blocked(self, severity: Severity) -> set[str]:
         """Return the measures that must be precise and have a problem of at least this severity."""

@@ -274,3 +274,16 @@ def test_amplified_rounding_is_reported(seconds: int, is_exact: bool) -> None:
     estimate = result.measures["x"]
     assert result.converged == is_exact == (estimate.error == 0)
     assert is_exact or abs(estimate.value - 342) <= estimate.error
+    # The reruns count as firings, and a limit that ends them keeps the value.
+    cut = spn.simulate(model, seed=1, n_jobs=1, max_firings=0.95 * result.details["firings"])
+    assert cut["x"] == result["x"] and not cut.converged
+    assert "the check for rounding errors did not finish" in str(cut)
+
+
+def test_distant_deadlock_is_named_if_no_estimate_is_available() -> None:
+    model = spn.parse("""place up = 1, down, lost  measure x = throughput(work)
+        timed work : ?up -> ~ lognormal(mean = 1 s, cv = 0.5)
+        timed fail : up -> down ~ exp(mean = 1e6 s)
+        timed lose : up -> lost ~ weibull(shape = 2, scale = 1e6 s)""")
+    with pytest.raises(spn.AnalysisError, match=r"ends in a deadlock, such as \((down|lost)=1\)"):
+        spn.simulate(model, seed=1, n_jobs=1, max_firings=1e5)

@@ -79,10 +79,7 @@ class BeatCheck:
         durations = np.array([[run.duration] for run in runs])
         # A periodic transition has the same rate in all runs, up to a firing at either end.
         deviation = np.abs(firings - durations * firings.sum(axis=0) / durations.sum()).max(axis=0)
-        rigid = [math.sqrt(variance) < RARE * mean for mean, variance in facts.moments]
-        constants = {
-            i for i in facts.timed if rigid[facts.distribution_index[i]] and deviation[i] <= 2
-        }
+        constants = {i for i in facts.rigid if deviation[i] <= 2}
         # Next to a much busier transition, a small variance also takes too long to add up.
         slow = (firings.sum(axis=0) < RARE * firings.sum(axis=0).max()) & (deviation <= 2)
         periodic = [

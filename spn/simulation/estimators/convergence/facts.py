@@ -231,6 +231,12 @@ class NetFacts:
             return float(min(enabled, counters[Counter.CLOCK_TIME, i]) / self.mean_delay(i))
         return float(expected)
 
+    @cached_property
+    def rigid(self) -> list[int]:
+        """The timed transitions whose distribution is constant, or almost so."""
+        is_rigid = [math.sqrt(variance) < RARE * mean for mean, variance in self.moments]
+        return [i for i in self.timed if is_rigid[self.distribution_index[i]]]
+
     def mean_delay(self, i: int) -> float:
         """Return the typical seconds from the enabling to the firing of a timed transition."""
         transition = self.timed[i]

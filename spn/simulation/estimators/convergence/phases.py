@@ -6,7 +6,6 @@ of them. A pilot in which a few constant delays are made random shows whether th
 
 from __future__ import annotations
 
-import math
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
@@ -78,11 +77,7 @@ class PhaseCheck:
         """Return the periodic transitions, unless there is only one clock or they have mixed."""
         facts, firings = self.facts, counters[Counter.FIRINGS]
         moments = {i: facts.moments[facts.distribution_index[i]] for i in facts.timed}
-        rigid = [
-            i
-            for i, (mean, variance) in moments.items()
-            if firings[i] >= MIN_RARE_EVENTS and math.sqrt(variance) < RARE * mean
-        ]
+        rigid = [i for i in facts.rigid if firings[i] >= MIN_RARE_EVENTS]
         clocks = counters[Counter.CLOCK_TIME, rigid].sum() / sum(run.duration for run in runs)
         if clocks <= 1 + RARE:
             return None
