@@ -6,7 +6,7 @@ import os
 import stat
 import sys
 import unicodedata
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from fractions import Fraction
 from functools import lru_cache, partial
@@ -38,7 +38,7 @@ from spn.core.source import Source
 from spn.io import TARGETS, Format, as_bytes, format_of, target_of
 from spn.io.importer import Choice
 from spn.io.plain import ExportedModel, export_warning, omission_warnings
-from spn.lang.ast import File, Include, Param
+from spn.lang.ast import File, Include, Param, Text
 from spn.lang.distributions import Fitted, Resolver
 from spn.lang.elaborate import elaborate
 from spn.lang.include import Reader, resolve_includes
@@ -105,8 +105,8 @@ def load(
     Returns
     -------
     Model
-        The elaborated model. Its data files are looked up next to it, then in the working
-        directory.
+        The elaborated model. A data file is looked up next to the file that names it, next to the
+        model and in the working directory. For an override, the working directory comes first.
 
     Raises
     ------
@@ -299,7 +299,7 @@ def unroll_model(
     from spn.lang.unroll import unroll_file as flat
 
     source, base, name = _open_source(what)
-    files = Files(base)
+    files = Files(base, overrides=params or ())
     return source, flat(
         parse_text(source), name=name, given=params or {}, resolver=files, reader=files
     )
@@ -354,8 +354,8 @@ def _build_model(
     settings: Mapping[str, Setting],
     bootstrap_seed: int | None = None,
 ) -> Model:
-    files = Files(base, bootstrap_seed)
     settings = _apply_fallbacks(file, base, settings)
+    files = Files(base, bootstrap_seed, settings)
     model = elaborate(file, name=name, given=settings, resolver=files, reader=files)
     if "accumulation" in settings and (
         isinstance(step := settings.get("step"), FileSetting)
@@ -370,7 +370,11 @@ def _build_model(
     model = replace(model, fixed_fits=tuple(n for n in sizes if sizes[n]))
     has_literals = any(not isinstance(settings.get(n), Distribution) for n in model.fixed_fits)
     model = flag_extrapolation(
-        model, [*files.sample_sizes, *sizes.values()], files.maxima, has_literals=has_literals
+        model,
+        [*files.sample_sizes, *sizes.values()],
+        files.maxima,
+        has_literals=has_literals,
+        uses_library=any(p.span and _is_bundled(p.span.source) for p in model.parameters),
     )
     build = partial(_build_model, file, name, base)
     given = (n for n, value in settings.items() if not isinstance(value, FileSetting))
@@ -410,7 +414,7 @@ def _parse_query(
     query = parse_text(_source("<query>", f"measure {unique_name} = {text}"))
     if len(query.statements) != 1:
         raise make_error(ModelError, "E0101", f"expected one measure expression, got {text!r}")
-    files = Files(base)
+    files = Files(base, overrides=settings)
     extended = replace(file, statements=(*file.statements, *query.statements))
     return next(
         m.body
@@ -595,6 +599,12 @@ def _read_bytes(path: Path) -> bytes:
     return data
 
 
+def _normalise(path: Path) -> Path:
+    """Remove ``..`` from a path, unless it follows a symbolic link."""
+    short = Path(os.path.normpath(path))
+    return short if short.resolve() == path.resolve() else path
+
+
 def _display_name(path: Path) -> str:
     """Return the file name used in diagnostics."""
     return "<stdin>" if path == STDIN else str(path)
@@ -679,10 +689,14 @@ def _source(name: str, text: str) -> Source:
 class Files(Resolver, Reader):
     """File access for ``fit``, ``empirical``, ``joint`` and ``import``.
 
-    With a ``bootstrap_seed``, the data are resampled with replacement.
+    With a ``bootstrap_seed``, the data are resampled with replacement. ``overrides`` names the
+    values that were given by the caller, whose paths are relative to the working directory.
     """
 
-    def __init__(self, base: Path, bootstrap_seed: int | None = None) -> None:
+    def __init__(
+        self, base: Path, bootstrap_seed: int | None = None, overrides: Iterable[str] = ()
+    ) -> None:
+        self._folders = {f"<{name}>": Path() for name in overrides}  # by name of the source
         self.bootstrap_seed = bootstrap_seed
         self.base = base
         self.sample_sizes: list[int] = []
@@ -694,13 +708,12 @@ class Files(Resolver, Reader):
 
         The search order is the importer's directory, the working directory and the bundled models.
         """
-        beside = Path(importer.name).parent if importer.name.endswith(".spn") else self.base
-        for path in (beside / file, Path(file)):
+        beside = self._folders.get(importer.name, self.base)
+        for path in (beside / file, find(file)):
             if path.is_file():
-                return _read(Path(os.path.normpath(path)))
-        shipped = find(file)
-        if shipped.is_file():
-            return _read(shipped)
+                source = _read(_normalise(path))
+                self._folders[source.name] = path.parent
+                return source
         help = _suggest_file(beside / file) if (beside / file).parent.is_dir() else ""
         places = (
             f"looked for beside {importer.name}, in the current folder and among the models of "
@@ -714,11 +727,15 @@ class Files(Resolver, Reader):
             notes=[places] if help else [],
         )
 
-    def _find(self, file: str) -> Path:
-        beside = self.base / file
-        return beside if beside.exists() or not Path(file).exists() else Path(file)
+    def _find(self, file: Text) -> Path:
+        """Look next to the file that names a data file, next to the model, and in the working
+        directory.
+        """
+        folders = self._folders.get(file.span.source.name, self.base), self.base, Path()
+        paths = [folder / file.value for folder in folders]
+        return next(filter(Path.exists, paths), paths[0])
 
-    def fit(self, file: str, options: Mapping[str, str]) -> Fitted:
+    def fit(self, file: Text, options: Mapping[str, str]) -> Fitted:
         from spn.traces.fitting import fit_file
 
         keywords: dict[str, Any] = dict(options)
@@ -737,7 +754,7 @@ class Files(Resolver, Reader):
             warnings=fitted.warnings,
         )
 
-    def rows(self, file: str, options: Mapping[str, str]) -> dict[str, tuple[Exact, ...]]:
+    def rows(self, file: Text, options: Mapping[str, str]) -> dict[str, tuple[Exact, ...]]:
         from spn.traces import read_rows
         from spn.traces.fitting.clean import outlier_warnings
 
@@ -758,7 +775,7 @@ class Files(Resolver, Reader):
         if maximum is not part:
             self.maxima[id(maximum)] = maximum, part, n
 
-    def samples(self, file: str, options: Mapping[str, str]) -> tuple[Exact, ...]:
+    def samples(self, file: Text, options: Mapping[str, str]) -> tuple[Exact, ...]:
         from spn.traces import read
         from spn.traces.fitting import durations
         from spn.traces.fitting.clean import outlier_warnings
@@ -772,10 +789,10 @@ class Files(Resolver, Reader):
             Fraction(round(float(v) * 10**9), 10**9) for v in seconds[self._select(file, seconds)]
         )
 
-    def _select(self, file: str, values: Any) -> Any:
+    def _select(self, file: Text, values: Any) -> Any:
         """Return the index of the values to use. Equally long series of a file share one draw."""
         from spn.traces.fitting.resample import resample_indices
 
         if self.bootstrap_seed is None:
             return slice(None)
-        return resample_indices(values, [self.bootstrap_seed, *Path(file).name.encode()])
+        return resample_indices(values, [self.bootstrap_seed, *Path(file.value).name.encode()])

@@ -57,7 +57,7 @@ def check_file(inference: Inference, node: ast.Call) -> None:
             )
 
 
-def file_arguments(node: ast.Call) -> tuple[str, dict[str, str]]:
+def file_arguments(node: ast.Call) -> tuple[ast.Text, dict[str, str]]:
     """Return the file name and named options of a checked call such as ``fit(...)``."""
     first, *rest = node.arguments
     assert isinstance(first.value, ast.Text)
@@ -66,4 +66,4 @@ def file_arguments(node: ast.Call) -> tuple[str, dict[str, str]]:
         for a in rest
         if a.name
     }
-    return first.value.value, options
+    return first.value, options

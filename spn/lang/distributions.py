@@ -74,13 +74,13 @@ class Resolver(Protocol):
 
     warnings: list[str]  # about the data just read; the caller removes them
 
-    def fit(self, file: str, options: Mapping[str, str]) -> Fitted:
+    def fit(self, file: ast.Text, options: Mapping[str, str]) -> Fitted:
         """Fit a distribution to the durations in a file, in seconds."""
 
-    def samples(self, file: str, options: Mapping[str, str]) -> tuple[Exact, ...]:
+    def samples(self, file: ast.Text, options: Mapping[str, str]) -> tuple[Exact, ...]:
         """Return the durations in a file, in seconds."""
 
-    def rows(self, file: str, options: Mapping[str, str]) -> Mapping[str, tuple[Exact, ...]]:
+    def rows(self, file: ast.Text, options: Mapping[str, str]) -> Mapping[str, tuple[Exact, ...]]:
         """Return each operation's duration in each recorded step, in seconds."""
 
     def record_maximum(self, maximum: Distribution, part: Distribution, n: int) -> None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import csv
 import os
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field, replace
 from fractions import Fraction
 from typing import Protocol
@@ -33,8 +33,7 @@ def resolve_includes(file: ast.File, reader: Reader | None) -> ast.File:
     """Return the file with its includes substituted and its choices declared as constants."""
     resolver = _Includes(reader)
     statements = resolver.apply_redeclarations(resolver.expand(file, (file.source.name,)))
-    for include, source in resolver.tables:
-        _apply_table(statements, include, source)
+    resolver.apply_tables(statements)
     return replace(file, statements=tuple(_declare_choices(statements)))
 
 
@@ -44,6 +43,7 @@ class _Includes:
     names: dict[str, str] = field(default_factory=dict)  # real path -> name when first read
     imports: dict[str, set[str]] = field(default_factory=dict)  # direct and indirect
     tables: list[tuple[ast.Include, Source]] = field(default_factory=list)
+    redeclared: set[str] = field(default_factory=set)
 
     def expand(self, file: ast.File, importers: tuple[str, ...]) -> list[ast.Statement]:
         self.names.setdefault(os.path.realpath(file.source.name), file.source.name)
@@ -99,7 +99,38 @@ class _Includes:
                 merged[at] = _inherit(merged[at], statement)
             else:
                 merged.append(statement)
+                continue
+            if isinstance(own := merged[at], ast.Param) and own.default:
+                self.redeclared.add(own.name.text)
         return merged
+
+    def apply_tables(self, statements: list[ast.Statement]) -> None:
+        """Set the defaults of arrays. As with declarations, a file replaces what it imports."""
+        arrays = {
+            s.name.text: (i, s)
+            for i, s in enumerate(statements)
+            if isinstance(s, ast.Param) and s.index and not s.derived
+        }
+        setters: dict[str, list[tuple[ast.Include, Source, ast.Expr]]] = {}
+        for include, source in self.tables:
+            for name, values in _read_columns(include, source, arrays):
+                setters.setdefault(name, []).append((include, source, values))
+        for name, tables in setters.items():
+            position, array = arrays[name]
+            is_redeclared = name in self.redeclared
+            rivals = [include for include, *_ in tables] + [array] * is_redeclared
+            kept = [t for t in tables if not any(self._replaces(s, t[0]) for s in rivals)]
+            for include, source, values in kept:
+                is_late = array.span.source == include.span.source and (
+                    array.span.start > include.span.start
+                )
+                if is_redeclared and is_late:
+                    message = f"{name} is set by {source.name} and then declared again"
+                    raise _error(include, message, "remove the declaration, or the column")
+                if source.text != kept[0][1].text:
+                    message = f"{name} is set by both {kept[0][1].name} and {source.name}"
+                    raise _error(include, message, "remove one of the columns")
+                statements[position] = replace(array, default=values)
 
     def _replaces(self, one: ast.Statement, other: ast.Statement) -> bool:
         return other.span.source.name in self.imports.get(one.span.source.name, ())
@@ -119,8 +150,10 @@ def _inherit(own: ast.Statement, included: ast.Statement) -> ast.Statement:
     return replace(own, doc=own.doc or included.doc)
 
 
-def _apply_table(statements: list[ast.Statement], include: ast.Include, source: Source) -> None:
-    """Set array defaults from columns. Columns ``x[1]``, ``x[2]`` give the second index of x."""
+def _read_columns(
+    include: ast.Include, source: Source, arrays: Collection[str]
+) -> Iterator[tuple[str, ast.Expr]]:
+    """Yield each array's name and values. Columns ``x[1]``, ``x[2]`` give the second index of x."""
     lines = [line for line in source.text.splitlines() if line.strip() and line[0] != "#"]
     try:
         header, *rows = list(csv.reader(lines, skipinitialspace=True)) or [[]]
@@ -133,11 +166,6 @@ def _apply_table(statements: list[ast.Statement], include: ast.Include, source: 
             message = f"row {number} of {source.name} must have {len(header)} cells, got {len(row)}"
             raise _error(include, message)
     names = [title.partition("[")[0].strip() for title in header]
-    arrays = {
-        s.name.text: (i, s)
-        for i, s in enumerate(statements)
-        if isinstance(s, ast.Param) and s.index and not s.derived
-    }
     for name in dict.fromkeys(n for n in names if n != LABEL_COLUMN):
         if name not in arrays:
             near = closest_match(name, arrays)
@@ -148,9 +176,7 @@ def _apply_table(statements: list[ast.Statement], include: ast.Include, source: 
             )
         cells = [cell for row in rows for n, cell in zip(names, row, strict=True) if n == name]
         text = "[" + ",\n".join(cells) + "]"
-        values = parse_constant(Source(f"<column {name} of {source.name}>", text))
-        position, array = arrays[name]
-        statements[position] = replace(array, default=values)
+        yield name, parse_constant(Source(f"<column {name} of {source.name}>", text))
 
 
 def _declare_choices(statements: list[ast.Statement]) -> Iterator[ast.Statement]:

@@ -15,6 +15,7 @@ from spn.core.model import RECORDED_STEPS, FileSetting
 from spn.core.source import Source
 from spn.io.loading import Setting
 from spn.lang import ast
+from spn.lang.concrete_syntax import nodes
 from spn.lang.parse import parse
 from spn.sgd.configuration import NEGLIGIBLE
 from spn.sgd.inputs import Files, Inputs, read_inputs
@@ -279,7 +280,7 @@ def _parse_settings(source: Source) -> dict[str, Setting]:
             case ast.Dist(distribution=value) | ast.Param(default=value, low=None, high=None) if (
                 value and not s.index and s.name.text not in values
             ):
-                values[s.name.text] = FileSetting(value.span.text)
+                values[s.name.text] = FileSetting(_anchor_paths(value))
             case _:
                 message = (
                     "a parameter file must have only param and dist statements with values, "
@@ -298,6 +299,17 @@ def _parse_settings(source: Source) -> dict[str, Setting]:
         values[name].sample_size = int(size)
     _add_fallbacks(values)
     return dict(values)
+
+
+def _anchor_paths(value: ast.Expr) -> str:
+    """Return the text of a value, with the folder added to data files that lie next to its source."""
+    text, folder = value.span.text, Path(value.span.source.name).parent
+    firsts = (n.arguments[0].value for n in nodes(value) if isinstance(n, ast.Call) and n.arguments)
+    for file in sorted(firsts, key=lambda node: -node.span.start):
+        if isinstance(file, ast.Text) and (path := folder / file.value).exists():
+            start, end = (at - value.span.start for at in (file.span.start, file.span.end))
+            text = f'{text[:start]}"{path.as_posix()}"{text[end:]}'
+    return text
 
 
 def _add_fallbacks(values: dict[str, FileSetting]) -> None:

@@ -16,20 +16,26 @@ from spn.core.net.model import INFINITE, ArcKind, Net, Timed, place_index, timed
 from spn.structural.incidence import constant, incidence
 from spn.structural.lp import minimum
 
-MAX_CHECKED = 50  # transitions of a net whose declared number of workers is checked
+MAX_CHECKED = 50  # transitions of a library model whose declared number of workers is checked
 
 # (maximum, part, n) by the identity of the maximum: a tabulated one has forgotten its n.
 Maxima = Mapping[int, tuple[Distribution, Distribution, int]]
 
 
 def flag_extrapolation(
-    model: Model, sample_sizes: Iterable[int], maxima: Maxima, *, has_literals: bool = False
+    model: Model,
+    sample_sizes: Iterable[int],
+    maxima: Maxima,
+    *,
+    has_literals: bool = False,
+    uses_library: bool = False,
 ) -> Model:
     """Add W0403 if the model has more workers than its smallest sample supports."""
     if not (n := min(filter(None, sample_sizes), default=0)):
         return model
     declared = sum(int(p.value) for p in model.parameters if p.name == "workers")
-    k = _count_workers(model.net, declared, maxima, has_literals)
+    is_trusted = uses_library and declared > 0 and len(model.net.transitions) > MAX_CHECKED
+    k = max(declared, _count_workers(model.net, maxima, has_literals, is_trusted))
     limit = largest_supported_group(n)
     if k <= limit:
         return model
@@ -51,12 +57,11 @@ def check_samples(model: Model) -> Model:
     return flag_extrapolation(model, (d.sample_size for d in distributions), {})
 
 
-def _count_workers(net: Net, declared: int, maxima: Maxima, has_literals: bool) -> int:
+def _count_workers(net: Net, maxima: Maxima, has_literals: bool, only_maxima: bool) -> int:
     """Count the measured durations that can be drawn at once.
 
-    A clock with ``maximum(work, n)`` counts n times. The result is at least the `declared` number,
-    which is trusted in a large net. If the model `has_literals` in place of its fits, every random
-    duration counts as measured.
+    A clock with ``maximum(work, n)`` counts n times. If the model `has_literals` in place of its
+    fits, every random duration counts as measured.
     """
 
     def count_draws(distribution: Distribution) -> int:
@@ -72,10 +77,10 @@ def _count_workers(net: Net, declared: int, maxima: Maxima, has_literals: bool) 
         draws = [count_draws(part) for *_, part in distribution.components() or ()]
         return max(draws or [int(has_literals and distribution.variance() > 0)])
 
-    if declared and len(net.transitions) > MAX_CHECKED:
-        return max([declared, *(count_draws(largest) for largest, *_ in maxima.values())])
+    if only_maxima:
+        return max((count_draws(largest) for largest, *_ in maxima.values()), default=0)
     measured = [(t, k) for t in timed_transitions(net) if (k := count_draws(t.distribution))]
-    return max(declared, _bound_draws(net, measured))
+    return _bound_draws(net, measured)
 
 
 def _bound_draws(net: Net, measured: Sequence[tuple[Timed, int]]) -> int:
@@ -86,11 +91,15 @@ def _bound_draws(net: Net, measured: Sequence[tuple[Timed, int]]) -> int:
     # An open net has no bound, but only the tokens of one job wait for each other.
     largest = max((constant(a) or 1 for t in net.transitions for a in t.arcs), default=1)
     job = max(1, sum(matrix.initial)) * largest
-    high = [math.inf] * first
     for j, (t, _) in enumerate(measured, first):
-        high.append(job if t.servers == INFINITE else t.servers)
         for arc in (a for a in t.arcs if a.kind is ArcKind.INPUT):
             rows[index[arc.place]][j] = constant(arc) or 0
     cost = {j: -draws for j, (_, draws) in enumerate(measured, first)}
-    solution = minimum(cost, len(high), at_most=rows, limits=matrix.initial, high=high)
-    return int(1e-6 - (sum(cost.values()) if solution.x is None else solution.value))
+    for most in (math.inf, job):
+        high = [math.inf] * first + [
+            most if t.servers == INFINITE else t.servers for t, _ in measured
+        ]
+        solution = minimum(cost, len(high), at_most=rows, limits=matrix.initial, high=high)
+        if solution.x is not None:
+            return int(1e-6 - solution.value)
+    return -sum(cost.values())

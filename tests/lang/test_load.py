@@ -17,6 +17,7 @@ from spn.core.model import Model
 from spn.core.net.model import Timed
 from spn.core.source import Source
 from spn.io.loading import load, parse
+from spn.lang.ast import Text
 from spn.lang.distributions import Fitted
 from spn.lang.elaborate import elaborate
 from spn.lang.parse import parse as parse_tree
@@ -216,9 +217,9 @@ class FakeFiles:
         self.calls: list[tuple[str, str, dict[str, str]]] = []
         self.warnings: list[str] = []
 
-    def fit(self, file: str, options: Mapping[str, str]) -> Fitted:
-        self.calls.append(("fit", file, dict(options)))
-        if file == "missing.csv":
+    def fit(self, file: Text, options: Mapping[str, str]) -> Fitted:
+        self.calls.append(("fit", file.value, dict(options)))
+        if file.value == "missing.csv":
             raise make_error(DataError, "E0801", "there is no file missing.csv")
         return Fitted(
             distribution=Exponential(rate=2.0),
@@ -226,8 +227,8 @@ class FakeFiles:
             warnings=("few durations",),
         )
 
-    def samples(self, file: str, options: Mapping[str, str]) -> tuple[Exact, ...]:
-        self.calls.append(("samples", file, dict(options)))
+    def samples(self, file: Text, options: Mapping[str, str]) -> tuple[Exact, ...]:
+        self.calls.append(("samples", file.value, dict(options)))
         return (Fraction(1), Fraction(2))
 
 

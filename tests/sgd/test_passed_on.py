@@ -211,3 +211,19 @@ def test_uncertainty_names_the_fits_that_it_omits(table: str) -> None:
     model = spn.load("sgd/ring.spn", step=step, apply=f'fit("{table}", family = gamma)')
     result = spn.sweep(model, {}, uncertainty=20, seed=1, n_jobs=1)
     assert result.converged and "omit the uncertainty of step," in str(result)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        """place start = 1, node, running, done  immediate launch : start -> 8*node
+        immediate spawn : node -> 8*running  timed run : running -> done ~ step servers inf
+        immediate barrier : 64*done -> start""",
+        """param workers : count = 8  place done, idle[i in 1..workers, g in 1..8] = 1
+        timed run[i in 1..workers, g in 1..8] : idle[i, g] -> done ~ step
+        immediate barrier : (8 * workers)*done -> idle[*, *]""",
+    ],
+)
+def test_draws_of_all_devices_on_all_nodes_are_counted(table: str, text: str) -> None:
+    (warning,) = spn.parse(f'dist step = fit("{table}")  {text}').warnings
+    assert "for 64 workers" in warning.help
