@@ -498,8 +498,11 @@ class Estimation:
         interval = self.intervals[name]
         # The width of a measure that never varied need not meet the precision.
         width = 0.0 if name in self.unseen and interval.value else interval.half_width
-        floor = NEAR_ZERO / 10 if self._has_absolute_tolerance(name) else 0.0
-        return bias > max(self.checker.facts.precision / 10 * abs(interval.value), width / 4, floor)
+        return bias > max(self.checker.facts.precision / 10 * abs(interval.value), width / 4)
+
+    def _is_tolerated(self, name: str, bias: float) -> bool:
+        """Return whether a bias is far below the absolute tolerance, so it only widens the interval."""
+        return self._has_absolute_tolerance(name) and bias <= NEAR_ZERO / 10
 
     def _diagnose_scenarios(self, sample: Outcome) -> Iterator[Problem]:
         """Report rare events whose rate times their effect is not small beside the precision, and
@@ -516,7 +519,7 @@ class Estimation:
                 minor[name] += effects[name]
             for name in names:
                 self._allow_for_bias(name, effects[name])
-            if names:
+            if names := [name for name in names if not self._is_tolerated(name, effects[name])]:
                 unit = "replications" if self.terminating else "s"
                 yield Problem(
                     Severity.UNSAMPLED,
@@ -528,6 +531,8 @@ class Estimation:
         for name, effect in minor.items():
             if self._is_significant(name, effect / SCENARIOS_PER_EVENT):
                 self._allow_for_bias(name, effect)
+                if self._is_tolerated(name, effect / SCENARIOS_PER_EVENT):
+                    continue
                 message = (
                     f"many rare events together have a large effect on {name}; simulate longer, "
                     "or use an exact method"

@@ -346,7 +346,7 @@ def test_a_large_weight_on_rare_markings_is_not_missed() -> None:
     """In M/M/1 at load 0.2, P(q > 14) = 0.2^15 adds 33 to a mean of 0.25, and E(q^2) is 0.375."""
     queue = "units none place q timed a : -> q ~ exp(rate = 0.2) timed s : q -> ~ exp(rate = 1) servers 1 measure x = "
     result = spn.simulate(spn.parse(queue + "E(#q + if(#q > 14, 1e12, 0))"), seed=1)
-    assert not result.converged and "large weight" in " ".join(result.notes)
+    assert not result.converged and "large effect on x" in " ".join(result.notes)
     assert_covers(spn.simulate(spn.parse(queue + "E(#q^2)"), seed=1), 0.375)
 
 

@@ -128,7 +128,7 @@ def test_interval_allows_for_a_term_that_was_never_observed(measure: str) -> Non
 def test_large_impulse_in_an_unseen_marking_is_reported() -> None:
     text = QUEUE.replace("throughput(serve)", "E(if(#q > 21, 1e7, 1) | arrive)") + "exp(mean = 1)"
     result = spn.simulate(parse(text), seed=1, max_firings=3e5, n_jobs=1)
-    assert not result.converged and "large weight" in " ".join(result.notes)
+    assert not result.converged and "large effect on x" in " ".join(result.notes)
 
 
 MG1 = "place q  measure x = E(#q)  timed arrive : -> q ~ exp(rate = 0.2)  timed serve : q -> ~ "

@@ -263,3 +263,35 @@ def test_rare_delay_with_an_infinite_mean_in_a_passage() -> None:
         timed t : -> a ~ mix(0.99999: det(1), 0.00001: pareto(alpha = 0.9, scale = 1))"""
     result = spn.simulate(parse(text), seed=1, n_jobs=1, max_firings=1e5)
     assert not result.converged and "infinite mean" in " ".join(result.notes)
+
+
+POOL = """place up = 8, down, job = 1, done  timed fail : up -> down ~ exp(mean = 100) servers inf
+    timed mend : down -> up ~ exp(mean = 4) servers 1  """
+WORK = POOL + "timed work : job -> job{} ~ {}  measure x = {}"
+QUEUE = """place q  timed arrive : -> q ~ exp(rate = 0.9)  timed serve : q -> ~ exp(rate = 1) servers 1
+    measure x = """
+STOCK = """place stock = 20, ordered  timed sell : stock -> ordered ~ exp(rate = 1) servers 1
+    timed supply : ordered -> stock ~ lognormal(mean = 4, cv = 0.5) servers inf  measure x = """
+STALLED = "if(#up > 0, 8 / #up, 8e6)"
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        # The first two come from the embedded chain at the starts of work, and the others from
+        # the stationary or transient distribution of a birth-death process.
+        (WORK.format("", f"exp(mean = 10) scaled {STALLED}", "throughput(work)"), 0.06173),
+        (WORK.format("", "exp(mean = 10) scaled 8 / max(#up, 1e-6)", "throughput(work)"), 0.06173),
+        (WORK.format(", done", f"det(10) scaled {STALLED}", "E(time until #done >= 5)"), 65.25),
+        (WORK.format(", (if(#up == 0, 8e6, 1))*done", "exp(mean = 10)", "E(#done) at 100"), 19.549),
+        (POOL + "measure x = E(1 / max(#up, 1e-9))", 184.1),
+        (STOCK + "E(#stock + 1e6 * max(5 - #stock, 0))", 22.326),
+        (QUEUE + "E(1.09 ^ #q)", 0.1 / (1 - 0.9 * 1.09)),
+    ],
+)
+def test_huge_values_in_rare_markings(text: str, expected: float) -> None:
+    """An error of two half-widths has a false-alarm probability of 1e-4."""
+    result = spn.simulate(parse(text), seed=3, precision=0.1, max_firings=1e7, n_jobs=1)
+    estimate = result.measures["x"]
+    assert abs(estimate.value - expected) <= 2 * estimate.half_width
+    assert not result.converged

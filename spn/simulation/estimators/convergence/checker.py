@@ -54,7 +54,6 @@ class ConvergenceChecker:
                 counters, MIN_RENEWALS * len(runs) * (1 + counters[Counter.CLOCK_TIME] / duration)
             ),
             *self._places.check_places(runs, max_growth),
-            *self._places.check_weights(runs, max_growth),
             *self._draws.check_resolution(counters, duration),
             *self._draws.check_draws(counters, duration, len(runs), max_growth),
             *self._places.check_switches(runs, counters),

@@ -21,7 +21,6 @@ from spn.core.expr.evaluate import evaluate
 from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import (
     Node,
-    Number,
     places_of,
 )
 from spn.core.measure import FiringRate, TimeAverage
@@ -326,16 +325,8 @@ class DrawChecks:
     @cached_property
     def _spikes(self) -> dict[int, float]:
         """The probability of rare large values in the scale or the outputs of transitions."""
-        factors: dict[int, tuple[int, Node]] = {}
-        for i, t in self.facts.timed.items():
-            for factor in (t.scale, *(a.multiplicity for a in t.arcs if a.kind is ArcKind.OUTPUT)):
-                if not isinstance(factor, Number) and self.facts.classes[i] not in factors:
-                    # Its own inputs have other values when it fires than at an arbitrary time.
-                    own = {arc.place for arc in t.arcs if arc.kind is not ArcKind.OUTPUT}
-                    if own.isdisjoint(places_of(factor)):
-                        factors[self.facts.classes[i]] = i, factor
-        if not factors:
+        if not self.facts.factors:
             return {}
-        indices, nodes = zip(*factors.values(), strict=True)
+        indices, nodes = zip(*self.facts.factors, strict=True)
         spikes = zip(indices, find_spikes(self.facts.net, nodes, PATIENCE // 16), strict=True)
         return {i: p for i, (p, share) in spikes if p < RARE and share > self.facts.precision / 10}

@@ -18,9 +18,7 @@ from spn.core.compiled import CompiledNet
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.joint import Column
 from spn.core.errors import SpnError
-from spn.core.expr.nodes import (
-    ONE,
-)
+from spn.core.expr.nodes import ONE, Node, places_of
 from spn.core.measure import Measure, measure_rewards
 from spn.core.net import semantics
 from spn.core.net.model import (
@@ -236,6 +234,20 @@ class NetFacts:
         """The timed transitions whose distribution is constant, or almost so."""
         is_rigid = [math.sqrt(variance) < RARE * mean for mean, variance in self.moments]
         return [i for i in self.timed if is_rigid[self.distribution_index[i]]]
+
+    @cached_property
+    def factors(self) -> list[tuple[int, Node]]:
+        """One timed transition of each class, with the scale or outputs that other places set.
+
+        Its own inputs are left out, since they differ between its firings and an arbitrary time.
+        """
+        factors, first = [], dict[int, int]()
+        for i, t in self.timed.items():
+            for factor in (t.scale, *(a.multiplicity for a in t.arcs if a.kind is ArcKind.OUTPUT)):
+                if (read := places_of(factor)) and first.setdefault(self.classes[i], i) == i:
+                    own = {arc.place for arc in t.arcs if arc.kind is not ArcKind.OUTPUT}
+                    factors += [(i, factor)] * own.isdisjoint(read)
+        return factors
 
     def mean_delay(self, i: int) -> float:
         """Return the typical seconds from the enabling to the firing of a timed transition."""

@@ -17,6 +17,8 @@ from spn.core.distributions.exponential import Exponential
 from spn.core.distributions.uniform import Uniform
 from spn.core.errors import SpnError
 from spn.core.expr.deficit import deficit
+from spn.core.expr.evaluate import evaluate
+from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import (
     COMPARISONS,
     ONE,
@@ -60,6 +62,7 @@ from spn.simulation.estimators.convergence.facts import (
     PATIENCE,
     NetFacts,
 )
+from spn.simulation.estimators.convergence.influence import Element
 from spn.structural.bounds import bounds
 
 SELDOM = 0.05  # firings per replication or scenario below which a transition counts as rare
@@ -69,6 +72,8 @@ MAX_CONDITIONS = 4 * MAX_PILOTED
 EXPONENTS = (1, 2, 3, 4, 6, 8, 10, 12, 16, 20)  # token counts at which a back-off is examined
 TAIL_RANKS = (12, 40, 100)
 MIN_TAIL_WEIGHT = 0.6  # 1 / index; at index 1 it is missed with a probability of about 0.1
+STEEP = 100  # factor by which a value must grow for its rare markings to matter
+MAX_RISES = 4  # of one expression in one direction, besides the last
 FAR_TOKENS = 200  # by which a queue is pushed to see whether it collapses
 
 
@@ -122,6 +127,45 @@ def find_conditions(expression: Node, marking: Mapping[str, int]) -> Iterator[No
             ):
                 for place in sorted(places_of(power)):
                     yield from (Tokens(place) >= marking[place] + k for k in EXPONENTS)
+
+
+def find_steep_rises(expression: Node, net: Net) -> Iterator[Node]:
+    """Yield the token counts at which an expression becomes much larger, or undefined.
+
+    Each place is varied on its own, and then all together.
+    """
+    read = places_of(expression)
+    if len(read) > MAX_PILOTED or linear_form(expression) or deficit(expression) is not None:
+        return
+    usual = {place.name: max(1, place.initial) for place in net.places if place.name in read}
+    most = {p: bounds(net).most.get(p, k + FAR_TOKENS) for p, k in usual.items()}
+    for group in dict.fromkeys([*((p,) for p in usual), tuple(usual)]):
+        top = max(most[p] for p in group)
+        counts = sorted({*range(min(top, FAR_TOKENS)), *range(max(0, top - FAR_TOKENS), top + 1)})
+        changes = [{p: min(k, most[p]) for p in group} for k in counts]
+        sizes = [(sum(x.values()), evaluate_size(expression, usual | x)) for x in changes]
+        total = balanced_tree(BinaryOp.ADD, [Tokens(p) for p in group])
+        yield from (total >= k for k in _find_rises(sizes))
+        yield from (total <= k for k in _find_rises(sizes[::-1]))
+
+
+def evaluate_size(expression: Node, marking: Mapping[str, int]) -> float:
+    """Return the absolute value of an expression, or infinity if it is undefined."""
+    try:
+        return math.fabs(evaluate(expression, marking))
+    except (SpnError, ArithmeticError):
+        return math.inf
+
+
+def _find_rises(sizes: Sequence[tuple[int, float]]) -> list[int]:
+    """Return a few of the token counts whose size is far above the least since the last of them."""
+    rises, least = [], math.inf
+    for tokens, size in sizes:
+        if size > STEEP * least:
+            rises.append(tokens)
+            least = size
+        least = min(least, size or math.inf)
+    return rises[:MAX_RISES] + rises[MAX_RISES:][-1:]
 
 
 def random_invariant(net: Net, changes: Sequence[Mapping[str, int]]) -> list[float]:
@@ -250,11 +294,16 @@ class Observer:
                 facts.affected(("transition", t.name)),
                 facts.count_equivalent(("transition", t.name)),
             )
+        for i, factor in facts.factors:
+            element: Element = "transition", facts.timed[i].name
+            rises = list(find_steep_rises(factor, facts.net))
+            add(rises, element[1], facts.affected(element), facts.count_equivalent(element))
         for name, rewards in self._terms.items():
             values = [r.value for r in rewards if isinstance(r, TimeAverage | FiringRate)]
             # A probability on its own is reported as never seen, instead of being left out.
             if len(rewards) > 1 or any(deficit(value) is None for value in values):
-                add(values, name, frozenset([name]), 1)
+                rises = [x for value in values for x in find_steep_rises(value, facts.net)]
+                add(values + rises, name, frozenset([name]), 1)
         return dict(islice(conditions.items(), MAX_CONDITIONS))
 
     def _find_extremes(self, transition: Timed, marking: Mapping[str, int]) -> Iterator[Node]:

@@ -1,39 +1,22 @@
-"""Checks of token counts that drift, switch the behaviour for good, or carry a large reward."""
+"""Checks of token counts that drift, or switch the behaviour for good."""
 
 from __future__ import annotations
 
-import math
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from functools import cached_property
 
 import numpy as np
 from numpy.typing import NDArray
 
 from spn.core.compiled.dependency import all_token_changes
-from spn.core.errors import SpnError
-from spn.core.expr.evaluate import evaluate
-from spn.core.expr.linear import linear_form
-from spn.core.expr.nodes import (
-    COMPARISONS,
-    Binary,
-    Number,
-    places_of,
-    walk,
-)
-from spn.core.measure import FiringRate, TimeAverage
 from spn.core.net.model import (
     ArcKind,
-    place_index,
 )
 from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.convergence.facts import (
-    FAR,
-    MAX_PILOTED,
     MIN_FIRINGS,
     PATIENCE,
-    RULE_OF_THREE,
     NetFacts,
     Problem,
     Severity,
@@ -98,39 +81,6 @@ class PlaceChecks:
                         "permanently; set a horizon, or use an exact method",
                         self.facts.affected(("place", name)),
                     )
-
-    def check_weights(self, runs: Sequence[Activity], max_growth: float) -> Iterator[Problem]:
-        """Report rewards that are so large on unseen token counts that one visit would matter."""
-        index, firings = place_index(self.facts.net), sum(run.total_firings for run in runs)
-        highest = np.max([run.extremes[1][1] for run in runs], axis=0)
-        for name, rewards in self.facts.terms.items():
-            for weight in (r.value for r in rewards if isinstance(r, TimeAverage | FiringRate)):
-                seen = {p: max(1, int(highest[index[p]])) for p in sorted(places_of(weight))}
-                if len(seen) > MAX_PILOTED or linear_form(weight):
-                    continue
-                tests = (x for x in walk(weight) if isinstance(x, Binary) and x.op in COMPARISONS)
-                limits = (y for x in tests for y in (x.left, x.right) if isinstance(y, Number))
-                threshold = max((int(min(math.fabs(y.value), FAR)) for y in limits), default=0)
-                with suppress(SpnError, ArithmeticError):  # These markings need not be reachable.
-                    tolerance = (
-                        self.facts.precision
-                        * math.fabs(evaluate(weight, seen))
-                        * firings
-                        / RULE_OF_THREE
-                    )
-                    for p, k in seen.items() if tolerance else ():
-                        tokens = min(
-                            4 * (max(k, threshold) + 1), bounds(self.facts.net).most.get(p, 2**53)
-                        )
-                        if (
-                            growth := math.fabs(evaluate(weight, seen | {p: tokens})) / tolerance
-                        ) > 1:
-                            yield Problem(
-                                Severity.UNSAMPLED if growth < max_growth else Severity.HOPELESS,
-                                f"{name} gives a large weight to high token counts of {p}, which "
-                                "are rarely sampled; use an exact method, or measure their probability",
-                                frozenset([name]),
-                            )
 
     def check_places(self, runs: Sequence[Activity], max_growth: float) -> Iterator[Problem]:
         """Report token counts that move like a trend or a random walk (von Neumann's ratio)."""

@@ -247,7 +247,7 @@ class RareEventPilot:
         """Return the probability of the event before the level falls to `usual`, and states after
         it. Without such states, the probability is an upper bound.
         """
-        probability, step = 1.0, 0
+        probability, step, renewed = 1.0, 0, -math.inf
         while (level := min(map(self._level_of, states))) < EVENT:
             if probability < NEGLIGIBLE or self._effort > 20 * self._firings:
                 return probability, []
@@ -265,11 +265,13 @@ class RareEventPilot:
                 continue
             share = len(risen) / trials
             # Copies of a state share its clocks, so one lucky state says little.
-            if (
-                len(parents) < min(3, len(states))
-                and (forced := self._force(states, usual, goal))[1]
-            ):
-                share, risen = forced
+            if len(parents) < min(3, len(states)):
+                if (forced := self._force(states, usual, goal))[1]:
+                    share, risen = forced
+                elif level > renewed and self._has_waiting_clocks():
+                    self._load(states[0])
+                    states, renewed = self._renew(self._engine.marking), level
+                    continue
             if not risen:
                 return probability * 3 / trials, []
             probability, states = probability * share, risen
@@ -313,12 +315,24 @@ class RareEventPilot:
         if not weights:
             self._engine, self._initial = plain
             return 0.0, []
-        self._start(with_marking(self._net, markings[int(np.argmax(weights))]))
+        return float(sum(weights) / count), self._renew(markings[int(np.argmax(weights))])
+
+    def _renew(self, marking: Marking) -> list[bytes]:
+        """Return states with this marking whose clocks have started again."""
+        self._start(with_marking(self._net, marking))
         states = []
         for _ in range(TRIALS):
             self._load(self._initial)
             states.append(self._engine.kernel.save())
-        return float(sum(weights) / count), states
+        return states
+
+    def _has_waiting_clocks(self) -> bool:
+        """Return whether the level depends on many exponential clocks, drawn long before they end."""
+        facts, places = self._facts, places_of(self._reward.value)
+        return bool(obstacle(self._net)) and any(
+            facts.timed[i].servers != 1 and places & changed_places(facts.timed[i])
+            for i in facts.memoryless
+        )
 
     def _find_improbable(self, counters: Floats) -> dict[int, float]:
         """Return the expected firings of the transitions that a trial enables but hardly fires.

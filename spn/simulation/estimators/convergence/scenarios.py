@@ -60,11 +60,12 @@ from spn.simulation.estimators.convergence.observations import (
     SELDOM,
     Observation,
     Observer,
+    evaluate_size,
     repeat_net,
 )
 from spn.simulation.estimators.convergence.rare_events import NEGLIGIBLE, RareEventPilot, boost
 from spn.simulation.estimators.convergence.stalls import Stall, find_stalls, search_stall
-from spn.simulation.estimators.convergence.tails import find_rare_delays
+from spn.simulation.estimators.convergence.tails import FAR_ABOVE, find_rare_delays
 from spn.simulation.estimators.convergence.timeouts import expiry_probability
 from spn.simulation.estimators.recurrent_classes import marking_graph
 from spn.simulation.estimators.value_ranges import ValueRanges
@@ -454,7 +455,54 @@ class ScenarioSearch:
             rare, idle = outcome.rare & parent.rare, self._find_idle(outcome) & parent.idle
             child = replace(outcome, rare=rare, idle=idle, shares=shares)
             self._pending.append(replace(child, rate=scenario.rate, watched=watched))
+        if not isinstance(event, int):
+            self._add_spikes(scenario, event, outcome)
         return self._add_effect(scenario, event, outcome)
+
+    def _add_spikes(self, scenario: Scenario, event: Node, outcome: Observation) -> None:
+        """Add the scenarios in which a transition reads a huge scale or output during a condition.
+
+        The pilots miss them if the condition is brief, and end before such a delay does. The effect
+        is taken to be that of as many usual firings as the factor has grown.
+        """
+        facts, usual = self.facts, self._baseline
+        assert usual is not None
+        shares = dict(zip(self._observer.conditions, outcome.shares, strict=True))
+        shares |= {Unary(UnaryOp.NOT, condition): 1 - x for condition, x in shares.items()}
+        seconds = shares.get(event, 0.0) * outcome.duration / max(1.0, outcome.count)
+        names, firings = [p.name for p in facts.net.places], usual.counters[Counter.FIRINGS]
+        for i, factor in facts.factors:
+            if not (seconds and firings[i] and places_of(factor) & places_of(event)):
+                continue
+            markings = (initial_marking(outcome.net), *usual.markings)
+            size, *sizes = (
+                evaluate_size(factor, dict(zip(names, m, strict=True))) for m in markings
+            )
+            growth, t = size / (float(np.median(sizes)) or 1.0), facts.timed[i]
+            if not FAR_ABOVE < growth < math.inf:
+                continue
+            spacing = usual.duration / firings[i]
+            draws = min(1.0, seconds / spacing)  # per condition
+            is_delay = factor is t.scale
+            lost = growth * (
+                usual.counters[Counter.CLOCK_TIME, i] / firings[i] if is_delay else spacing
+            )
+            extent = lost / usual.seconds if usual.repeats else lost
+            extent = min(1.0, extent) if is_delay and usual.repeats else extent
+            totals = (usual.totals * extent).tolist()
+            key = "spikes", i, factor, event
+            self.scenarios[key] = Scenario(
+                key=key,
+                description=f"{t.name} has a very {'long delay' if is_delay else 'large output'}",
+                measures=facts.affected(("transition", t.name)),
+                rate=max(
+                    scenario.rate * draws, self.scenarios[key].rate if key in self.scenarios else 0
+                ),
+                reached=True,
+                seconds=lost if is_delay else 0.0,
+                excess=dict(zip(self._observer.rewards, totals, strict=True)),
+                extent=dict.fromkeys(self._observer.rewards, extent),
+            )
 
     def _add_effect(self, scenario: Scenario, event: Event, outcome: Observation) -> Scenario:
         """Complete a scenario by comparing its outcome with the baseline."""
