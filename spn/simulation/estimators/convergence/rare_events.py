@@ -9,6 +9,7 @@ import math
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from itertools import cycle, islice
+from typing import cast
 
 import numpy as np
 
@@ -21,10 +22,20 @@ from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import Node, Tokens, conditional, places_of
 from spn.core.measure import TimeAverage
 from spn.core.net.enabling import unopposed_condition
-from spn.core.net.model import Arc, ArcKind, Marking, Net, Place, Timed, with_marking
+from spn.core.net.model import (
+    Arc,
+    ArcKind,
+    Marking,
+    Net,
+    Place,
+    Timed,
+    timed_transitions,
+    with_marking,
+)
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.direct import clock_rates, obstacle
 from spn.simulation.engines.protocol import Counter, Floats, StopReason
+from spn.simulation.estimators.absorption import memoryless_rate
 from spn.simulation.estimators.convergence.facts import NetFacts
 from spn.structural.symmetry.trees import map_expression
 
@@ -34,6 +45,7 @@ MAX_TRIALS = 20 * TRIALS  # before improbable firings are forced
 NEGLIGIBLE = 1e-30  # probability at which splitting stops
 RESTART_COST = 50  # firings that take as long as one call of the kernel
 FORCED = 0.25  # expected forced firings per trial
+MAX_SPREAD = 0.5  # levels by which the peaks of an equivalent net may be higher
 MARKER = "<fired>"  # a place that no model can name
 EVENT = 1  # the level of the event
 
@@ -139,16 +151,41 @@ class RareEventPilot:
         """
         bounds = []
         for reward in self._rewards:
-            self._reward, self._effort, self._elapsed = reward, 0, 0
-            self._start(self._net)
-            rate, marking = self._climb()
+            self._reward, net = reward, self._net
+            ends, peaks = self._observe_blocks()
+            rate, marking = self._climb(ends, peaks)
+            bounds.append(rate)
+            if marking is None and rate and (variant := self._forget_ages()) != net:
+                self._net = variant
+                ends, others = self._observe_blocks()
+                # Clocks that run in step, as before a barrier, spread much less than exponential ones.
+                if np.mean(others) <= np.mean(peaks) + MAX_SPREAD:
+                    rate, marking = self._climb(ends, others)
+                self._net = net
             if marking is not None:
                 return rate, marking
-            bounds.append(rate)
         return bounds[0], None
 
-    def _climb(self) -> tuple[float, Marking | None]:
-        ends, peaks = self._observe_blocks()
+    def _forget_ages(self) -> Net:
+        """Return the net in which pools and replicas with random delays are exponential.
+
+        Splitting cannot shorten their clocks, which were drawn long ago. If their phases are
+        independent, they coincide about as often as exponential ones with the same rates.
+        """
+        facts, transitions = self._facts, list(self._net.transitions)
+        firings, active = self._counters[Counter.FIRINGS], facts.active_time(self._counters)
+        for i in facts.timed.keys() - facts.memoryless - {*facts.rigid}:
+            t = cast(Timed, transitions[i])
+            if (
+                (t.servers != 1 or facts.replicas[i] > 1)
+                and firings[i] * active[i]
+                and not t.transfer
+            ):
+                rate = float(firings[i] * facts.time_scale(i) / active[i])
+                transitions[i] = replace(t, distribution=Exponential(rate=rate))
+        return replace(self._net, transitions=tuple(transitions))
+
+    def _climb(self, ends: list[float], peaks: list[float]) -> tuple[float, Marking | None]:
         usual, typical, largest = float(np.median(ends)), float(np.median(peaks)), max(peaks)
         # If the highest level is common, the event still depends on the time spent there.
         usual = max((x for x in ends if x < typical), default=usual) if usual == typical else usual
@@ -198,6 +235,8 @@ class RareEventPilot:
 
     def _observe_blocks(self) -> tuple[list[float], list[float]]:
         """Return the last and the highest level of each block of a plain run."""
+        self._effort, self._elapsed = 0, 0
+        self._start(self._net)
         ends, peaks = list[float](), list[float]()
         # Random lengths cannot match a cycle of the net.
         for length in self._rng.poisson(self._firings / BLOCKS, BLOCKS).tolist():
@@ -328,10 +367,10 @@ class RareEventPilot:
 
     def _has_waiting_clocks(self) -> bool:
         """Return whether the level depends on many exponential clocks, drawn long before they end."""
-        facts, places = self._facts, places_of(self._reward.value)
+        places = places_of(self._reward.value)
         return bool(obstacle(self._net)) and any(
-            facts.timed[i].servers != 1 and places & changed_places(facts.timed[i])
-            for i in facts.memoryless
+            t.servers != 1 and memoryless_rate(t) and places & changed_places(t)
+            for t in timed_transitions(self._net)
         )
 
     def _find_improbable(self, counters: Floats) -> dict[int, float]:
