@@ -23,7 +23,8 @@ from spn.cli.terminal import (
 )
 from spn.core import budget
 from spn.core.errors import Diagnostic, RunInterruptedError, SpnError
-from spn.core.formatting import count, shorten
+from spn.core.formatting import count, join_names, shorten
+from spn.core.model import Model
 from spn.core.result import PropertyResult, record_to_json, value_to_json
 from spn.core.table import Align, Column, Table
 from spn.experiments.expectations import ExpectationResult, Outcome, check_expectations
@@ -100,6 +101,14 @@ class _FileReport:
                 echo(f"note: {name} {p.counterexample() or f'{verb}: {p.reason}'}")
 
 
+def _find_replaced(model: Model) -> list[str]:
+    """Return the given values that `where` replaces in everything that is tested."""
+    settings = [dict(e.where) for e in model.expectations]
+    if model.properties or not settings:
+        return []
+    return [p.name for p in model.parameters if p.given and all(p.name in s for s in settings)]
+
+
 def _tally(reports: list[_FileReport]) -> str:
     counts = Counter(outcome for report in reports for outcome in report.outcomes())
     parts = [
@@ -161,6 +170,10 @@ class Test(ModelCommand):
                 model = self.load(report.path)
                 if model.sweeps:
                     print_note(f"sweeps are evaluated by `spn solve {report.path}`, and not tested")
+                if unused := _find_replaced(model):
+                    print_note(
+                        f"every expectation of {report.path} sets its own {join_names(unused)}"
+                    )
                 with budget.share(MEASURES_SHARE if model.properties else 1):
                     report.expectations.extend(
                         check_expectations(

@@ -735,6 +735,12 @@ class Files(Resolver, Reader):
         paths = [folder / file.value for folder in folders]
         return next(filter(Path.exists, paths), paths[0])
 
+    def locate(self, file: Text) -> str:
+        path = self._find(file)
+        if path == self.base / file.value:
+            return file.value
+        return Path(os.path.relpath(path.resolve(), self.base.resolve())).as_posix()
+
     def fit(self, file: Text, options: Mapping[str, str]) -> Fitted:
         from spn.traces.fitting import fit_file
 
@@ -782,7 +788,9 @@ class Files(Resolver, Reader):
 
         reading = {k: v for k, v in options.items() if k in ("column", "unit", "pattern")}
         trace = read(self._find(file), **reading)
-        seconds, _ = durations(trace, options.get("name"), options.get("mark"))
+        seconds, label = durations(trace, options.get("name"), options.get("mark"))
+        if "name" not in options and len(trace.operations) > 1 and label != "step":
+            self.warnings.append(f'a step of {file.value} is {label}; choose with name = "…"')
         self.warnings += [*trace.warnings(), *outlier_warnings(seconds)]
         self.sample_sizes.append(len(seconds))
         return tuple(

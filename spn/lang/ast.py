@@ -511,6 +511,14 @@ def choices(type_: Expr) -> tuple[Name, ...]:
     return words if len(words) == len(items) else ()
 
 
+def list_shape(node: Expr) -> tuple[int, ...] | None:
+    """Return the lengths of nested lists, or None if those of one level differ."""
+    if not isinstance(node, ListOf):
+        return ()
+    inner, *others = {list_shape(item) for item in node.items} or {()}
+    return None if inner is None or others else (len(node.items), *inner)
+
+
 def list_items(node: Expr) -> list[Expr]:
     """Flatten possibly nested lists; any other expression is its own only item."""
     return (

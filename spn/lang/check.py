@@ -38,8 +38,8 @@ def kind_of(node: ast.Expr) -> Type | None:
     """Return the type denoted by a parameter's type expression, or None."""
     if isinstance(node, ast.Name) and node.text in KINDS:
         return KINDS[node.text]
-    if ast.choices(node):
-        return Type()
+    if words := ast.choices(node):
+        return Type(words=tuple(word.text for word in words))
     unit = unit_of(_with_seconds(node))
     return Type(unit[0]) if unit is not None and unit[1] == 1 else None
 
@@ -118,7 +118,7 @@ class Checker(QueryChecker):
         if kind is None:
             self._unknown_type(p)
         else:
-            kind = Type(self.dimension(kind.dimension), kind.condition)
+            kind = Type(self.dimension(kind.dimension), kind.condition, kind.words)
         self.types.setdefault(p.name.text, kind)
         where = Context(f"parameter {quoted(p.name.text)}")
         defaults = ast.list_items(p.default) if p.index and p.default else [p.default]
@@ -131,6 +131,7 @@ class Checker(QueryChecker):
                 self.condition(node, where)
             else:
                 self.quantity(node, kind.dimension, where)
+                self.check_choice(p.name, kind, node)
 
     def _unknown_type(self, p: ast.Param) -> None:
         text = p.type.span.text

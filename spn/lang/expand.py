@@ -190,6 +190,15 @@ class Expander:
             ranges = ", ".join(slot.span.text for slot in s.index)
             self.report.error("E0430", message, s.name.span, help=f"give one for each {ranges}")
             raise EvaluationError
+        if isinstance(node, ast.ListOf) and len(shape := ast.list_shape(node) or (0, 0)) > 1:
+            sizes = [len({*axis}) for axis in zip(*(place for place, _ in elements), strict=True)]
+            if [n for n in shape if n != 1] != [n for n in sizes if n != 1]:
+                actual = " × ".join(map(str, shape)) if all(shape) else "rows of different lengths"
+                expected = " × ".join(map(str, sizes))
+                message = f"{quoted(s.name.text)} must have {expected} values, got {actual}"
+                help = "give one row for each value of the first index"
+                self.report.error("E0430", message, s.name.span, help=help)
+                raise EvaluationError
         for (place, inner), item in zip(elements, nodes, strict=True):
             yield self._qualify(s.name, frame, place), item, inner
 

@@ -8,12 +8,14 @@ from __future__ import annotations
 
 import csv
 import os
-from collections.abc import Collection, Iterator
+import re
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from fractions import Fraction
 from typing import Protocol
 
 from spn.core.errors import ModelError, SpnError, closest_match, make_error
+from spn.core.formatting import shorten
 from spn.core.source import Source
 from spn.lang import ast
 from spn.lang.parse import parse, parse_constant
@@ -151,7 +153,7 @@ def _inherit(own: ast.Statement, included: ast.Statement) -> ast.Statement:
 
 
 def _read_columns(
-    include: ast.Include, source: Source, arrays: Collection[str]
+    include: ast.Include, source: Source, arrays: Mapping[str, tuple[int, ast.Param]]
 ) -> Iterator[tuple[str, ast.Expr]]:
     """Yield each array's name and values. Columns ``x[1]``, ``x[2]`` give the second index of x."""
     lines = [line for line in source.text.splitlines() if line.strip() and line[0] != "#"]
@@ -174,9 +176,32 @@ def _read_columns(
                 f"column {name} of {source.name} is not an array parameter of the model",
                 f"did you mean {near}?" if near else "",
             )
-        cells = [cell for row in rows for n, cell in zip(names, row, strict=True) if n == name]
+        titles = {title.strip(): k for k, title in enumerate(header) if names[k] == name}
+        if list(titles) == [name]:
+            cells = [row[titles[name]] for row in rows]
+        else:
+            order = _sort_columns(include, source, titles, arrays[name][1])
+            cells = [f"[{', '.join(row[k] for k in order)}]" for row in rows]
         text = "[" + ",\n".join(cells) + "]"
         yield name, parse_constant(Source(f"<column {name} of {source.name}>", text))
+
+
+def _sort_columns(
+    include: ast.Include, source: Source, titles: Mapping[str, int], array: ast.Param
+) -> list[int]:
+    """Return the positions of the columns ``x[1]``, ``x[2]``, ... in the order of their indices."""
+    matches = {k: re.fullmatch(r"[^[]*\[ *(-?\d{1,9}) *\]", title) for title, k in titles.items()}
+    positions = {int(match[1]): k for k, match in matches.items() if match}
+    name, first = array.name.text, min(positions, default=1)
+    if isinstance(last := array.index[-1], ast.Range) and isinstance(last.low, ast.Number):
+        first = int(last.low.value)
+    if sorted(positions) != list(range(first, first + len(titles))):
+        message = (
+            f"the columns of {name} in {source.name} must be named {name}, or {name}[{first}], "
+            f"{name}[{first + 1}] and so on, got {shorten(', '.join(titles), 60)}"
+        )
+        raise _error(include, message, "write units in the cells")
+    return [positions[index] for index in sorted(positions)]
 
 
 def _declare_choices(statements: list[ast.Statement]) -> Iterator[ast.Statement]:

@@ -11,7 +11,7 @@ from spn.core.distributions.families import FAMILIES
 from spn.core.errors import closest_match
 from spn.core.expr.dimensions import DATA, NUMBER, RATE, TIME, Dimension
 from spn.core.expr.evaluate import fold
-from spn.core.expr.nodes import BinaryOp, Number, UnaryOp
+from spn.core.expr.nodes import COMPARISONS, BinaryOp, Number, UnaryOp
 from spn.core.source import Span
 from spn.lang import ast
 from spn.lang.keywords import COMBINATORS, FUNCTIONS, MEASURES, REDUCTIONS, quoted
@@ -22,10 +22,14 @@ from spn.lang.units import MAX_POWER, UNITS, suggest_unit
 
 @dataclass(frozen=True, slots=True)
 class Type:
-    """The dimension of an expression and whether it is Boolean (0 or 1 in arithmetic)."""
+    """The dimension of an expression and whether it is Boolean (0 or 1 in arithmetic).
+
+    A choice parameter has its ``words``.
+    """
 
     dimension: Dimension = NUMBER
     condition: bool = False
+    words: tuple[str, ...] = ()
 
 
 CONDITION = Type(NUMBER, True)
@@ -146,6 +150,20 @@ class Inference:
             help=help,
         )
         return False
+
+    def check_choice(self, name: ast.Expr, kind: Type | None, value: ast.Expr) -> None:
+        """Report a value for a choice that belongs to another choice, since both are numbers."""
+        if not (kind and kind.words):
+            return
+        if isinstance(value, ast.Conditional):
+            self.check_choice(name, kind, value.then)
+            self.check_choice(name, kind, value.otherwise)
+        elif isinstance(value, ast.Name) and value.text not in kind.words:
+            others = {n: t.words for n, t in self.types.items() if t and t.words}
+            is_word = any(value.text in words for words in others.values())
+            if is_word or others.get(value.text, kind.words) != kind.words:
+                message = f"{excerpt(name)} is one of {', '.join(kind.words)}, never {value.text}"
+                self.report.error("E0204", message, value.span)
 
     def dimension(self, dimension: Dimension) -> Dimension:
         """Return ``dimension``, or the dimensionless one under ``units none``."""
@@ -326,6 +344,9 @@ class Inference:
         left, right = self.infer(node.left, where), self.infer(node.right, where)
         if left is None or right is None:
             return None
+        if node.op in COMPARISONS:
+            self.check_choice(node.left, left, node.right)
+            self.check_choice(node.right, None if left.words else right, node.left)
         match node.op:
             case BinaryOp.MUL:
                 return Type(left.dimension * right.dimension)

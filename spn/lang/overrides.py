@@ -86,11 +86,17 @@ def _array_values(array: ast.Param, value: Given | Sequence[float]) -> ast.Expr:
         message = f"{quoted(name)} must be a list of numbers, got {value!r}"
         raise ModelError(_error(message, 'for units use one string: "[1 ms, 2 ms]"')) from None
     kind = kind_of(array.type) or Type()
-    items = tuple(
-        ast.Truth(bool(x), span) if kind.condition else ast.Value(exact(x), kind.dimension, span)
-        for x in numbers.ravel().tolist()
-    )
-    return ast.ListOf(items, span) if numbers.ndim else items[0]
+
+    def convert(x: Any) -> ast.Expr:
+        if isinstance(x, list):
+            return ast.ListOf(tuple(map(convert, x)), span)
+        return (
+            ast.Truth(bool(x), span)
+            if kind.condition
+            else ast.Value(exact(x), kind.dimension, span)
+        )
+
+    return convert(numbers.tolist())
 
 
 def _with_distribution(

@@ -284,3 +284,4 @@ class QueryChecker(Inference):
             self.condition(value, where)
         else:
             self.quantity(value, kind.dimension, where)
+            self.check_choice(name, kind, value)

@@ -58,7 +58,7 @@ def unroll_file(
     if model.unitless:
         retained.insert(0, ast.UnitsNone(span=file.statements[0].span))
     retained.sort(key=_section)
-    values = _Values(model.parameters, expanded)
+    values = _Values(model.parameters, expanded, resolver)
     plain = ast.File(
         source=file.source, statements=tuple(values.substitute(s) for s in retained), doc=file.doc
     )
@@ -116,8 +116,12 @@ class _Values:
     """
 
     def __init__(
-        self, parameters: Sequence[Parameter], statements: Iterable[ast.Statement]
+        self,
+        parameters: Sequence[Parameter],
+        statements: Iterable[ast.Statement],
+        resolver: Resolver,
     ) -> None:
+        self.resolver = resolver
         self.replacements: dict[str, ast.Expr] = {}
         defaults = {s.name.text: s.default for s in statements if isinstance(s, ast.Param)}
         for p in parameters:
@@ -153,6 +157,8 @@ class _Values:
                 return replace(self.substitute_children(node), condition=self.condition(condition))
             case ast.Property(claim=claim, arguments=arguments) if claim.text in _CONDITIONS:
                 return replace(node, arguments=tuple(self.condition(a) for a in arguments))
+            case ast.Argument(name=None, value=ast.Text() as file):
+                return replace(node, value=replace(file, value=self.resolver.locate(file)))
             case ast.Call(function=function) if function.text in TARGETS:
                 return node
             case ast.Call(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from datetime import timedelta
 from fractions import Fraction
 from typing import Any
@@ -139,6 +139,6 @@ def _argument(value: Any) -> Argument:
         value = value.item()
     if isinstance(value, bool | int | float | Fraction):
         return exact(value)
-    if isinstance(value, str) or not isinstance(value, Iterable):
+    if isinstance(value, str | Mapping) or not isinstance(value, Iterable):
         raise TypeError(f"a parameter must be a number or a list of numbers, got {value!r}")
     return tuple(_argument(v) for v in value)  # type: ignore[return-value]  # lists of lists are matrices

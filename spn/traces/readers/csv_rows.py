@@ -62,7 +62,7 @@ def numbered_rows(source: Source, report: Report) -> Iterator[Row]:
     and rows that are cut off, are skipped and reported. Raises DataError (E0807) if a row has more
     cells than the first.
     """
-    rows = _split_lines(source)
+    rows = _split_lines(source, report)
     sample = list(islice(rows, SAMPLE_ROWS))
     if not sample:
         return
@@ -119,13 +119,18 @@ def numbered_rows(source: Source, report: Report) -> Iterator[Row]:
             yield line, cells
 
 
-def _split_lines(source: Source) -> Iterator[Row]:
-    delimiter = ""
+def _split_lines(source: Source, report: Report) -> Iterator[Row]:
+    delimiter, separators = "", 0  # of the first row
     for number, raw in enumerate(source.lines(), 1):
         line = raw.lstrip("\ufeff")  # each of several concatenated files may have this mark
         if not line.strip() or line.lstrip().startswith(("#", "sep=")):
+            # A label such as #1 or #N/A looks like a comment.
+            if separators and line.count(delimiter) == separators and re.match(r"\s*#\w", line):
+                report("row that starts with #, left out as a comment", f"line {number}")
             continue
-        delimiter = delimiter or detect_delimiter(line)
+        if not delimiter:
+            delimiter = detect_delimiter(line)
+            separators = line.count(delimiter)
         cells: Sequence[str] = (
             _split_quoted(line, delimiter, source.path) if '"' in line else line.split(delimiter)
         )

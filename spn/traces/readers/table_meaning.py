@@ -40,6 +40,7 @@ from spn.traces.readers.table_columns import (
 from spn.traces.readers.table_roles import (
     GROUP_RATIO,
     MIN_GROUP,
+    SHARE,
     count_workers,
     find_duration,
     find_roles,
@@ -106,7 +107,8 @@ def interpret(
         if _CENSORED.fullmatch(column.text) and set(cells[column]) - {"0", "False", "false"}:
             report(CENSORING_IGNORED, f"pass {column.text} as the option censored of a fit")
     if weights := find_weights(cells, layout):
-        if len(header) == 2 and all(map(str.isdecimal, cells[weights])):
+        has_counts = all(map(str.isdecimal, cells[weights])) and not SHARE.fullmatch(weights.text)
+        if len(header) == 2 and has_counts:
             _check_counts(duration, weights, parse_floats(cells[weights]), path, report)
             return layout, _expand_histogram(list(rows), weights, path)
         if "column" not in options:

@@ -39,6 +39,10 @@ _WEIGHT = re.compile(
     r"(?i)(# of |num[ _]|n_?|cum(ulative)?[ _]?)?(counts?|calls|instances|occurrences|freq(uency)?|"
     r"weight|prob(ability)?)|n"
 )
+# In a table of two columns these describe a distribution, though not by counts.
+SHARE = re.compile(
+    r"(?i)%|pct|percent(age|ile)?|quantile|fraction|share|proportion|cdf|pdf|density"
+)
 _BIN = re.compile(r"(?i)bucket|(?<![a-z])(bin|le|upper)(?![a-z])")
 # Beside bins these are counts; elsewhere they may describe the work of a step.
 _BIN_SIZE = re.compile(r"(?i)(num[ _]|n_)?(samples|steps|requests|observations|hits)")
@@ -107,7 +111,11 @@ def find_weights(cells: Mapping[Column, list[str]], layout: Layout) -> Column | 
         (
             column
             for column, texts in cells.items()
-            if (_WEIGHT.fullmatch(column.text) or (has_bins and _BIN_SIZE.fullmatch(column.text)))
+            if (
+                _WEIGHT.fullmatch(column.text)
+                or (has_bins and _BIN_SIZE.fullmatch(column.text))
+                or (len(cells) == 2 and SHARE.fullmatch(column.text))
+            )
             and set(texts) - {"1"}
             and not (len(texts) > 2 and (np.diff(parse_floats(texts)) == 1).all())  # an index
         ),
