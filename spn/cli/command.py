@@ -219,7 +219,7 @@ class ModelCommand(Command):
         optional = {n for n, v in available.items() if getattr(v, "needs", "") == n}
         if unused := [n for n in available if n not in declared | optional]:
             print_note(f"no model uses {', '.join(unused)} from {source}")
-        return {n: v for n, v in available.items() if n in declared} | explicit
+        return {n: v for n, v in available.items() if n in declared | optional} | explicit
 
     def load(self, file: str | Path, *, warn: bool = True) -> Model:
         """Load a model with its overrides, and print its warnings."""

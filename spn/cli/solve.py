@@ -21,11 +21,6 @@ if TYPE_CHECKING:
 MAX_REASONS = 3  # listed for each method that does not apply
 
 
-def _has_free_sweep(model: Model) -> bool:
-    fixed = {p.name for p in model.parameters if p.given}
-    return any(set(s.names) - fixed for s in model.sweeps)
-
-
 @dataclass(kw_only=True)
 class Solve(AnalysisCommand):
     """Compute the measures of a model, exactly if possible, and check its properties.
@@ -60,7 +55,7 @@ class Solve(AnalysisCommand):
     lossy: Lossy = False
 
     def sweeps(self, model: Model) -> bool:
-        return _has_free_sweep(model) and not (self.explain or self.cdf)
+        return model.has_free_sweep and not (self.explain or self.cdf)
 
     def analyse(self, options: dict[str, Any]) -> int:
         model = self.load(self.file)
@@ -77,7 +72,7 @@ class Solve(AnalysisCommand):
                 "output",
             )
             return self._explain(model)
-        is_swept = _has_free_sweep(model)
+        is_swept = model.has_free_sweep
         if self.cdf:
             from spn.experiments.cdf import cdf
 

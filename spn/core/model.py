@@ -164,6 +164,12 @@ class Model(NotebookDisplay):
         if self.variant is None or not self._original:
             object.__setattr__(self, "_original", (self.net, self.measures) if self.variant else ())
 
+    @property
+    def has_free_sweep(self) -> bool:
+        """Whether a ``sweep`` statement varies a parameter that was not overridden."""
+        fixed = {p.name for p in self.parameters if p.given}
+        return any(set(s.names) - fixed for s in self.sweeps)
+
     def with_params(self, /, **params: Any) -> Model:
         """Rebuild the model from its source with other parameter values.
 

@@ -78,7 +78,11 @@ def cdf(
             targets = {"precise_for": targets.get("precise_for")}
         defaults = targets if method in (AUTO, Simulation.name) else {}
         measures = tuple(Measure(name=name, body=body) for name, body in bodies.items())
-        return solve(replace(model, measures=measures, properties=()), method, **defaults | options)
+        return solve(
+            replace(model, measures=measures, properties=(), sweeps=()),
+            method,
+            **defaults | options,
+        )
 
     if until is None:
         with budget.share(0.5):

@@ -291,7 +291,7 @@ def _solve_task(task: _Task) -> _Outcome:
                 with budget.share(task.share):
                     # An override may matter only at other points; see describe_unused.
                     model = replace(model, overrides=())
-                    outcome.result = solve(model, task.solver, **task.options)
+                    outcome.result = solve(replace(model, sweeps=()), task.solver, **task.options)
     except SpnError as error:
         outcome.error = error
     except MemoryError:

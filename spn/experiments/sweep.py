@@ -9,6 +9,8 @@ from itertools import product
 from pathlib import Path
 from typing import Any
 
+import numpy as np
+
 from spn.core.errors import AnalysisError, ModelError, make_error, suggest
 from spn.core.model import Model
 from spn.core.result_table import MODEL, ResultTable
@@ -129,10 +131,10 @@ def grid_points(
         for label, m in sources.items()
     }
     notes = []
+    # A calibration has its own way to adapt to models without these parameters.
+    optional = {name for name, value in params.items() if getattr(value, "needs", "") == name}
     for name in requested:
-        # A calibration has its own way to adapt to models without this parameter.
-        is_optional = getattr(params.get(name), "needs", "") == name
-        if not is_optional and (lacking := [x for x in sources if name not in declared[x]]):
+        if name not in optional and (lacking := [x for x in sources if name not in declared[x]]):
             message = f"there is no parameter {name} in {', '.join(lacking)}"
             if len(lacking) == len(sources) or name == next(iter(grid), None):
                 raise make_error(
@@ -141,18 +143,27 @@ def grid_points(
             notes.append(f"{message}, so it affects only the other models")
     combinations = [
         dict(zip(grid, values, strict=True))
-        for values in product(*map(dict.fromkeys, grid.values()))
+        for values in product(*(dict.fromkeys(map(_freeze, axis)) for axis in grid.values()))
     ]
     points = [
         Point(
             {MODEL: label, **values},
             source,
-            {n: v for n, v in {**params, **values}.items() if n in declared[label]},
+            {
+                n: v
+                for n, v in {**params, **values}.items()
+                if n in declared[label] or n in optional
+            },
         )
         for label, source in sources.items()
         for values in combinations
     ]
     return points, notes
+
+
+def _freeze(value: Any) -> Any:
+    """Convert the value of an array parameter to tuples, which can identify a row."""
+    return tuple(map(_freeze, value)) if isinstance(value, list | tuple | np.ndarray) else value
 
 
 def declared_sweeps(model: Model) -> Iterator[list[dict[str, Setting]]]:

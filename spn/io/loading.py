@@ -237,8 +237,10 @@ def _import_model(
     overrides: Mapping[str, Exact] | None = None,
 ) -> Model:
     """Read another tool's format, rejecting overrides of parameters that it does not have."""
-    choice = replace(choice, values={**choice.values, **(overrides or {})})
-    declared = file_format.settable(data, name, choice.net) if choice.values else ()
+    values = {**choice.values, **(overrides or {})}
+    declared = file_format.settable(data, name, choice.net) if values else ()
+    kept = {n: v for n, v in values.items() if n in declared or getattr(v, "needs", "") != n}
+    choice = replace(choice, values=kept)
     if unknown := [key for key in choice.values if key not in declared]:
         suggestion = closest_match(unknown[0], declared)
         available = f"there are {', '.join(declared)}" if declared else "it has no parameters"
@@ -347,6 +349,25 @@ def _apply_fallbacks(
     return adapted
 
 
+def _warn_not_applied(model: Model, settings: Mapping[str, Setting]) -> Iterator[Diagnostic]:
+    """Warn about a factor from a calibration that a model without it cannot get in another value."""
+    declared = {p.name for p in model.parameters}
+    for factor, target in (("accumulation", "compute"), ("compression", "size")):
+        is_lacking = factor not in declared and target in declared
+        if (
+            is_lacking
+            and settings.get(factor, "1") != "1"
+            and not isinstance(settings.get(target), FileSetting)
+        ):
+            yield Diagnostic(
+                code="W0202",
+                severity=Severity.WARNING,
+                message=f"{model.name} has no {factor}, so its {target} is not multiplied by "
+                f"{settings[factor]}",
+                help=f"set {target} in the parameter file, or give it with this factor included",
+            )
+
+
 def _build_model(
     file: File,
     name: str,
@@ -354,9 +375,10 @@ def _build_model(
     settings: Mapping[str, Setting],
     bootstrap_seed: int | None = None,
 ) -> Model:
-    settings = _apply_fallbacks(file, base, settings)
+    requested, settings = settings, _apply_fallbacks(file, base, settings)
     files = Files(base, bootstrap_seed, settings)
     model = elaborate(file, name=name, given=settings, resolver=files, reader=files)
+    model = replace(model, warnings=(*model.warnings, *_warn_not_applied(model, requested)))
     if "accumulation" in settings and (
         isinstance(step := settings.get("step"), FileSetting)
         and step.sample_size

@@ -298,6 +298,9 @@ def _parse_settings(source: Source) -> dict[str, Setting]:
     for name in values.keys() - (_PARAMETERS.keys() - {"spread"}):
         values[name].sample_size = int(size)
     _add_fallbacks(values)
+    step, compute = values.get("step"), values.get("compute")
+    if step and compute and not compute.needs and step.substitute({"compute": ""}) == step:
+        return {**values, "compute": str(compute)}  # An edited step may leave it without effect.
     return dict(values)
 
 

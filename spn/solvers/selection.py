@@ -141,6 +141,8 @@ def solve(
     with budget.limit(max_seconds):
         model = check_samples(check_overrides(validate_model(model)))
         result = add_properties(solve_measures(model, method, options), model, options)
+    if model.has_free_sweep:
+        result = replace(result, notes=(*result.notes, "sweeps are evaluated by spn.sweep"))
     return result.with_warnings(model.warnings)
 
 

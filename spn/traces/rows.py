@@ -6,7 +6,7 @@ Joint distributions (:mod:`spn.core.distributions.joint`) sample entire rows of 
 from __future__ import annotations
 
 import warnings
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
 import numpy as np
@@ -14,8 +14,10 @@ import numpy as np
 from spn.core.errors import DataError, make_error
 from spn.traces.files import Source, open_sources
 from spn.traces.readers import csv_durations, table_columns
-from spn.traces.readers.csv_rows import Row, is_index, is_number, numbered_rows
+from spn.traces.readers.csv_rows import Report, Row, is_index, is_number, numbered_rows
 from spn.traces.readers.registry import READERS, read
+from spn.traces.readers.table_meaning import report_groups
+from spn.traces.readers.table_roles import WEIGHT
 from spn.traces.records import Ints, Trace
 from spn.traces.statistics import is_running_total
 from spn.traces.steps import PHASES, members, steps
@@ -58,11 +60,20 @@ def read_rows(
     if csv_durations.recognises(source.head) and not any(
         r.recognises(source.head) for r in READERS if r.read is not csv_durations.read
     ):
-        lines = numbered_rows(source, lambda what, example: warn(f"{what}: {example}"))
+
+        def report(what: str, example: str) -> None:
+            warn(f"{what}: {example}")
+
+        lines = numbered_rows(source, report)
         names = next(lines, (0, []))[1]
         header = table_columns.parse_header(names)
         if not any(map(is_number, names)) and not table_columns.has_operation_column(header):
-            columns = _read_table(source, header, lines, unit)
+            if mark is not None:
+                message = f"mark has no effect: each line of {source.path} is a step"
+                raise make_error(DataError, "E0804", message, help="leave out mark")
+            body = list(lines)
+            columns = _read_table(source, header, body, unit)
+            _check_labels(header, body, columns, report)
             for name in (n for n, v in columns.items() if is_running_total((v / 1e9).tolist())):
                 warn(f"column {name} keeps rising like a running total, but is read as durations")
             return columns
@@ -91,8 +102,25 @@ def rows(trace: Trace, mark: str | None = None) -> dict[str, Ints]:
     return columns | {name: totals[i] for i, name in enumerate(trace.operations) if totals[i].any()}
 
 
+def _check_labels(
+    header: Sequence[table_columns.Column],
+    body: Sequence[Row],
+    columns: Mapping[str, Ints],
+    report: Report,
+) -> None:
+    """Report columns that make the rows unequal: weights, and ranks or groups that differ."""
+    for column in (c for c in header if WEIGHT.fullmatch(c.text)):
+        report("column of counts or weights, ignored", column.text)
+    rank = next((c for c in header if c.text.lower() in RANK_COLUMNS), None)
+    # Beside columns with units, those without are labels such as a batch size.
+    timed = [columns[c.base] for c in header if c.scale and c.base in columns]
+    labels = [c for c in header if c is rank or (timed and c.scale is None)]
+    cells = {c: [table_columns.get_cell(row, c) for _, row in body] for c in labels}
+    report_groups(cells, np.sum(timed or list(columns.values()), axis=0) / 1e9, rank, report)
+
+
 def _read_table(
-    source: Source, header: list[table_columns.Column], body: Iterator[Row], unit: str | None
+    source: Source, header: list[table_columns.Column], body: Sequence[Row], unit: str | None
 ) -> dict[str, Ints]:
     columns = [
         c

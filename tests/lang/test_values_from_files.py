@@ -151,3 +151,26 @@ def test_shares_are_not_samples(column: str) -> None:
         spn.parse(JOB, step=READS[0])
     with pytest.raises((TypeError, spn.SpnError), match="list of numbers"):
         spn.distribution("empirical", {1: 90, 9: 1})
+
+
+@pytest.mark.parametrize(
+    ("table", "warning"),
+    [
+        ("forward,count\n10,99\n100,1", "counts or weights"),
+        ("rank,forward\n" + "0,10\n1,20\n" * 9, "rank 1 takes 2 times as long"),
+        ("batch_size,forward_ms\n" + "8,10\n16,20\n" * 9, "batch_size 16 takes 2 times as long"),
+    ],
+)
+def test_unequal_rows_of_a_joint_table(table: str, warning: str) -> None:
+    write({"steps.csv": table})
+    text = 'dist row = joint("steps.csv", unit = ms)  timed t : -> ~ row.forward'
+    assert any(warning in w.message for w in spn.parse(text).warnings)
+
+
+def test_sweeps_of_arrays_and_of_the_file() -> None:
+    model = spn.parse(f"{ARRAY}  measure x = throughput(t[2])")
+    table = spn.sweep(model, {"work": [[1, 2], [2, 4]]}, n_jobs=1)
+    assert [row.measures["x"].value for row in table.rows] == pytest.approx([0.5, 0.25])
+    text = "param n : count = 1  sweep n in 1..2  timed t : -> ~ det(n * 1 s)  measure x = throughput(t)"
+    assert "spn.sweep" in str(spn.solve(spn.parse(text)))
+    assert "spn.sweep" not in f"{spn.solve(spn.parse(text, n=2))} {spn.sweep(spn.parse(text))}"

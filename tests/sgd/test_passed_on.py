@@ -11,6 +11,7 @@ import pytest
 
 import spn
 from spn.cli.main import main
+from spn.core.distributions.order_statistics import expected_maximum
 from spn.core.model import check_overrides
 from spn.io.loading import format_model
 from spn.sgd.calibrate import read_settings
@@ -227,3 +228,30 @@ def test_uncertainty_names_the_fits_that_it_omits(table: str) -> None:
 def test_draws_of_all_devices_on_all_nodes_are_counted(table: str, text: str) -> None:
     (warning,) = spn.parse(f'dist step = fit("{table}")  {text}').warnings
     assert "for 64 workers" in warning.help
+
+
+@pytest.mark.parametrize(
+    ("line", "given", "message"),
+    [
+        ("param accumulation : count = 4", {}, ""),
+        ("param accumulation : count = 4", {"compute": "1 s"}, "compute is not multiplied by 4"),
+        ("param compression : number = 0.1", {}, "size is not multiplied by 0.1"),
+        ("param compression : number = 0.1  param size : bytes = 1 MB", {}, ""),
+        ("dist step = det(1 s)", {}, "compute has no effect"),
+    ],
+)
+def test_calibrated_values_that_a_model_does_not_get(
+    tmp_path: Path, line: str, given: dict[str, str], message: str
+) -> None:
+    file = tmp_path / "params.spn"
+    file.write_text(f"param recorded_steps : count = 80  param compute : time = 0.1 s  {line}")
+    result = spn.solve(spn.load("sgd/ring.spn", params=read_settings(file) | given))
+    notes = " ".join(note for note in result.notes if "W0202" in note)
+    assert message in notes if message else not notes
+
+
+def test_heavy_tail_keeps_the_expected_maximum() -> None:
+    for seed in range(3):
+        times = np.sort(0.1 * (1 + np.random.default_rng(seed).pareto(1.3, 500)))
+        fitted = expected_maximum([(spn.fit(times, samples=0).distribution, 125)])[0]
+        assert fitted > 0.74 * estimate_maximum(times, 125)[0]

@@ -24,6 +24,7 @@ MODEL_ERRORS = 3.0  # wider, because estimates of maxima are skewed to the right
 NEGLIGIBLE = 1e-3  # relative difference; a tenth of the default precision of a simulation
 # A distribution that makes the longest duration this improbable may fall short by this share.
 IMPROBABLE, SHORTFALL = 0.05, 0.1
+MAX_SHORTFALL = 0.25  # of any distribution, however noisy the sample is
 _TIME_FIELDS = ("scale", "low", "mode", "high", "mu", "sigma")
 
 
@@ -79,6 +80,8 @@ def find_mismatch(
         # A fitted tail can be heavy enough to excuse itself, and still not explain the straggler.
         if misses_longest:
             tolerance = min(tolerance, SHORTFALL * estimate)
+        if expected < estimate:
+            tolerance = min(tolerance, MAX_SHORTFALL * estimate)
         if not abs(expected - estimate) <= max(tolerance, negligible * estimate):
             return f"its expected maximum of {k} is {expected:.4g} s, the sample's {estimate:.4g} s"
     return None

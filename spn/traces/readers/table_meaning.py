@@ -204,7 +204,9 @@ def _check_series(
         example = f"{duration.text}; if it is a running total, name it elapsed and sort it upwards"
         report("sorted column, read as durations", example)
     elif _has_one_operation(cells, layout):
-        _report_groups(cells, values, layout, report)
+        others = {c: texts for c, texts in cells.items() if not _CENSORED.fullmatch(c.text)}
+        del others[duration]
+        report_groups(others, values, layout.rank, report)
     _check_spacing(cells, layout, report)
     return _interpret_timestamps(cells, layout), rows
 
@@ -344,11 +346,11 @@ def _take_differences(rows: Iterator[Row], layout: Layout, gap: float, path: str
                     yield line_and_row
 
 
-def _report_groups(
-    cells: Mapping[Column, list[str]], values: Floats, layout: Layout, report: Report
+def report_groups(
+    cells: Mapping[Column, list[str]], values: Floats, rank: Column | None, report: Report
 ) -> None:
     """Report a column, such as a batch size, that splits the durations into distinct groups."""
-    for column in (c for c in cells if c.scale is None and c is not layout.duration):
+    for column in (c for c in cells if c.scale is None):
         labels = np.array(cells[column])[values > 0]
         quartiles = {
             str(label): np.quantile(values[values > 0][labels == label], [0.25, 0.5, 0.75])
@@ -360,7 +362,7 @@ def _report_groups(
             ratio = quartiles[order[-1]][1] / quartiles[order[0]][1]
             report(
                 "ranks that differ"
-                if column is layout.rank
+                if column is rank
                 else "column whose groups differ but are pooled",
                 f"{column.text} {order[-1]} takes {ratio:.3g} times as long as {order[0]}",
             )

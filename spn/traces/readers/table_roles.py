@@ -35,7 +35,7 @@ from spn.traces.readers.table_columns import (
 _START = re.compile(r"(?i)^((start|begin)([ _]?(ts|time))?|from|ts|timestamp|time)$")
 _END = re.compile(r"(?i)^((end|stop|finish)([ _]?(ts|time))?|until)$")
 _REMAINING = re.compile(r"(?i)(?<![a-z])(eta|remaining|left)(?![a-z])")
-_WEIGHT = re.compile(
+WEIGHT = re.compile(
     r"(?i)(# of |num[ _]|n_?|cum(ulative)?[ _]?)?(counts?|calls|instances|occurrences|freq(uency)?|"
     r"weight|prob(ability)?)|n"
 )
@@ -112,7 +112,7 @@ def find_weights(cells: Mapping[Column, list[str]], layout: Layout) -> Column | 
             column
             for column, texts in cells.items()
             if (
-                _WEIGHT.fullmatch(column.text)
+                WEIGHT.fullmatch(column.text)
                 or (has_bins and _BIN_SIZE.fullmatch(column.text))
                 or (len(cells) == 2 and SHARE.fullmatch(column.text))
             )
