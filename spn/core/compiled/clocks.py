@@ -8,7 +8,6 @@ from dataclasses import dataclass
 from fractions import Fraction
 
 from spn.core.distributions.base import Distribution
-from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.family import cumulative
 from spn.core.distributions.joint import Column
 from spn.core.distributions.last_arrivals import CellMean
@@ -174,23 +173,26 @@ def clockwork(net: Net) -> Clockwork:
 
 
 def _refine_tick(net: Net, ticks: int) -> int:
-    """Subdivide the tick so that constant work at variable speed can tie with delays."""
+    """Subdivide the tick so that discrete work at variable speed can tie with delays."""
     capacities = {link.name: link.capacity for link in net.links}
-    members = [
-        t
-        for t in net.transitions
-        if isinstance(t, Timed)
-        and _group_key(t) is not None
-        and isinstance(t.distribution, Deterministic)
+    members: dict[tuple[int, Exact], Distribution] = {}  # by identity and seconds per unit of work
+    for t in net.transitions:
+        if isinstance(t, Timed) and _group_key(t) is not None:
+            factor = _factor(t)
+            if transfer := t.transfer:
+                factor /= min(transfer.cap or math.inf, *(capacities[x] for x in transfer.links))
+            members[id(t.distribution), factor] = t.distribution
+    cache: dict[tuple[int, Exact, Exact, Exact], int | None] = {}
+    denominators = [
+        _leaf_denominator(leaf, factor, cache)
+        for (_, factor), distribution in members.items()
+        for leaf in leaves(distribution)
+        if leaf.distribution.atoms() is not None
     ]
-    for t in members:
-        if t.transfer is not None and isinstance(t.distribution, Deterministic):
-            rate = min(t.transfer.cap or math.inf, *(capacities[name] for name in t.transfer.links))
-            refined = math.lcm(
-                ticks, _common_denominator([t.distribution.value * _factor(t) / rate]) or 1
-            )
-            ticks = refined if refined <= MAX_REFINED_TICKS else ticks
-    for prime in (2, 3, 2, 5, 7, 2, 3) if members else ():  # speeds and shares from 2 to 10
+    for denominator in denominators:
+        refined = math.lcm(ticks, denominator or 1)
+        ticks = refined if refined <= MAX_REFINED_TICKS else ticks
+    for prime in (2, 3, 2, 5, 7, 2, 3) if denominators else ():  # speeds and shares from 2 to 10
         ticks *= prime if ticks * prime <= MAX_REFINED_TICKS else 1
     return ticks
 

@@ -4,7 +4,8 @@ Programs run in double precision, the reference evaluator in rationals; so that 
 ``0.1 * #x == 0.3`` means the same in both, a program works on *scaled* numbers: every part with
 rational constants is kept as (integer) / (constant denominator), and the denominator is divided out
 once, at the end, or cancelled in a comparison. Integers below 2**53 are exact in a double, so the
-one division gives the correctly rounded value of the exact result.
+one division gives the correctly rounded value of the exact result. Before a comparison or rounding,
+divisions by token counts are merged in the same way.
 """
 
 from __future__ import annotations
@@ -15,7 +16,9 @@ from dataclasses import dataclass
 from fractions import Fraction
 
 from spn.core.expr.evaluate import fold
+from spn.core.expr.fractions import divide_once
 from spn.core.expr.nodes import (
+    COMPARISONS,
     Binary,
     BinaryOp,
     Call,
@@ -143,6 +146,15 @@ def _compile_node(node: Node, programs: Programs) -> Scaled:
             return Scaled((*s.code, (Op.NEGATE, 0.0)), s.denominator)
         case Unary(operand=x):
             return Scaled((*programs.operand(x).code, (Op.NOT, 0.0)))
+        case Binary(op=op, left=a, right=b) if op in COMPARISONS and (
+            (difference := divide_once(a - b)) is not None
+        ):
+            return _binary(op, programs.operand(difference), Scaled(_push(0)))
+        case Binary(op=BinaryOp.IDIV, left=a, right=b) if divide_once(a - b) is not None:
+            return _compile_node(Call(Function.FLOOR, (a / b,)), programs)
+        case Call(function=Function.FLOOR | Function.CEIL as f, arguments=(a,)):
+            merged = divide_once(a)
+            return _call(f, [programs.operand(a if merged is None else merged)], programs)
         case Binary(op=op, left=a, right=b):
             return _binary(op, programs.operand(a), programs.operand(b))
         case Conditional(test=c, then=a, otherwise=b):

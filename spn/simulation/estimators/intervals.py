@@ -247,8 +247,8 @@ def combine_variances(
 ) -> Interval:
     """Combine independent variance components into an interval around ``centre``.
 
-    The degrees of freedom follow Satterthwaite (Biometrics Bulletin 2, 1946). Rounding errors of
-    terms that cancel are set to zero.
+    The degrees of freedom follow Satterthwaite (Biometrics Bulletin 2, 1946). A value within the
+    rounding error of terms that cancel is set to zero.
     """
     if not math.isfinite(centre):
         magnitude = 0.0
@@ -259,7 +259,9 @@ def combine_variances(
     if not math.isfinite(spread):
         half = math.inf if math.isfinite(centre) else math.nan
     elif spread < 1e-13 * abs(centre) or spread <= ROUNDING * magnitude:
-        half = 0.0
+        # Terms that almost cancel, as in a variance of a large count, can hide a real difference.
+        is_hidden = spread > 0 and ROUNDING * magnitude > 1e-9 * abs(centre)
+        half = ROUNDING * magnitude if is_hidden else 0.0
     else:
         freedom = 1 / math.fsum((p.variance / variance) ** 2 / p.freedom for p in parts)
         half = (

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from fractions import Fraction
+from itertools import product
 
 import numpy as np
 import pytest
@@ -114,6 +115,31 @@ def test_decimal_comparisons_are_exact(a: int) -> None:
     assert machine(equal(tenth * 3 / 0.3, tokens("a")), marking) == 1.0
     assert machine(tokens("a") / 3 * 3 >= tokens("a"), marking) == 1.0
     assert machine(tokens("a") * 0.7, marking) == float(Fraction(7 * a, 10))
+
+
+A, B, C = map(tokens, PLACES)
+
+
+@pytest.mark.parametrize(
+    "node",
+    [
+        1 - A / (A + B),
+        A / B * 3,
+        A / B + B / C - 0.1,
+        A / (B / C) * 0.7,
+        (A / B) ** 2 * 49,
+        call("min", A / (B - 4), C / 10) * 7,
+        call("abs", -(A / B) + 0.3),
+        conditional(B > 0, A / B, C) * 49,
+    ],
+)
+def test_divisions_by_token_counts_are_exact(node: Node) -> None:
+    for counts in product((0, 1, 3, 8), (0, 2, 7, 10, 49), (0, 3, 10)):
+        marking = dict(zip(PLACES, counts, strict=True))
+        is_defined = not math.isnan(reference(node, marking))
+        value = Number(evaluate(node, marking) if is_defined else Fraction(1))
+        for test in (equal(node, value), call("floor", node - value), (node - value) // 0.1):
+            assert machine(test, marking) == pytest.approx(reference(test, marking), nan_ok=True)
 
 
 def test_undefined_is_nan_only_where_it_is_reached() -> None:

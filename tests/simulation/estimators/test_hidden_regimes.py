@@ -287,3 +287,27 @@ def test_distant_deadlock_is_named_if_no_estimate_is_available() -> None:
         timed lose : up -> lost ~ weibull(shape = 2, scale = 1e6 s)""")
     with pytest.raises(spn.AnalysisError, match=r"ends in a deadlock, such as \((down|lost)=1\)"):
         spn.simulate(model, seed=1, n_jobs=1, max_firings=1e5)
+
+
+def test_transfers_of_discrete_sizes_tie_with_a_deadline() -> None:
+    """The transfers take 80 or 320 ms and win a tie, so only two long ones miss the deadline.
+
+    An error of two half-widths has a false-alarm probability of 1e-4.
+    """
+    model = spn.parse("""link l(capacity = 100 Mbit/s)  place todo = 2, sent, run = 1, idle
+        timed send : todo, ?run -> sent ~ empirical([1 MB, 4 MB]) over l servers 1 priority 3
+        timed deadline : run -> idle ~ det(0.4 s) priority 2
+        immediate ok : 2*sent, run -> idle
+        timed next : idle, flush todo, flush sent -> 2*todo, run ~ exp(mean = 1 s)
+        measure x = throughput(deadline) / throughput(next)""")
+    estimate = spn.simulate(model, seed=1, precision=0.05, n_jobs=1).measures["x"]
+    assert abs(estimate.value - 0.25) < 2 * estimate.half_width
+
+
+def test_variance_of_a_huge_count_keeps_its_rounding_error() -> None:
+    """The used blocks have a Poisson distribution with mean 2."""
+    model = spn.parse("""place free = 4000000, used  measure x = E(#free^2) - E(#free)^2
+        timed take : free -> used ~ exp(rate = 2/s) servers 1
+        timed give : used -> free ~ lognormal(mean = 1 s, cv = 0.5) servers inf""")
+    estimate = spn.simulate(model, seed=1, n_jobs=1).measures["x"]
+    assert abs(estimate.value - 2) < estimate.half_width
