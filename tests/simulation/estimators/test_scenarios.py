@@ -272,6 +272,14 @@ QUEUE = """place q  timed arrive : -> q ~ exp(rate = 0.9)  timed serve : q -> ~ 
     measure x = """
 STOCK = """place stock = 20, ordered  timed sell : stock -> ordered ~ exp(rate = 1) servers 1
     timed supply : ordered -> stock ~ lognormal(mean = 4, cv = 0.5) servers inf  measure x = """
+COMMIT = """place job = 1, open, n, up = 1, down  timed work : job, ?up -> open ~ exp(mean = 600)
+    timed commit : open, ?up -> job{} ~ exp(mean = 0.001)  timed crash : up -> down ~ exp(mean = 3600)
+    timed restore : down -> up ~ exp(mean = 60) {}  measure x = {}"""
+# A crash meets a commit with probability 1 / 600001, which adds 500 s to the mean restore.
+UPTIME, SLOW = 3600 / 4160, "if(#open > 0, 2e-7, 1)"
+FLEET = """place a = 10000, b  measure x = E(#a)  timed leave : a -> ~ exp(rate = #a * 1e-6)
+    timed t : flush a -> #a*b ~ exp(rate = 1)  timed u : flush b -> #b*a ~ exp(rate = 1)
+    timed enrol : -> a ~ exp(rate = 4.5e-3)"""
 STALLED = "if(#up > 0, 8 / #up, 8e6)"
 
 
@@ -286,6 +294,9 @@ STALLED = "if(#up > 0, 8 / #up, 8e6)"
         (WORK.format(", (if(#up == 0, 8e6, 1))*done", "exp(mean = 10)", "E(#done) at 100"), 19.549),
         (POOL + "measure x = E(1 / max(#up, 1e-9))", 184.1),
         (STOCK + "E(#stock + 1e6 * max(5 - #stock, 0))", 22.326),
+        (COMMIT.format("", "scaled 1 + 5e6 * #open", "P(#up > 0)"), UPTIME),
+        (COMMIT.format("", f"speed {SLOW}", "P(#up > 0)"), UPTIME),
+        (COMMIT.format(", n", f"speed {SLOW}", "E(time until #n >= 5)"), 3000 / UPTIME),
         (QUEUE + "E(1.09 ^ #q)", 0.1 / (1 - 0.9 * 1.09)),
     ],
 )
@@ -295,3 +306,9 @@ def test_huge_values_in_rare_markings(text: str, expected: float) -> None:
     estimate = result.measures["x"]
     assert abs(estimate.value - expected) <= 2 * estimate.half_width
     assert not result.converged
+
+
+def test_drifting_total_of_places_that_exchange_their_tokens() -> None:
+    """Arrivals and departures balance at x = 4500, but x starts at 5000."""
+    result = spn.simulate(parse(FLEET), seed=3, max_firings=2e6, n_jobs=1)
+    assert not result.converged and "total of the tokens in a and b" in str(result)

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Mapping, Sequence, Set
+from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace
 from functools import cached_property
-from itertools import islice
+from itertools import chain, count, islice
 
 import numpy as np
 
@@ -17,7 +17,7 @@ from spn.core.distributions.exponential import Exponential
 from spn.core.distributions.uniform import Uniform
 from spn.core.errors import SpnError
 from spn.core.expr.deficit import deficit
-from spn.core.expr.evaluate import evaluate
+from spn.core.expr.evaluate import evaluate, fold
 from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import (
     COMPARISONS,
@@ -33,6 +33,7 @@ from spn.core.expr.nodes import (
     as_node,
     balanced_tree,
     call,
+    conditional,
     has_power,
     places_of,
     walk,
@@ -47,6 +48,7 @@ from spn.core.measure import (
     TimeAverage,
     measure_rewards,
 )
+from spn.core.net.enabling import enabling_condition
 from spn.core.net.model import (
     Arc,
     ArcKind,
@@ -62,7 +64,6 @@ from spn.simulation.estimators.convergence.facts import (
     PATIENCE,
     NetFacts,
 )
-from spn.simulation.estimators.convergence.influence import Element
 from spn.structural.bounds import bounds
 
 SELDOM = 0.05  # firings per replication or scenario below which a transition counts as rare
@@ -72,7 +73,9 @@ MAX_CONDITIONS = 4 * MAX_PILOTED
 EXPONENTS = (1, 2, 3, 4, 6, 8, 10, 12, 16, 20)  # token counts at which a back-off is examined
 TAIL_RANKS = (12, 40, 100)
 MIN_TAIL_WEIGHT = 0.6  # 1 / index; at index 1 it is missed with a probability of about 0.1
-STEEP = 100  # factor by which a value must grow for its rare markings to matter
+# Factors by which a value must grow for its rare markings to matter. Rates are often proportional to
+# a few hundred tokens.
+STEEP_REWARD, STEEP_DELAY = 100, 1000
 MAX_RISES = 4  # of one expression in one direction, besides the last
 FAR_TOKENS = 200  # by which a queue is pushed to see whether it collapses
 
@@ -129,13 +132,13 @@ def find_conditions(expression: Node, marking: Mapping[str, int]) -> Iterator[No
                     yield from (Tokens(place) >= marking[place] + k for k in EXPONENTS)
 
 
-def find_steep_rises(expression: Node, net: Net) -> Iterator[Node]:
-    """Yield the token counts at which an expression becomes much larger, or undefined.
+def find_steep_rises(expression: Node, net: Net, factor: float) -> Iterator[Node]:
+    """Yield the token counts at which an expression grows by a factor, or becomes undefined.
 
     Each place is varied on its own, and then all together.
     """
     read = places_of(expression)
-    if len(read) > MAX_PILOTED or linear_form(expression) or deficit(expression) is not None:
+    if not 0 < len(read) <= MAX_PILOTED:
         return
     usual = {place.name: max(1, place.initial) for place in net.places if place.name in read}
     most = {p: bounds(net).most.get(p, k + FAR_TOKENS) for p, k in usual.items()}
@@ -145,8 +148,8 @@ def find_steep_rises(expression: Node, net: Net) -> Iterator[Node]:
         changes = [{p: min(k, most[p]) for p in group} for k in counts]
         sizes = [(sum(x.values()), evaluate_size(expression, usual | x)) for x in changes]
         total = balanced_tree(BinaryOp.ADD, [Tokens(p) for p in group])
-        yield from (total >= k for k in _find_rises(sizes))
-        yield from (total <= k for k in _find_rises(sizes[::-1]))
+        yield from (total >= k for k in _find_rises(sizes, factor))
+        yield from (total <= k for k in _find_rises(sizes[::-1], factor))
 
 
 def evaluate_size(expression: Node, marking: Mapping[str, int]) -> float:
@@ -157,11 +160,11 @@ def evaluate_size(expression: Node, marking: Mapping[str, int]) -> float:
         return math.inf
 
 
-def _find_rises(sizes: Sequence[tuple[int, float]]) -> list[int]:
+def _find_rises(sizes: Sequence[tuple[int, float]], factor: float) -> list[int]:
     """Return a few of the token counts whose size is far above the least since the last of them."""
     rises, least = [], math.inf
     for tokens, size in sizes:
-        if size > STEEP * least:
+        if size > factor * least:
             rises.append(tokens)
             least = size
         least = min(least, size or math.inf)
@@ -232,12 +235,16 @@ class Observer:
         The seconds and the condition that end a replication; None for long runs.
     pause : float
         Mean seconds between the end of a repetition and the next.
+    slow : set of Node
+        Those of the `conditions` under which a transition has a huge delay or output.
     patience : float
         Firings after which a repetition counts as unfinished.
     """
 
     def __init__(self, facts: NetFacts) -> None:
         self.facts = facts
+        self.slow: set[Node] = set()
+        self._scans = count()  # of the expressions of transitions
         self.end: tuple[float, Node | None] | None = None
         self.pause, self.patience = 0.0, PATIENCE / 4
 
@@ -278,10 +285,17 @@ class Observer:
         facts, conditions = self.facts, dict[Node, tuple[str, frozenset[str], int]]()
         marking = {place.name: place.initial for place in facts.net.places}
 
-        def add(expressions: list[Node], name: str, measures: frozenset[str], count: int) -> None:
-            for expression in expressions if measures else ():
-                for condition in filter(places_of, find_conditions(expression, marking)):
-                    conditions.setdefault(condition, (name, measures, count))
+        def add(
+            expressions: list[Node],
+            rises: Iterable[Node],
+            name: str,
+            measures: frozenset[str],
+            replicas: int,
+        ) -> None:
+            if measures and len(conditions) < MAX_CONDITIONS:
+                written = (x for e in expressions for x in find_conditions(e, marking))
+                for condition in filter(places_of, chain(written, rises)):
+                    conditions.setdefault(condition, (name, measures, replicas))
 
         for i in facts.representatives("transition"):
             t = facts.net.transitions[i]
@@ -290,21 +304,29 @@ class Observer:
                 expressions += [t.speed, t.scale, *self._find_extremes(t, marking)]
             add(
                 expressions,
+                self._find_slow_markings(t) if isinstance(t, Timed) else (),
                 t.name,
                 facts.affected(("transition", t.name)),
                 facts.count_equivalent(("transition", t.name)),
             )
-        for i, factor in facts.factors:
-            element: Element = "transition", facts.timed[i].name
-            rises = list(find_steep_rises(factor, facts.net))
-            add(rises, element[1], facts.affected(element), facts.count_equivalent(element))
         for name, rewards in self._terms.items():
             values = [r.value for r in rewards if isinstance(r, TimeAverage | FiringRate)]
             # A probability on its own is reported as never seen, instead of being left out.
             if len(rewards) > 1 or any(deficit(value) is None for value in values):
-                rises = [x for value in values for x in find_steep_rises(value, facts.net)]
-                add(values + rises, name, frozenset([name]), 1)
+                curved = (x for x in values if not linear_form(x) and deficit(x) is None)
+                rises = (c for x in curved for c in find_steep_rises(x, facts.net, STEEP_REWARD))
+                add(values, rises, name, frozenset([name]), 1)
         return dict(islice(conditions.items(), MAX_CONDITIONS))
+
+    def _find_slow_markings(self, transition: Timed) -> Iterator[Node]:
+        """Yield the conditions under which a transition is enabled with a huge delay or output."""
+        net, speed = self.facts.net, transition.speed
+        outputs = (arc.multiplicity for arc in transition.arcs if arc.kind is ArcKind.OUTPUT)
+        for size in (conditional(speed > 0, transition.scale / speed, 0), *outputs):
+            if places_of(size) and next(self._scans) < MAX_CONDITIONS:
+                for rise in find_steep_rises(size, net, STEEP_DELAY):
+                    self.slow.add(condition := fold(rise & enabling_condition(transition, net)))
+                    yield condition
 
     def _find_extremes(self, transition: Timed, marking: Mapping[str, int]) -> Iterator[Node]:
         """Yield extreme counts of the tokens that set a delay, from which a passage may take ages."""

@@ -7,10 +7,15 @@ from functools import cached_property
 
 import numpy as np
 from numpy.typing import NDArray
+from scipy.sparse import coo_array
+from scipy.sparse.csgraph import connected_components
 
 from spn.core.compiled.dependency import all_token_changes
+from spn.core.expr.nodes import places_of
+from spn.core.formatting import join_names
 from spn.core.net.model import (
     ArcKind,
+    place_index,
 )
 from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.activity import Activity
@@ -21,11 +26,13 @@ from spn.simulation.estimators.convergence.facts import (
     Problem,
     Severity,
 )
+from spn.statespace.components import members
 from spn.structural.bounds import bounds
 from spn.structural.incidence import constant
 
 # about 0 for a stationary series, 0.87 for a random walk, 0.98 for a trend
 MAX_TOKEN_CORRELATION = 0.65
+MIN_VARIANCE = 1.0  # of a total of tokens; single ones that come and go are judged as firings
 
 
 def _drift(tokens: Floats) -> list[Floats]:
@@ -99,6 +106,7 @@ class PlaceChecks:
         long_enough = sum(run.total_firings for run in runs) >= PATIENCE
         suspects = np.flatnonzero(drifting & (growing | shrinking | self._exploring(runs)))
         regenerating = self._regenerating_places(runs) if suspects.size else set()
+        yield from self._check_populations(runs, drifting)
         for p in suspects:
             name = self.facts.net.places[p].name
             if name in regenerating:
@@ -138,6 +146,43 @@ class PlaceChecks:
                 message,
                 affected,
             )
+
+    @cached_property
+    def _populations(self) -> list[NDArray[np.intp]]:
+        """The groups of places between which the same tokens move, one by one or all at once."""
+        net, index = self.facts.net, place_index(self.facts.net)
+        moves = []
+        for t, changes in zip(net.transitions, all_token_changes(net), strict=True):
+            if (
+                len(changes) == 2
+                and all(changes.values())
+                and not sum(filter(None, changes.values()))
+            ):
+                moves.append(tuple(changes))
+            outputs = (arc for arc in t.arcs if arc.kind is ArcKind.OUTPUT)
+            moves += [
+                (a.place, p) for a in outputs for p in places_of(a.multiplicity) if p in changes
+            ]
+        ends = np.array([(index[a], index[b]) for a, b in moves], dtype=np.intp).reshape(-1, 2).T
+        graph = coo_array((np.ones(len(moves)), tuple(ends)), shape=(len(index),) * 2)
+        size, labels = connected_components(graph, directed=False)
+        return [group for group in members(size, labels.astype(np.int64)) if len(group) > 1]
+
+    def _check_populations(
+        self, runs: Sequence[Activity], drifting: NDArray[np.bool_]
+    ) -> Iterator[Problem]:
+        """Report a total of tokens that drifts, although fast moves between its places hide that."""
+        for group in (g for g in self._populations if not drifting[g].any()):
+            totals = (run.tokens[:, group].sum(axis=1, keepdims=True) for run in runs)
+            variance, squares, *_ = np.mean([_drift(total) for total in totals], axis=0)[:, 0]
+            if squares < 2 * (1 - MAX_TOKEN_CORRELATION) * variance and variance > MIN_VARIANCE:
+                names = [self.facts.net.places[p].name for p in group[:3]]
+                yield Problem(
+                    Severity.UNSAMPLED,
+                    f"the total of the tokens in {join_names(names)} still drifts: there is no "
+                    "steady state, or reaching it takes a longer run",
+                    self.facts.affected(("place", names[0])),
+                )
 
     def _regenerating_places(self, runs: Sequence[Activity]) -> set[str]:
         """Return the places to which a frequent barrier or flush restores a fixed token count.

@@ -337,7 +337,11 @@ class RareEventPilot:
         if not expected:
             return 0.0, []
         indices, ratios = list(expected), np.array(list(expected.values())) * len(expected) / FORCED
-        self._load(states[0])
+        # States of one level can differ, so start from one in which the rarest firing is possible.
+        exposures = np.array(changes)[
+            :, [Counter.CLOCK_TIME, Counter.EXPECTED], indices[ratios.argmin()]
+        ]
+        self._load(states[int(exposures.any(axis=1).argmax()) % len(states)])
         plain = self._engine, self._initial
         self._start(
             with_marking(boost(self._facts, self._net, indices, counters), self._engine.marking)

@@ -73,7 +73,7 @@ from spn.simulation.remote import OBSERVED
 
 MAX_EVENTS = 2 * MAX_PILOTED
 
-TOO_MANY = "the net has too many rare events to examine them all"
+TOO_MANY = "the net has too many rare events to examine them all; compare other initial markings"
 FIRES, STALLS = "fires", "stalls"
 Key = tuple[Hashable, ...]
 Event = int | Node  # a transition that fires, or a condition that holds
@@ -230,7 +230,10 @@ class ScenarioSearch:
             return
         for scenario, indices, part in delays:
             self.scenarios[scenario.key] = self._examine_delay(root, scenario, indices, part)
-        root = replace(root, shares=self._baseline.shares)
+        # A slow marking can fill much of the baseline's time, although it was entered only once.
+        is_slow = [condition in self._observer.slow for condition in self._observer.conditions]
+        shares = self._baseline.shares
+        root = replace(root, shares=np.where(np.logical_and(is_slow, shares < 1 - RARE), 0, shares))
         self._expand(root, is_root=True)
         while self._pending:
             self._pending.sort(key=lambda observation: -observation.rate)
