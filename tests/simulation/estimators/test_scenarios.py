@@ -265,9 +265,9 @@ def test_rare_delay_with_an_infinite_mean_in_a_passage() -> None:
     assert not result.converged and "infinite mean" in " ".join(result.notes)
 
 
-POOL = """place up = 8, down, job = 1, done  timed fail : up -> down ~ exp(mean = 100) servers inf
+MACHINES = """place up = 8, down, job = 1, done  timed fail : up -> down ~ exp(mean = 100) servers inf
     timed mend : down -> up ~ exp(mean = 4) servers 1  """
-WORK = POOL + "timed work : job -> job{} ~ {}  measure x = {}"
+WORK = MACHINES + "timed work : job -> job{} ~ {}  measure x = {}"
 QUEUE = """place q  timed arrive : -> q ~ exp(rate = 0.9)  timed serve : q -> ~ exp(rate = 1) servers 1
     measure x = """
 STOCK = """place stock = 20, ordered  timed sell : stock -> ordered ~ exp(rate = 1) servers 1
@@ -287,12 +287,12 @@ STALLED = "if(#up > 0, 8 / #up, 8e6)"
     ("text", "expected"),
     [
         # The first two come from the embedded chain at the starts of work, and the others from
-        # the stationary or transient distribution of a birth-death process.
+        # the stationary or transient distribution of a birth-death process, or renewal theory.
         (WORK.format("", f"exp(mean = 10) scaled {STALLED}", "throughput(work)"), 0.06173),
         (WORK.format("", "exp(mean = 10) scaled 8 / max(#up, 1e-6)", "throughput(work)"), 0.06173),
         (WORK.format(", done", f"det(10) scaled {STALLED}", "E(time until #done >= 5)"), 65.25),
         (WORK.format(", (if(#up == 0, 8e6, 1))*done", "exp(mean = 10)", "E(#done) at 100"), 19.549),
-        (POOL + "measure x = E(1 / max(#up, 1e-9))", 184.1),
+        (MACHINES + "measure x = E(1 / max(#up, 1e-9))", 184.1),
         (STOCK + "E(#stock + 1e6 * max(5 - #stock, 0))", 22.326),
         (COMMIT.format("", "scaled 1 + 5e6 * #open", "P(#up > 0)"), UPTIME),
         (COMMIT.format("", f"speed {SLOW}", "P(#up > 0)"), UPTIME),
