@@ -15,6 +15,7 @@ from spn.io.loading import Setting, parse
 from spn.sgd.job import Job, detect_job
 from spn.sgd.network import Link, read_benchmark
 from spn.traces import Trace, read
+from spn.traces.records import TABLE_FORMATS
 
 Files = str | os.PathLike[str] | Sequence[str | os.PathLike[str]]
 
@@ -100,8 +101,13 @@ def read_inputs(
         if mark is not None or warmup is not None or options:
             raise make_error(DataError, "E0840", "options for reading a trace need a trace")
         return Inputs(benchmarks=benchmarks, params=params)
-    trace = read(traces[0] if len(traces) == 1 else traces, **options)
+    trace, unused = read(traces[0] if len(traces) == 1 else traces, **options), []
+    tables = {part.path for part in trace.parts if part.format in TABLE_FORMATS}
+    if tables and not trace.is_table():
+        unused = [path for path in traces if str(path) in tables]
+        trace = read([path for path in traces if path not in unused], **options)
     size = evaluate(params["size"], "size", "bytes in 1 B..1000 TB") if "size" in params else None
-    return Inputs(
-        trace=trace, job=detect_job(trace, mark, warmup, size), benchmarks=benchmarks, params=params
-    )
+    job = detect_job(trace, mark, warmup, size)
+    warnings = (f"{path} is not used, since there is a profiler trace" for path in unused)
+    job = replace(job, warnings=(*warnings, *job.warnings))
+    return Inputs(trace=trace, job=job, benchmarks=benchmarks, params=params)

@@ -22,9 +22,10 @@ from spn.traces.classify import GRADIENT
 from spn.traces.fitting import durations
 from spn.traces.fitting.clean import outlier_warnings
 from spn.traces.intervals import union
+from spn.traces.readers.table_roles import GROUP_RATIO
 from spn.traces.records import OVERLAPPING_MARKS, WARMUP_STEP, Collective, Ints, Kind, Trace
 from spn.traces.steps import members
-from spn.traces.table_steps import TableSteps, read_table_steps
+from spn.traces.table_steps import Run, TableSteps, read_table_steps
 
 DEFAULT_BUCKET = 25 * 2**20  # bytes, as in DistributedDataParallel
 MIN_WAIT = 1e-3  # seconds; shorter pauses separate any two operators of a Python program
@@ -126,6 +127,7 @@ def detect_job(
     if any(problem.what == OVERLAPPING_MARKS for problem in trace.problems):
         message = f"the steps in {trace.origin.path} overlap, as if several ranks had been merged"
         raise make_error(DataError, "E0840", message, help="give one file for each rank")
+    _check_same_columns(trace)
     table = read_table_steps(trace, warmup) if mark is None else None
     steps, warnings = _convert_table(table, warmup) if table else _read_steps(trace, mark, warmup)
     if not steps:
@@ -263,9 +265,23 @@ def _convert_table(table: TableSteps, warmup: int | None) -> tuple[list[Step], l
             )
     else:
         labels = [(0, i) for i in range(sum(len(run.number) for run in runs))]
+        warnings += _compare_files(runs)
     seconds = np.hstack([(run.compute, run.update) for run in runs]).T * NS
     rows = zip(labels, seconds.tolist(), strict=True)
     return [_make_step(*label, *row) for label, row in rows], warnings
+
+
+def _compare_files(runs: Sequence[Run]) -> list[str]:
+    """Warn if the steps of one rank differ between files."""
+    own = [run.compute + run.update for run in runs if run.rank == runs[0].rank and len(run.number)]
+    quartiles = [np.quantile(times * NS, [0.5, 0.25, 0.75]).tolist() for times in own]
+    if not own or max(quartiles)[1] <= GROUP_RATIO * min(quartiles)[2]:
+        return []
+    return [
+        f"a step takes {min(quartiles)[0]:.3g} s in one file and {max(quartiles)[0]:.3g} s in "
+        "another, which the model mistakes for random variation: give one run, or a table with "
+        "the columns rank and compute"
+    ]
 
 
 def _make_step(worker: int, number: int, compute: float, update: float) -> Step:
@@ -286,6 +302,20 @@ def _is_tensor_parallel(step: Step) -> bool:
     later = [t.size for t in step.transfers if is_gradient(t, step)]
     forward = [t.size for t in reductions if t.issued < step.backward[0] and t.size in later]
     return len(forward) > 1 and 2 * sum(forward) * len(step.backward) >= sum(later) > 0
+
+
+def _check_same_columns(trace: Trace) -> None:
+    """Reject tables and logs of different kinds, of which only one would give the steps."""
+    rows = [trace.part == k for k in np.unique(trace.part)] if trace.is_table() else []
+    kinds = [
+        {(bool(trace.timed()[own].any()), x) for x in np.unique(trace.operation[own])}
+        for own in rows
+    ]
+    if kinds and not set.intersection(*kinds):
+        names = join_names([part.path for part in trace.parts[:3]])
+        message = f"{names} do not record the same durations"
+        help = "give logs of one format, or tables with the same columns"
+        raise make_error(DataError, "E0840", message, help=help)
 
 
 def _check_one_model(trace: Trace, job: Job) -> None:

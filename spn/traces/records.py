@@ -23,6 +23,7 @@ WARMUP_STEP = "warm-up step, left out"
 OVERLAPPING_MARKS = "trace whose step marks overlap"
 MIXED_CLOCKS = "start years away from the others: of another clock?"
 NEGATIVE_DURATION = "negative duration"
+TABLE_FORMATS = frozenset({"CSV", "JSON", "Parquet", "training log"})
 CENSORING_IGNORED = "censored durations, read as complete"
 ZERO_DURATION = "duration of 0"
 
@@ -201,7 +202,7 @@ class Trace(Tabular):
 
     def is_table(self) -> bool:
         """Return whether all files are tables or logs, as opposed to the output of a profiler."""
-        return {part.format for part in self.parts} <= {"CSV", "JSON", "Parquet", "training log"}
+        return {part.format for part in self.parts} <= TABLE_FORMATS
 
     def warnings(self) -> list[str]:
         """Describe the problems that may change a result: in a table or log, all of them."""

@@ -255,3 +255,13 @@ def test_heavy_tail_keeps_the_expected_maximum() -> None:
         times = np.sort(0.1 * (1 + np.random.default_rng(seed).pareto(1.3, 500)))
         fitted = expected_maximum([(spn.fit(times, samples=0).distribution, 125)])[0]
         assert fitted > 0.74 * estimate_maximum(times, 125)[0]
+
+
+def test_files_that_differ(table: str) -> None:
+    np.savetxt("slow.csv", 3 * TIMES, header="step_time_s", comments="")
+    assert "s in one file and" in str(spn.calibrate([table, "slow.csv"]))
+    Path("train.log").write_text("".join(f"iter {i}: loss 1.0, time 9{i}ms\n" for i in range(9)))
+    with pytest.raises(spn.DataError, match="do not record the same durations"):
+        spn.calibrate([table, "train.log"])
+    trace = Path(__file__).parents[2] / "examples" / "plain_trace.json.gz"
+    assert "train.log is not used" in str(spn.calibrate([trace, "train.log"]))

@@ -200,7 +200,13 @@ def _check_series(
         return replace(layout, start=None), _take_differences(
             rows, layout, find_usual_gap(gaps.tolist()), path
         )
-    if is_running_total(series) or is_running_total(series[::-1]):
+    other = next((c for c in cells if c is not duration), None)
+    roles = layout.step, layout.rank, layout.bytes, layout.operation, layout.start, layout.group
+    is_ascending = len(series) > 2 and bool((np.diff(series) > 0).all())
+    if other and len(cells) == 2 and is_ascending and other not in roles:
+        example = f"{duration.text}; if {other.text} says how often each occurred, name it count"
+        report("sorted column, read as durations", example)
+    elif is_running_total(series) or is_running_total(series[::-1]):
         example = f"{duration.text}; if it is a running total, name it elapsed and sort it upwards"
         report("sorted column, read as durations", example)
     elif _has_one_operation(cells, layout):
