@@ -20,7 +20,7 @@ import numpy as np
 
 from spn.core import budget
 from spn.core.compiled import CompiledNet, compile_net
-from spn.core.compiled.clocks import clockwork
+from spn.core.compiled.clocks import clockwork, find_rounded_races
 from spn.core.distributions.arithmetic import is_truncated
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.families import Deterministic, Mixture, Uniform
@@ -243,7 +243,11 @@ def _explore_schedule(
         if work > max_work or len(states) > limits.states:
             complete = False
             break
-        for branch in steps.after(state).branches:
+        branches = steps.after(state).branches
+        if any(max(branch.state.marking, default=0) >= 2**63 for branch in branches):
+            complete = False
+            break
+        for branch in branches:
             fired = -1 if branch.fired is None else branch.fired
             target = index.setdefault(branch.state, len(states))
             if target == len(states):
@@ -293,11 +297,11 @@ def _check_runs(
     }
     if not monitors:
         return
-    inexact = frozenset(clockwork(net).inexact)
+    inexact, rivals = frozenset(clockwork(net).inexact), frozenset(find_rounded_races(net))
     variants = lru_cache(lambda k: net if k == UNCHANGED else _favour_extremes(net, k))
     build = lru_cache(maxsize=MAX_COMPILED)(
         lambda variant, sign, marking: compile_net(
-            with_marking(_perturb(variants(variant), inexact, sign), marking)
+            with_marking(_perturb(variants(variant), inexact, rivals, sign), marking)
         )
     )
     size = max(1, len(net.transitions))
@@ -317,7 +321,7 @@ def _check_runs(
         with suppress(AnalysisError):  # The run has outgrown the simulator.
             run, *other = (
                 _simulate_run(partial(build, variant, sign), rules, seed, length)
-                for sign in ((1, -1) if inexact else (0,))
+                for sign in ((1, -1) if inexact or rivals else (0,))
             )
             for fired, markings, final in _common_prefix(run, other[0]) if other else run:
                 budget.check()
@@ -342,13 +346,14 @@ def _check_runs(
 _TIMED_CHECKS = (_check_schedule, _check_races, _check_runs)
 
 
-def _perturb(net: Net, names: frozenset[str], sign: int) -> Net:
+def _perturb(net: Net, names: frozenset[str], rivals: frozenset[str], sign: int) -> Net:
     """Change the delays of some transitions by slightly more than the simulator's rounding.
 
     Firing times are linear in the delays as long as the order of firings stays the same. A run that
-    occurs for both signs therefore occurs for the true delays. Equal delays stay equal.
+    occurs for both signs therefore occurs for the true delays. Equal delays stay equal. Of a transfer
+    in `names` only the latency changes, and of those in `rivals` the work.
     """
-    if not names:
+    if not (names or rivals):
         return net
     rng = np.random.default_rng(0)
     factors: dict[object, Fraction] = defaultdict(
@@ -356,13 +361,17 @@ def _perturb(net: Net, names: frozenset[str], sign: int) -> Net:
     )
 
     def change(t: Timed) -> Timed:
-        if t.transfer is None:
-            return replace(t, scale=fold(t.scale * factors[t.distribution, t.scale, t.speed]))
+        if t.transfer is None or t.name in rivals:
+            factor = factors[t.distribution, t.scale, t.speed, t.transfer]
+            t = replace(t, scale=fold(t.scale * factor))
+        if t.transfer is None or t.name not in names:
+            return t
         latency = t.transfer.latency
         return replace(t, transfer=replace(t.transfer, latency=latency * factors[latency]))
 
+    changed = names | rivals
     transitions = (
-        change(t) if isinstance(t, Timed) and t.name in names else t for t in net.transitions
+        change(t) if isinstance(t, Timed) and t.name in changed else t for t in net.transitions
     )
     return replace(net, transitions=tuple(transitions))
 

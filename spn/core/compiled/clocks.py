@@ -14,7 +14,7 @@ from spn.core.distributions.last_arrivals import CellMean
 from spn.core.distributions.leaves import Leaf, leaves
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import ONE, Exact, Node, constant, exact
-from spn.core.net.model import Net, Timed
+from spn.core.net.model import ArcKind, Net, Timed
 
 MAX_TICKS = 2**40  # ticks per second; a finer common tick is not kept exact
 MAX_REFINED_TICKS = 2**30  # optional refinements stop here, so that delays of weeks stay exact
@@ -49,6 +49,25 @@ def groups(net: Net, measured_links: Set[str]) -> tuple[Group, ...]:
     return tuple(
         Group(speed=g.speed, share=g.share, cap=g.cap, links=g.links, members=tuple(members))
         for g, members in by_key.items()
+    )
+
+
+def find_rounded_races(net: Net) -> list[str]:
+    """Return the transitions with discrete work that compete for tokens at different variable rates.
+
+    Their progress is accumulated separately, so rounding decides an exact tie between them.
+    """
+    rivals: dict[str, dict[str, Group]] = {}  # by input place
+    is_discrete: dict[int, bool] = {}
+    for t in net.transitions:
+        if isinstance(t, Timed) and (group := _group_key(t)) is not None:
+            if (key := id(t.distribution)) not in is_discrete:
+                is_discrete[key] = any(x.distribution.atoms() for x in leaves(t.distribution))
+            for arc in t.arcs if is_discrete[key] else ():
+                if arc.kind is ArcKind.INPUT:
+                    rivals.setdefault(arc.place, {})[t.name] = group
+    return list(
+        dict.fromkeys(name for x in rivals.values() if len({*x.values()}) > 1 for name in x)
     )
 
 

@@ -11,6 +11,7 @@ from typing import Any
 
 import numpy as np
 
+from spn.core.compiled.clocks import find_rounded_races
 from spn.core.errors import AnalysisError, RunInterruptedError, make_error
 from spn.core.expr.dimensions import NUMBER
 from spn.core.expr.nodes import Node, constant
@@ -799,6 +800,11 @@ class Estimation:
             yield (
                 f"the discrete delays of {names} have no common tick with the others; ties "
                 "between them are decided by rounding"
+            )
+        if rivals := find_rounded_races(self.model.net):
+            yield (
+                f"{join_names(rivals[:3])} compete at different variable rates; a tie between them "
+                "is decided by rounding, not by priority"
             )
         if len(self._classes(sample)) > 1:
             yield (

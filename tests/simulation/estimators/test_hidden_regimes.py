@@ -311,3 +311,40 @@ def test_variance_of_a_huge_count_keeps_its_rounding_error() -> None:
         timed give : used -> free ~ lognormal(mean = 1 s, cv = 0.5) servers inf""")
     estimate = spn.simulate(model, seed=1, n_jobs=1).measures["x"]
     assert abs(estimate.value - 2) < estimate.half_width
+
+
+def test_high_water_mark_that_still_rises() -> None:
+    """The mark ends at 50, so x is 2 / 3. It is about 0.89 after 300,000 firings."""
+    model = spn.parse("""units none  place q capacity 50, mark  measure x = throughput(work)
+        timed arrive : -> q ~ exp(rate = 0.5)  timed serve : q -> ~ exp(rate = 1) servers 1
+        immediate raise : -> mark when #q > #mark
+        timed work : -> ~ exp(rate = 1) speed 1 / (1 + #mark / 100)""")
+    for seed in range(8):
+        assert not spn.simulate(model, seed=seed, max_firings=1e6, n_jobs=1).converged
+
+
+def test_outage_whose_retries_succeed_ever_more_rarely() -> None:
+    """The formula for M/M/1 with breakdowns gives 0.4671; without long outages it is 0.431."""
+    model = spn.parse("""units none  place q, k, down, up = 1, tried  measure x = E(#q)
+        timed arrive : -> q ~ exp(rate = 0.3)  timed serve : q, ?up -> ~ exp(rate = 1) servers 1
+        timed fail : up -> down ~ exp(rate = 0.001)  timed retry : down -> tried ~ det(0.5)
+        immediate more : tried -> down, k weight #k + 1 when #k < 100000
+        immediate stop : tried, flush k -> up weight 1.6""")
+    assert not spn.simulate(model, seed=2, max_firings=1e7, n_jobs=1).converged
+
+
+def test_tie_at_different_variable_rates() -> None:
+    """Both transfers end together and t has priority, so the property holds."""
+    model = spn.parse("""link l(capacity = 1 MB/s)  place a = 1, b, c, x = 1, y
+        timed t : a -> b ~ 1 MB over l priority 2  timed u : a -> c ~ 3 MB over l share 3
+        timed other : x -> y ~ exp(mean = 0.1 MB) over l  timed w : y -> x ~ exp(mean = 0.1 s)
+        timed again : b -> a ~ exp(mean = 1 s)  timed back : c -> a ~ exp(mean = 1 s)
+        measure rate = throughput(t)  property p : always #c == 0""")
+    result = spn.solve(model, "simulate", seed=1, precision=0.1, n_jobs=1)
+    assert result.properties["p"].holds is not False
+    assert "a tie between them is decided by rounding" in str(result)
+
+
+def test_schedule_that_outgrows_the_token_counts() -> None:
+    text = "place a = 1  timed t : a -> (#a + 1)*a ~ det(1 s) servers 1  property p : bounded"
+    assert spn.solve(spn.parse(text)).properties["p"].holds is not True

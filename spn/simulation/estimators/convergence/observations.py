@@ -55,6 +55,7 @@ from spn.core.net.model import (
     Marking,
     Net,
     Timed,
+    Transition,
     place_index,
 )
 from spn.simulation.engines.compiled import CompiledTrajectory
@@ -71,6 +72,7 @@ BLOCK, MIN_BLOCKS = 4000, 64  # firings between looks at a run, and their number
 MAX_CYCLES = 4096  # repetitions that make further blocks unnecessary
 MAX_CONDITIONS = 4 * MAX_PILOTED
 EXPONENTS = (1, 2, 3, 4, 6, 8, 10, 12, 16, 20)  # token counts at which a back-off is examined
+AGES = (100, 3000)  # token counts at which a counter of attempts is examined
 TAIL_RANKS = (12, 40, 100)
 MIN_TAIL_WEIGHT = 0.6  # 1 / index; at index 1 it is missed with a probability of about 0.1
 # Factors by which a value must grow for its rare markings to matter. Rates are often proportional to
@@ -299,7 +301,7 @@ class Observer:
 
         for i in facts.representatives("transition"):
             t = facts.net.transitions[i]
-            expressions = [t.weight, *(arc.multiplicity for arc in t.arcs)]
+            expressions = [t.weight, *(arc.multiplicity for arc in t.arcs), *self._find_ages(t)]
             if isinstance(t, Timed):
                 expressions += [t.speed, t.scale, *self._find_extremes(t, marking)]
             add(
@@ -317,6 +319,23 @@ class Observer:
                 rises = (c for x in curved for c in find_steep_rises(x, facts.net, STEEP_REWARD))
                 add(values, rises, name, frozenset([name]), 1)
         return dict(islice(conditions.items(), MAX_CONDITIONS))
+
+    def _find_ages(self, transition: Transition) -> Iterator[Node]:
+        """Yield high values of the counters that set a rate or weight until they are flushed.
+
+        A retry whose success depends on the number of attempts can have a power-law tail.
+        """
+        timing = (transition.speed, transition.scale) if isinstance(transition, Timed) else ()
+        for place in sorted(
+            self._flushed & set[str]().union(*map(places_of, (transition.weight, *timing)))
+        ):
+            most = bounds(self.facts.net).most.get(place, math.inf)
+            yield from (Tokens(place) >= age for age in AGES if age <= most)
+
+    @cached_property
+    def _flushed(self) -> set[str]:
+        arcs = (arc for t in self.facts.net.transitions for arc in t.arcs)
+        return {arc.place for arc in arcs if arc.kind is ArcKind.FLUSH}
 
     def _find_slow_markings(self, transition: Timed) -> Iterator[Node]:
         """Yield the conditions under which a transition is enabled with a huge delay or output."""

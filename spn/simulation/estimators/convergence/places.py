@@ -57,16 +57,10 @@ class PlaceChecks:
     @cached_property
     def _switches(self) -> list[int]:
         """The places that change the behaviour of a transition and never lose a token."""
-        consumed = {
-            place
-            for changes in all_token_changes(self.facts.net)
-            for place, change in changes.items()
-            if change is None or change < 0
-        }
         return [
             p
             for p, place in enumerate(self.facts.net.places)
-            if place.name not in consumed
+            if place.name not in self.facts.consumed
             and self.facts.graph.saturation[place.name] > 0
             and not place.initial
             and self.facts.affected(("place", place.name))

@@ -39,6 +39,7 @@ from spn.core.net.model import (
     Marking,
     Transition,
     initial_marking,
+    place_index,
     with_marking,
 )
 from spn.simulation.engines.protocol import Counter, Floats
@@ -434,6 +435,8 @@ class ScenarioSearch:
             delays = [facts.mean_delay(j) for j in followers if j in facts.timed]
             is_final = i is not None and not self._observer.end and not can_recur(parent.net, i)
             return replace(scenario, seconds=math.inf if is_final else max(delays, default=0.0))
+        if isinstance(event, int) and not parent.repeats and self._is_ratchet(event, marking):
+            return replace(scenario, reached=True, seconds=math.inf)
         watched = parent.watched.union(
             () if isinstance(event, int) else places_of(event),
             *(changed_places(facts.net.transitions[j]) for j in followers),
@@ -461,6 +464,12 @@ class ScenarioSearch:
         if not isinstance(event, int):
             self._add_spikes(scenario, event, outcome)
         return self._add_effect(scenario, event, outcome)
+
+    def _is_ratchet(self, i: int, marking: Marking) -> bool:
+        """Return whether a firing raises a count that never falls and still changes the behaviour."""
+        facts, index = self.facts, place_index(self.facts.net)
+        raised = changed_places(facts.net.transitions[i]) - facts.consumed
+        return any(marking[index[p]] < facts.graph.saturation[p] for p in raised)
 
     def _add_spikes(self, scenario: Scenario, event: Node, outcome: Observation) -> None:
         """Add the scenarios in which a transition reads a huge scale or output during a condition.
