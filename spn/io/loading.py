@@ -301,10 +301,10 @@ def unroll_model(
     from spn.lang.unroll import unroll_file as flat
 
     source, base, name = _open_source(what)
-    files = Files(base, overrides=params or ())
-    return source, flat(
-        parse_text(source), name=name, given=params or {}, resolver=files, reader=files
-    )
+    file = parse_text(source)
+    settings = _apply_fallbacks(file, base, params or {})
+    files = Files(base, overrides=settings)
+    return source, flat(file, name=name, given=settings, resolver=files, reader=files)
 
 
 def _open_source(what: str | os.PathLike[str] | Source) -> tuple[Source, Path, str]:

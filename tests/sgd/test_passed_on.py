@@ -13,7 +13,7 @@ import spn
 from spn.cli.main import main
 from spn.core.distributions.order_statistics import expected_maximum
 from spn.core.model import check_overrides
-from spn.io.loading import format_model
+from spn.io.loading import format_model, unroll_model
 from spn.sgd.calibrate import read_settings
 from spn.traces.fitting.maxima import estimate_maximum
 
@@ -248,6 +248,8 @@ def test_calibrated_values_that_a_model_does_not_get(
     result = spn.solve(spn.load("sgd/ring.spn", params=read_settings(file) | given))
     notes = " ".join(note for note in result.notes if "W0202" in note)
     assert message in notes if message else not notes
+    unrolled = spn.parse(unroll_model("sgd/ring.spn", params=read_settings(file) | given)[1])
+    assert spn.solve(unrolled)["steps"] == pytest.approx(result["steps"])
 
 
 def test_heavy_tail_keeps_the_expected_maximum() -> None:
