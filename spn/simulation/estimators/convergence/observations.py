@@ -325,6 +325,8 @@ class Observer:
 
         A retry whose success depends on the number of attempts can have a power-law tail.
         """
+        if isinstance(transition, Timed) and transition.transfer:
+            return  # Its speed depends on counts of flows, which are not ages.
         timing = (transition.speed, transition.scale) if isinstance(transition, Timed) else ()
         for place in sorted(
             self._flushed & set[str]().union(*map(places_of, (transition.weight, *timing)))
