@@ -60,7 +60,7 @@ from spn.simulation.options import (
 from spn.simulation.rounding import add_rounding_error
 from spn.simulation.streams import EngineChoice, Simulator, fresh_seed
 from spn.structural.constant_measures import substitute_constant_averages
-from spn.structural.extrapolation import check_samples
+from spn.structural.lint import lint_built_model
 from spn.structural.token_delay import expand_mean_delays, is_mean
 
 
@@ -204,7 +204,7 @@ def simulate(  # noqa: PLR0913
     )
     check_options(options)
     with budget.limit(max_seconds):
-        model = check_samples(check_overrides(model))
+        model = lint_built_model(check_overrides(model))
     store = (
         None
         if checkpoint is None
@@ -272,9 +272,9 @@ def _estimate(
         # A rerun must not read or write the checkpoint.
         own = replace(control, n_jobs=1, progress=None, record=None, backend=None)
         try:
-            return type(estimation)(
-                variant, replace(options, replications=2), own, None, engine
-            ).result()
+            rerun = type(estimation)(variant, replace(options, replications=2), own, None, engine)
+            rerun.is_rerun = True
+            return rerun.result()
         except (SimulationStoppedError, SpnError):
             if own.exhausted():
                 return None

@@ -158,6 +158,7 @@ class Estimation:
         self._diagnosed: tuple[Outcome | None, object, list[Problem]] = None, None, []
         self.terminating = False  # whether replications end at a time or an event
         self.min_replications = 0
+        self.is_rerun = False  # of replications whose convergence has been checked
         self.effort = 0  # firings, plus an allowance for setting up each replication
         self.settled = False
         self.reason = ""
@@ -434,7 +435,7 @@ class Estimation:
             isinstance(p, Passage) and p.within is None and p.quantile is None for p in self.rewards
         )
         search, problems = self.checker.search, []
-        if self.terminating and duration:
+        if self.terminating and duration and not self.is_rerun:
             try:
                 search.search_replications(counters, duration, *self._replication_end())
             except SimulationStoppedError:

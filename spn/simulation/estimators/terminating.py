@@ -9,7 +9,9 @@ from functools import cached_property, partial
 
 import numpy as np
 
-from spn.core.expr.nodes import Node, constant
+from spn.core.expr.evaluate import evaluate
+from spn.core.expr.linear import linear_form
+from spn.core.expr.nodes import Binary, BinaryOp, Node, constant
 from spn.core.measure import (
     FiringRate,
     Horizon,
@@ -21,6 +23,7 @@ from spn.core.measure import (
 from spn.core.model import Property
 from spn.core.net import semantics
 from spn.core.net.absorbing import make_absorbing
+from spn.core.net.model import Net, with_marking
 from spn.simulation.engines.protocol import Floats, StopReason
 from spn.simulation.estimators.base import Estimation
 from spn.simulation.estimators.batch_means import (
@@ -29,6 +32,7 @@ from spn.simulation.estimators.batch_means import (
     Sample,
 )
 from spn.simulation.estimators.convergence.scenarios import Scenario
+from spn.simulation.estimators.convergence.stalls import search_stall
 from spn.simulation.estimators.intervals import (
     Function,
     averages,
@@ -47,13 +51,28 @@ from spn.simulation.estimators.transient import until as until_met
 from spn.simulation.estimators.value_ranges import ValueRanges
 from spn.simulation.remote import Replicator
 from spn.simulation.streams import EngineChoice, Simulator
-from spn.statespace.properties import decide
+from spn.statespace.properties import SEARCHED, decide
 from spn.statespace.space import Limits
 
 SHORT_TRAJECTORY = 50  # firings below which setting up a replication costs more than running it
 REPEATS = 64  # short trajectories that share one set-up; more if they are very short
 PASSAGE_REPEATS = 32  # fewer, because first passages are repeated in Python
 MIN_GROUPS = 256
+
+
+def _can_jump_over(net: Net, target: Node) -> bool:
+    """Return whether a run can pass an equation of a target, and then provably never returns."""
+    if not isinstance(target, Binary) or target.op not in (BinaryOp.AND, BinaryOp.EQ):
+        return False
+    if target.op is BinaryOp.AND:
+        return _can_jump_over(net, target.left) or _can_jump_over(net, target.right)
+    if not linear_form(gap := target.left - target.right):
+        return False
+    beyond = gap < 0 if evaluate(gap, {p.name: p.initial for p in net.places}) > 0 else gap > 0
+    if (marking := search_stall(net, beyond)) is None:
+        return False
+    stays = Property(name="beyond", claim="always", conditions=(beyond,))
+    return decide(with_marking(net, marking), [stays], Limits(states=SEARCHED))[0].untimed is True
 
 
 class TransientEstimation(Estimation):
@@ -160,11 +179,13 @@ class PassageEstimation(TransientEstimation):
 
     @cached_property
     def _can_be_missed(self) -> bool | None:
-        """Whether a small net may never meet the condition; None if its delays may prevent that.
+        """Whether the net may never meet the condition; None if its delays may prevent that.
 
         However improbable a miss is, it makes the mean time infinite.
         """
-        rules, classes = semantics.rules(self.stopped), closed_classes(self.stopped) or ()
+        rules, classes = semantics.rules(self.stopped), closed_classes(self.stopped)
+        if classes is None:
+            return _can_jump_over(self.stopped, self.condition)
         if all(
             c.absorbing and semantics.value(rules, self.condition, min(c.markings)) for c in classes
         ):

@@ -348,3 +348,31 @@ def test_tie_at_different_variable_rates() -> None:
 def test_schedule_that_outgrows_the_token_counts() -> None:
     text = "place a = 1  timed t : a -> (#a + 1)*a ~ det(1 s) servers 1  property p : bounded"
     assert spn.solve(spn.parse(text)).properties["p"].holds is not True
+
+
+def test_two_regimes_of_a_lattice() -> None:
+    """By symmetry x is 1 / 2, but a run stays at 0.997 for far longer than can be simulated."""
+    field = "#s[(i+1) mod 6, j] + #s[(i+5) mod 6, j] + #s[i, (j+1) mod 6] + #s[i, (j+5) mod 6] - 2"
+    model = spn.parse(f"""units none  place s[i in 0..5, j in 0..5] = 1  measure x = E(#s[0, 0])
+        for i in 0..5 {{ for j in 0..5 {{
+            timed on[i, j] : !s[i, j] -> s[i, j] ~ exp(rate = exp(1.5 * ({field})))
+            timed off[i, j] : s[i, j] -> ~ exp(rate = exp(-1.5 * ({field})))
+        }} }}""")
+    result = spn.simulate(model, seed=1, max_firings=3e5, n_jobs=1)
+    assert not result.converged
+    assert "stay in the regime in which they start" in str(result)
+
+
+@pytest.mark.parametrize(("batch", "mean"), [(2, np.inf), (1, 50 / 1.000001)])
+def test_target_that_a_rare_batch_jumps_over(batch: int, mean: float) -> None:
+    """An error of two half-widths has a false-alarm probability of 1e-4."""
+    model = spn.parse(f"""units none  place q  measure x = E(time until #q == 50)
+        timed one : -> q ~ exp(rate = 1)  timed many : -> {batch}*q ~ exp(rate = 1e-6)""")
+    estimate = spn.simulate(model, seed=2, n_jobs=1).measures["x"]
+    assert estimate.value == pytest.approx(mean, abs=2 * estimate.half_width)
+
+
+def test_transfer_that_a_busy_link_never_lets_finish() -> None:
+    """The slowest worker's push is always cancelled, although it would fit on an idle link."""
+    model = spn.load("sgd/backup_workers.spn", workers=8, backups=1, slowest=3)
+    assert spn.simulate(model, horizon=60, warmup=5, seed=1, replications=16).converged

@@ -23,7 +23,7 @@ from spn.simulation.estimators.convergence.firings import FiringChecks
 from spn.simulation.estimators.convergence.phases import PhaseCheck
 from spn.simulation.estimators.convergence.places import PlaceChecks
 from spn.simulation.estimators.convergence.regimes import RegimeChecks
-from spn.simulation.estimators.convergence.scenarios import ScenarioSearch
+from spn.simulation.estimators.convergence.scenarios import TOO_MANY, ScenarioSearch
 
 
 class ConvergenceChecker:
@@ -73,7 +73,9 @@ class ConvergenceChecker:
                 problems += self._beats.check(runs, max_growth)
                 problems += self._regimes.check_lockstep(runs, counters, max_growth, estimates)
                 problems += self.phases.check(runs, counters, max_growth)
-                problems += self._disturbances.check(runs, counters)
+                problems += self._disturbances.check(
+                    runs, counters, scramble=TOO_MANY in self.search.notes
+                )
         except SimulationStoppedError:
             message = "the check for rare and metastable states did not finish; allow more seconds"
             problems.append(Problem(Severity.UNCHECKED, message, frozenset(self.facts.cones)))

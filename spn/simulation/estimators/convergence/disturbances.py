@@ -12,6 +12,7 @@ import math
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import cached_property
+from itertools import islice
 from operator import is_
 
 import numpy as np
@@ -22,6 +23,8 @@ from spn.core.distributions.histogram import Histogram
 from spn.core.distributions.joint import columns_of
 from spn.core.distributions.leaves import leaves
 from spn.core.errors import SpnError
+from spn.core.expr.nodes import as_node, places_of
+from spn.core.net.model import with_marking
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.activity import Activity
@@ -39,6 +42,8 @@ from spn.simulation.estimators.pilots import average_parts
 TAILS = np.array([IMPOSSIBLE, 1e-9, 1e-6, 1e-4, 1e-2])  # probabilities at the edges of the bins
 MAX_STRETCH = 100  # means; a longer delay could outlast a pilot
 DISTURBANCES = 3
+SCRAMBLES = 8  # A regime that attracts half of all markings is missed once in 256 times.
+TEMPERING = 0.1  # exponent that makes the speeds in different markings almost equal
 PARTS = 8  # of a pilot, after as many firings again to recover
 DEVIATIONS = 3  # With independent parts, a false alarm has a probability of about 1e-6.
 MIN_LENGTH, MAX_LENGTH = 2000, PATIENCE // 64  # firings of a pilot, unless the last one failed
@@ -65,14 +70,20 @@ class DisturbanceCheck:
         self.facts, self._probe = facts, Probe(facts)
         self._length, self._lasting = 0, frozenset[str]()
 
-    def check(self, runs: Sequence[Activity], counters: Floats) -> Iterator[Problem]:
-        """Report the measures that do not recover from a disturbance in a fraction of a run."""
+    def check(
+        self, runs: Sequence[Activity], counters: Floats, *, scramble: bool
+    ) -> Iterator[Problem]:
+        """Report the measures that do not recover from a disturbance in a fraction of a run.
+
+        With `scramble`, further pilots start from markings in which many places are displaced.
+        """
         firings = sum(run.total_firings for run in runs)
         length = max(MIN_LENGTH, int(firings / 16))
         length = length if self._lasting else min(length, MAX_LENGTH)
         if length >= (1.5 if self._lasting else 4) * self._length and self._nets:
             rare = np.flatnonzero(counters[Counter.FIRINGS] * self.facts.replicas < MIN_RARE_EVENTS)
-            self._length, self._lasting = length, self._find_lasting(length, rare.tolist())
+            lasting = self._find_lasting(length, rare.tolist(), SCRAMBLES * scramble)
+            self._length, self._lasting = length, lasting
         yield Problem(
             Severity.UNSAMPLED if firings < 2 * PATIENCE else Severity.HOPELESS,
             "the runs stay in the regime in which they start: a few improbable delays lead to "
@@ -98,7 +109,7 @@ class DisturbanceCheck:
         assert (plain.ticks, plain.clockwork.joint) == (wild.ticks, wild.clockwork.joint)
         return [plain, wild]
 
-    def _find_lasting(self, length: int, rare: list[int]) -> frozenset[str]:
+    def _find_lasting(self, length: int, rare: list[int], scrambles: int) -> frozenset[str]:
         rng, lasting = np.random.default_rng(0), frozenset[str]()
         plain, wild = (CompiledTrajectory(x, rng, check=self.facts.check_time) for x in self._nets)
         try:
@@ -113,9 +124,29 @@ class DisturbanceCheck:
                 # What follows from a rare firing is weighed by the search for scenarios.
                 if (plain.counters()[Counter.FIRINGS, rare] == before).all():
                     lasting |= self._probe.select(changed)
+            for engine in islice(self._scramble(rare, rng), scrambles):
+                other = self._measure(engine, length)
+                if not engine.counters()[Counter.FIRINGS, rare].any():
+                    lasting |= self._probe.select(self._probe.has_changed(usual, other, DEVIATIONS))
         except SpnError:  # An improbable marking need not be defined.
             pass
         return lasting
+
+    def _scramble(self, rare: list[int], rng: np.random.Generator) -> Iterator[CompiledTrajectory]:
+        """Yield runs that start from the markings of a net whose speeds hardly depend on them."""
+        net, check = self.facts.net, self.facts.check_time
+        transitions = list(net.transitions)
+        for i, t in self.facts.timed.items():
+            if places_of(t.speed):
+                transitions[i] = replace(t, speed=t.speed**TEMPERING)
+        for i in rare:
+            transitions[i] = replace(transitions[i], guard=as_node(0))
+        tempered = compile_net(replace(net, transitions=tuple(transitions)))
+        engine = CompiledTrajectory(tempered, rng, check=check)
+        while True:
+            engine.run(int(rng.poisson(MIN_LENGTH)), math.inf)
+            scrambled = compile_net(with_marking(net, engine.marking), self._probe.rewards)
+            yield CompiledTrajectory(scrambled, rng, check=check)
 
     def _measure(self, engine: CompiledTrajectory, length: int) -> Floats:
         engine.run(length, math.inf)

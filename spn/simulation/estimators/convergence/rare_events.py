@@ -131,7 +131,6 @@ class RareEventPilot:
         self._facts, self._counters = facts, counters
         self._firings, self._effort, self._elapsed = firings, 0, 0
         self._rng = np.random.default_rng(0)
-        self.is_rough = False  # whether clocks had to be replaced to approach the event
         goal, net = event, replace(net, places=(*net.places, Place(name=MARKER)))
         if isinstance(goal, int):
             net, goal = (
@@ -152,12 +151,12 @@ class RareEventPilot:
         """
         bounds = []
         for reward in self._rewards:
-            self._reward, net, self.is_rough = reward, self._net, False
+            self._reward, net = reward, self._net
             ends, peaks = self._observe_blocks()
             rate, marking = self._climb(ends, peaks)
             bounds.append(rate)
             if marking is None and rate and (variant := self._forget_ages()) != net:
-                self._net, self.is_rough = variant, True
+                self._net = variant
                 ends, others = self._observe_blocks()
                 # Clocks that run in step, as before a barrier, spread much less than exponential ones.
                 if np.mean(others) <= np.mean(peaks) + MAX_SPREAD:
@@ -310,7 +309,6 @@ class RareEventPilot:
                     share, risen = forced
                 elif level > renewed and self._has_waiting_clocks():
                     self._load(states[0])
-                    self.is_rough = True
                     states, renewed = self._renew(self._engine.marking), level
                     continue
             if not risen:

@@ -180,6 +180,8 @@ class ScenarioSearch:
 
         `counters` and `duration` are the means of the observed replications.
         """
+        if not horizon:
+            return
         firings = counters[Counter.FIRINGS]
         self._observer.end = horizon, end
         self._observer.pause = duration / max(1.0, firings.sum()) / 1000
@@ -419,18 +421,14 @@ class ScenarioSearch:
             if rate <= max(NEGLIGIBLE, 2 * self.scenarios.get(scenario.key, scenario).rate):
                 return replace(scenario, reached=rate <= NEGLIGIBLE and parent.rate == 1)
             often = boost(facts, parent.net, [event], counters / 64)
-            pilot = RareEventPilot(facts, often, event, counters, length)
-            marking = pilot.reach()[1]
+            marking = RareEventPilot(facts, often, event, counters, length).reach()[1]
         else:
-            pilot = RareEventPilot(facts, parent.net, event, counters, length)
-            rate, marking = pilot.reach()
+            rate, marking = RareEventPilot(facts, parent.net, event, counters, length).reach()
             rate *= factor * firings
             is_stall = scenario.key[0] == STALLS and not parent.repeats
             if marking is None and is_stall and not isinstance(event, int):
                 marking = search_stall(parent.net, event)
                 rate = rate if marking is None else max(rate, NEGLIGIBLE)
-        if pilot.is_rough and parent.repeats and rate > parent.rate / 2:
-            marking = None  # The repetitions would have shown so common an event.
         self._pilots += 1
         scenario = replace(scenario, rate=min(rate, parent.rate) if parent.repeats else rate)
         i = scenario.transition

@@ -72,10 +72,16 @@ def estimate_timeout_rate(
 
 
 def typical_probability(facts: NetFacts, i: int, counters: Floats) -> float:
-    """Return the probability that a clock expires before its mean age at preemption."""
-    mean_age = counters[Counter.CLOCK_TIME, i] / counters[Counter.STARTS, i]
+    """Return the probability that a clock expires before its mean age at preemption.
+
+    That assumes the usual speed on idle links. If the run contradicts the result, it is 0.
+    """
+    starts = counters[Counter.STARTS, i]
     # The margin keeps a constant delay that loses every tie on the right side of its jump.
-    return float(facts.timed[i].distribution.cdf(0.999 * mean_age / facts.time_scale(i)))
+    work = 0.999 * counters[Counter.CLOCK_TIME, i] / starts / facts.time_scale(i)
+    probability = float(facts.timed[i].distribution.cdf(work))
+    is_contradicted = probability * starts > MIN_RARE_EVENTS * (1 + counters[Counter.FIRINGS, i])
+    return 0.0 if is_contradicted and i in facts.varying_speed else probability
 
 
 def is_timeout(facts: NetFacts, i: int, counters: Floats) -> bool:
