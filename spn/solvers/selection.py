@@ -44,7 +44,7 @@ from spn.solvers.state_limit import state_limit
 from spn.statespace.bounded_search import max_concurrent_clocks
 from spn.structural.bounds import bounds
 from spn.structural.constant_measures import substitute_constant_averages
-from spn.structural.extrapolation import check_samples
+from spn.structural.lint import lint_built_model
 from spn.structural.token_delay import expand_mean_delays
 
 # State limit for properties and verification. Measures use `state_limit`.
@@ -139,7 +139,7 @@ def solve(
     if isinstance(method, Solver):
         options = method.changed_options() | options
     with budget.limit(max_seconds):
-        model = check_samples(check_overrides(validate_model(model)))
+        model = lint_built_model(check_overrides(validate_model(model)))
         result = add_properties(solve_measures(model, method, options), model, options)
     if model.has_free_sweep:
         result = replace(result, notes=(*result.notes, "sweeps are evaluated by spn.sweep"))

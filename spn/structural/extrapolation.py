@@ -49,14 +49,6 @@ def flag_extrapolation(
     return replace(model, warnings=tuple(dict.fromkeys((*model.warnings, warning))))
 
 
-def check_samples(model: Model) -> Model:
-    """Add W0403 to a model that was built by hand; a loaded one has it already."""
-    if model.source is not None:
-        return model
-    distributions = (t.distribution for t in timed_transitions(model.net))
-    return flag_extrapolation(model, (d.sample_size for d in distributions), {})
-
-
 def _count_workers(net: Net, maxima: Maxima, has_literals: bool, only_maxima: bool) -> int:
     """Count the measured durations that can be drawn at once.
 

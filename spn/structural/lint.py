@@ -7,7 +7,7 @@ import random
 from collections import deque
 from collections.abc import Iterator, Mapping, Set
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import accumulate
 from operator import sub
 
@@ -16,6 +16,7 @@ from spn.core.distributions.joint import columns_of
 from spn.core.distributions.leaves import leaves
 from spn.core.errors import Diagnostic, Severity, SpnError
 from spn.core.expr.nodes import ONE, Number, places_of
+from spn.core.model import Model
 from spn.core.net import semantics
 from spn.core.net.joint import correlated_rows
 from spn.core.net.model import (
@@ -31,6 +32,7 @@ from spn.core.net.model import (
 )
 from spn.core.source import Span
 from spn.structural.bounds import Bounds, bounds, enabling_limit, refilled_once
+from spn.structural.extrapolation import flag_extrapolation
 from spn.structural.incidence import constant
 from spn.structural.marked_graph import (
     describe_circuit,
@@ -65,6 +67,19 @@ def lint_net(net: Net, hints: SourceHints) -> Iterator[Diagnostic]:
     yield from _check_ties(net)
     yield from _check_sources(net, hints)
     yield from _check_tie_breakers(net)
+
+
+def lint_built_model(model: Model) -> Model:
+    """Add the warnings to a model that was built in Python; a loaded one has them already.
+
+    Its net does not show which server counts are defaults, so W0303 is left out.
+    """
+    if model.source is not None:
+        return model
+    timed = timed_transitions(model.net)
+    warnings = lint_net(model.net, SourceHints(servers={t.name for t in timed}))
+    model = replace(model, warnings=tuple(dict.fromkeys((*model.warnings, *warnings))))
+    return flag_extrapolation(model, (t.distribution.sample_size for t in timed), {})
 
 
 def _warning(code: str, message: str, span: Span | None, help: str, *notes: str) -> Diagnostic:

@@ -9,6 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+import spn
 from spn.core.errors import Severity, SpnError
 from spn.core.net import semantics
 from spn.core.net.model import initial_marking
@@ -188,3 +189,15 @@ def test_inputs_of_a_large_barrier_hold_one_token(joined: int, codes: list[str])
     text = f"""place a[i in 1..64] = 1, b  timed t[i in 1..64] : a[i] -> b ~ exp(mean = 1 s)
         immediate j : {joined}*b -> a[*]"""
     assert [code for code, _ in lint_warnings(text)] == codes
+
+
+def test_net_built_in_python_gets_the_warnings() -> None:
+    builder = spn.NetBuilder()
+    builder.place("queue", capacity=3)
+    builder.timed("arrive", (), "queue", rate=1, servers=4)
+    builder.timed("serve", "queue", rate=2, priority=2)
+    model = spn.Model(name="built", net=builder.build())
+    for result in (spn.solve(model), spn.simulate(model, seed=1, precision=0.1)):
+        assert "arrive has no input arc" in str(result)
+        assert "the priority of serve has no effect" in str(result)
+        assert "W0303" not in str(result)
