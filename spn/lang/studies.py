@@ -20,6 +20,7 @@ from spn.lang.scope import Module, Report
 from spn.lang.units import is_unit
 
 MAX_POINTS = 10_000  # of a sweep
+SHORTEST_INTERVAL = 1e-9  # relative to its end; its length then has seven correct digits
 
 Point = tuple[Exact, ...]
 
@@ -207,6 +208,14 @@ def _check_times(atom: Horizon, start: Exact | None, end: Exact, report: Report)
             "the time to average over is empty",
             atom.span,
             help="the earlier end comes first: over 0 s..10 s",
+        )
+    elif start is not None and end - start < SHORTEST_INTERVAL * end:
+        report.error(
+            "E0420",
+            f"an interval must be longer than {SHORTEST_INTERVAL:g} times its end, or rounding "
+            "changes its length",
+            atom.span,
+            help="lengthen it, or measure at an instant: at 10 s",
         )
 
 

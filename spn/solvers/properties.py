@@ -28,6 +28,7 @@ from spn.core.distributions.histogram import atom_values
 from spn.core.distributions.joint import Column
 from spn.core.distributions.last_arrivals import ROW_SUFFIX
 from spn.core.distributions.leaves import leaves
+from spn.core.distributions.triangular import Triangular
 from spn.core.errors import AnalysisError
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import as_node, conditional, constant, exact, has_power
@@ -72,6 +73,7 @@ _EXACT_RANGE = (
     "triangular",
     "total",
     "maximum",
+    "pareto",
 )  # families with exact quantiles at 0 and 1
 
 Segment = tuple[Ints, Ints, bool]
@@ -163,16 +165,24 @@ def _delay_range(t: Timed) -> tuple[tuple[float | Fraction, int], ...] | None:
         if (atoms := leaf.distribution.atoms()) is not None:
             own = [(value, 0) for value, _ in atoms]
         elif leaf.distribution.family in (*FULL_SUPPORT, *_EXACT_RANGE) and leaf.scale:
-            low, high = (
-                float(f"{x:.15g}") for x in leaf.distribution.quantile(np.array([0.0, 1.0]))
-            )
+            low, high = _find_support(leaf.distribution)
             terms = getattr(leaf.distribution, "terms", ())
             side = 0 if terms and all(atom_values(d) for _, d in terms) else 1
-            own = [(exact(low), side), (exact(high) if high < math.inf else high, -side)]
+            own = [(low, side), (high, -side)]
         else:
             return None
         ends += [((leaf.shift + leaf.scale * x) * scale / speed, side) for x, side in own]
     return min(ends), max(ends)
+
+
+def _find_support(distribution: Distribution) -> list[float | Fraction]:
+    """Return the ends of a continuous distribution as the fractions that a model would state."""
+    if isinstance(distribution, Uniform | Triangular):
+        ends = [distribution.low, distribution.high]
+    else:  # Sums of ends have rounding errors.
+        ends = [float(f"{x:.15g}") for x in distribution.quantile(np.array([0.0, 1.0]))]
+    simple = [x if math.isinf(x) else Fraction(x).limit_denominator(10**6) for x in ends]
+    return [y if float(y) == x else exact(x) for x, y in zip(ends, simple, strict=True)]
 
 
 def _is_tabulated(distribution: Distribution) -> bool:

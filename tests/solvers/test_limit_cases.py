@@ -259,3 +259,53 @@ def test_overload_is_proved_from_a_short_schedule(monkeypatch: pytest.MonkeyPatc
         timed serve : queue -> ~ det(1.1) servers 1""")
     assert spn.solve(model, max_states=5000).properties["finite"].holds is False
     assert len(states) < 2000
+
+
+@pytest.mark.parametrize("measure", ["P(#ready == 1) at 0 s", "P(time until #ready == 1 <= 0 s)"])
+def test_zero_delays_count_at_time_zero(measure: str) -> None:
+    """Three of four loads take no time. Two half-widths have a false-alarm probability of 1e-4."""
+    model = spn.parse(f"""place waiting = 1, ready  measure x = {measure}
+        timed load : waiting -> ready ~ empirical([0 ms, 0 ms, 0 ms, 40 ms])
+        timed train : ready -> waiting ~ lognormal(mean = 180 ms, cv = 0.3)""")
+    estimate = spn.solve(model, seed=1).measures["x"]
+    assert estimate.value == pytest.approx(0.75, abs=2 * estimate.half_width)
+    with pytest.raises(AnalysisError, match="may take no time"):
+        spn.solve(model, "state-classes")
+
+
+@pytest.mark.parametrize("time", [0, 1])
+def test_phases_cannot_give_the_value_at_a_jump(time: int) -> None:
+    model = spn.parse(f"""units none  place a = 1, b  measure x = P(#b == 1) at {time}
+        timed t : a -> b ~ mix(0.5: det({time}), 0.5: exp(mean = 2))""")
+    result = spn.solve(model, "phase-type")
+    assert not result.converged
+    assert result.measures["x"].error == math.inf
+
+
+def test_transient_analysis_does_not_depend_on_the_time_scale() -> None:
+    """The token leaves at the rate 1 / scale, and cannot have returned yet."""
+    for scale in (1, 1e-13):
+        model = spn.parse(f"""units none  place a = 1, b  measure x = P(#b == 1) at {scale / 2}
+            timed t : a -> b ~ exp(mean = {scale})  timed u : b -> a ~ det({scale})""")
+        assert spn.solve(model, "mrp")["x"] == pytest.approx(-math.expm1(-0.5))
+
+
+def test_interval_below_the_resolution_of_its_end() -> None:
+    with pytest.raises(ModelError, match="rounding changes its length"):
+        spn.parse("""place a = 1  timed t : a -> a ~ exp(mean = 1 s)
+            measure x = throughput(t) total over 1e9 s..(1e9 s + 1 us)""")
+
+
+@pytest.mark.parametrize(
+    ("work", "timeout", "holds"),
+    [
+        ("uniform(0 s, 2 s / 3)", "det(2 s / 3)", True),
+        ("det(2 s / 3)", "uniform(2 s / 3, 1 s)", True),
+        ("det(1 s)", "pareto(alpha = 2, scale = 1 s)", True),
+        ("uniform(1 s, 2.0000000000000004 s)", "det(2 s)", False),
+    ],
+)
+def test_ranges_that_touch(work: str, timeout: str, holds: bool) -> None:
+    model = spn.parse(f"""place p = 1, bad  property safe : always #bad == 0
+        timed work : p -> p ~ {work} resets timeout  timed timeout : p -> bad ~ {timeout}""")
+    assert (spn.solve(model, max_seconds=3).properties["safe"].holds is True) == holds

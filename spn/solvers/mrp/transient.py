@@ -167,7 +167,7 @@ def _grid(
         [
             STEP / q if q else math.inf,
             *(firing.step for firing in active),
-            max(float(times[-1]), 1e-9),
+            float(times[-1]) or 1e-9,
         ]
     )
     panels = float(times[-1]) / longest
@@ -203,7 +203,7 @@ def _breakpoints(firing_times: Sequence[FiringTime], times: Sequence[Fraction]) 
         )
     merged: list[float] = []
     for x in sorted({*map(float, sums), *map(float, times), 0.0}):
-        if not merged or x - merged[-1] > 1e-12 * max(1.0, x):
+        if not merged or x - merged[-1] > 1e-12 * x:
             merged.append(x)
     return merged if len(merged) > 1 else [0.0, float(times[-1]) or 1e-9]
 
@@ -286,9 +286,9 @@ class _Integrator:
             jump = self._jump(now, k)
             _, outside, over = self._moves(h)
             slope, expiries, starts, at = self._panel(now, past, begins, t, h)
-            while len(snapshots) < len(requested) and abs(
-                requested[len(snapshots)] - t
-            ) <= 1e-12 * max(1.0, t):
+            while (
+                len(snapshots) < len(requested) and abs(requested[len(snapshots)] - t) <= 1e-12 * t
+            ):
                 snapshots.append(self._moment(now, expiries, jump))
             now.counted = now.counted + h * self.rule.weights @ expiries
             now.spent = now.spent + h * self.rule.weights @ at

@@ -16,6 +16,7 @@ from itertools import chain
 
 from spn.core import budget
 from spn.core.distributions.base import Distribution
+from spn.core.distributions.leaves import leaves
 from spn.core.errors import (
     AnalysisError,
     Diagnostic,
@@ -23,12 +24,12 @@ from spn.core.errors import (
     NotApplicableError,
     make_error,
 )
-from spn.core.expr.nodes import Node
+from spn.core.expr.nodes import Node, constant
 from spn.core.formatting import number
-from spn.core.measure import Horizon, Passage, measure_rewards
+from spn.core.measure import Horizon, Passage, Reward, Throughput, measure_rewards
 from spn.core.model import Model
 from spn.core.net.absorbing import make_absorbing
-from spn.core.net.model import Timed, timed_transitions
+from spn.core.net.model import Net, Timed, timed_transitions
 from spn.core.result import Estimate, RecurrentClass, Result
 from spn.solvers.base import Solver, check_choice, check_integer
 from spn.solvers.cost import phase_type_cost
@@ -170,7 +171,12 @@ def _find_doubts(
 
     for m in model.measures:
         for p in measure_rewards(m.body, model.net):
-            if isinstance(p, Passage):
+            if names := _find_jumps(model.net, p):
+                note = (
+                    f"not converged: {names[0]} can fire exactly at the time of {m.name}, but phases "
+                    "spread that firing over both sides; use another method"
+                )
+            elif isinstance(p, Passage):
                 is_mean = p.within is None and p.quantile is None
                 finite = math.isfinite(measures[m.name].value) and measures[m.name].value != 0
                 note = explain(p.condition, not finite) if is_mean else ""
@@ -178,6 +184,25 @@ def _find_doubts(
                 note = "" if isinstance(p, Horizon) else explain(None, False)
             if note:
                 yield m.name, note
+
+
+def _find_jumps(net: Net, reward: Reward) -> list[str]:
+    """Return the transitions with a discrete delay that equals the time of a transient measure."""
+    match reward:
+        case Horizon(start=start, end=end, measure=measure):
+            times = {start, end} if start is None or isinstance(measure, Throughput) else set()
+        case Passage(within=within):
+            times = {within}
+        case _:
+            return []
+    return [
+        t.name
+        for t in timed_transitions(net)
+        for x in leaves(t.distribution)
+        for value, _ in x.distribution.atoms() or ()
+        if (x.shift + x.scale * value) * (constant(t.scale) or 1) / (constant(t.speed) or 1)
+        in times
+    ]
 
 
 def _check_ties(model: Model) -> Iterator[Diagnostic]:

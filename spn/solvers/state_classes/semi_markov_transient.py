@@ -49,6 +49,8 @@ def solve_transient(p: SemiMarkov, times: Sequence[Fraction]) -> list[Snapshot]:
     """Solve at ascending times. Raise NotApplicableError E0683 if the grid is too large."""
     if p.space.n > MAX_STATES:
         raise _unsupported_error(f"the net has {p.space.n:,} markings, more than {MAX_STATES}")
+    if any(c and not t for r in p.races for x in r.runners for t, c in x.atoms()):
+        raise _unsupported_error("a clock may take no time")
     if not times[-1]:
         none = np.zeros(p.space.n)
         return [Snapshot(at=p.space.initial, spent=none, at_error=none, spent_error=none)]
@@ -103,8 +105,6 @@ def _grid(p: SemiMarkov, times: Sequence[Fraction]) -> int:
         for t, c in x.atoms()
         if c and t <= float(times[-1])
     }
-    if Fraction(0) in atoms:
-        raise _unsupported_error("a clock may take no time")
     needed = [*(t for t in times if t), *atoms]
     kinks = [
         near_fraction(t)
