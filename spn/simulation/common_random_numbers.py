@@ -110,6 +110,9 @@ class PairedEstimation(AverageEstimation):
     def _simulator(self, engine: EngineChoice) -> Simulator:
         return SynchronisedSimulator(self.model.net, self.rewards, self.options.seed, self.control)
 
+    def _count_repeats(self) -> int:
+        return 1  # Differences pair single trajectories.
+
     def _diagnose_replications(self, sample: Outcome) -> list[Problem]:
         # Later stages of a sequential procedure rely on the checks of the first.
         return [] if self.simulator.first else super()._diagnose_replications(sample)

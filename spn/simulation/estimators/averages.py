@@ -23,7 +23,6 @@ from spn.simulation.estimators.batch_means import (
     Replications,
     Sample,
     collect,
-    over_horizon,
     settling_length,
     until_settled,
 )
@@ -46,6 +45,7 @@ from spn.simulation.estimators.regenerative import (
     find_point,
     regeneration_error,
 )
+from spn.simulation.estimators.transient import over_horizon
 from spn.simulation.streams import Stream
 
 
@@ -61,8 +61,7 @@ class AverageEstimation(Estimation):
             f"averages over {start:g} s to {options.horizon:g} s, by independent replications"
         )
         task = partial(over_horizon, horizon=options.horizon, start=start)
-        span = options.horizon - start
-        return Replications(self.simulator, task, options.replications, span=span)
+        return self._replicate(task, self._count_repeats(), options.horizon - start)
 
     def _sample(self) -> Outcome | None:
         options = self.options

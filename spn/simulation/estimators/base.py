@@ -6,7 +6,7 @@ import math
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import replace
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any
 
 import numpy as np
@@ -34,7 +34,7 @@ from spn.core.model import Model
 from spn.core.provenance import provenance
 from spn.core.result import Estimate, RecurrentClass, Result
 from spn.simulation.control import Control, Progress, SimulationStoppedError
-from spn.simulation.engines.protocol import Counter
+from spn.simulation.engines.protocol import Counter, StopReason
 from spn.simulation.estimators.batch_means import (
     Collector,
     NotErgodicError,
@@ -68,6 +68,7 @@ from spn.simulation.estimators.recurrent_classes import marking_graph
 from spn.simulation.estimators.transient import is_quantile
 from spn.simulation.estimators.value_ranges import MIN_EFFORT, ValueRanges
 from spn.simulation.options import SimulationOptions
+from spn.simulation.remote import Replicator
 from spn.simulation.streams import EngineChoice, Simulator
 
 PRECISION = 0.01  # default relative half-width
@@ -77,6 +78,9 @@ SCENARIOS_PER_EVENT = 3  # A firing, its enabling and a condition can all descri
 MAX_REPORTED = 3  # convergence problems listed in a result
 MAX_BATCH_CORRELATION = 0.3  # lag-1 autocorrelation above which batches are too short
 MAX_STEPS = 16  # rounding to finer steps within an interval counts as continuous
+SHORT_TRAJECTORY = 50  # firings below which setting up a replication costs more than running it
+REPEATS = 64  # short trajectories that share one set-up; more if they are very short
+MIN_GROUPS = 256
 MARGIN = 1.1  # safety factor on the estimated sample size
 
 Estimates = Mapping[str, Estimate]
@@ -224,6 +228,32 @@ class Estimation:
     def _replications(self) -> Replications | None:
         """Return the replications if they end at a time or an event; None for the long run."""
         return None
+
+    def _replicate(
+        self, task: Callable[..., Replicator], repeats: int, span: float = 0.0
+    ) -> Replications:
+        """Return replications in groups of at most ``repeats``, which the task takes as keyword."""
+        if (fixed := self.options.replications) is not None:
+            # Groups have equal sizes, and there must be many of them.
+            repeats = max(
+                (k for k in range(2, min(repeats, fixed // MIN_GROUPS) + 1) if fixed % k == 0),
+                default=1,
+            )
+            fixed //= repeats
+        return Replications(
+            self.simulator,
+            partial(task, repeats=repeats),
+            fixed,
+            span=span * repeats,
+            repeats=repeats,
+        )
+
+    def _count_repeats(self) -> int:
+        """Return how many trajectories up to the end of a replication should share one set-up."""
+        trial = self.simulator.trajectory(0)
+        if trial.run(SHORT_TRAJECTORY, self._replication_end()[0]) is StopReason.FIRINGS:
+            return 1
+        return max(REPEATS, 16 * REPEATS // (2 + trial.firings))
 
     def _explain_no_sample(self) -> str:
         """Describe a dead marking if the long run ends in one, but the runs have not yet."""

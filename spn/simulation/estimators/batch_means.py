@@ -431,25 +431,6 @@ class Replications:
         )
 
 
-def over_horizon(
-    simulator: Simulator, horizon: float, start: float
-) -> Callable[[Engine], tuple[Floats, FinalState]]:
-    """Return a task that averages from ``start`` to ``horizon`` seconds."""
-
-    def replicate(engine: Engine) -> tuple[Floats, FinalState]:
-        before = np.zeros(len(simulator.rewards))
-        if start > 0:
-            simulator.run(engine, 2**62, start)
-            before = engine.totals()
-        ending = simulator.run(engine, 2**62, horizon)
-        rates = (engine.totals() - before) / (horizon - start)
-        return np.array([1.0, *rates]), FinalState(
-            key=None, marking=engine.marking, absorbed=ending is StopReason.STILL, size=0
-        )
-
-    return replicate
-
-
 def settling_length(classes: Sequence[ClosedClass] | None) -> int:
     """Return the first guess of the firings that a replication needs to reach its steady state."""
     firings = (

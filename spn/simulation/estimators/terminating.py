@@ -25,7 +25,7 @@ from spn.core.net import semantics
 from spn.core.net.absorbing import make_absorbing
 from spn.core.net.model import Net, with_marking
 from spn.simulation.engines.protocol import Floats, StopReason
-from spn.simulation.estimators.base import Estimation
+from spn.simulation.estimators.base import SHORT_TRAJECTORY, Estimation
 from spn.simulation.estimators.batch_means import (
     Outcome,
     Replications,
@@ -49,15 +49,11 @@ from spn.simulation.estimators.transient import (
 )
 from spn.simulation.estimators.transient import until as until_met
 from spn.simulation.estimators.value_ranges import ValueRanges
-from spn.simulation.remote import Replicator
 from spn.simulation.streams import EngineChoice, Simulator
 from spn.statespace.properties import SEARCHED, decide
 from spn.statespace.space import Limits
 
-SHORT_TRAJECTORY = 50  # firings below which setting up a replication costs more than running it
-REPEATS = 64  # short trajectories that share one set-up; more if they are very short
 PASSAGE_REPEATS = 32  # fewer, because first passages are repeated in Python
-MIN_GROUPS = 256
 
 
 def _can_jump_over(net: Net, target: Node) -> bool:
@@ -90,10 +86,8 @@ class TransientEstimation(Estimation):
 
     def _replications(self) -> Replications:
         self.reason = "transient values, by independent replications"
-        trial, repeats = self.simulator.trajectory(0), 1
-        if trial.run(SHORT_TRAJECTORY, self._replication_end()[0]) is not StopReason.FIRINGS:
-            repeats = max(REPEATS, 16 * REPEATS // (2 + trial.firings))
-        return self._replicate(partial(at_times, queries=self.rewards, net=self.model.net), repeats)
+        task = partial(at_times, queries=self.rewards, net=self.model.net)
+        return self._replicate(task, self._count_repeats())
 
     def _replication_end(self) -> tuple[float, Node | None]:
         return max(float(p.end) for p in self.rewards if isinstance(p, Horizon)), None
@@ -106,17 +100,6 @@ class TransientEstimation(Estimation):
             for p in self.rewards
             if isinstance(p, Horizon)
         ]
-
-    def _replicate(self, task: Callable[..., Replicator], repeats: int) -> Replications:
-        """Return replications in groups of at most ``repeats``, which the task takes as keyword."""
-        if (fixed := self.options.replications) is not None:
-            # Groups have equal sizes, and there must be many of them.
-            repeats = max(
-                (k for k in range(2, min(repeats, fixed // MIN_GROUPS) + 1) if fixed % k == 0),
-                default=1,
-            )
-            fixed //= repeats
-        return Replications(self.simulator, partial(task, repeats=repeats), fixed, repeats=repeats)
 
     def _may_vary(self, p: Reward, value: float) -> bool:
         assert isinstance(p, Horizon)

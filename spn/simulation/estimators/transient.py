@@ -159,43 +159,53 @@ def at_times(
     columns = [simulator.rewards.index(ratio(q.measure, net).numerators[0]) for q in selected]
 
     def replicate(engine: Engine) -> tuple[Floats, FinalState]:
-        sums, firings = _sum_trajectories(simulator, engine, times, repeats)
+        sums, final = _sum_trajectories(simulator, engine, times, repeats)
         totals, rates = (dict(zip(times, part / repeats, strict=True)) for part in sums)
         row = [_read(q, totals, rates, column) for q, column in zip(selected, columns, strict=True)]
-        final = FinalState(
-            key=None,
-            marking=engine.marking,
-            absorbed=False,
-            size=0,
-            earlier_firings=firings - engine.firings,
-        )
         return np.array([1.0, *row]), final
+
+    return replicate
+
+
+def over_horizon(
+    simulator: Simulator, horizon: float, start: float, repeats: int = 1
+) -> Callable[[Engine], tuple[Floats, FinalState]]:
+    """Return a task that averages ``repeats`` trajectories from ``start`` to ``horizon`` seconds."""
+
+    def replicate(engine: Engine) -> tuple[Floats, FinalState]:
+        times = [float(start), float(horizon)] if start else [float(horizon)]
+        (totals, _), end = _sum_trajectories(simulator, engine, times, repeats)
+        increments = totals[-1] - (totals[0] if start else 0.0)
+        return np.array([1.0, *increments / (horizon - start) / repeats]), end
 
     return replicate
 
 
 def _sum_trajectories(
     simulator: Simulator, engine: Engine, times: list[float], count: int
-) -> tuple[Floats, int]:
+) -> tuple[Floats, FinalState]:
     """Run consecutive trajectories from one random stream.
 
-    Returns the sums of their totals and rates, shape (2, times, rewards), and their firings.
+    Returns the sums of their totals and rates, shape (2, times, rewards), and the last state.
     """
     if count > 1 and isinstance(engine, CompiledTrajectory):
         simulator.control.check()
         sums, firings = engine.replicate(times, count)
         simulator.control.count(firings)
-        return sums, firings
-    start = engine.snapshot() if count > 1 else None
-    sums, firings = np.zeros((2, len(times), len(simulator.rewards))), 0
-    for _ in range(count):
-        if start is not None:
-            engine.restore(start, draws=False)
-        for k, time in enumerate(times):
-            simulator.run(engine, 2**62, time)
-            sums[:, k] += engine.totals(), engine.rates()
-        firings += engine.firings
-    return sums, firings
+    else:
+        start = engine.snapshot() if count > 1 else None
+        sums, firings = np.zeros((2, len(times), len(simulator.rewards))), 0
+        for _ in range(count):
+            if start is not None:
+                engine.restore(start, draws=False)
+            for k, time in enumerate(times):
+                simulator.run(engine, 2**62, time)
+                sums[:, k] += engine.totals(), engine.rates()
+            firings += engine.firings
+    earlier = firings - engine.firings
+    return sums, FinalState(
+        key=None, marking=engine.marking, absorbed=False, size=0, earlier_firings=earlier
+    )
 
 
 def length(q: Horizon) -> float:

@@ -376,3 +376,14 @@ def test_transfer_that_a_busy_link_never_lets_finish() -> None:
     """The slowest worker's push is always cancelled, although it would fit on an idle link."""
     model = spn.load("sgd/backup_workers.spn", workers=8, backups=1, slowest=3)
     assert spn.simulate(model, horizon=60, warmup=5, seed=1, replications=16).converged
+
+
+@pytest.mark.parametrize("warmup", [0.0, 0.5])
+def test_short_horizon_groups_its_replications(warmup: float) -> None:
+    """P(down) is 1 - exp(-t). Two half-widths have a false-alarm probability of 1e-4."""
+    model = spn.parse("""units none  place up = 1, down  measure x = P(#down == 1)
+        timed fail : up -> down ~ exp(rate = 1)""")
+    result = spn.simulate(model, horizon=1, warmup=warmup, precision=0.002, seed=1, n_jobs=1)
+    expected = 1 - (np.exp(-warmup) - np.exp(-1)) / (1 - warmup)
+    assert result.converged
+    assert abs(result["x"] - expected) < 2 * result.measures["x"].half_width

@@ -81,7 +81,8 @@ def typical_probability(facts: NetFacts, i: int, counters: Floats) -> float:
     work = 0.999 * counters[Counter.CLOCK_TIME, i] / starts / facts.time_scale(i)
     probability = float(facts.timed[i].distribution.cdf(work))
     is_contradicted = probability * starts > MIN_RARE_EVENTS * (1 + counters[Counter.FIRINGS, i])
-    return 0.0 if is_contradicted and i in facts.varying_speed else probability
+    is_slowed = i in facts.varying_speed and counters[Counter.PROGRESS_TIME, i] > 0
+    return 0.0 if is_contradicted and is_slowed else probability
 
 
 def is_timeout(facts: NetFacts, i: int, counters: Floats) -> bool:
