@@ -6,7 +6,7 @@ import os
 import stat
 import sys
 import unicodedata
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from fractions import Fraction
 from functools import lru_cache, partial
@@ -723,7 +723,7 @@ class Files(Resolver, Reader):
         self.base = base
         self.sample_sizes: list[int] = []
         self.warnings: list[str] = []
-        self.maxima: dict[int, tuple[Distribution, Distribution, int]] = {}
+        self.maxima: dict[int, tuple[Distribution, Sequence[Distribution], int]] = {}
 
     def library(self, file: str, importer: Source) -> Source:
         """Read an imported file, or raise DataError.
@@ -798,10 +798,10 @@ class Files(Resolver, Reader):
             for name, values in columns.items()
         }
 
-    def record_maximum(self, maximum: Distribution, part: Distribution, n: int) -> None:
-        """Record that `maximum` stands for n draws of `part`."""
-        if maximum is not part:
-            self.maxima[id(maximum)] = maximum, part, n
+    def record_parts(self, result: Distribution, parts: Sequence[Distribution], n: int) -> None:
+        """Record that `result` waits for n concurrent draws of each of the `parts`."""
+        if all(result is not part for part in parts):
+            self.maxima[id(result)] = result, parts, n
 
     def samples(self, file: Text, options: Mapping[str, str]) -> tuple[Exact, ...]:
         from spn.traces import read

@@ -86,8 +86,8 @@ class Resolver(Protocol):
     def rows(self, file: ast.Text, options: Mapping[str, str]) -> Mapping[str, tuple[Exact, ...]]:
         """Return each operation's duration in each recorded step, in seconds."""
 
-    def record_maximum(self, maximum: Distribution, part: Distribution, n: int) -> None:
-        """Record that `maximum` stands for n draws of `part`, which a sample must support."""
+    def record_parts(self, result: Distribution, parts: Sequence[Distribution], n: int) -> None:
+        """Record that `result` waits for n concurrent draws of each of the `parts`."""
 
 
 # --- before values --------------------------------------------------------------------------------
@@ -619,7 +619,7 @@ class Distributions:
                     if arguments[2:]
                     else self._try_build(node, lambda: arithmetic.maximum(part, n))
                 )
-                self.resolver.record_maximum(largest, part, n)
+                self.resolver.record_parts(largest, [part], n)
                 return largest
             case "total":
                 terms = tuple(
@@ -627,7 +627,9 @@ class Distributions:
                     for a in arguments
                     if a.weight
                 )
-                return self._try_build(node, lambda: arithmetic.total(terms))
+                total = self._try_build(node, lambda: arithmetic.total(terms))
+                self.resolver.record_parts(total, [part for n, part in terms if n], 1)
+                return total
             case "shared":
                 message = "shared(…) needs a name of its own"
                 self.report.error("E0416", message, node.span, help="write dist x = shared(…)")

@@ -10,6 +10,7 @@ from spn.core.distributions.arithmetic import Combination
 from spn.core.distributions.base import SAMPLES_PER_MEMBER, Distribution, largest_supported_group
 from spn.core.distributions.empirical import Empirical
 from spn.core.distributions.joint import Column
+from spn.core.distributions.leaves import leaves
 from spn.core.errors import Diagnostic, Severity
 from spn.core.model import Model
 from spn.core.net.model import INFINITE, ArcKind, Net, Timed, place_index, timed_transitions
@@ -18,8 +19,8 @@ from spn.structural.lp import minimum
 
 MAX_CHECKED = 50  # transitions of a library model whose declared number of workers is checked
 
-# (maximum, part, n) by the identity of the maximum: a tabulated one has forgotten its n.
-Maxima = Mapping[int, tuple[Distribution, Distribution, int]]
+# (result, parts, n) by the identity of a maximum or total: a table has forgotten its parts.
+Maxima = Mapping[int, tuple[Distribution, Sequence[Distribution], int]]
 
 
 def flag_extrapolation(
@@ -31,7 +32,10 @@ def flag_extrapolation(
     uses_library: bool = False,
 ) -> Model:
     """Add W0403 if the model has more workers than its smallest sample supports."""
-    if not (n := min(filter(None, sample_sizes), default=0)):
+    used = {id(t.distribution): t.distribution for t in timed_transitions(model.net)}
+    used |= {id(part): part for _, parts, _ in maxima.values() for part in parts}
+    listed = (x.distribution.sample_size for d in used.values() for x in leaves(d))
+    if not (n := min(filter(None, (*sample_sizes, *listed)), default=0)):
         return model
     declared = sum(int(p.value) for p in model.parameters if p.name == "workers")
     is_trusted = uses_library and declared > 0 and len(model.net.transitions) > MAX_CHECKED
@@ -58,8 +62,8 @@ def _count_workers(net: Net, maxima: Maxima, has_literals: bool, only_maxima: bo
 
     def count_draws(distribution: Distribution) -> int:
         if id(distribution) in maxima:
-            _, part, n = maxima[id(distribution)]
-            return n * count_draws(part)
+            _, parts, n = maxima[id(distribution)]
+            return n * max(map(count_draws, parts), default=0)
         if isinstance(distribution, Column):
             return count_draws(distribution.marginal)
         if isinstance(distribution, Combination):

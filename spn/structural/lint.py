@@ -79,7 +79,7 @@ def lint_built_model(model: Model) -> Model:
     timed = timed_transitions(model.net)
     warnings = lint_net(model.net, SourceHints(servers={t.name for t in timed}))
     model = replace(model, warnings=tuple(dict.fromkeys((*model.warnings, *warnings))))
-    return flag_extrapolation(model, (t.distribution.sample_size for t in timed), {})
+    return flag_extrapolation(model, (), {})
 
 
 def _warning(code: str, message: str, span: Span | None, help: str, *notes: str) -> Diagnostic:

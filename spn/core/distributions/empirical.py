@@ -32,6 +32,7 @@ from spn.core.expr.nodes import Exact
 from spn.kernels import Sampler
 
 MAX_LISTED = 6  # values that a short description lists
+MIN_SAMPLE = 10  # distinct values without weights that are taken for measurements
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -138,7 +139,11 @@ def _build(arguments: Arguments) -> Empirical:
         if "weights" in arguments
         else ()
     )
-    return Empirical(values=vector(arguments, "values"), weights=weights)
+    values = vector(arguments, "values")
+    distribution = Empirical(values=values, weights=weights)
+    if not weights and len(distribution.values) >= MIN_SAMPLE:
+        assign(distribution, sample_size=len(values))
+    return distribution
 
 
 FAMILY = Family(

@@ -310,7 +310,7 @@ def test_a_deadlocked_ring() -> None:
         model(ring([F(1), F(2)], set()), x=X("t0")), DeterministicSolver(algorithm="max-plus")
     )
     assert result["x"] == 0
-    assert "holds no token" in result.notes[-1]
+    assert any("holds no token" in note for note in result.notes)
 
 
 @given(

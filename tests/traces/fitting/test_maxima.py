@@ -124,3 +124,26 @@ def test_a_heavy_tail_must_explain_the_straggler():
         x = np.append(np.sort(np.random.default_rng(seed).normal(0.1, 0.003, 39)), 0.5)
         fitted = spn.fit(x, samples=0).distribution
         assert maximum(fitted, 10).mean() == pytest.approx(estimate_maximum(x, 10)[0], rel=0.1)
+
+
+@pytest.mark.parametrize(
+    ("delay", "warns"),
+    [
+        ("maximum(empirical([{}]), 64)", True),
+        ("total(4: maximum(empirical([{}]), 64))", True),
+        ("scale(total(1: exp(mean = 1), 2: maximum(empirical([{}]), 8)), 2)", True),
+        ("total(64: empirical([{}]))", False),
+        ("maximum(empirical([1, 2, 3]), 64)", False),
+    ],
+)
+def test_listed_sample_limits_the_maximum(delay: str, warns: bool) -> None:
+    delay = delay.format(", ".join(map(str, range(1, 21))))
+    model = spn.parse(f"units none  place a = 1  timed t : a -> a ~ {delay} servers 1")
+    assert any(w.code == "W0403" for w in model.warnings) == warns
+
+
+def test_array_of_durations_is_a_sample() -> None:
+    step = spn.distribution("empirical", np.linspace(0.1, 0.3, 40))
+    for workers, codes in ((8, []), (16, ["W0403"])):
+        model = spn.load("sgd/ring.spn", workers=workers, step=step)
+        assert [w.code for w in model.warnings] == codes
