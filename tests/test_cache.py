@@ -77,3 +77,15 @@ def test_planted_pickle_is_not_executed(folder, tmp_path):
     folder.parent.chmod(0o777)
     subprocess.run(command, check=True)
     assert not marker.exists()
+
+
+@pytest.mark.skipif(os.name != "posix" or os.getuid() != 0, reason="only root can give away a link")
+def test_link_of_another_user_is_not_followed(tmp_path, monkeypatch):
+    own = tmp_path / "documents"
+    own.mkdir()
+    (tmp_path / "spn").symlink_to(own)
+    os.lchown(tmp_path / "spn", 12345, -1)
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
+    monkeypatch.setattr(tempfile, "tempdir", os.devnull)
+    assert cache_folder("grammar") is None
+    assert not any(own.iterdir())

@@ -58,7 +58,10 @@ def _user_cache() -> Path:
     base = Path(os.environ.get("XDG_CACHE_HOME", ""))
     # The XDG specification declares relative paths invalid; they could point into a downloaded
     # project.
-    return ((base if base.is_absolute() else Path.home() / ".cache") / "spn").resolve()
+    root = (base if base.is_absolute() else Path.home() / ".cache") / "spn"
+    if os.name == "posix" and root.is_symlink() and root.lstat().st_uid != os.getuid():
+        raise PermissionError(root)  # It could point to any folder of this user.
+    return root.resolve()
 
 
 def _temporary_cache() -> Path:
