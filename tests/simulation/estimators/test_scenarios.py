@@ -312,3 +312,22 @@ def test_drifting_total_of_places_that_exchange_their_tokens() -> None:
     """Arrivals and departures balance at x = 4500, but x starts at 5000."""
     result = spn.simulate(parse(FLEET), seed=3, max_firings=2e6, n_jobs=1)
     assert not result.converged and "total of the tokens in a and b" in str(result)
+
+
+@pytest.mark.parametrize(
+    ("repair", "converges"),
+    [
+        ("pareto(alpha = 0.9, scale = 10)", False),  # x is 0
+        ("pareto(alpha = 1.0001, scale = 100)", False),  # 1 / 1.1
+        ("mix(0.9999: exp(mean = 1), 0.0001: det(1e10))", False),  # 1 / 1.1
+        ("pareto(alpha = 1.5, scale = 10)", True),  # 1 / (1 + 3e-6)
+        ("pareto(alpha = 0.9, scale = 10)  timed swap : down -> idle ~ det(100)", True),
+    ],
+)
+def test_rare_long_delay_after_a_rare_event(repair: str, converges: bool) -> None:
+    """By the renewal-reward theorem, x is 1 / (1 + 1e-7 * the mean time of a repair)."""
+    model = spn.parse(f"""units none  place idle = 1, done, down  measure x = throughput(work)
+        timed work : idle -> done ~ uniform(0.9, 1.1)
+        immediate ok : done -> idle  immediate crash : done -> down weight 1e-7
+        timed repair : down -> idle ~ {repair}""")
+    assert spn.simulate(model, seed=1, max_firings=2e6, n_jobs=1).converged == converges

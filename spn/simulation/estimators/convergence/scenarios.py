@@ -25,6 +25,7 @@ from spn.core.distributions.mixture import Mixture
 from spn.core.errors import SpnError
 from spn.core.expr.evaluate import evaluate, fold
 from spn.core.expr.nodes import (
+    ONE,
     Node,
     Unary,
     UnaryOp,
@@ -66,7 +67,7 @@ from spn.simulation.estimators.convergence.observations import (
 )
 from spn.simulation.estimators.convergence.rare_events import NEGLIGIBLE, RareEventPilot, boost
 from spn.simulation.estimators.convergence.stalls import Stall, find_stalls, search_stall
-from spn.simulation.estimators.convergence.tails import FAR_ABOVE, find_rare_delays
+from spn.simulation.estimators.convergence.tails import FAR_ABOVE, find_rare_delays, has_remote_mean
 from spn.simulation.estimators.convergence.timeouts import expiry_probability
 from spn.simulation.estimators.recurrent_classes import marking_graph
 from spn.simulation.estimators.value_ranges import ValueRanges
@@ -323,13 +324,8 @@ class ScenarioSearch:
         if root.repeats:
             spacing = 2 * draws / max(1.0, usual.count)
         share = 1 / max(2.0, min(spacing, draws / MIN_RARE_EVENTS))
-        transitions = list(root.net.transitions)
-        for i in indices:
-            t = facts.timed[i]
-            mixture = Mixture(parts=((1 - share, t.distribution), (share, part)))
-            transitions[i] = replace(t, distribution=mixture)
         try:
-            outcome = self._observer.observe(replace(root.net, transitions=tuple(transitions)))
+            outcome = self._observer.observe(self._mix_in(root.net, indices, part, share))
         except SpnError as error:
             return self._note_failure(scenario, error)
         total = max(1.0, share * outcome.counters[Counter.STARTS, indices].sum())
@@ -345,6 +341,45 @@ class ScenarioSearch:
         duration = part.mean() * facts.time_scale(indices[0])
         extent = dict.fromkeys(excess, 1.0 if root.repeats else duration)
         return replace(scenario, reached=True, seconds=seconds, excess=excess, extent=extent)
+
+    def _mix_in(self, net: Net, indices: list[int], part: Distribution, share: float) -> Net:
+        """Return the net in which some transitions draw a `share` of their delays from `part`."""
+        transitions = list(net.transitions)
+        for i in indices:
+            t = self.facts.timed[i]
+            mixture = Mixture(parts=((1 - share, t.distribution), (share, part)))
+            transitions[i] = replace(t, distribution=mixture)
+        return replace(net, transitions=tuple(transitions))
+
+    def _add_long_delays(
+        self, cause: Scenario, outcome: Observation, rare: Set[int], causes: Set[int]
+    ) -> None:
+        """Add the scenarios in which a `rare` transition of another one takes unusually long."""
+        facts, counters = self.facts, outcome.counters
+        draws = counters[Counter.STARTS] / outcome.count
+        for delay, indices, part in list(self._find_delays(outcome)):
+            if rare >= {*indices} and delay.rate * cause.rate > NEGLIGIBLE:
+                share = 1 / max(1.0, draws[indices].sum())
+                net = self._mix_in(outcome.net, indices, part, share)
+                scenario = replace(delay, rate=delay.rate * cause.rate)
+                longer = self._observer.observe(net, causes)
+                self.scenarios[delay.key] = self._add_effect(scenario, ONE, longer)
+        if self._observer.end is not None and self._observer.end[0] < math.inf:
+            return
+        # The mean of a power law can come from delays that are too improbable even for that.
+        for i in (i for i in sorted(rare & facts.timed.keys()) if draws[i]):
+            name, kind = facts.timed[i].name, facts.distribution_index[i]
+            is_preempted = counters[Counter.STARTS, i] > counters[Counter.FIRINGS, i] + 1
+            if has_remote_mean(facts.distributions[kind]) and not is_preempted:
+                self.scenarios["draws", name] = Scenario(
+                    key=("draws", name),
+                    description=f"{name}, whose delay has a very heavy tail, starts",
+                    measures=facts.affected(("transition", name)),
+                    rate=cause.rate * min(1.0, draws[i]),
+                    reached=True,
+                    seconds=facts.mean_delay(i),
+                    recoveries=math.inf,
+                )
 
     def _note_failure(self, scenario: Scenario, error: SpnError) -> Scenario:
         """Note an error in a pilot. It need not be reachable, since pilots restart clocks."""
@@ -454,7 +489,8 @@ class ScenarioSearch:
         writers = {facts.index[name] for place in watched for name in facts.graph.writers(place)}
         # Within a scenario or a replication, a rare transition with a clock may be the repair.
         waiting = set[int]() if parent.repeats else parent.rare - parent.idle
-        outcome = self._observer.observe(net, writers & facts.memoryless & waiting)
+        causes = writers & facts.memoryless & waiting
+        outcome = self._observer.observe(net, causes)
         for group in set(facts.classes[list(parent.rare - outcome.rare)].tolist()):
             self.consequences[group] = max(scenario.rate, self.consequences.get(group, 0.0))
         if outcome.count:
@@ -463,6 +499,7 @@ class ScenarioSearch:
             rare, idle = outcome.rare & parent.rare, self._find_idle(outcome) & parent.idle
             child = replace(outcome, rare=rare, idle=idle, shares=shares)
             self._pending.append(replace(child, rate=scenario.rate, watched=watched))
+            self._add_long_delays(scenario, outcome, parent.rare, causes)
         if not isinstance(event, int):
             self._add_spikes(scenario, event, outcome)
         return self._add_effect(scenario, event, outcome)

@@ -63,6 +63,13 @@ def find_rare_delays(distribution: Distribution) -> Iterator[tuple[float, Empiri
             yield float(probabilities[cells].sum()), part
 
 
+def has_remote_mean(distribution: Distribution) -> bool:
+    """Return whether the mean is infinite, or mostly due to values beyond all rare delays."""
+    values, probabilities, _ = _discretise(distribution)
+    likely = np.cumsum(probabilities) >= BAND_EDGES[0]
+    return bool(distribution.mean() > 2 * values[likely] @ probabilities[likely])
+
+
 class Tail:
     """The upper tail of a distribution, discretised from the largest value downwards.
 
