@@ -6,13 +6,14 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Annotated, Any
 
 from spn.cli.codes import Code
-from spn.cli.command import Json, Lossy, ModelCommand, ModelFile, flag, option
-from spn.cli.inputs import parse_duration
-from spn.cli.terminal import print_blocks, print_json
+from spn.cli.command import Json, Lossy, MaxSeconds, ModelCommand, ModelFile, flag, option
+from spn.cli.terminal import print_blocks, print_json, status
 from spn.core.table import Table
 
 if TYPE_CHECKING:
     from spn.core.model import Model
+
+SEARCH_SHARE = 0.1  # of the time limit; there are up to seven searches, besides linear programs
 
 
 @dataclass(kw_only=True)
@@ -33,11 +34,12 @@ class ShowStructure(ModelCommand):
         list[str] | None, option("Bound this throughput. Repeatable.", "NAME", "-t", "--transition")
     ] = None
     max_sets: Annotated[int, option("Limit on the sets that each search finds.", "N", min=1)] = 2000
-    max_seconds: Annotated[
-        float, option("Time limit of each search.", "T", parser=parse_duration)
-    ] = 5.0
+    max_seconds: MaxSeconds = None
     json: Json = False
     lossy: Lossy = False
+
+    def time_limit(self) -> float | None:
+        return self.max_seconds
 
     def run(self) -> int:
         from spn.structural.analysis import structure
@@ -46,10 +48,12 @@ class ShowStructure(ModelCommand):
         if self.json:
             self.reject("with --json", "all")
         model = self.load(self.file)
-        data, bounds = (
-            self._bound_throughputs(model) if self.throughput or self.transition else ({}, [])
-        )
-        analysis = structure(model, most=self.max_sets, seconds=self.max_seconds)
+        limit = {} if self.max_seconds is None else {"seconds": SEARCH_SHARE * self.max_seconds}
+        with status.stage("working"):
+            data, bounds = (
+                self._bound_throughputs(model) if self.throughput or self.transition else ({}, [])
+            )
+            analysis = structure(model, most=self.max_sets, **limit)
         if self.json:
             print_json(analysis.to_dict() | data)
             return Code.OK
