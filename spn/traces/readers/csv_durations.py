@@ -49,6 +49,7 @@ from spn.traces.table import BLOCK, Columns, Marks, Table, finish
 _SNIFF_LINES, _LONGEST_NAME, _WORDS = 32, 60, 4
 _RESTART_PERIODS = 20  # a pause of so many usual steps is no part of one
 _OVERLAPPING_STEPS = 3  # of one rank at any time
+MAX_ROUNDING = 0.01  # relative change of a duration that is reported
 MAX_PRECISE_NS = 2.0**45  # smaller doubles resolve 0.01 ns
 
 
@@ -155,6 +156,9 @@ def build_trace(
             raise make_error(DataError, "E0806", message, notes=notes, help="use one of the two")
         if name not in labels:
             labels[name] = _label(table, name, on_device=bool(layout.device))
+        if abs(round(duration) - duration) > MAX_ROUNDING * float(duration):
+            example = f"{float(duration):.3g} ns in line {line}"
+            table.problem("rounded to an integer number of nanoseconds", example)
         start_ns = NO_TIME if start is None else round(start)
         table.add(
             labels[name],
@@ -195,7 +199,7 @@ def _add_duration_blocks(
 def _parse_block(
     layout: Layout, block: Sequence[tuple[int, Sequence[str]]], path: str
 ) -> Ints | None:
-    """Convert a block to integer nanoseconds; None if any value is invalid or too large."""
+    """Convert a block to integer nanoseconds; None if any value is invalid, too large or too small."""
     column = layout.duration
     try:
         exact = np.array([float(row[column.index]) for _, row in block]) * layout.scale
@@ -204,6 +208,8 @@ def _parse_block(
     if not np.all((exact > 0) & (exact < MAX_PRECISE_NS)):
         return None
     rounded = np.rint(exact)
+    if (np.abs(rounded - exact) > MAX_ROUNDING * exact).any():
+        return None
     # Resolve near-ties in decimal arithmetic.
     for i in np.flatnonzero(np.abs(np.abs(exact - rounded) - 0.5) < 0.01).tolist():
         rounded[i] = round(parse_time(block[i][1], column, layout.scale, block[i][0], path) or 0)
