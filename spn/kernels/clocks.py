@@ -85,7 +85,8 @@ def draw_work(sim: pointer[Simulation], t: Index) -> double:
         value = read_tape(sim, t, index)
     else:
         value = random_variate(stream, leaf.sampler, parameters, span_size(leaf.parameters))
-    ticks = (leaf.shift + leaf.scale * value) * transition.factor * sim.net.ticks
+    work = min(max(leaf.shift + leaf.scale * value, leaf.least), leaf.most)
+    ticks = work * transition.factor * sim.net.ticks
     if transition.scale.program < 0:
         return rint(ticks) if leaf.discrete else ticks
     scale = evaluate_quantity(address(sim.context), transition.scale)

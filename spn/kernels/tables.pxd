@@ -66,6 +66,8 @@ cdef struct Leaf:  # the mixture component shift + scale * X
     int column
     double scale
     double shift
+    double least  # limits that keep a continuous value off the ends of its range
+    double most
     double cumulative  # probability of this component and the earlier ones
 
 cdef struct Dependents:  # what to update after a change of the marking; ascending indices

@@ -309,3 +309,35 @@ def test_ranges_that_touch(work: str, timeout: str, holds: bool) -> None:
     model = spn.parse(f"""place p = 1, bad  property safe : always #bad == 0
         timed work : p -> p ~ {work} resets timeout  timed timeout : p -> bad ~ {timeout}""")
     assert (spn.solve(model, max_seconds=3).properties["safe"].holds is True) == holds
+
+
+@pytest.mark.parametrize(
+    ("early", "late"),
+    [
+        ("det(1 s)", "shift(gamma(mean = 10 ms, cv = 4), 1 s)"),
+        ("det(1 s)", "total(2: shift(gamma(mean = 10 ms, cv = 6), 0.5 s))"),
+        ("det(1 s)", "shift(gamma(mean = 10 kB, cv = 4), 1 MB) over l"),
+        ("beta(alpha = 2, beta = 0.05, low = 0.5 s, high = 1 s)", "det(1 s)"),
+    ],
+)
+def test_draw_at_the_end_of_its_range_does_not_tie(early: str, late: str) -> None:
+    model = spn.parse(f"""link l(capacity = 1 MB/s)  place a = 1  measure x = throughput(late)
+        timed early : a -> a ~ {early} resets late  timed late : a -> a ~ {late} priority 2""")
+    assert spn.simulate(model, seed=1, horizon=100, replications=8)["x"] == 0
+
+
+@pytest.mark.parametrize(("shift", "converges"), [(1, False), (1.001, True)])
+def test_race_that_rounding_decides(shift: float, converges: bool) -> None:
+    model = spn.parse(f"""units none  place a = 1  measure x = throughput(t)
+        timed t : a -> a ~ shift(gamma(mean = 0.01, cv = 6), 1) resets u
+        timed u : a -> a ~ shift(gamma(mean = 0.01, cv = 4), {shift}) resets t""")
+    result = spn.simulate(model, seed=1, n_jobs=1)
+    assert result.converged == converges
+    assert ("rounding decides their race" in str(result)) != converges
+
+
+def test_durations_near_a_nanosecond(tmp_path: Path) -> None:
+    for name, values, warns in (("a.csv", "1.3\n1.4\n", True), ("b.csv", "130.3\n140.4\n", False)):
+        (tmp_path / name).write_text(f"duration_ns\n{values}")
+        model = cycle(f'empirical("{(tmp_path / name).as_posix()}")')
+        assert any("integer number of nanoseconds" in w.message for w in model.warnings) == warns

@@ -7,6 +7,8 @@ from collections.abc import Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass
 from fractions import Fraction
 
+import numpy as np
+
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.family import cumulative
 from spn.core.distributions.joint import Column
@@ -16,6 +18,8 @@ from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import ONE, Exact, Node, constant, exact
 from spn.core.net.model import ArcKind, Net, Timed
 
+MARGIN = 2.0**-40  # relative; above the tolerance with which the kernels round to ticks
+_BOUNDED = ("beta", "total", "maximum")  # families whose density can be infinite at an end above 0
 MAX_TICKS = 2**40  # ticks per second; a finer common tick is not kept exact
 MAX_REFINED_TICKS = 2**30  # optional refinements stop here, so that delays of weeks stay exact
 
@@ -127,12 +131,13 @@ class LeafRow:
     """One mixture component in a sampling table.
 
     It is selected if a uniform variate is below the cumulative probability ``upto``. If
-    ``discrete``, its values are integer multiples of the tick.
+    ``discrete``, its values are integer multiples of the tick. Its draws are clipped to ``limits``.
     """
 
     upto: float
     leaf: Leaf
     discrete: bool
+    limits: tuple[float, float]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -303,6 +308,18 @@ def _rational(value: Exact) -> Exact:
 def _rows(distribution: Distribution, exact_delays: bool) -> Iterator[LeafRow]:
     alternatives = leaves(distribution)
     for leaf, upto in zip(alternatives, cumulative([a.prob for a in alternatives]), strict=True):
-        yield LeafRow(
-            upto=upto, leaf=leaf, discrete=exact_delays and leaf.distribution.atoms() is not None
-        )
+        has_atoms = leaf.distribution.atoms() is not None
+        limits = (0.0, math.inf) if has_atoms else _find_limits(leaf)
+        yield LeafRow(upto=upto, leaf=leaf, discrete=exact_delays and has_atoms, limits=limits)
+
+
+def _find_limits(leaf: Leaf) -> tuple[float, float]:
+    """Return values just inside the range of a continuous leaf.
+
+    Where a density is infinite, many draws round to the end, and would tie with a constant delay.
+    """
+    d = leaf.distribution.marginal if isinstance(leaf.distribution, Column) else leaf.distribution
+    ends = d.quantile(np.array([0.0, 1.0])) if d.family in _BOUNDED else (0.0, math.inf)
+    low, high = (float(leaf.shift) + float(leaf.scale) * float(x) for x in ends)
+    least, most = low * (1 + MARGIN), high * (1 - MARGIN)
+    return (least, most) if least < most else (0.0, math.inf)

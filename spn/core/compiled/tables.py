@@ -219,6 +219,8 @@ class Tables:
             "column": column,
             "scale": float(row.leaf.scale),
             "shift": float(row.leaf.shift),
+            "least": row.limits[0],
+            "most": row.limits[1],
             "cumulative": row.upto,
         }
 

@@ -549,15 +549,15 @@ class Trajectory:
             row = next(r for r in rows if u < r.upto)
         leaf = row.leaf
         if not isinstance(leaf.distribution, Column):
-            return self._to_ticks(s, draw_leaf(leaf, source), discrete=row.discrete)
+            return self._to_ticks(s, draw_leaf(leaf, source), row)
         row, value = self._draw_column(leaf.distribution, row, rows)
         work = float(row.leaf.shift) + float(row.leaf.scale) * value
-        return self._to_ticks(s, work, discrete=row.discrete)
+        return self._to_ticks(s, work, row)
 
-    def _to_ticks(self, s: TransitionClocks, work: float, *, discrete: bool) -> float:
-        ticks = work * s.factor * self.ticks
+    def _to_ticks(self, s: TransitionClocks, work: float, row: LeafRow) -> float:
+        ticks = min(max(work, row.limits[0]), row.limits[1]) * s.factor * self.ticks
         scale = float(semantics.scale(self.rules, s.index, self.marking)) if s.scaled else 1.0
-        return snap(round(ticks, 0) * scale) if discrete else ticks * scale
+        return snap(round(ticks, 0) * scale) if row.discrete else ticks * scale
 
     def _draw_column(
         self, column: Column, leaf: LeafRow, leaves: Sequence[LeafRow]

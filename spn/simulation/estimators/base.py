@@ -373,6 +373,7 @@ class Estimation:
             *self._diagnose_jumps(sample),
             *self._diagnose_denominators(sample),
             *self._diagnose_tails(sample),
+            *self.checker.rounded_races,
         ]
         # Behaviour that a long run has not sampled can move its averages by any amount.
         for name in {

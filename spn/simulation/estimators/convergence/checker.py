@@ -40,6 +40,7 @@ class ConvergenceChecker:
         self.phases = PhaseCheck(facts)
         self._disturbances = DisturbanceCheck(facts)
         self.check_replications = self._draws.check_replications
+        self.rounded_races = list(self._draws.check_races())
 
     def check_long_runs(
         self, runs: Sequence[Activity], max_growth: float, estimates: Mapping[str, float]

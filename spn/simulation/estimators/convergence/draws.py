@@ -8,10 +8,11 @@ from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import replace
 from functools import cache, cached_property
-from itertools import islice
+from itertools import islice, product
 
 import numpy as np
 
+from spn.core.compiled.clocks import MARGIN, LeafRow
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.joint import Column
 from spn.core.distributions.leaves import leaves
@@ -49,6 +50,7 @@ from spn.simulation.estimators.pilots import (
 from spn.structural.bounds import bounds
 
 LONG_QUEUE = 256  # tokens at which the growth of a reward is measured
+MAX_CROWDED = 0.02  # probability at one end; two such delays tie once in 2,500 races
 MAX_DEGREE = 4  # stands for all faster growth
 
 
@@ -80,6 +82,18 @@ def _find_degrees(expression: Node) -> Iterator[tuple[str, int]]:
             )
             if (degree := round(math.log2(high / low))) > 0:
                 yield place, min(degree, MAX_DEGREE)
+
+
+def _find_crowded_ends(row: LeafRow) -> Iterator[float]:
+    """Yield the ends of a continuous range to which a noticeable share of the draws is rounded."""
+    leaf, distribution = row.leaf, row.leaf.distribution
+    if distribution.family in ("gamma", "weibull", "beta") and leaf.scale:
+        low, high = ((x - float(leaf.shift)) / float(leaf.scale) for x in row.limits)
+        shares = (
+            distribution.cdf(max(low, MARGIN**2 * distribution.mean())),
+            distribution.survival(high),
+        )
+        yield from (end for end, p in zip(row.limits, shares, strict=True) if p > MAX_CROWDED)
 
 
 class DrawChecks:
@@ -138,6 +152,24 @@ class DrawChecks:
                     "make it an immediate transition"
                 )
                 yield Problem(Severity.HOPELESS, message, self.facts.measuring([i]))
+
+    def check_races(self) -> Iterator[Problem]:
+        """Report rivals with different continuous delays that are often rounded to one value."""
+        facts, rivals = self.facts, dict[tuple[str, float], dict[int, int]]()
+        work, ends = facts.compiled.clockwork, dict[int, list[float]]()
+        for i, t in facts.timed.items():
+            if (kind := facts.distribution_index[i]) not in ends:
+                ends[kind] = [x for row in work.rows[i] for x in _find_crowded_ends(row)]
+            for end, arc in product(ends[kind], t.arcs):
+                if arc.kind is ArcKind.INPUT:
+                    rivals.setdefault((arc.place, end * work.factors[i]), {})[kind] = i
+        for first, second, *_ in (x.values() for x in rivals.values() if len(x) > 1):
+            message = (
+                f"the delays of {facts.timed[first].name} and {facts.timed[second].name} are often so "
+                "close to an end of their range that rounding decides their race; give them a "
+                "smaller variance"
+            )
+            yield facts.problem(first, Severity.HOPELESS, message)
 
     def check_draws(
         self, counters: Floats, duration: float, runs: int, max_growth: float

@@ -38,6 +38,7 @@ from spn.core.measure import FiringRate, Reward
 from spn.core.net.enabling import unopposed_condition
 from spn.core.net.model import (
     Marking,
+    Net,
     Transition,
     initial_marking,
     place_index,
