@@ -341,3 +341,10 @@ def test_durations_near_a_nanosecond(tmp_path: Path) -> None:
         (tmp_path / name).write_text(f"duration_ns\n{values}")
         model = cycle(f'empirical("{(tmp_path / name).as_posix()}")')
         assert any("integer number of nanoseconds" in w.message for w in model.warnings) == warns
+
+
+def test_quadrature_gives_up_on_rounding_noise() -> None:
+    model = spn.parse("""units none  place a = 1, b  measure x = throughput(t)
+        timed t : a -> b ~ shift(gamma(mean = 0.01, cv = 6), 1)  timed back : b -> a ~ det(1)
+        timed u : a -> b ~ shift(gamma(mean = 0.01, cv = 4), 1)""")
+    assert not spn.solve(model, "state-classes").converged

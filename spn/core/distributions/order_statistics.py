@@ -42,6 +42,7 @@ LEVELS = np.array(
     ]
 )
 NODES = 16
+MAX_INTERVALS = 4096  # that are halved at one level
 HALVINGS = 30
 TOLERANCE = 1e-13
 ROUNDING = 2e-15  # relative error of distribution functions and their sums
@@ -187,6 +188,8 @@ def integrate(
         size = more + float(np.max(np.abs(halves).sum(axis=1))) + float(np.max(np.abs(total)))
         enough = np.maximum(tolerance * size / len(points), ROUNDING * np.abs(halves))
         open_ = (deviation > enough).any(axis=0) & (k < HALVINGS)
+        # Rounding noise in f would double the intervals at every level; it counts as error instead.
+        open_ &= open_.sum() <= max(MAX_INTERVALS, 8 * len(points))
         total = total + halves[:, ~open_].sum(axis=1)
         error = error + deviation[:, ~open_].sum(axis=1)
         low, high = (
