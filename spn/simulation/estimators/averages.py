@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import math
+from collections.abc import Iterator, Sequence
 from functools import cached_property, partial
 
 import numpy as np
 
 from spn.core.measure import (
+    Reward,
     measure_rewards,
 )
 from spn.core.net import semantics
+from spn.core.net.model import Marking
 from spn.core.result import RecurrentClass
+from spn.simulation.control import SimulationStoppedError
+from spn.simulation.engines.protocol import Floats
 from spn.simulation.estimators.base import Estimation
 from spn.simulation.estimators.batch_means import (
     FIRST_BATCH,
@@ -27,12 +32,15 @@ from spn.simulation.estimators.batch_means import (
     until_settled,
 )
 from spn.simulation.estimators.convergence.facts import (
+    RULE_OF_THREE,
     Problem,
     Severity,
     family_labels,
 )
+from spn.simulation.estimators.convergence.outcomes import find_outcomes, measure_outcome
 from spn.simulation.estimators.mixture import (
     MAX_CLASSES,
+    ClassMixture,
     MixtureCollector,
     NoClassReachedError,
 )
@@ -218,6 +226,66 @@ class AverageEstimation(Estimation):
                     raise regeneration_error(error) from None
         self.reason = "long-run averages, by batches of independent long runs"
         return self._collect(Batches(self.simulator, self.options.warmup, watched=self._watched))
+
+    def _diagnose_replications(self, sample: Outcome) -> list[Problem]:
+        problems = super()._diagnose_replications(sample)
+        try:
+            problems += self._allow_for_outcomes(sample) if not self.terminating else ()
+        except SimulationStoppedError:
+            message = (
+                "the check for improbable recurrent classes did not finish; allow more seconds"
+            )
+            problems.append(Problem(Severity.UNCHECKED, message, frozenset(self.functions)))
+        return problems
+
+    def _allow_for_outcomes(self, sample: Outcome) -> Iterator[Problem]:
+        """Widen the intervals by the effect of recurrent classes that all replications have missed.
+
+        By the rule of three, these have a probability below 3 / n.
+        """
+        effects = dict.fromkeys(self.functions, 0.0)
+        share = min(1.0, RULE_OF_THREE / max(1, sample.replications))
+        for marking in self._list_missed_outcomes(sample):
+            if (key := (marking, self.rewards)) not in self._outcomes:
+                self._outcomes[key] = measure_outcome(self.checker.facts, *key)
+            means = sample.averages()
+            for name, f in self.functions.items():
+                change = abs(f((1 - share) * means + share * self._outcomes[key]) - f(means))
+                is_undefined = math.isnan(change) and math.isfinite(f(means))
+                effects[name] = max(effects[name], math.inf if is_undefined else change)
+        for name, effect in effects.items():
+            if effect > (interval := self.intervals[name]).half_width / 100:
+                self.intervals[name] = interval.with_width(interval.half_width + effect)
+            if effect > interval.half_width and self._excess(name) > 1:
+                size = "keeps it growing" if math.isinf(effect) else "has a large effect on it"
+                message = (
+                    f"{name}: the net can end in an improbable recurrent class that {size}; "
+                    "simulate longer, set a horizon, or use an exact method"
+                )
+                severity = Severity.HOPELESS if math.isinf(effect) else Severity.UNSAMPLED
+                yield Problem(severity, message, frozenset([name]))
+
+    def _list_missed_outcomes(self, sample: Outcome) -> list[Marking]:
+        """Return a marking of each class that is not known to be among those of the replications."""
+        if self.graph is not None and not self.graph.one_long_run:
+            if isinstance(sample, ClassMixture) and sample.ends is None:
+                return []  # The probabilities are exact.
+            reached = {self.graph.class_of().get(group.marking) for group in sample.groups()}
+            # Runs that timing keeps out of all classes are checked like any long run.
+            closed = enumerate(self.graph.closed if reached - {None} else ())
+            return [min(c.markings) for k, c in closed if k not in reached and sample.random]
+        ends = sample.ends[:1] if isinstance(sample, Sample) and sample.random else ()
+        if self.graph is None and self.checker.made_irreversible_choice(ends):
+            return self._possible_outcomes
+        return []
+
+    @cached_property
+    def _possible_outcomes(self) -> list[Marking]:
+        return find_outcomes(self.checker.facts)
+
+    @cached_property
+    def _outcomes(self) -> dict[tuple[Marking, tuple[Reward, ...]], Floats]:
+        return {}
 
     def _watched(self) -> list[list[int]]:
         """Return the groups of rewards whose sums must be stationary."""

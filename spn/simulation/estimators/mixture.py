@@ -234,6 +234,9 @@ class MixtureCollector:
             activity=tuple(runs for s in inside.values() for runs in s.activity),
             disagree=any(s.disagree for s in inside.values()),
             absorbed=frozenset(self.resting),
+            random=counts is None
+            or any(s.random for s in inside.values())
+            or any(f.drew for f in self.arrivals.done.values()),
         )
 
     def _enter(self, probabilities: Floats) -> None:

@@ -387,3 +387,33 @@ def test_short_horizon_groups_its_replications(warmup: float) -> None:
     expected = 1 - (np.exp(-warmup) - np.exp(-1)) / (1 - warmup)
     assert result.converged
     assert abs(result["x"] - expected) < 2 * result.measures["x"].half_width
+
+
+def test_class_that_no_run_reaches_widens_the_interval() -> None:
+    """Each of ten copies is lost with a probability of 1e-6."""
+    model = spn.parse("""units none  place copying = 10, done, lost
+        timed copy : copying -> done ~ lognormal(mean = 1, cv = 0.3) servers inf
+        timed fail : copying -> lost ~ exp(mean = 1e6) servers inf
+        measure loss = P(#lost > 0)  measure cost = E(#done + 1e6 * #lost)""")
+    result = spn.simulate(model, seed=1, max_firings=2e4, n_jobs=1)
+    assert not result.converged
+    for name, value in {"loss": 1e-5, "cost": 20}.items():
+        assert abs(result[name] - value) < result.measures[name].half_width
+
+
+@pytest.mark.parametrize(
+    "start",
+    [
+        "immediate ok : booting -> up  immediate fail : booting -> weight 1e-6",
+        "timed ok : booting -> up ~ exp(mean = 1)  timed fail : booting -> ~ det(12)",
+    ],
+)
+def test_improbable_start_after_which_a_queue_grows(start: str) -> None:
+    """The mean length is infinite, but the throughput is 1 up to an error of 1e-5."""
+    model = spn.parse(f"""units none  place booting = 1, up, queue  {start}
+        timed arrive : -> queue ~ exp(rate = 1)  timed serve : queue, ?up -> ~ exp(rate = 2) servers 1
+        measure length = E(#queue)  measure rate = throughput(serve)""")
+    result = spn.simulate(model, seed=1, n_jobs=1)
+    assert not result.converged
+    assert result.measures["length"].half_width == np.inf
+    assert abs(result["rate"] - 1) < 2 * result.measures["rate"].half_width < 0.02

@@ -24,6 +24,7 @@ from spn.simulation.estimators.convergence.phases import PhaseCheck
 from spn.simulation.estimators.convergence.places import PlaceChecks
 from spn.simulation.estimators.convergence.regimes import RegimeChecks
 from spn.simulation.estimators.convergence.scenarios import TOO_MANY, ScenarioSearch
+from spn.simulation.record import FinalState
 
 
 class ConvergenceChecker:
@@ -87,7 +88,7 @@ class ConvergenceChecker:
         blocked = (p.measures for p in problems if p.severity >= Severity.UNSAMPLED)
         return bool(set(self.facts.cones).difference(*blocked))
 
-    def made_irreversible_choice(self, runs: Sequence[Activity]) -> bool:
+    def made_irreversible_choice(self, runs: Sequence[Activity | FinalState]) -> bool:
         """Return whether a run has permanently disabled a relevant transition that was in a
         conflict.
         """

@@ -1,0 +1,80 @@
+"""Variants of a net in which its improbable runs are likely."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from dataclasses import replace
+from functools import lru_cache, partial
+
+import numpy as np
+
+from spn.core.distributions.base import Distribution
+from spn.core.distributions.families import Deterministic, Mixture, Uniform
+from spn.core.distributions.joint import Column
+from spn.core.distributions.leaves import leaves
+from spn.core.expr.evaluate import fold
+from spn.core.expr.nodes import conditional, constant
+from spn.core.net.model import Net, Timed, timed_transitions
+from spn.statespace.properties import FULL_SUPPORT
+
+FAR = 30  # ratio of a delay in a far tail to the shortest or longest mean delay of the net
+
+
+def _extremes(
+    distribution: Distribution, *, atoms_only: bool, tails: Sequence[float]
+) -> list[Distribution]:
+    """Return the shortest and longest delays of each mixture component, in increasing order.
+
+    A component that can take any positive value also takes those in ``tails``, however unlikely.
+    """
+    parts: list[Distribution] = []
+    for leaf in leaves(distribution):
+        if isinstance(leaf.distribution, Column):  # its values depend on other draws
+            return []
+        if (atoms := leaf.distribution.atoms()) is not None:
+            values = [leaf.shift + leaf.scale * value for value, p in atoms if p > 0]
+            parts += [Deterministic(value=x) for x in sorted({min(values), max(values)})]
+            continue
+        levels = np.array([] if atoms_only else [1e-9, 2e-9, 1 - 2e-9, 1 - 1e-9])
+        ends = float(leaf.scale) * leaf.distribution.quantile(levels)
+        # The table of a sum or maximum ends long before its range does.
+        terms = [d for _, d in getattr(leaf.distribution, "terms", ())] or [leaf.distribution]
+        if all(d.family in FULL_SUPPORT for d in terms) and leaf.scale:
+            ends = np.append(ends, np.outer(tails, [1, 2]))
+        elif all(d.family == "uniform" for d in terms):
+            ends = float(leaf.scale) * np.interp(
+                levels, [0, 1], leaf.distribution.quantile(np.array([0.0, 1.0]))
+            )
+        # A narrower range would round to a few values, which could tie.
+        parts += [
+            Uniform(low=low, high=high)
+            for low, high in (float(leaf.shift) + ends).reshape(-1, 2).tolist()
+            if low * (1 + 1e-11) < high < math.inf
+        ]
+    return sorted(parts, key=lambda part: part.mean())
+
+
+def favour_extremes(net: Net, corner: int) -> Net:
+    """Return a net whose runs are feasible in ``net``, but in which rare ones are likely.
+
+    Choices get equal weights. Delays are often extreme if ``corner`` is 0. Otherwise it is the seed
+    that makes each transition either always shortest or always longest. For even seeds, these
+    delays are extreme compared to all others in the net.
+    """
+    # The simulator rounds the lifetime of a clock of variable speed to a nearby tick. With a delay
+    # at the very end of its range, that could create a tie which the net excludes.
+    rounds = any(t.transfer or constant(fold(t.speed)) is None for t in timed_transitions(net))
+    delays = {t.distribution for t in timed_transitions(net) if not t.transfer}
+    means = [mean for d in delays if 0 < (mean := float(d.mean())) < math.inf]
+    tails = (min(means) / FAR, max(means) * FAR) if means and corner and corner % 2 == 0 else ()
+    extremes = lru_cache(maxsize=None)(partial(_extremes, atoms_only=rounds, tails=tails))
+    rng = np.random.default_rng(corner)
+    transitions = []
+    for original in net.transitions:
+        t = replace(original, weight=fold(conditional(original.weight > 0, 1, original.weight)))
+        if isinstance(t, Timed) and len(parts := extremes(t.distribution)) > 1:
+            parts = [parts[-rng.integers(2)]] if corner else [t.distribution, *parts]
+            t = replace(t, distribution=Mixture(parts=tuple((1 / len(parts), d) for d in parts)))
+        transitions.append(t)
+    return replace(net, transitions=tuple(transitions))
