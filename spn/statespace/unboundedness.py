@@ -27,7 +27,7 @@ from spn.core.errors import (
 )
 from spn.core.expr.nodes import Node, Number, places_of
 from spn.core.net import semantics
-from spn.core.net.model import Immediate, Marking, Timed, Transition
+from spn.core.net.model import Marking, Timed, Transition
 from spn.core.net.semantics import Rules
 from spn.statespace.packing import Ints, Whole
 
@@ -86,7 +86,7 @@ class Path:
 class Growth:
     """A firing ``cycle`` from path position ``start`` that pumps tokens into ``places``.
 
-    ``timeless`` is true if all its transitions are immediate.
+    ``timeless`` is true if all its transitions are immediate and have no alternative.
     """
 
     start: int
@@ -188,7 +188,7 @@ def _repeatable(r: Rules, path: Path, at: int) -> Growth | None:
         _is_monotone(r, t, m, grown) for m, t in zip(cycle, firings, strict=False)
     ):
         return None
-    timeless = all(isinstance(_transition(r, t), Immediate) for t in firings)
+    timeless = all(len(semantics.enabled_immediates(r, m)) == 1 for m in cycle[:-1])
     return Growth(at, firings, tuple(sorted(grown)), timeless)
 
 

@@ -348,3 +348,12 @@ def test_quadrature_gives_up_on_rounding_noise() -> None:
         timed t : a -> b ~ shift(gamma(mean = 0.01, cv = 6), 1)  timed back : b -> a ~ det(1)
         timed u : a -> b ~ shift(gamma(mean = 0.01, cv = 4), 1)""")
     assert not spn.solve(model, "state-classes").converged
+
+
+def test_geometric_batch_is_no_zero_time_loop() -> None:
+    """Batches have the mean 1. Two half-widths have a false-alarm probability of 1e-4."""
+    model = spn.parse("""units none  place a = 1, b, q  measure x = throughput(serve)
+        timed arrive : a -> b ~ exp(mean = 1)  immediate more : b -> b, q  immediate stop : b -> a
+        timed serve : q -> ~ exp(mean = 0.5) servers 1""")
+    estimate = spn.solve(model, seed=1).measures["x"]
+    assert abs(estimate.value - 1) < 2 * estimate.half_width
