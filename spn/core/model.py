@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import cached_property
@@ -272,15 +272,24 @@ class Override:
         budget.check()
         own = {(p.name, p.value) for p in self.model.parameters if p.name == self.name}
         others = {n: v for n, v in self.settings.items() if n != self.name}
-        # A given distribution may equal the default, so it is compared with an unusual one.
-        probe = {} if own else {self.name: Deterministic(value=exact(0.1234567))}
         with suppress(ModelError):
             if len(self.model.net.transitions) > LARGE_NET and self._affects_default_size():
                 return True
-            other = self.build(others | probe)
-            if replace(other, parameters=self.model.parameters) == self.model:
-                return None if own & {(p.name, p.value) for p in other.parameters} else False
+            for other in [self.build(others)] if own else self._build_probes(others):
+                if replace(other, parameters=self.model.parameters) != self.model:
+                    return True
+            return None if own & {(p.name, p.value) for p in other.parameters} else False
         return True
+
+    def _build_probes(self, others: Mapping[str, Any]) -> Iterator[Model]:
+        """Yield the model with other values of a distribution or array, which may have its default."""
+        try:
+            yield self.build({**others, self.name: Deterministic(value=exact(0.1234567))})
+        except ModelError:  # It is an array of numbers, or of conditions.
+            yield self.build(others)
+            for value in (0, 1, 2):
+                with suppress(ModelError):
+                    yield self.build({**others, self.name: value})
 
     def _affects_default_size(self) -> bool:
         """Return whether the parameter matters while all counts are close to their defaults."""

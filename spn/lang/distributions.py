@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import itertools
 import math
+from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from typing import Protocol, TypeVar
 
@@ -449,6 +450,7 @@ class Distributions:
     tables: dict[str, Mapping[str, Column]] = field(default_factory=dict)
     # Shared draws, and the numbers that tell their uses apart.
     draws: dict[str, tuple[Distribution, Iterator[int]]] = field(default_factory=dict)
+    _uses: Counter[str] = field(default_factory=Counter)  # transitions by shared draw
     _built: dict[int, tuple[ast.Expr, Distribution]] = field(default_factory=dict)
     _scaled: dict[tuple[int, tuple[int, int]], Distribution] = field(default_factory=dict)
     _read_tables: dict[int, tuple[ast.Call, Mapping[str, Column]]] = field(default_factory=dict)
@@ -486,6 +488,25 @@ class Distributions:
                 ),
             )
         return self._call(node, what)
+
+    def count_use(self, distribution: Distribution) -> Distribution:
+        """Make a transition's distribution one use of each shared draw, however often it names it."""
+        columns = columns_of(distribution) if self.draws else ()
+        if not (rows := {c.row for c in columns if isinstance(c, SharedDraw)}):
+            return distribution
+        self._uses.update(rows)
+
+        def rename(d: Distribution) -> Distribution:
+            match d:
+                case SharedDraw():
+                    return replace(d, column=f"use{self._uses[d.row]}")
+                case Mixture():
+                    return Mixture(parts=tuple((p, rename(part)) for p, part in d.parts))
+                case Scaled() | Shifted():
+                    return replace(d, distribution=rename(d.distribution))
+            return d
+
+        return rename(distribution)
 
     def declare(self, name: str, node: ast.Expr, override: Distribution | None) -> None:
         """Evaluate a ``dist`` declaration, unless the caller supplies an ``override``."""

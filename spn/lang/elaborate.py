@@ -185,6 +185,7 @@ class _Elaboration:
         self.sweeps: list[Sweep] = []
         self.sizes: dict[str, tuple[int, int]] = {}
         self.explicit_servers: set[str] = set()  # transitions with an explicit server count
+        self.has_skipped = False  # a statement, which an error must explain
         self.varying: set[str] = set()  # places whose initial tokens are computed
 
     def run(self) -> Self:
@@ -216,6 +217,8 @@ class _Elaboration:
         except ModelTooLargeError:
             self.expansion.complete = False
         self.report.instance = ""
+        if (self.has_skipped or not self.expansion.complete) and not self.report.errors:
+            raise RuntimeError("a statement could not be evaluated, but no error was reported")
         return self
 
     def check(self, checker: Composition, home: Module) -> set[int]:
@@ -266,7 +269,7 @@ class _Elaboration:
                 case ast.Sweep():
                     self.sweep(statement)
         except EvaluationError:
-            pass
+            self.has_skipped = True
 
     def declared_name(self, name: ast.Name) -> str:
         """Return the name of the array that a flat name belongs to, or else the name itself."""
@@ -527,7 +530,8 @@ class _Elaboration:
         what = quoted(t.name.text)
         rate = self.distributions.rate(node, what)
         if rate is None:
-            return self.distributions.build(node, f"the distribution of {what}"), speed
+            distribution = self.distributions.build(node, f"the distribution of {what}")
+            return self.distributions.count_use(distribution), speed
         return Exponential(rate=1.0), rate if speed == ONE else Binary(
             BinaryOp.MUL, rate, speed, span=node.span
         )

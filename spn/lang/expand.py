@@ -75,6 +75,7 @@ class Array:
 
     name: str
     shifted: bool
+    has_gaps: bool = False  # whether an `if` decides which elements exist
     members: dict[Index, str] = field(default_factory=dict)
     nodes: list[Member] = field(default_factory=list)
     # Members by pattern, for each arrangement of wildcards in use.
@@ -112,6 +113,7 @@ class Expander:
     too_large: bool = False
     left: int = MAX_STATEMENTS
     terms: int = MAX_TERMS
+    open_ifs: int = 0  # around the statement that is being declared
     flat: list[tuple[ast.Statement | Deferred, Frame]] = field(default_factory=list)
     nodes: dict[Kind, list[str]] = field(default_factory=lambda: {kind: [] for kind in NODES})
     # The value is true for an immediate transition.
@@ -249,7 +251,10 @@ class Expander:
                 for i in self._range(each, frame, least):
                     self._walk(body, frame.at({each.variable.text: i}))
             case ast.If(test=test, then=then, otherwise=otherwise):
-                self._walk(then if self._holds(test, frame) else otherwise, frame)
+                branch = then if self._holds(test, frame) else otherwise
+                self.open_ifs += 1
+                self._walk(branch, frame)
+                self.open_ifs -= 1
             case ast.Measure(index=index) if index:
                 for place, inner in self._frames(index, frame, 1):
                     name = self._qualify(s.name, frame, place)
@@ -326,6 +331,7 @@ class Expander:
                 for n in ((slot.variable,) if isinstance(slot, ast.Range) else _names_in(slot))
             }
             family = self.families[key] = Array(key[1], _shifts(node, frozenset(variables)))
+        family.has_gaps |= self.open_ifs > 0
         return family
 
     def _frames(self, index: ast.Index, frame: Frame, each: int) -> Iterator[tuple[Index, Frame]]:
@@ -425,7 +431,9 @@ class Expander:
         An anonymous distribution is declared once and shared by replicas for which it is the same.
         """
         distribution = self.expr(node, where)
-        if isinstance(distribution, ast.Name) and distribution.text not in UNITS:
+        if isinstance(distribution, ast.Name) and not (
+            distribution.path or distribution.text in UNITS
+        ):
             return distribution.text
         cached = self.distributions.get(id(distribution))
         if cached is None:
@@ -578,6 +586,8 @@ class Expander:
         scope: Scope | None = frame.scope
         for number, step in enumerate(name.path):
             last = number == len(name.path) - 1
+            for f in paths if number and any(isinstance(i, ast.Star) for i in step.indices) else ():
+                self._require(Kind.INSTANCE, ast.Name(frame.prefix + f[:-1], name.span), frame)
             paths = [
                 f + e
                 for f in paths
@@ -622,7 +632,14 @@ class Expander:
         if None not in pattern:
             return [step.text + format_index(cast("Index", tuple(pattern)))]
         family = self.families.get((kind, before + step.text))
-        return [step.text + format_index(m) for m in family.select(pattern)] if family else []
+        matches = family.select(pattern) if family else []
+        if family and not (matches or family.has_gaps):
+            indices = ", ".join("*" if i is None else str(i) for i in pattern)
+            message = f"no {kind} matches {before}{step.text}[{indices}]"
+            help = f"{quoted(family.name)} has {_describe_indices(family)}"
+            self.report.error("E0430", message, step.span, help=help)
+            raise EvaluationError
+        return [step.text + format_index(m) for m in matches]
 
     def _require(self, kind: Kind, name: ast.Name, frame: Frame, clock: bool = False) -> None:
         """Record that a name must exist and, if ``clock`` is set, be a timed transition."""
@@ -876,6 +893,11 @@ class Expander:
             arcs.sort(key=lambda a: a.kind is OUTPUT)  # inputs first, as they are written
         distribution = None if s.distribution is None else self._shared_expr(s.distribution, frame)
         over = s.over and tuple(n for link in s.over for n in self._refs(Kind.LINK, link, frame))
+        if s.over and not over:
+            help = "declare the link for all parameter values, or use `if` to give a delay instead"
+            message = f"{quoted(name.text)} is a transfer, but `over` matches no link"
+            self.report.error("E0430", message, s.over[0].span, help=help)
+            raise EvaluationError
         return ast.Transition(
             span=s.span,
             doc=s.doc,

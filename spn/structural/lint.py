@@ -62,6 +62,7 @@ def lint_net(net: Net, hints: SourceHints) -> Iterator[Diagnostic]:
     yield from _check_dead_nodes(net, hints)
     yield from _check_servers(net, hints)
     yield from list(_check_joint_rows(net)) or _check_overlapping_steps(net)
+    yield from _check_skipped_columns(net)
     yield from _check_duplicates(net, hints)
     yield from _check_confusion(net)
     yield from _check_ties(net)
@@ -269,6 +270,22 @@ def _check_joint_rows(net: Net) -> Iterator[Diagnostic]:
             "let every worker be an instance of a component, with a row of its own, or write "
             "`servers 1`",
         )
+
+
+def _check_skipped_columns(net: Net) -> Iterator[Diagnostic]:
+    """Warn about a mixture that reads a column in only some of its branches."""
+    for row in correlated_rows(net):
+        for t in row.transitions:
+            branches = (columns_of(leaf.distribution) for leaf in leaves(t.distribution))
+            if len({tuple(c.column for c in own if c.row == row.name) for own in branches}) > 1:
+                yield _warning(
+                    "W0308",
+                    f"only some branches of {t.name} read the same value of {row.name}: after a "
+                    "step that skips it, it can belong to an earlier draw",
+                    t.span,
+                    "read it in every branch, as in `mix(0.9: x, 0.1: scale(x, 2))`",
+                )
+                break
 
 
 def _check_overlapping_steps(net: Net) -> Iterator[Diagnostic]:
