@@ -14,9 +14,9 @@ NET = """units none  place a = 1, up[g in 0..1, k in 1..2] = 1
 @pytest.mark.parametrize(
     ("statement", "message"),
     [
-        ("timed t : a, ?up[2, *] -> a ~ 1", r"no place matches up\[2, \*\]"),
-        ("timed t : a, ?n[3].free[*] -> a ~ 1", r"there is no instance n\[3\]"),
-        ("timed t : a -> a ~ 1 resets x[*, 0]", "no transition matches"),
+        ("timed t : a, ?up[2, *] -> a ~ det(1)", r"no place matches up\[2, \*\]"),
+        ("timed t : a, ?n[3].free[*] -> a ~ det(1)", r"there is no instance n\[3\]"),
+        ("timed t : a -> a ~ det(1) resets x[*, 0]", "no transition matches"),
         ("join x[2, *] : -> a", "no transition matches"),
         ("timed t : a -> a ~ 1 over l[2, *]", "no link matches"),
         ("timed t : a -> a ~ 1 over absent[*]", "`over` matches no link"),
