@@ -340,6 +340,14 @@ class Expander:
         if len(fixed) == len(index):
             yield tuple([self._integer(slot, frame, "an index") for slot in fixed]), frame
             return
+        for k, slot in enumerate(index[:-1]):
+            ends = ((s.low, s.high) if isinstance(s, ast.Range) else (s,) for s in index[k + 1 :])
+            later = (name.text for own in ends for end in own for name in _names_in(end))
+            if isinstance(slot, ast.Range) and slot.variable.text in later:  # as in j in i..n
+                for head, outer in self._frames(index[: k + 1], frame, 0):
+                    for tail, inner in self._frames(index[k + 1 :], outer, each):
+                        yield (*head, *tail), inner
+                return
         ranges = [
             self._range(slot, frame, each)
             if isinstance(slot, ast.Range)
@@ -435,6 +443,8 @@ class Expander:
             distribution.path or distribution.text in UNITS
         ):
             return distribution.text
+        if isinstance(distribution, ast.Call) and distribution.function.text == "shared":
+            return self._row(node, where, name, formal)
         cached = self.distributions.get(id(distribution))
         if cached is None:
             # the distribution is kept, so that no other gets its id
@@ -450,7 +460,7 @@ class Expander:
         return cached[1]
 
     def _row(self, node: ast.Expr, where: Frame, name: str, formal: ast.Formal) -> str:
-        """Declare an instance's own row of a joint table and return its flat name."""
+        """Declare an instance's own row of a joint table or shared draw, and return its flat name."""
         distribution = self.expr(node, where)
         self._charge(1, node.span)
         self._put(
@@ -586,8 +596,9 @@ class Expander:
         scope: Scope | None = frame.scope
         for number, step in enumerate(name.path):
             last = number == len(name.path) - 1
-            for f in paths if number and any(isinstance(i, ast.Star) for i in step.indices) else ():
-                self._require(Kind.INSTANCE, ast.Name(frame.prefix + f[:-1], name.span), frame)
+            if number and any(isinstance(i, ast.Star) for i in step.indices):
+                for f in paths:  # In a missing instance, `*` would silently match nothing.
+                    self._require(Kind.INSTANCE, ast.Name(frame.prefix + f[:-1], name.span), frame)
             paths = [
                 f + e
                 for f in paths

@@ -3,6 +3,7 @@
 import pytest
 
 import spn
+from spn.core.net.joint import correlated_rows
 
 STAGE = "component stage(a : place, work : dist) { timed run : a -> a ~ work servers 1 }"
 
@@ -49,3 +50,18 @@ def test_each_transition_is_one_use_of_a_shared_draw(first: str, second: str, me
 def test_mixture_that_skips_a_column() -> None:
     model = barrier("mix(0.9: x.f, 0.1: det(0))", "x.g", "dist x = joint(f = [1, 3], g = [1, 3])")
     assert [w.code for w in model.warnings] == ["W0308"]
+
+
+@pytest.mark.parametrize(
+    "uses",
+    [
+        "use worker u(c)  use worker v(c)",
+        "use worker w[i in 1..2](c, shared(empirical([1, 3])))",
+        "for i in 1..2 { use worker w[i](c) }",
+    ],
+)
+def test_each_instance_has_its_own_anonymous_shared_draw(uses: str) -> None:
+    model = spn.parse(f"""units none  place c  {uses}
+        component worker(c : place, x : dist = shared(empirical([1, 3]))) {{
+            place a = 1, b  timed t : a -> b ~ x  timed u : b -> c ~ scale(x, 2) }}""")
+    assert [len(row.transitions) for row in correlated_rows(model.net)] == [2, 2]

@@ -41,3 +41,11 @@ def test_array_override_without_effect(overrides: dict[str, object], warns: bool
     text = """units none  param slow[i in 1..2] : number = 1  dist step[i in 1..2] = exp(mean = slow[i])
         place a = 1  timed t[i in 1..2] : a -> a ~ step[i]  measure x = throughput(t[1])"""
     assert ("slow has no effect" in str(spn.solve(spn.parse(text, params=overrides)))) == warns
+
+
+def test_range_that_uses_an_earlier_index() -> None:
+    model = spn.parse("""units none  let tokens[i in 1..3, j in i..2] : count = 10 * i + j
+        place p[i in 1..3, j in i..2] = tokens[i, j]  timed t : p[1, *] -> ~ det(1) servers 1""")
+    places = {place.name: place.initial for place in model.net.places}
+    assert places == {"p[1,1]": 11, "p[1,2]": 12, "p[2,2]": 22}
+    assert [arc.place for arc in model.net.transitions[0].arcs] == ["p[1,1]", "p[1,2]"]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from functools import cached_property, partial
 
 import numpy as np
@@ -255,7 +256,9 @@ class AverageEstimation(Estimation):
                 effects[name] = max(effects[name], math.inf if is_undefined else change)
         for name, effect in effects.items():
             if effect > (interval := self.intervals[name]).half_width / 100:
-                self.intervals[name] = interval.with_width(interval.half_width + effect)
+                # The components of the variance still decide how much more to simulate.
+                wider = interval.with_width(interval.half_width + effect)
+                self.intervals[name] = replace(wider, parts=interval.parts)
             if effect > interval.half_width and self._excess(name) > 1:
                 size = "keeps it growing" if math.isinf(effect) else "has a large effect on it"
                 message = (
@@ -270,7 +273,8 @@ class AverageEstimation(Estimation):
         if self.graph is not None and not self.graph.one_long_run:
             if isinstance(sample, ClassMixture) and sample.ends is None:
                 return []  # The probabilities are exact.
-            reached = {self.graph.class_of().get(group.marking) for group in sample.groups()}
+            class_of = self.graph.class_of()
+            reached = {class_of.get(group.marking) for group in sample.groups()}
             # Runs that timing keeps out of all classes are checked like any long run.
             closed = enumerate(self.graph.closed if reached - {None} else ())
             return [min(c.markings) for k, c in closed if k not in reached and sample.random]

@@ -37,7 +37,7 @@ from spn.simulation.engines.protocol import Engine, Floats, StopReason
 from spn.simulation.estimators.recurrent_classes import closed_classes
 from spn.simulation.record import FinalState
 from spn.simulation.streams import Simulator
-from spn.structural.token_delay import check_token_delays as untold
+from spn.structural.token_delay import check_token_delays
 
 LONG_RUN = "long run"
 TIMES = "times"
@@ -94,7 +94,7 @@ def mean_of(model: Model, of: str | Operators) -> Operators:
 
 def check_measures_supported(model: Model) -> Iterator[Diagnostic]:
     """Yield a diagnostic for each measure that simulation cannot estimate."""
-    yield from untold(model)
+    yield from check_token_delays(model)
     yield from reject_passage_rewards(model.measures)
     for m in model.measures:
         for atom in atoms(m.body):

@@ -19,7 +19,7 @@ from spn.simulation.estimators.pilots import WARM_UP, average_parts, start_pilot
 from spn.statespace.extremes import favour_extremes
 
 VARIANTS, RUNS = 9, 16  # nets that favour extremes, and short runs of each
-PARTS = 8  # Noise makes that many averages increase with a probability of 1 / 40,320.
+PARTS = 8  # averages of a pilot; noise alone puts them in ascending order once in 8! times
 
 
 def find_outcomes(facts: NetFacts) -> list[Marking]:
