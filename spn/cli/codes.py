@@ -2,6 +2,8 @@
 
 from enum import IntEnum
 
+from spn.core.errors import AnalysisError, SemanticsError, SpnError
+
 
 class Code(IntEnum):
     """Exit status of the ``spn`` command."""
@@ -13,6 +15,11 @@ class Code(IntEnum):
     INTERNAL = 70  # a bug (EX_SOFTWARE of sysexits.h)
     INTERRUPTED = 130  # 128 + SIGINT
     BROKEN_PIPE = 141  # 128 + SIGPIPE
+
+
+def error_code(error: SpnError) -> Code:
+    """Return the exit code of a command that ends with an error."""
+    return Code.FAILED if isinstance(error, AnalysisError | SemanticsError) else Code.USAGE
 
 
 def exit_code(*, converged: bool, interrupted: bool) -> int:

@@ -14,10 +14,10 @@ from contextlib import nullcontext, suppress
 import typer
 
 from spn.cli.app import COMMANDS, build_app
-from spn.cli.codes import Code
+from spn.cli.codes import Code, error_code
 from spn.cli.command import Command
 from spn.cli.terminal import print_diagnostics, print_error, supervise
-from spn.core.errors import AnalysisError, RunInterruptedError, SemanticsError, SpnError
+from spn.core.errors import RunInterruptedError, SpnError
 
 DEBUG = "SPN_DEBUG"
 
@@ -65,7 +65,7 @@ def _run(argv: list[str], *, owns_process: bool) -> int:
         return Code.BROKEN_PIPE
     except SpnError as error:
         print_diagnostics(*error.diagnostics)
-        return Code.FAILED if isinstance(error, AnalysisError | SemanticsError) else Code.USAGE
+        return error_code(error)
     except MemoryError:
         print_error("out of memory", "use smaller parameter values, or simulate the model")
         return Code.FAILED

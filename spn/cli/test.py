@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Annotated, Any
 
 from spn.cli.check import diagnostic_record
-from spn.cli.codes import Code
+from spn.cli.codes import Code, error_code
 from spn.cli.command import Json, Method, ModelCommand, ModelFiles, Seed, Verbose, option
 from spn.cli.inputs import model_files, parse_duration
 from spn.cli.terminal import (
@@ -39,6 +39,7 @@ class _FileReport:
     expectations: list[ExpectationResult] = field(default_factory=list)
     properties: Mapping[str, PropertyResult] = field(default_factory=dict)
     errors: tuple[Diagnostic, ...] = ()
+    code: Code = Code.OK  # that the errors call for
 
     def outcomes(self) -> list[Outcome]:
         return [e.outcome for e in self.expectations] + [
@@ -125,7 +126,7 @@ def _tally(reports: list[_FileReport]) -> str:
 class Test(ModelCommand):
     """Check the expect and property statements of model files.
 
-    Exits with 1 if one fails, 3 if one is undecided, and 2 if there are none.
+    Exits with 1 if one fails, 3 if one is undecided, and 2 if there are none or a file is invalid.
 
     Examples:
       spn test models
@@ -188,7 +189,7 @@ class Test(ModelCommand):
         except RunInterruptedError:
             raise
         except SpnError as error:
-            report.errors = error.diagnostics
+            report.errors, report.code = error.diagnostics, error_code(error)
 
     def _exit_code(self, reports: list[_FileReport]) -> int:
         # A folder may also hold libraries, so one tested file in it is enough.
@@ -201,6 +202,6 @@ class Test(ModelCommand):
         outcomes = {outcome for report in reports for outcome in report.outcomes()}
         if Outcome.FAIL in outcomes:
             return Code.NEGATIVE
-        if Outcome.UNDECIDED in outcomes or any(report.errors for report in reports):
+        if Outcome.UNDECIDED in outcomes:
             return Code.FAILED
-        return Code.USAGE if untested else Code.OK
+        return max([Code.USAGE if untested else Code.OK, *(report.code for report in reports)])

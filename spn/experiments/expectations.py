@@ -81,7 +81,7 @@ def check_expectations(
     interrupted = False
     for k, ((where, _), indices) in enumerate(groups.items(), 1):
         variant = model.with_params(**dict(where))
-        members = {i: _counterpart(variant, i, model.expectations[i]) for i in indices}
+        members = {i: _find_counterpart(variant, model, i) for i in indices}
         # Most groups finish early, so each may use half of the remaining time.
         with budget.share(1 if k == len(groups) else 0.5):
             result = _solve_sides(variant, members, method, options)
@@ -95,10 +95,14 @@ def check_expectations(
         raise KeyboardInterrupt
 
 
-def _counterpart(variant: Model, index: int, expectation: Expectation) -> Expectation:
-    """Find the same statement in a model with other parameter values."""
-    candidates = (*variant.expectations[index : index + 1], *variant.expectations)
-    return next((e for e in candidates if e.span == expectation.span), expectation)
+def _find_counterpart(variant: Model, model: Model, index: int) -> Expectation:
+    """Find the same statement, in the same iteration of a loop, with other parameter values."""
+    expectation = model.expectations[index]
+    if not expectation.where:
+        return expectation
+    copies = [i for i, e in enumerate(model.expectations) if e.span == expectation.span]
+    others = [e for e in variant.expectations if e.span == expectation.span]
+    return others[copies.index(index)]
 
 
 def _solve_sides(

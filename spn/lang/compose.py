@@ -42,6 +42,14 @@ def kind_of_formal(formal: ast.Formal) -> Kind:
     )
 
 
+def _find_settings(statement: ast.Statement) -> Iterator[ast.Setting]:
+    """Yield the settings of all ``where`` clauses in a statement and its blocks."""
+    if isinstance(statement, ast.Expect):
+        yield from statement.where
+    for child in ast.child_statements(statement):
+        yield from _find_settings(child)
+
+
 @dataclass(slots=True)
 class Composition(Checker):
     """The checker of whole files, components included."""
@@ -59,9 +67,11 @@ class Composition(Checker):
             case ast.For(range=each, body=body):
                 with self.indexed((each,)):
                     self._block(body, IN_LOOP)
+                self._check_settings_inside(statement, [each.low, each.high])
             case ast.If(test=test, then=then, otherwise=otherwise):
                 self.condition(test, Context("the condition of `if`"))
                 self._block((*then, *otherwise), IN_BRANCH)
+                self._check_settings_inside(statement, [test])
             case ast.Join():
                 self._join(statement)
             case ast.Dist(name=name) | ast.Measure(name=name) if (
@@ -71,6 +81,23 @@ class Composition(Checker):
             case _:
                 return Checker.statement(self, statement)
         return len(self.report.errors) == before
+
+    def _check_settings_inside(self, block: ast.Statement, header: Iterable[ast.Expr]) -> None:
+        """Reject a ``where`` that could change whether its expectation exists."""
+        if not (settings := list(_find_settings(block))):
+            return
+        assert self.scope.file is not None
+        used = {n.text for node in header for n in ast.walk(node) if isinstance(n, ast.Name)}
+        for p in reversed(self.scope.file.file.statements):
+            if isinstance(p, ast.Param) and p.name.text in used and p.default is not None:
+                used |= {n.text for n in ast.walk(p.default) if isinstance(n, ast.Name)}
+        for s in (s for s in settings if s.name.text in used):
+            self.report.error(
+                "E0222",
+                f"`where` cannot set {quoted(s.name.text)} inside a block that depends on it",
+                s.span,
+                help="move the expectation out of the block, or into a file that imports this one",
+            )
 
     def _block(
         self, body: Iterable[ast.Statement], allowed: tuple[type[ast.Statement], ...]

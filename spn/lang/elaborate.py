@@ -392,17 +392,12 @@ class _Elaboration:
                 right=right,
                 tolerance=tolerance,
                 absolute=e.absolute,
-                where=self.settings(e.where),
+                where=tuple(self.study().settings(e.where, self.values).items()),
                 unit=named.unit if named is not None else "",
                 unit_factor=named.unit_factor if named is not None else Fraction(1),
                 span=e.span,
             )
         )
-
-    def settings(self, where: tuple[ast.Setting, ...]) -> tuple[tuple[str, Exact], ...]:
-        """Evaluate and validate the parameter values of a ``where`` clause."""
-        study = self.study()
-        return tuple((s.name.text, study.value(s.name.text, s.value, self.values)) for s in where)
 
     def sweep(self, s: ast.Sweep) -> None:
         self.sweeps.append(

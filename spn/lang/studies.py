@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from fractions import Fraction
 
@@ -44,6 +44,16 @@ class SweepEvaluator:
         self._validate(name, value, node)
         return value
 
+    def settings(self, where: Iterable[ast.Setting], values: Values) -> dict[str, Exact]:
+        """Evaluate a ``where`` clause. As in a sweep, a value may depend on earlier ones."""
+        given: dict[str, Exact] = {}
+        for s in where:
+            current = (
+                self._apply_overrides(given, values) if given and _has_names(s.value) else values
+            )
+            given[s.name.text] = self.value(s.name.text, s.value, current)
+        return given
+
     def _evaluate(self, node: ast.Expr, values: Values, what: str) -> Exact:
         expanded = Expander(values, self.report).expr(node, Frame(scope=self.home.scope))
         return constant(expanded, values, self.report, what)
@@ -83,7 +93,8 @@ class SweepEvaluator:
         values: Values,
     ) -> list[Point]:
         longer: list[Point] = []
-        fixed = None if self._depends(axis, names) else self._axis_values(axis, values)
+        depends = names and any(_has_names(end) for end in (axis.low, axis.high) if end)
+        fixed = None if depends else self._axis_values(axis, values)
         for point in points:
             along = (
                 self._axis_values(
@@ -102,18 +113,6 @@ class SweepEvaluator:
                 raise EvaluationError
             longer.extend((*point, value) for value in along)
         return longer
-
-    def _depends(self, axis: ast.Axis, names: list[str]) -> bool:
-        """Return whether an axis may depend on earlier axes."""
-        if not names:
-            return False
-        stack = [e for e in (axis.low, axis.high) if e is not None]
-        while stack:
-            node = stack.pop()
-            if isinstance(node, ast.Name) and not is_unit(node.text):
-                return True
-            stack.extend(ast.children(node))
-        return False
 
     def _apply_overrides(self, overrides: Mapping[str, Exact], values: Values) -> Values:
         """Apply overrides and re-evaluate the defaults of the other parameters."""
@@ -163,6 +162,11 @@ class SweepEvaluator:
             )
             raise EvaluationError
         return int(value)
+
+
+def _has_names(node: ast.Expr) -> bool:
+    """Return whether an expression may depend on parameters."""
+    return any(isinstance(n, ast.Name) and not is_unit(n.text) for n in ast.walk(node))
 
 
 def check_query(atom: Special, report: Report) -> None:

@@ -20,7 +20,7 @@ import numpy as np
 
 from spn.core import budget
 from spn.core.compiled import CompiledNet, compile_net
-from spn.core.compiled.clocks import clockwork, find_rounded_races
+from spn.core.compiled.clocks import clockwork, find_rounded_races, is_positive_constant
 from spn.core.distributions.arithmetic import is_truncated
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.families import Uniform
@@ -307,7 +307,7 @@ def _check_runs(
     }
     if not monitors:
         return
-    inexact, rivals = frozenset(clockwork(net).inexact), frozenset(find_rounded_races(net))
+    inexact, rivals = frozenset(clockwork(net).inexact), _find_ordered_rivals(net)
     variants = lru_cache(lambda k: net if k == UNCHANGED else favour_extremes(net, k))
     build = lru_cache(maxsize=MAX_COMPILED)(
         lambda variant, sign, marking: compile_net(
@@ -354,6 +354,16 @@ def _check_runs(
 
 
 _TIMED_CHECKS = (_check_schedule, _check_races, _check_runs)
+
+
+def _find_ordered_rivals(net: Net) -> frozenset[str]:
+    """Return the rivals whose ties rounding decides, unless each of them may win a tie anyway."""
+    names = frozenset(find_rounded_races(net))
+    rivals = [t for t in net.transitions if t.name in names]
+    is_fair = all(
+        t.priority == rivals[0].priority and is_positive_constant(t.weight) for t in rivals
+    )
+    return frozenset() if is_fair else names
 
 
 def _perturb(net: Net, names: frozenset[str], rivals: frozenset[str], sign: int) -> Net:

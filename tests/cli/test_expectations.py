@@ -123,9 +123,9 @@ def test_folder_summary_lists_only_failures(spn: Run) -> None:
     assert "3/7" in spn("test", ".", "--verbose").out
 
 
-def test_invalid_file_exits_with_3(spn: Run) -> None:
+def test_invalid_file_exits_with_2(spn: Run) -> None:
     Path("broken.spn").write_text("place place")
-    assert spn("test", "broken.spn").code == 3
+    assert spn("test", "broken.spn").code == 2
 
 
 ESTIMATED = """\

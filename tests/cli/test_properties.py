@@ -103,6 +103,37 @@ def test_unsupported_measure_is_located(machine: Run) -> None:
 # --- spn test -------------------------------------------------------------------------------------
 
 
+POOL = """
+    param k : count = 2
+    param n : count = k + 1
+    place idle = n
+    timed t : idle -> idle ~ exp(rate = 1/s) servers inf
+    measure x = throughput(t) * 1 s
+"""
+
+
+@pytest.mark.parametrize(
+    "statements",
+    [
+        "expect x == 8 within 1e-9 where k = 8, n = k",
+        "expect x == 18 within 1e-9 where k = 8, n = 2 * n",
+        # The first loop shifts the position of each expectation in the second.
+        "for i in 1..n { expect x > 0 }  for j in 1..4 { expect x == j within 1e-9 where n = j }",
+    ],
+)
+def test_settings_apply_in_order_and_per_iteration(machine: Run, statements: str) -> None:
+    Path("pool.spn").write_text(POOL + statements)
+    assert machine("test", "pool.spn").code == 0
+
+
+@pytest.mark.parametrize("block", ["if k > 4", "if n > 4", "if n < 4", "for i in 5..n"])
+def test_settings_cannot_change_the_block_around_them(machine: Run, block: str) -> None:
+    Path("pool.spn").write_text(f"{POOL} expect x > 0  {block} {{ expect x < 0 where k = 8 }}")
+    done = machine("test", "pool.spn")
+    assert done.code == 2
+    assert "cannot set k inside a block" in done.err
+
+
 def test_expectations_of_other_parameters(machine: Run) -> None:
     Path("where.spn").write_text(
         MACHINE

@@ -345,6 +345,17 @@ def test_tie_at_different_variable_rates() -> None:
     assert "a tie between them is decided by rounding" in str(result)
 
 
+def test_violation_after_ties_that_either_transfer_may_win() -> None:
+    """The transfers tie at 2 s; `late` fires whichever wins."""
+    model = spn.parse("""link slow(capacity = 1 B/s)  link fast(capacity = 2 B/s)
+        place a = 2, b, waiting = 1, done
+        timed t : a -> b ~ 1 B over slow latency 1 s servers 1
+        timed u : a -> b ~ 4 B over fast servers 1
+        timed back : b -> a ~ uniform(4 s, 5 s) servers 1
+        timed late : waiting -> done ~ uniform(50 s, 60 s)  property p : always #done == 0""")
+    assert spn.solve(model).properties["p"].holds is False
+
+
 def test_schedule_that_outgrows_the_token_counts() -> None:
     text = "place a = 1  timed t : a -> (#a + 1)*a ~ det(1 s) servers 1  property p : bounded"
     assert spn.solve(spn.parse(text)).properties["p"].holds is not True
