@@ -6,6 +6,7 @@ import math
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
+from functools import partial
 from os import PathLike
 
 from spn.core import budget
@@ -211,40 +212,19 @@ def simulate(  # noqa: PLR0913
         else open_checkpoint(checkpoint, _identity(model, options, engine))
     )
     backend = None if executor is None else make_backend(executor)
-    parts = split_by_kind(model) or {LONG_RUN: model}
-    results: list[Result] = []
-    errors: list[Exception] = []  # of the parts that stopped before their first estimate
-    started = time.monotonic()
+    make_control = partial(
+        Control,
+        n_jobs=n_jobs or available_cores(),
+        progress=progress,
+        record=None if store is None else store.record,
+        backend=backend,
+    )
+    estimate = partial(_estimate, options=options, until=until, engine=engine)
     try:
-        for done, (kind, part) in enumerate(parts.items()):
-            left = max_seconds - (time.monotonic() - started)
-            control = Control(
-                n_jobs=n_jobs or available_cores(),
-                max_seconds=max(max_seconds / len(parts), left / (len(parts) - done)),
-                max_firings=max_firings / len(parts),
-                progress=progress,
-                record=None if store is None else store.record,
-                backend=backend,
-            )
-            try:
-                results.append(_estimate(kind, part, options, control, until, engine))
-            except SimulationStoppedError:
-                errors.append(no_estimate_error(control))
-            except SpnError as error:
-                if error.diagnostics[0].code != "E0706":
-                    raise
-                errors.append(error)
-            if control.interrupted:
-                break
+        result = _estimate_each_kind(model, estimate, make_control, max_seconds, max_firings)
     finally:
         if store is not None:
             store.record.write()
-    if not results:
-        raise errors[-1]
-    result = results[0] if len(parts) == 1 else merge_results(model, results)
-    if errors:
-        details = {**result.details, "interrupted": control.interrupted}
-        result = replace(result, details=details, seconds=time.monotonic() - started)
     notes = (
         *option_notes,
         *tabulation_notes(model),
@@ -254,11 +234,48 @@ def simulate(  # noqa: PLR0913
     return replace(result, notes=(*result.notes, *notes)).with_warnings(model.warnings)
 
 
+def _estimate_each_kind(
+    model: Model,
+    estimate: Callable[[MeasureKind, Model, Control], Result],
+    make_control: Callable[..., Control],
+    max_seconds: float,
+    max_firings: float,
+) -> Result:
+    """Share the limits among the kinds of measures, and merge their results."""
+    parts = split_by_kind(model) or {LONG_RUN: model}
+    results: list[Result] = []
+    errors: list[Exception] = []  # of the parts that stopped before their first estimate
+    started = time.monotonic()
+    for done, (kind, part) in enumerate(parts.items()):
+        left = max_seconds - (time.monotonic() - started)
+        control = make_control(
+            max_seconds=max(max_seconds / len(parts), left / (len(parts) - done)),
+            max_firings=max_firings / len(parts),
+        )
+        try:
+            results.append(estimate(kind, part, control))
+        except SimulationStoppedError:
+            errors.append(no_estimate_error(control))
+        except SpnError as error:
+            if error.diagnostics[0].code != "E0706":
+                raise
+            errors.append(error)
+        if control.interrupted:
+            break
+    if not results:
+        raise errors[-1]
+    result = results[0] if len(parts) == 1 else merge_results(model, results)
+    if not errors:
+        return result
+    details = {**result.details, "interrupted": control.interrupted}
+    return replace(result, details=details, seconds=time.monotonic() - started)
+
+
 def _estimate(
     kind: MeasureKind,
     model: Model,
-    options: SimulationOptions,
     control: Control,
+    options: SimulationOptions,
     until: Callable[[Estimates], bool] | None,
     engine: EngineChoice,
 ) -> Result:
