@@ -168,10 +168,9 @@ def _freeze(value: Any) -> Any:
 
 def declared_sweeps(model: Model) -> Iterator[list[dict[str, Setting]]]:
     """Yield the points of each ``sweep`` statement. Overridden parameters are not swept."""
-    fixed = {p.name: p.value for p in model.parameters if p.given}
+    fixed = {p.name for p in model.parameters if p.given}
     for statement in model.sweeps:
-        points = [dict(zip(statement.names, values, strict=True)) for values in statement.points]
-        matching = [p for p in points if all(fixed.get(n, v) == v for n, v in p.items())]
-        free = [tuple((n, v) for n, v in p.items() if n not in fixed) for p in matching or points]
+        points = (zip(statement.names, values, strict=True) for values in statement.points)
+        free = [tuple((n, v) for n, v in point if n not in fixed) for point in points]
         if any(free):
             yield [dict(values) for values in dict.fromkeys(free)]

@@ -137,7 +137,7 @@ class Composition(Checker):
         if component is None or component.statement is not statement:
             return
         before = len(self.report.errors)
-        inner = Composition(component.scope, self.report, types=dict(self.types))
+        inner = Composition(component.scope, self.report, types=component.inherit(self.types))
         for formal in statement.formals:
             inner._formal(formal)
         inner._block(statement.body, IN_COMPONENT)

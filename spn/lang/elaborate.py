@@ -68,6 +68,9 @@ from spn.structural.lint import SourceHints, lint_net
 MAX_TOKENS = 2**53
 MAX_NODES = 200_000  # per measure, after inlining other measures
 MAX_DEPTH = 150
+IDENTIFIER = re.compile(r"[^\W\d]\w*")
+# A comment that is an arithmetic expression and follows a statement as closely as an operator.
+DIVISION = re.compile(r"\)* ?(// ?(\(*\w+\)*(?: *(?:[-+*]|//) *\(*\w+\)*)*)) *\r?$", re.MULTILINE)
 
 
 def elaborate(
@@ -778,6 +781,28 @@ def warnings(file: ast.File, scope: Scope, net: Net) -> Iterator[Diagnostic]:
                     "W0202", f"{kind} {quoted(symbol.name.text)} is not used", symbol.name.span
                 )
     yield from _unused_parts(file, scope)
+    yield from _find_divisions_in_comments(file.statements, scope)
+
+
+def _find_divisions_in_comments(
+    statements: Iterable[ast.Statement], scope: Scope
+) -> Iterator[Diagnostic]:
+    """Warn about Python's integer division, as in ``256 // workers``, which starts a comment."""
+    for s in statements:
+        yield from _find_divisions_in_comments(ast.child_statements(s), scope)
+        if (match := DIVISION.match(s.span.source.text, s.span.end)) is None:
+            continue
+        numbers = (e for e in ast.expressions(s) if e is not getattr(s, "distribution", None))
+        if all(s.span.source.text[e.span.end : s.span.end].strip(") ") for e in numbers):
+            continue
+        names = IDENTIFIER.findall(match[2])
+        is_label = match[2] in IDENTIFIER.findall(s.span.text)  # repeats a name
+        if not is_label and all(
+            n in scope.values and scope.values[n].kind is Kind.PARAM for n in names
+        ):
+            span = Span(s.span.source, *match.span(1))
+            warning = _warning("W0204", f"`{match[1]}` is a comment, not a division", span)
+            yield replace(warning, help="for integer division write div; else reword the comment")
 
 
 def _unused_parts(file: ast.File, scope: Scope) -> Iterator[Diagnostic]:

@@ -8,6 +8,7 @@ checked before a range is expanded.
 from __future__ import annotations
 
 import math
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, fields, is_dataclass, replace
 from fractions import Fraction
@@ -193,13 +194,12 @@ class Expander:
             self.report.error("E0430", message, s.name.span, help=f"give one for each {ranges}")
             raise EvaluationError
         if isinstance(node, ast.ListOf) and len(shape := ast.list_shape(node) or (0, 0)) > 1:
-            sizes = [len({*axis}) for axis in zip(*(place for place, _ in elements), strict=True)]
-            if [n for n in shape if n != 1] != [n for n in sizes if n != 1]:
-                actual = " × ".join(map(str, shape)) if all(shape) else "rows of different lengths"
-                expected = " × ".join(map(str, sizes))
-                message = f"{quoted(s.name.text)} must have {expected} values, got {actual}"
+            problem = _compare_shape(node, shape, [place for place, _ in elements])
+            if problem:
                 help = "give one row for each value of the first index"
-                self.report.error("E0430", message, s.name.span, help=help)
+                self.report.error(
+                    "E0430", f"{quoted(s.name.text)} {problem}", s.name.span, help=help
+                )
                 raise EvaluationError
         for (place, inner), item in zip(elements, nodes, strict=True):
             yield self._qualify(s.name, frame, place), item, inner
@@ -397,7 +397,7 @@ class Expander:
         inner = Frame(
             scope=component.scope,
             prefix=f"{name}.",
-            numbers=dict(component.home.numbers),
+            numbers=component.inherit(component.home.numbers),
             origin=f"in {quoted(name)}, used in line {line}",
         )
         for formal, argument in bindings:
@@ -507,9 +507,7 @@ class Expander:
         if key not in self.min_sizes:
             self.min_sizes[key] = 1
             frame = Frame(scope=component.scope, prefix=".", numbers=dict(component.home.numbers))
-            own = {f.name.text for f in component.statement.formals}
-            for name in own:
-                frame.numbers[name] = None
+            frame.numbers |= dict.fromkeys(f.name.text for f in component.statement.formals)
             self.min_sizes[key] = 1 + self._min_block_size(component.statement.body, frame)
         return self.min_sizes[key]
 
@@ -957,6 +955,19 @@ def _is_constant(node: ast.Expr, scope: Scope) -> bool:
             if symbol is not None and symbol.kind is Kind.MEASURE:
                 return False
     return True
+
+
+def _compare_shape(rows: ast.ListOf, shape: tuple[int, ...], indices: Sequence[Index]) -> str:
+    """Say how a nested list differs from the indices of its array; empty if it does not."""
+    sizes = [len({*axis}) for axis in zip(*indices, strict=True)]
+    if math.prod(sizes) != len(indices):  # A range depends on an earlier index.
+        needed = list(Counter(index[0] for index in indices).values())
+        given = [len(ast.list_items(row)) for row in rows.items]
+        return "" if given == needed else f"must have rows of lengths {needed}, got {given}"
+    if [n for n in shape if n != 1] == [n for n in sizes if n != 1]:
+        return ""
+    actual = " × ".join(map(str, shape)) if all(shape) else "rows of different lengths"
+    return f"must have {' × '.join(map(str, sizes))} values, got {actual}"
 
 
 def _describe_indices(family: Array) -> str:

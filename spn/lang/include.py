@@ -9,7 +9,7 @@ from __future__ import annotations
 import csv
 import os
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from fractions import Fraction
 from typing import Protocol
@@ -81,11 +81,7 @@ class _Includes:
         included = parse(source)
         if _is_unitless(included) != _is_unitless(file):
             raise _error(include, "`units none` must be in both files or in neither")
-        return [
-            s
-            for s in self.expand(included, (*importers, source.name))
-            if not isinstance(s, ast.Expect | ast.Sweep | ast.UnitsNone)
-        ]
+        return list(_select_imported(self.expand(included, (*importers, source.name))))
 
     def apply_redeclarations(self, statements: list[ast.Statement]) -> list[ast.Statement]:
         """Let a file's declarations replace those it imports, at the earlier of both positions."""
@@ -136,6 +132,20 @@ class _Includes:
 
     def _replaces(self, one: ast.Statement, other: ast.Statement) -> bool:
         return other.span.source.name in self.imports.get(one.span.source.name, ())
+
+
+def _select_imported(statements: Iterable[ast.Statement]) -> tuple[ast.Statement, ...]:
+    """Return the statements that an importing file receives, also within blocks."""
+
+    def select(s: ast.Statement) -> ast.Statement:
+        if isinstance(s, ast.If):
+            return replace(
+                s, then=_select_imported(s.then), otherwise=_select_imported(s.otherwise)
+            )
+        return replace(s, body=_select_imported(s.body)) if isinstance(s, ast.For) else s
+
+    left_out = (ast.Expect, ast.Sweep, ast.UnitsNone)
+    return tuple(select(s) for s in statements if not isinstance(s, left_out))
 
 
 def _is_unitless(file: ast.File) -> bool:

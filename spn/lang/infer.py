@@ -158,7 +158,12 @@ class Inference:
         if isinstance(value, ast.Conditional):
             self.check_choice(name, kind, value.then)
             self.check_choice(name, kind, value.otherwise)
-        elif isinstance(value, ast.Name) and value.text not in kind.words:
+        elif isinstance(value, ast.Name) and value.text in kind.words:
+            outer = self.scope.outer.get(value.text)
+            if outer is not None and self.scope.values.get(value.text) is not outer:
+                message = f"{value.text} is a value of {excerpt(name)}, but the component hides it"
+                self.report.error("E0202", message, value.span, help="rename it in the component")
+        elif isinstance(value, ast.Name):
             others = {n: t.words for n, t in self.types.items() if t and t.words}
             is_word = any(value.text in words for words in others.values())
             if is_word or others.get(value.text, kind.words) != kind.words:

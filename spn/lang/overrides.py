@@ -86,6 +86,9 @@ def _array_values(array: ast.Param, value: Given | Sequence[float]) -> ast.Expr:
         message = f"{quoted(name)} must be a list of numbers, got {value!r}"
         raise ModelError(_error(message, 'for units use one string: "[1 ms, 2 ms]"')) from None
     kind = kind_of(array.type) or Type()
+    if kind.condition and not np.isin(numbers, (0, 1)).all():
+        message = f"{quoted(name)} must be a list of truth values, got {value!r}"
+        raise ModelError(_error(message, "give True or False for each element"))
 
     def convert(x: Any) -> ast.Expr:
         if isinstance(x, list):

@@ -21,7 +21,7 @@ from typing import Any
 import lark
 from lark import Token
 
-from spn.core.errors import Diagnostic, ModelError
+from spn.core.errors import Diagnostic, ModelError, make_error
 from spn.core.expr.nodes import COMPARISONS, LOGICAL, BinaryOp, UnaryOp
 from spn.core.net.model import ArcKind
 from spn.core.resources import cache_folder, grammar
@@ -56,6 +56,11 @@ def parse_constant(source: Source) -> ast.Expr:
     if problems:
         raise ModelError(problems[0])
     expression: ast.Expr = tree
+    if (start := source.text.find("//", expression.span.end)) >= 0:
+        span, help = Span(source, start, start + 2), "for integer division write div"
+        raise make_error(
+            ModelError, "E0212", "a value cannot end in a comment", span=span, help=help
+        )
     return expression
 
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
+from typing import TypeVar
 
 from spn.core.errors import Diagnostic, closest_match
 from spn.core.expr.dimensions import Dimension
@@ -34,6 +35,7 @@ class Kind(StrEnum):
     INDEX = "index"
 
 
+T = TypeVar("T")
 VALUES = (Kind.PARAM, Kind.DIST, Kind.MEASURE)
 
 
@@ -109,6 +111,11 @@ class Component:
     def name(self) -> str:
         """The declared name."""
         return self.statement.name.text
+
+    def inherit(self, values: Mapping[str, T]) -> dict[str, T]:
+        """Copy values of the file by name, except those that the component's own names hide."""
+        own = {name for name in self.scope.values if self.scope.home_of(name)}
+        return {name: value for name, value in values.items() if name not in own}
 
 
 @dataclass(slots=True)

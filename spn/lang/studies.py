@@ -132,6 +132,8 @@ class SweepEvaluator:
 
     def _axis_values(self, axis: ast.Axis, values: Values) -> list[Exact]:
         name = axis.name.text
+        if (parameter := self.parameters.get(name)) is not None and parameter.given:
+            return [parameter.value]
         if axis.high is None:
             items = axis.low.items if isinstance(axis.low, ast.ListOf) else ()
             return [self.value(name, item, values) for item in items]

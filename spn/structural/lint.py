@@ -5,10 +5,10 @@ from __future__ import annotations
 import math
 import random
 from collections import deque
-from collections.abc import Iterator, Mapping, Set
+from collections.abc import Iterator, Mapping, Sequence, Set
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from itertools import accumulate
+from itertools import accumulate, chain, pairwise
 from operator import sub
 
 from spn.core.distributions.deterministic import Deterministic
@@ -289,10 +289,7 @@ def _check_skipped_columns(net: Net) -> Iterator[Diagnostic]:
 
 
 def _check_overlapping_steps(net: Net) -> Iterator[Diagnostic]:
-    """Warn if a column falls behind the first one of its row and then catches up.
-
-    A column that some steps skip falls behind too, but never catches up.
-    """
+    """Warn about an order of reading columns in which one step gets parts of several rows."""
     if not correlated_rows(net) or len(net.transitions) ** 2 > MAX_STEPS:
         return
     draws: dict[str, list[tuple[str, Timed]]] = {}
@@ -301,18 +298,43 @@ def _check_overlapping_steps(net: Net) -> Iterator[Diagnostic]:
             for c in columns_of(t.distribution):
                 draws.setdefault(c.row, []).append((c.column, t))
     for row, sequence in draws.items():
-        first, t = sequence[0]
-        for column, late in dict(sequence).items():
-            lags = list(accumulate((c == first) - (c == column) for c, _ in sequence))
-            if min(lags) >= 0 and max(map(sub, accumulate(lags, max), lags)) > 1:
-                yield _warning(
-                    "W0308",
-                    f"{t.name} may draw {row} again before {late.name} has read it: overlapping "
-                    "steps mix their draws",
-                    t.span,
-                    "give each step in flight its own draw, as in `dist x[b in 1..n] = shared(…)`",
-                )
-                return
+        warnings = _check_lags(row, sequence), _check_repeated_columns(row, sequence)
+        if warning := next(chain(*warnings), None):
+            yield warning
+            return
+
+
+def _check_lags(row: str, sequence: Sequence[tuple[str, Timed]]) -> Iterator[Diagnostic]:
+    """Warn if a column falls behind the first one of its row and then catches up.
+
+    A column that some steps skip falls behind too, but never catches up.
+    """
+    first, t = sequence[0]
+    for column, late in dict(sequence).items():
+        lags = list(accumulate((c == first) - (c == column) for c, _ in sequence))
+        if min(lags) >= 0 and max(map(sub, accumulate(lags, max), lags)) > 1:
+            yield _warning(
+                "W0308",
+                f"{t.name} may draw {row} again before {late.name} has read it: overlapping "
+                "steps mix their draws",
+                t.span,
+                "give each step in flight its own draw, as in `dist x[b in 1..n] = shared(…)`",
+            )
+
+
+def _check_repeated_columns(
+    row: str, sequence: Sequence[tuple[str, Timed]]
+) -> Iterator[Diagnostic]:
+    """Warn if two transitions in succession read the same one of several columns."""
+    for (column, first), (same, second) in pairwise(sequence if len(dict(sequence)) > 1 else ()):
+        if column == same and first.name != second.name:
+            yield _warning(
+                "W0308",
+                f"{second.name} reads {row}.{column} after {first.name} and so draws a new row: "
+                "the parts of one step come from different rows",
+                second.span,
+                "give each of the two transitions its own column",
+            )
 
 
 def _random_starts(net: Net) -> Iterator[Timed]:

@@ -192,14 +192,7 @@ def test_an_axis_may_depend_on_those_before_it() -> None:
         (3, 3),
         (3, 6),
     ]
-    assert points("sweep k in [2, 4], half in 1..half", half=3) == [
-        (2, 1),
-        (2, 2),
-        (2, 3),
-        (4, 1),
-        (4, 2),
-        (4, 3),
-    ]
+    assert points("sweep k in [2, 4], half in 1..half", half=3) == [(2, 3), (4, 3)]
 
 
 def test_swept_parameter_can_still_be_unused() -> None:
