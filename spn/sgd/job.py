@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import groupby, pairwise
 from pathlib import Path
@@ -15,7 +15,7 @@ from spn.core.errors import DataError, make_error
 from spn.core.formatting import count, join_names
 from spn.sgd.network import Link, weighted_rate
 from spn.sgd.schedule import Schedule, estimate_costs, find_schedule, is_gradient
-from spn.sgd.timeline import NS, POINT_TO_POINT, Step, Transfer, measure_steps
+from spn.sgd.timeline import NS, POINT_TO_POINT, Step, Transfer, measure_steps, merge_gradients
 from spn.sgd.variation import find_level_change, is_smoothed, spread_periodic_steps
 from spn.traces import steps as find_steps
 from spn.traces.classify import GRADIENT
@@ -30,6 +30,7 @@ from spn.traces.table_steps import Run, TableSteps, read_table_steps
 DEFAULT_BUCKET = 25 * 2**20  # bytes, as in DistributedDataParallel
 MIN_WAIT = 1e-3  # seconds; shorter pauses separate any two operators of a Python program
 MAX_UNMARKED = 0.05  # time between steps that may be lost, relative to the time within them
+MAX_TURN_COST = 0.02  # relative delay of a barrier that independent workers may fail to explain
 SERVER_MECHANISMS = ("async-ps", "sync-ps", "ssp")
 PIPELINES = ("gpipe", "1f1b")
 
@@ -139,7 +140,7 @@ def detect_job(
     learners = {step.worker for step in steps if step.gradient_times.size}
     steps = [s for s in steps if s.worker in learners] or steps  # drops the rank of a server
     typical = select_typical(steps)[0]
-    sizes = typical.gradient_sizes
+    sizes = merge_gradients(step.gradient_sizes for step in steps)
     job = Job(
         steps=steps,
         workers=_world_size(trace, steps),
@@ -181,9 +182,16 @@ def detect_job(
     )
 
 
+def select_training(steps: Sequence[Step]) -> list[Step]:
+    """Return the steps that compute gradients, or all if the recording shows none."""
+    return [step for step in steps if step.gradient_times.size] or list(steps)
+
+
 def select_typical(steps: Sequence[Step]) -> list[Step]:
-    """Return the steps that have the most common numbers of passes and gradients."""
-    ((shape, _),) = Counter(step.gradient_times.shape for step in steps).most_common(1)
+    """Return the steps with the mean number of passes and the most common number of gradients."""
+    shapes = Counter(step.gradient_times.shape for step in select_training(steps))
+    mean = np.mean([passes for passes, _ in shapes.elements()])
+    shape = min(shapes, key=lambda shape: (abs(shape[0] - mean), -shapes[shape]))
     return [step for step in steps if step.gradient_times.shape == shape]
 
 
@@ -347,6 +355,39 @@ def _world_size(trace: Trace, steps: list[Step]) -> int:
     return max(groups, default=declared)
 
 
+def _check_regularity(steps: Sequence[Step], passes: float) -> Iterator[str]:
+    """Yield warnings if steps differ in their passes or gradients."""
+    counts = [len(step.backward) for step in steps]
+    if min(counts) < max(counts):
+        yield (
+            f"steps have {min(counts)} to {max(counts)} passes, {np.mean(counts):.3g} on average, "
+            f"but are modelled with {passes}, of varying duration"
+        )
+    tensors = len(merge_gradients(step.gradient_sizes for step in steps))
+    if any(step.has_unequal_passes or len(step.gradient_sizes) < tensors for step in steps):
+        yield (
+            "passes compute different gradients, but every step is taken to exchange all that "
+            "were seen, and workers to skip layers independently: check the size of the gradients, "
+            "and correct it with -p size=BYTES"
+        )
+
+
+def _check_turns(runs: Sequence[Sequence[Step]]) -> Iterator[str]:
+    """Yield a warning if ranks take turns being slow, by a permutation test at the level 1 / 200."""
+    numbers = set.intersection(*({step.number for step in run} for run in runs))
+    rows = [list({s.number: s.local for s in run if s.number in numbers}.values()) for run in runs]
+    if len(runs) < 2 or not numbers:
+        return
+    rng, observed = np.random.default_rng(0), np.max(rows, axis=0).mean()
+    times = np.array(rows)
+    independent = [rng.permuted(times, axis=1).max(axis=0).mean() for _ in range(199)]
+    if observed > max(*independent, (1 + MAX_TURN_COST) * np.mean(independent)):
+        yield (
+            f"the ranks take turns being slow: the slowest takes {observed:.3g} s per step, but "
+            f"only {np.mean(independent):.3g} s in the model, whose workers are independent"
+        )
+
+
 def _check_recording(trace: Trace, job: Job, has_timeline: bool) -> list[str]:
     warnings = trace.warnings()
     durations, periods = spread_periodic(np.array([s.duration for s in job.steps]), job.steps)
@@ -384,6 +425,11 @@ def _check_recording(trace: Trace, job: Job, has_timeline: bool) -> list[str]:
             "modelled as accumulation with one exchange: call profiler.step() after each optimizer "
             "step"
         )
+    if job.mechanism not in PIPELINES:
+        warnings += [
+            *_check_regularity(select_training(job.steps), passes),
+            *_check_turns(job.runs),
+        ]
     gaps = [
         b.start - a.start - a.duration
         for run in job.runs

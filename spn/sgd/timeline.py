@@ -8,6 +8,8 @@ so their positions do not depend on the network or on other workers.
 
 from __future__ import annotations
 
+from collections import Counter
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from itertools import pairwise
 
@@ -24,6 +26,7 @@ MIN_BLOCKED_NS = 10_000  # shorter gaps separate any two kernels
 MIN_SILENCE_NS = 1_000_000  # a host that is launching work makes calls more often
 MAX_RESUME_NS = 10_000_000  # time that a host thread may take to resume after a transfer
 MAX_BURST_GAP_NS = 100_000  # between transfers that keep a link busy
+MIN_FORWARD_OPERATORS = 0.25  # per gradient; most parameters have an operator of their own
 MAX_LAG_CHANGE = 0.05  # of a step; see _Worker.windows
 POINT_TO_POINT = (Collective.SEND, Collective.RECV)
 _BACKWARD = r"^autograd::engine|Backward\d*$|^backward$"
@@ -77,6 +80,8 @@ class Step:
         Completion of each gradient on the local clock.
     gradient_sizes : ndarray, shape (tensors,)
         Bytes, or -1 if unknown.
+    has_unequal_passes : bool
+        Whether passes compute different gradients. Their times are then spread over all tensors.
     blocked : tuple of (float, float)
         Wall-clock intervals in which the worker was blocked.
     """
@@ -94,6 +99,7 @@ class Step:
     backward: Floats = field(default_factory=lambda: np.zeros(1))
     gradient_times: Floats = field(default_factory=lambda: np.zeros((1, 0)))
     gradient_sizes: Ints = field(default_factory=lambda: np.zeros(0, dtype=int))
+    has_unequal_passes: bool = False
     transfers: tuple[Transfer, ...] = ()
     blocked: tuple[tuple[float, float], ...] = ()
 
@@ -101,6 +107,18 @@ class Step:
     def update(self) -> float:
         """The duration of the optimizer phase."""
         return self.optimizer[1] - self.optimizer[0]
+
+
+def merge_gradients(passes: Iterable[Ints]) -> Ints:
+    """Return the fewest tensors, as bytes, that contain those of each pass, in the longest's order.
+
+    A trace identifies a tensor only by its size, so the result can lack some that no pass has
+    together with all others of that size.
+    """
+    longest, *others = sorted((sizes.tolist() for sizes in passes), key=len, reverse=True)
+    for sizes in others:
+        longest[:0] = (Counter(sizes) - Counter(longest)).elements()
+    return np.array(longest, dtype=np.int64)
 
 
 def measure_steps(
@@ -157,6 +175,11 @@ def measure_steps(
         for number, begin, end in worker.windows(steps, chosen):
             measured.append(worker.measure(identity, number, begin, end))
     return measured
+
+
+def _stretch(records: Ints, count: int) -> Ints:
+    """Repeat records evenly until there are `count`."""
+    return records[np.arange(count) * len(records) // max(1, count)]
 
 
 class _Worker:
@@ -363,7 +386,9 @@ class _Worker:
             blocked = length_before(self.blocked, times) - length_before(self.blocked, zero)
             return np.asarray((times - zero - blocked) * NS)
 
-        gradients = self._split_passes(self._within(self.gradients, begin, end))
+        passes = self._split_passes(self._within(self.gradients, begin, end))
+        sizes = merge_gradients(self.trace.bytes[own] for own in passes)
+        gradients = np.array([_stretch(own, len(sizes)) for own in passes])
         pass_ends = self.end[gradients].max(axis=1, initial=begin)
         following = np.searchsorted(self.backward.start, np.append(begin, pass_ends[:-1]))
         backward = np.minimum(
@@ -392,7 +417,8 @@ class _Worker:
             server_update=self._union(self._within(self.server_updates, begin, end)).length() * NS,
             backward=local(self.reach(backward)),
             gradient_times=local(self.reach(self.end[gradients])),
-            gradient_sizes=self.trace.bytes[gradients[0]],
+            gradient_sizes=sizes,
+            has_unequal_passes=any(len(own) < len(sizes) for own in passes),
             transfers=tuple(
                 self._transfer(record, zero, *times)
                 for record, *times in zip(
@@ -412,8 +438,8 @@ class _Worker:
         )
         return np.minimum(self.reach(np.array([first, last])), stop)
 
-    def _split_passes(self, gradients: Ints) -> Ints:
-        """Reshape a step's gradients to one row for each backward pass."""
+    def _split_passes(self, gradients: Ints) -> list[Ints]:
+        """Return the gradients of each backward pass of a step."""
         outside = np.searchsorted(self.between_passes, self.start[gradients])
         breaks = set((np.flatnonzero(np.diff(outside)) + 1).tolist())
         for tensors in sorted(breaks):
@@ -422,8 +448,15 @@ class _Worker:
             ):
                 passes = gradients.reshape(-1, tensors)
                 if (self.trace.bytes[passes] == self.trace.bytes[passes[0]]).all():
-                    return passes
-        return gradients[None]
+                    return [part for own in passes for part in self._split_passes(own)]
+        # Unequal passes, as with LayerDrop, are separated by forward passes and share most tensors.
+        operators = np.diff(outside)
+        starts = np.flatnonzero(operators > MIN_FORWARD_OPERATORS * operators.max(initial=0)) + 1
+        parts = np.split(gradients, starts)
+        tensors = len(merge_gradients(self.trace.bytes[part] for part in parts))
+        repeated = len(gradients) - tensors
+        has_forward = operators[starts - 1].sum() >= MIN_FORWARD_OPERATORS * repeated
+        return parts if has_forward and 2 * repeated >= min(map(len, parts)) else [gradients]
 
     def _issue_times(self, transfers: Ints) -> Ints:
         """Return when each transfer was ready: at its start, unless it queued behind another."""

@@ -9,9 +9,16 @@ from dataclasses import dataclass, field
 import numpy as np
 
 from spn.core.distributions.base import Floats
-from spn.sgd.job import PIPELINES, SERVER_MECHANISMS, Job, select_typical, spread_periodic
+from spn.sgd.job import (
+    PIPELINES,
+    SERVER_MECHANISMS,
+    Job,
+    select_training,
+    select_typical,
+    spread_periodic,
+)
 from spn.sgd.schedule import is_gradient, rebucket
-from spn.sgd.timeline import Step
+from spn.sgd.timeline import NS, Step
 from spn.sgd.variation import Variation, fit_variation, group_effects, spread_steps
 from spn.traces.records import Collective, Ints
 
@@ -74,12 +81,15 @@ def build_workload(job: Job, max_layers: int, bucket: float | None = None) -> Wo
     if job.mechanism in SERVER_MECHANISMS and not job.steps[0].gradient_times.size:
         return _from_messages(job, 2 * max_layers)
     pipeline = job.mechanism in PIPELINES
-    stages = job.runs if pipeline else [select_typical(job.steps)]
+    stages = job.runs if pipeline else [select_training(job.steps)]
     measured = [_measure_layers(steps, job) for steps in stages]
     rows = min(len(times) for times, _ in measured)
-    times, slowdown = np.hstack([times[:rows] for times, _ in measured]), np.ones(1)
+    parts, slowdown = [times for times, _ in measured], np.ones(1)
     if not pipeline:
-        times, slowdown = _separate_workers(times, stages[0])
+        parts[0], slowdown = _separate_workers(parts[0], stages[0])
+    times = np.hstack(
+        [_vary_passes(x, len(run))[:rows] for x, run in zip(parts, stages, strict=True)]
+    )
     # Each stage has a column for its forward pass and one for the backward pass of each layer. The
     # forward pass is divided among the layers in proportion to their backward times.
     unit, mean = np.eye(times.shape[1]), times.mean(axis=0)
@@ -146,11 +156,19 @@ def other_communication(step: Step, job: Job) -> float:
 def _measure_layers(steps: Sequence[Step], job: Job) -> tuple[Floats, Floats]:
     """Return each pass's forward time and backward time by layer, and the bytes of each layer."""
     gradients = [_gradients(step) for step in steps]
-    ((shape, _),) = Counter(ready.shape for ready, _ in gradients).most_common(1)
-    typical, sizes = next(g for g in gradients if g[0].shape == shape)
+    candidates = select_typical(steps)
+    ((shape, _),) = Counter(_gradients(step)[0].shape for step in candidates).most_common(1)
+    typical = next(step for step in candidates if _gradients(step)[0].shape == shape)
+    usual, sizes = (
+        np.column_stack([typical.backward, _gradients(typical)[0]]),
+        _gradients(typical)[1],
+    )
     rows = []
     for step, (ready, _) in zip(steps, gradients, strict=True):
-        marks = np.hstack([step.backward[:, None], ready if ready.shape == shape else typical])
+        if ready.shape == shape:
+            marks = np.column_stack([step.backward, ready])
+        else:  # Stretch a typical step, since this one's duration matters at a barrier.
+            marks = usual * step.optimizer[0] / max(typical.optimizer[0], NS)
         backward = np.diff(
             np.minimum(np.minimum.accumulate(marks[:, ::-1], axis=1)[:, ::-1], step.optimizer[0])
         )
@@ -159,13 +177,29 @@ def _measure_layers(steps: Sequence[Step], job: Job) -> tuple[Floats, Floats]:
         )
         rows.append(np.hstack([np.full((len(marks), 1), max(rest, 0.0) / len(marks)), backward]))
     times = np.vstack(rows)
-    # Averaging the forward time over a step's passes has divided its variance by their number.
-    deviation = (times[:, 0] - times[:, 0].mean()) * np.sqrt(shape[0])
-    times[:, 0] = _shares(np.maximum(times[:, 0].mean() + deviation, 0.0)) * times[:, 0].sum()
     gaps = np.median(times[:, 1:], axis=0)
     starts = np.flatnonzero(np.append(True, gaps[1:] > MIN_LAYER * gaps.mean()))
     by_layer = np.add.reduceat(times[:, 1:], starts, axis=1)[:, ::-1]
     return np.hstack([times[:, :1], by_layer]), np.add.reduceat(sizes, starts)[::-1]
+
+
+def _vary_passes(times: Floats, steps: int) -> Floats:
+    """Widen the times of passes, shape (passes, operations), so that independent ones add up to the
+    variance of a step.
+
+    The forward time is already a mean over the passes of a step. The others are replaced by theirs
+    if the passes of a step are correlated.
+    """
+    passes = len(times) // steps
+    if passes == 1:
+        return times
+    is_correlated = np.ptp(group_effects(times[:, 1:].sum(axis=1), np.arange(len(times)) // passes))
+    widened, columns = times.copy(), slice(None if is_correlated else 1)
+    means = times[:, columns].reshape(steps, passes, -1).mean(axis=1).repeat(passes, axis=0)
+    centre = means.mean(axis=0)
+    varied = np.maximum(centre + (means - centre) * np.sqrt(passes), 0.0)
+    widened[:, columns] = varied * centre / np.maximum(varied.mean(axis=0), 1e-300)
+    return widened
 
 
 def _gradients(step: Step) -> tuple[Floats, Floats]:

@@ -1,0 +1,85 @@
+"""Jobs whose passes or steps compute different gradients, as with LayerDrop or several heads."""
+
+import json
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+import spn
+
+BLOCK, HEAD, OTHER_HEAD = [3_000_000, 1_000_000], [30_000], [10_000]  # elements of 4 bytes
+MODEL = 6 * BLOCK + HEAD
+
+
+def write_trace(path: Path, steps: list[list[list[int]]]) -> list[float]:
+    """Write a CPU trace with 1 ms forward and 2 ms backward per tensor; return the step times."""
+    events, now, durations = [], 0.0, []
+
+    def add(name: str, duration: float, category: str = "cpu_op", **args: object) -> float:
+        event = {"ph": "X", "cat": category, "name": name, "pid": 1, "tid": 1, "args": args}
+        events.append(event | {"ts": now, "dur": duration})
+        return now + duration
+
+    for number, passes in enumerate(steps):
+        start = now
+        for tensors in passes:
+            for _ in tensors:
+                now = add("aten::linear", 1000)
+            for elements in reversed(tensors):
+                now = add("autograd::engine::evaluate_function: MmBackward0", 1990)
+                shape = {"Input Dims": [[elements]], "Input type": ["float"]}
+                now = add("torch::autograd::AccumulateGrad", 10, **shape)
+        add("Optimizer.step#SGD.step", 1000, "user_annotation")
+        end, now = add("aten::add_", 1000), start
+        now = add(f"ProfilerStep#{number}", end - start, "user_annotation")
+        durations.append((end - start) * 1e-6)
+    path.write_text(json.dumps({"schemaVersion": 1, "traceEvents": events}))
+    return durations
+
+
+@pytest.mark.parametrize(
+    ("steps", "passes", "tensors"),
+    [
+        ([[MODEL, 6 * BLOCK + OTHER_HEAD]] * 4, 2, MODEL + OTHER_HEAD),
+        ([[MODEL, 5 * BLOCK + HEAD, 4 * BLOCK + HEAD]] * 4, 3, MODEL),
+        ([[MODEL, 5 * BLOCK + HEAD] * 2] * 4, 4, MODEL),
+        ([[MODEL], [6 * BLOCK + OTHER_HEAD]] * 3, 1, MODEL + OTHER_HEAD),
+    ],
+)
+def test_each_tensor_counts_once(tmp_path, steps, passes, tensors):
+    write_trace(tmp_path / "trace.json", steps)
+    calibration = spn.calibrate(tmp_path / "trace.json")
+    assert calibration.parameters["accumulation"] == passes
+    assert calibration.parameters["size"] == 4 * sum(tensors)
+    assert any("different gradients" in warning for warning in calibration.warnings)
+
+
+def test_accumulation_is_the_mean_number_of_passes(tmp_path):
+    write_trace(tmp_path / "trace.json", [[MODEL] * n for n in (3, 5, 3, 4, 5, 3, 5)])
+    calibration = spn.calibrate(tmp_path / "trace.json", warmup=0)
+    assert calibration.parameters["accumulation"] == 4
+    assert any("3 to 5 passes" in warning for warning in calibration.warnings)
+
+
+@pytest.mark.parametrize("varies", ["layers", "passes"])
+def test_barrier_waits_for_steps_with_more_work(tmp_path, varies):
+    counts = np.random.default_rng(1).binomial(4, 0.5, 100) + 2
+    steps = [[n * BLOCK + HEAD] if varies == "layers" else n * [BLOCK + HEAD] for n in counts]
+    durations = np.sort(write_trace(tmp_path / "trace.json", steps))
+    slowest = durations @ np.diff(np.linspace(0, 1, len(durations) + 1) ** 8)
+    prediction = spn.predict(
+        tmp_path / "trace.json", workers=8, bandwidth="100 TB/s", warmup=0, seed=1, explain=False
+    )
+    assert 8 / prediction["steps"][0] == pytest.approx(slowest, rel=0.05)
+
+
+@pytest.mark.parametrize("take_turns", [True, False])
+def test_ranks_that_take_turns_being_slow(tmp_path, take_turns):
+    """Independent ranks give a false alarm with a probability below 1 / 200."""
+    slow = np.arange(100)[:, None] % 4 == np.arange(4)
+    slow = slow if take_turns else np.random.default_rng(1).permuted(slow, axis=0)
+    rows = (f"{step},{rank},{0.2 + 0.2 * x:.1f}" for (step, rank), x in np.ndenumerate(slow))
+    (tmp_path / "ranks.csv").write_text("\n".join(["step,rank,compute_s", *rows]))
+    warnings = spn.calibrate(tmp_path / "ranks.csv").warnings
+    assert any("take turns" in warning for warning in warnings) == take_turns
