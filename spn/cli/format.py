@@ -6,6 +6,7 @@ import difflib
 import os
 import sys
 import tempfile
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated
@@ -14,7 +15,7 @@ from spn.cli.codes import Code
 from spn.cli.command import ModelCommand, ModelFiles, flag
 from spn.cli.inputs import model_files
 from spn.cli.terminal import echo, print_diagnostics, print_error, print_note
-from spn.core.errors import DataError, ModelError, make_error
+from spn.core.errors import DataError, ModelError, SpnError, make_error
 from spn.core.formatting import count
 
 
@@ -33,7 +34,7 @@ class FormatFiles(ModelCommand):
     )
     stdout: Annotated[bool, flag("--stdout", "Print the text instead of writing the file.")] = False
     freeze: Annotated[
-        bool, flag("--freeze", "Replace each fit(...) by the fitted distribution.")
+        bool, flag("--freeze", "Replace each fit(...) by its result; imports are not changed.")
     ] = False
     unroll: Annotated[
         bool, flag("--unroll", "Print the net with components and loops expanded.")
@@ -72,6 +73,9 @@ class FormatFiles(ModelCommand):
             if path:
                 self.load(path)  # for its warnings, such as a -p without effect
             return False
+        if self.freeze and path:
+            with suppress(SpnError):  # A library need not be a model on its own.
+                self.load(path)  # for the warnings about its fits, which the literals will lack
         after = format_model(subject, freeze=self.freeze)[1]
         before, name = (path.read_bytes() if path else data).decode(), str(path or "stdin")
         if not self.check and (self.stdout or not path):

@@ -489,7 +489,8 @@ def children(node: Expr) -> tuple[Expr, ...]:
         case ListOf(items=items):
             return items
         case Call(arguments=arguments):
-            return tuple(e for a in arguments for e in (a.weight, a.value) if e is not None)
+            indices = (i for a in arguments if a.given for i in children(a.given))
+            return (*(e for a in arguments for e in (a.weight, a.value) if e is not None), *indices)
         case Name(path=path) | Marking(place=Name(path=path)):
             return tuple(i for step in path for i in step.indices)
         case Reduction(body=body, ranges=ranges):

@@ -13,7 +13,7 @@ from spn.core.expr.dimensions import BANDWIDTH, DATA, NUMBER, TIME
 from spn.core.expr.nodes import BinaryOp
 from spn.core.net.model import Memory
 from spn.lang import ast, joint
-from spn.lang.distributions import check_distribution
+from spn.lang.distributions import check_distribution, fix_dimension, is_distribution
 from spn.lang.infer import CONDITION, Context, Type, as_number, describe_dimension
 from spn.lang.keywords import TRANSFER_ONLY, quoted
 from spn.lang.queries import QueryChecker
@@ -52,6 +52,11 @@ def _with_seconds(node: ast.Expr) -> ast.Expr:
         case ast.Binary(op=op, left=left, right=right):
             return ast.Binary(op, _with_seconds(left), _with_seconds(right), node.span)
     return node
+
+
+def _work_key(name: ast.Name, checker: Checker) -> str:
+    """Return the key of a distribution, array of distributions or column in ``works``."""
+    return name.path[0].text if name.path and checker.scope.is_element(name) else name.text
 
 
 def display_unit(node: ast.Expr) -> Unit | None:
@@ -109,9 +114,12 @@ class Checker(QueryChecker):
         if joint.is_table(self, distribution):
             joint.declare(self, name, distribution)
         else:
-            self.works.setdefault(
-                name, check_distribution(self, distribution, self.works.get(name), where)
-            )
+            work = check_distribution(self, distribution, self.works.get(name), where)
+            self.works.setdefault(name, work)
+            names = (n for n in ast.walk(distribution) if isinstance(n, ast.Name))
+            self.parts[name] = [_work_key(n, self) for n in names if is_distribution(n, self)]
+            if work is not None:
+                fix_dimension(self, name, work, distribution, where)
 
     def _param(self, p: ast.Param) -> None:
         kind = kind_of(p.type)

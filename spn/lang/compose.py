@@ -237,7 +237,7 @@ class Composition(Checker):
                 c: component.works[f"{formal.name.text}.{c}"]
                 for c in joint.required_columns(component.works, formal.name.text)
             }
-            if columns:
+            if joint.declared_columns(component.works, formal.name.text):
                 joint.check_argument(self, value, columns, where)
             else:
                 check_distribution(self, value, component.works.get(formal.name.text), where)
@@ -251,6 +251,25 @@ class Composition(Checker):
                 self.condition(value, where)
             else:
                 self.quantity(value, type_.dimension, where)
+                self.check_choice(formal.name, type_, value)
+            if type_.words and component.home.scope.values is not (
+                self.scope.outer or self.scope.values
+            ):
+                self._check_order_of_words(formal, value, component)
+
+    def _check_order_of_words(
+        self, formal: ast.Formal, value: ast.Expr, component: Component
+    ) -> None:
+        """Reject a choice for a library that numbers the words differently."""
+        words = [word.text for word in ast.choices(formal.type)]
+        for kind in self.types.values():
+            if kind and any(w in words and words.index(w) != k for k, w in enumerate(kind.words)):
+                message = (
+                    f"{quoted(formal.name.text)} of {quoted(component.name)} is one of "
+                    f"[{', '.join(words)}], but this file declares [{', '.join(kind.words)}]"
+                )
+                self.report.error("E0204", message, value.span, help="use the same order")
+                return
 
     def _node(self, kind: Kind, value: ast.Expr, where: Context) -> None:
         """Check a place, link or transition passed to a component."""

@@ -182,8 +182,21 @@ def _named_distribution(
     work = unify_dimensions(inference, inference.works.get(symbol.name.text), expected, name, where)
     if work is not None:
         # A distribution parameter takes its dimension from its first use.
-        inference.works.setdefault(symbol.name.text, work)
+        fix_dimension(inference, symbol.name.text, work, name, where)
     return work
+
+
+def fix_dimension(
+    inference: Inference, name: str, work: Dimension, node: ast.Expr, where: Context
+) -> None:
+    """Give a distribution its dimension, and also the parameters from which it is built."""
+    inference.works[name] = work
+    for part in inference.parts.pop(name, ()):
+        is_known_column = "." in part and part not in inference.works
+        if not is_known_column and unify_dimensions(
+            inference, inference.works.get(part), work, node, where
+        ):
+            fix_dimension(inference, part, work, node, where)
 
 
 def _check_bare_quantity(
@@ -221,7 +234,9 @@ def _check_composite(
     count = max(1, len(arguments)) if weighted else 1 if name == "shared" else 2
     if name == "maximum" and len(arguments) in (5, 6):  # work, n, start, draw, and fractions
         count = len(arguments)
-    if len(arguments) != count or any(a.given or bool(a.weight) != weighted for a in arguments):
+    if len(arguments) != count or any(
+        a.name or a.given or bool(a.weight) != weighted for a in arguments
+    ):
         inference.report.error("E0207", f"{name}(…) takes {_USAGE[name]}", node.span)
         return None
     inside = Context(f"a part of {name}" if weighted else f"the distribution in {name}(…)")
@@ -492,7 +507,7 @@ class Distributions:
     def count_use(self, distribution: Distribution) -> Distribution:
         """Make a transition's distribution one use of each shared draw, however often it names it."""
         columns = columns_of(distribution) if self.draws else ()
-        if not (rows := {c.row for c in columns if isinstance(c, SharedDraw)}):
+        if not (rows := {c.row for c in columns if c.row.removesuffix(ROW_SUFFIX) in self.draws}):
             return distribution
         self._uses.update(rows)
 
@@ -500,6 +515,8 @@ class Distributions:
             match d:
                 case SharedDraw():
                     return replace(d, column=f"use{self._uses[d.row]}")
+                case Column() if d.row in rows:
+                    return replace(d, column=f"{d.column}_{self._uses[d.row]}")
                 case Mixture():
                     return Mixture(parts=tuple((p, rename(part)) for p, part in d.parts))
                 case Scaled() | Shifted():

@@ -69,8 +69,8 @@ MAX_TOKENS = 2**53
 MAX_NODES = 200_000  # per measure, after inlining other measures
 MAX_DEPTH = 150
 IDENTIFIER = re.compile(r"[^\W\d]\w*")
-# A comment that is an arithmetic expression and follows a statement as closely as an operator.
-DIVISION = re.compile(r"\)* ?(// ?(\(*\w+\)*(?: *(?:[-+*]|//) *\(*\w+\)*)*)) *\r?$", re.MULTILINE)
+# A comment that is an arithmetic expression, after a statement.
+DIVISION = re.compile(r"\)* *(// ?(\(*\w+\)*(?: *(?:[-+*]|//) *\(*\w+\)*)*)) *\r?$", re.MULTILINE)
 
 
 def elaborate(

@@ -24,7 +24,8 @@ from spn.lang import ast, joint
 from spn.lang.check import kind_of
 from spn.lang.compose import arguments_of, kind_of_formal
 from spn.lang.constants import MAX_INTEGER, ConstantEvaluator, format_index
-from spn.lang.keywords import MEASURES, quoted
+from spn.lang.infer import is_constant
+from spn.lang.keywords import quoted
 from spn.lang.lower import EvaluationError, Values, constant
 from spn.lang.parameters import check_value, type_problem
 from spn.lang.parse import LONG_CHAIN
@@ -123,7 +124,8 @@ class Expander:
     instances: list[Instance] = field(default_factory=list)  # at the top level
     pending_joins: list[tuple[ast.Join, Frame]] = field(default_factory=list)
     joins: dict[str, list[Deferred]] = field(default_factory=dict)
-    required: dict[tuple[Kind, Span, bool], tuple[str, Frame]] = field(default_factory=dict)
+    # The frames of the names that must exist, for each place in the text.
+    required: dict[tuple[Kind, Span, bool], dict[str, Frame]] = field(default_factory=dict)
     distributions: dict[int, tuple[ast.Expr, str]] = field(default_factory=dict)
     min_sizes: dict[int, int] = field(default_factory=dict)
     constant_tests: dict[int, bool] = field(default_factory=dict)
@@ -411,7 +413,7 @@ class Expander:
                 inner.numbers[key] = None
                 inner.numbers[key] = self._value_for(formal, node, where, inner)
             elif kind is Kind.DIST:
-                table = any(joint.required_columns(component.works, key))
+                table = joint.declared_columns(component.works, key)
                 inner.given[kind, key] = (self._row if table else self._distribution)(
                     node, where, f"{name}.{key}", formal
                 )
@@ -652,20 +654,20 @@ class Expander:
 
     def _require(self, kind: Kind, name: ast.Name, frame: Frame, clock: bool = False) -> None:
         """Record that a name must exist and, if ``clock`` is set, be a timed transition."""
-        if (
-            self.declared.get((kind, name.text), True) and (kind, name.text) not in self.declared
-        ) or clock:
-            self.required.setdefault((kind, name.span, clock), (name.text, frame))
+        if clock or (kind, name.text) not in self.declared:
+            self.required.setdefault((kind, name.span, clock), {}).setdefault(name.text, frame)
 
     def _verify(self) -> None:
-        for (kind, span, clock), (name, frame) in self.required.items():
-            self.report.instance = frame
-            if (kind, name) not in self.declared:
-                self._missing(kind, name, span)
-            elif clock and self.declared[kind, name]:
-                self.report.error(
-                    "E0207", f"{quoted(name)} is immediate: it has no clock to reset", span
-                )
+        for (kind, span, clock), frames in self.required.items():
+            for name, frame in frames.items():
+                self.report.instance = frame
+                if (kind, name) not in self.declared:
+                    self._missing(kind, name, span)
+                    break
+                if clock and self.declared[kind, name]:
+                    message = f"{quoted(name)} is immediate: it has no clock to reset"
+                    self.report.error("E0207", message, span)
+                    break
         self.report.instance = ""
 
     def _missing(self, kind: Kind, name: str, span: Span) -> None:
@@ -754,7 +756,7 @@ class Expander:
 
     def _is_constant(self, test: ast.Expr, scope: Scope) -> bool:
         if id(test) not in self.constant_tests:
-            self.constant_tests[id(test)] = _is_constant(test, scope)
+            self.constant_tests[id(test)] = is_constant(test, scope)
         return self.constant_tests[id(test)]
 
     def _name(self, name: ast.Name, frame: Frame) -> ast.Expr:
@@ -941,20 +943,6 @@ class Expander:
 
 class ModelTooLargeError(Exception):
     """The expanded model exceeds a size limit. The error is already reported."""
-
-
-def _is_constant(node: ast.Expr, scope: Scope) -> bool:
-    """Return whether an expression depends on neither the marking nor a measure."""
-    for part in ast.walk(node):
-        if isinstance(part, ast.Marking) or (
-            isinstance(part, ast.Call) and part.function.text in MEASURES
-        ):
-            return False
-        if isinstance(part, ast.Name):
-            symbol = scope.values.get(part.path[0].text if part.path else part.text)
-            if symbol is not None and symbol.kind is Kind.MEASURE:
-                return False
-    return True
 
 
 def _compare_shape(rows: ast.ListOf, shape: tuple[int, ...], indices: Sequence[Index]) -> str:

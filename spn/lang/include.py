@@ -125,6 +125,12 @@ class _Includes:
                 if is_redeclared and is_late:
                     message = f"{name} is set by {source.name} and then declared again"
                     raise _error(include, message, "remove the declaration, or the column")
+                is_sibling = array.span.source != include.span.source and not self._replaces(
+                    include, array
+                )
+                if is_redeclared and is_sibling:
+                    message = f"{name} is set by both {source.name} and {array.span.source.name}"
+                    raise _error(include, message, "remove the declaration, or the column")
                 if source.text != kept[0][1].text:
                     message = f"{name} is set by both {kept[0][1].name} and {source.name}"
                     raise _error(include, message, "remove one of the columns")

@@ -68,6 +68,8 @@ class Inference:
     report: Report
     types: dict[str, Type | None] = field(default_factory=dict)
     works: dict[str, Dimension | None] = field(default_factory=dict)
+    # The named parts of each distribution whose dimension is not yet known.
+    parts: dict[str, list[str]] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         self.scope.check_index = self.check_index
@@ -167,7 +169,8 @@ class Inference:
             others = {n: t.words for n, t in self.types.items() if t and t.words}
             is_word = any(value.text in words for words in others.values())
             if is_word or others.get(value.text, kind.words) != kind.words:
-                message = f"{excerpt(name)} is one of {', '.join(kind.words)}, never {value.text}"
+                other = value.text if is_word else f"one of {', '.join(others[value.text])}"
+                message = f"{excerpt(name)} is one of {', '.join(kind.words)}, never {other}"
                 self.report.error("E0204", message, value.span)
 
     def dimension(self, dimension: Dimension) -> Dimension:
@@ -342,6 +345,25 @@ class Inference:
         )
         return None
 
+    def _check_end_of_time(self, node: ast.Binary, right: Type) -> None:
+        """Reject an operator that could belong to the time of a measure, as in ``at T / 2``."""
+        last = node.left
+        while isinstance(last, ast.Binary | ast.Unary):
+            last = last.right if isinstance(last, ast.Binary) else last.operand
+        if not isinstance(last, ast.Timed) or node.op in COMPARISONS:
+            return
+        is_sum = node.op in (BinaryOp.ADD, BinaryOp.SUB, BinaryOp.MOD)
+        between = Span(node.span.source, last.end.span.end, node.right.span.start).text
+        if (
+            ")" not in between
+            and right.dimension == self.dimension(TIME if is_sum else NUMBER)
+            and is_constant(node.right, self.scope)
+        ):
+            rest = f"{node.op} {excerpt(node.right)}"
+            help = f"write ({excerpt(last.end)} {rest}) or ({excerpt(last)}) {rest}"
+            message = f"`{rest}` could apply to the time or to the result"
+            self.report.error("E0220", message, last.end.span.to(node.right.span), help=help)
+
     def _binary(self, node: ast.Binary, where: Context) -> Type | None:
         if node.op in (BinaryOp.AND, BinaryOp.OR):
             sides = [self.condition(side, where) for side in (node.left, node.right)]
@@ -349,6 +371,7 @@ class Inference:
         left, right = self.infer(node.left, where), self.infer(node.right, where)
         if left is None or right is None:
             return None
+        self._check_end_of_time(node, right)
         if node.op in COMPARISONS:
             self.check_choice(node.left, left, node.right)
             self.check_choice(node.right, None if left.words else right, node.left)
@@ -638,3 +661,17 @@ def _literal(node: ast.Expr) -> Fraction | None:
     return (
         folded.value if isinstance(folded, Number) and isinstance(folded.value, Fraction) else None
     )
+
+
+def is_constant(node: ast.Expr, scope: Scope) -> bool:
+    """Return whether an expression depends on neither the marking nor a measure."""
+    for part in ast.walk(node):
+        if isinstance(part, ast.Marking) or (
+            isinstance(part, ast.Call) and part.function.text in MEASURES
+        ):
+            return False
+        if isinstance(part, ast.Name):
+            symbol = scope.values.get(part.path[0].text if part.path else part.text)
+            if symbol is not None and symbol.kind is Kind.MEASURE:
+                return False
+    return True

@@ -14,7 +14,7 @@ from typing import Any
 from spn.core.expr.dimensions import NUMBER, Dimension
 from spn.core.expr.evaluate import UndefinedError, binary
 from spn.core.expr.nodes import LOGICAL, BinaryOp, UnaryOp
-from spn.core.model import Parameter
+from spn.core.model import RECORDED_STEPS, Parameter, declare_sample_size
 from spn.core.source import Source
 from spn.lang import ast
 from spn.lang.distributions import Resolver
@@ -64,7 +64,11 @@ def unroll_file(
     )
     retained_ids = set(map(id, retained))
     dropped = [s for s in expanded if id(s) not in retained_ids and not isinstance(s, ast.Param)]
-    return format_source(Source(name, _head(file, model.parameters, dropped) + write(plain)))
+    sizes = [
+        declare_sample_size(int(p.value)) for p in model.parameters if p.name == RECORDED_STEPS
+    ]
+    text = "\n".join([_head(file, model.parameters, dropped) + write(plain), *sizes])
+    return format_source(Source(name, text))
 
 
 def _section(s: ast.Statement) -> int:

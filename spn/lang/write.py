@@ -55,6 +55,8 @@ def _precedence(node: ast.Expr) -> int:
             return _value(value, dimension)[1]
         case ast.Until() | ast.FromTo():
             return _ANY
+        case ast.Timed():  # An operator after it would seem to apply to its time.
+            return _COMPARE
         case _:
             return _ATOM
 

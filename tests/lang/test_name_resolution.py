@@ -7,6 +7,8 @@ from pathlib import Path
 import pytest
 
 import spn
+from spn.core.net.joint import correlated_rows
+from spn.io.loading import unroll_model
 
 PERIOD = "measure period = 1 / throughput(w.t)"
 
@@ -106,3 +108,128 @@ def test_column_that_is_read_twice_in_a_step() -> None:
         timed second : b -> c ~ scale(step.forward, 0.5)
         timed back : c -> a ~ step.backward""")
     assert [w.code for w in model.warnings] == ["W0308"]
+
+
+QUEUE = """param T : time = 2 s  place q capacity 5
+    timed arrive[i in 1..2] : -> q ~ exp(rate = 1/s) when (#q == 0) == (i == 1)
+    timed serve : q -> ~ exp(rate = 1/s) servers 1
+"""
+
+
+def test_index_after_the_bar_is_not_cached() -> None:
+    """The queue length is uniform, so later arrivals find 1 to 4 tokens equally often."""
+    result = spn.solve(spn.parse(QUEUE + "measure seen[i in 1..2] = abs(E(#q | arrive[i]))"))
+    assert [result["seen[1]"], result["seen[2]"]] == pytest.approx([0, 2.5])
+
+
+@pytest.mark.parametrize("time", ["at T / 2", "over 0 s..T * 2", "at 1 s ^ 2"])
+def test_operator_after_a_time_is_ambiguous(time: str) -> None:
+    with pytest.raises(spn.ModelError, match="to the time or to the result"):
+        spn.parse(f"{QUEUE} measure m = 2 * E(#q) {time}")
+
+
+@pytest.mark.parametrize(
+    "body",
+    ["E(#q) at (T / 2)", "(E(#q) at T) / 2", "E(#q) at T - E(#q)", "E(#q) total over 0 s..T / T"],
+)
+def test_operator_after_a_time_with_one_meaning(body: str) -> None:
+    model = spn.parse(f"{QUEUE} measure m = {body}")
+    text = unroll_model(model.source)[1]
+    assert spn.parse(text).measures == model.measures
+
+
+@pytest.mark.parametrize(
+    "part", ["scale(step, 2)", "mix(0.5: step, 0.5: det(1 s))", "if(true, step, step)"]
+)
+def test_argument_gets_its_dimension_through_a_local_distribution(part: str) -> None:
+    with pytest.raises(spn.ModelError, match="expected a time, got a size"):
+        spn.parse(f"""component c(step : dist) {{
+            dist own = {part}  dist alias = own  place p = 1  timed t : p -> p ~ alias }}
+            use c w(det(1 MB))""")
+
+
+def test_choice_arguments_are_checked(tmp_path: Path) -> None:
+    library = """param mode : [fast, slow] = fast
+        component c(pace : [fast, slow]) { place p = if(pace == fast, 2, 1) }"""
+    with pytest.raises(spn.ModelError, match="never one of ring, tree"):
+        spn.parse(f"{library}  param algorithm : [ring, tree] = ring  use c w(algorithm)")
+    (tmp_path / "library.spn").write_text(library)
+    (tmp_path / "main.spn").write_text(
+        'import "library.spn" as L  param mode : [slow, fast] = fast  use L.c w(fast)'
+    )
+    with pytest.raises(spn.ModelError, match="this file declares"):
+        spn.load(tmp_path / "main.spn")
+
+
+@pytest.mark.parametrize(
+    ("component", "array"),
+    [
+        ("(x : transition) { place p  join x : p -> }", "timed x[i in 1..3] : -> ~ det(1 s)"),
+        ("(x : place) { timed t : x -> ~ det(1 s) }", "place x[i in 1..3]"),
+    ],
+)
+def test_every_use_of_a_later_array_is_checked(component: str, array: str) -> None:
+    with pytest.raises(spn.ModelError, match=r"x\[4\]"):
+        spn.parse(f"component c{component}  use c w[i in 1..3](x[i + 1])  {array}")
+
+
+def test_named_last_arrival_keeps_its_common_row() -> None:
+    """Both transitions wait for the same maximum of four exponential times, with the mean H(4)."""
+    model = spn.parse("""dist draw = shared(exp(mean = 1 s))
+        dist last = maximum(exp(mean = 1 s), 4, det(0 s), draw, 1)  place a = 1, b = 1, c
+        timed t : a -> c ~ last  timed u : b -> c ~ last  immediate both : 2*c -> a, b
+        measure period = 1 / throughput(both)""")
+    assert spn.solve(model, seed=1)["period"] == pytest.approx(25 / 12, rel=0.03)
+
+
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "dist x = scale(exp(mean = 1 s), cv = 0.5)",
+        "dist x = shift(exp(mean = 1 s), mean = 3 s)",
+        "dist x = empirical([1 s], cv = 2)",
+        "let x : number = min(1, high = 2)",
+        "let x : number = floor(1: 2.5)",
+        "measure x = E(mean = #q)",
+        "measure x = quantile(tail = 0.1, #q)",
+        "measure x = quantile(0.1 | serve, #q)",
+        "measure x = throughput(not_of = serve)",
+        "measure x = throughput(serve | serve)",
+        "measure x = sojourn(q | serve)",
+        "measure x = E(2: #q)",
+        "measure x = abs(E(#q) | serve)",
+        "link x(capacity = 1 MB/s, latency = 1 ms)",
+        "link x(latency = 1 MB/s)",
+        "property x : home(#q == 0, #q == 1)",
+    ],
+)
+def test_no_part_of_an_argument_is_ignored(statement: str) -> None:
+    with pytest.raises(spn.ModelError):
+        spn.parse(QUEUE + statement)
+
+
+def test_default_table_gives_each_instance_a_row(tmp_path: Path) -> None:
+    (tmp_path / "steps.csv").write_text("forward_ms,backward_ms\n1,2\n3,6\n2,4\n")
+    (tmp_path / "main.spn").write_text("""component c(step : dist = joint("steps.csv")) {
+        place a = 1, b  timed f : a -> b ~ step.forward  timed g : b -> a ~ step.backward }
+        use c w[i in 1..2]()  use c other(joint("steps.csv"))""")
+    assert len(correlated_rows(spn.load(tmp_path / "main.spn").net)) == 3
+
+
+def test_table_and_declaration_in_separate_imports(tmp_path: Path) -> None:
+    files = {
+        "base.spn": "param work[i in 1..1] : time = 1 s",
+        "work.csv": "work\n2 s",
+        "a.spn": 'import "base.spn"  import "work.csv"',
+        "b.spn": 'import "base.spn"  param work[i in 1..1] : time = 3 s',
+        "main.spn": 'import "a.spn"  import "b.spn"',
+    }
+    for name, text in files.items():
+        (tmp_path / name).write_text(text)
+    with pytest.raises(spn.ModelError, match="set by both"):
+        spn.load(tmp_path / "main.spn")
+
+
+def test_unrolled_model_keeps_its_sample_size() -> None:
+    model = spn.parse("param recorded_steps : count = 20  place p")
+    assert spn.parse(unroll_model(model.source)[1]).parameters[0].value == 20

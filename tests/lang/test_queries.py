@@ -65,7 +65,7 @@ def test_longer_than_is_the_complement() -> None:
 
 
 def test_a_time_binds_to_the_measure_before_it() -> None:
-    actual = body("1 - P(#b > 0) at 10 s / 2")
+    actual = body("1 - P(#b > 0) at (10 s) / 2")
     assert actual == 1 - Horizon(B, None, Fraction(10)) / 2
 
 
@@ -76,7 +76,7 @@ def test_time_keywords_are_contextual() -> None:
     timed from : until, to -> always ~ min(1, 2) * 1 MB over up
     timed P : always -> until ~ exp(mean = at + over + time) servers 1
     measure x = P(#until > 0) at at + total
-    measure y = E(#to) over at..over * where
+    measure y = E(#to) over at..(over) * where
     measure z = throughput(P) over time .. (4 s)
     expect x > where where total = where
     """
