@@ -60,8 +60,10 @@ class Compare(AnalysisCommand):
 
         if self.method not in ("auto", "simulate") and "uncertainty" not in options:
             self.reject(f"with --method {self.method}", "seed", "precision")
+        # As text, a number that lacks its unit is an error.
         grid = {
-            name: parse_values(text) for name, text in parse_assignments(self.over, "E0904").items()
+            name: list(map(str, parse_values(text)))
+            for name, text in parse_assignments(self.over, "E0904").items()
         }
         if self.crossing:
             ((name, text),) = parse_assignments([self.crossing], "E0904").items()

@@ -11,7 +11,7 @@ from typing import Any
 from spn.core import budget
 from spn.core.errors import AnalysisError, make_error
 from spn.core.expr.dimensions import NUMBER, TIME
-from spn.core.expr.nodes import Node
+from spn.core.expr.nodes import Node, exact
 from spn.core.formatting import common_unit, number
 from spn.core.measure import Delay, Measure, Passage
 from spn.core.model import Model, validate_model
@@ -94,11 +94,16 @@ def cdf(
     if until is None:
         message = f"the {of} is almost always 0 or infinite"
         raise make_error(AnalysisError, "E0705", message, help="set the option until")
-    times = {f"P(T <= {number(t)} s)": t for t in (until * k / (points - 1) for k in range(points))}
-    bodies = {name: replace(query, within=Fraction(t)) for name, t in times.items()}
+    times = {
+        f"P(T <= {number(float(t))} s)": t
+        for t in (exact(until) * k / (points - 1) for k in range(points))
+    }
+    bodies = {name: replace(query, within=t) for name, t in times.items()}
     # The value at time 0 is often constant, which a simulation would take long to confirm.
     result = evaluate(bodies, absolute=0.01, precise_for=list(times)[1:])
-    table = split_result(result, "probability", {name: {"time": t} for name, t in times.items()})
+    table = split_result(
+        result, "probability", {name: {"time": float(t)} for name, t in times.items()}
+    )
     return replace(
         table, units={"time": common_unit([until], NUMBER if model.unitless else TIME)}
     ).annotate(

@@ -83,6 +83,15 @@ def add_cost(table: ResultTable, prices: Mapping[str, float]) -> ResultTable:
         require("/" in rate.unit, "a measure with prices", "a rate", table.measure)
         per_second = sum(p * amounts(row).get(name, 0.0) for name, p in prices.items()) / 3600
         estimate = rate.scaled(1e6 * per_second / rate.value**2 if rate.value else math.nan)
+        priced = (
+            price * (row.measures[n].error or 0) for n, price in prices.items() if n in row.measures
+        )
+        if spread := sum(priced) / 3600:  # Adding the errors allows for any correlation.
+            error = (estimate.error or 0) + 1e6 * spread / abs(rate.value or math.nan)
+            inexact = max(row.measures.values(), key=lambda e: e.confidence or 0)
+            estimate = replace(
+                estimate, error=error, kind=inexact.kind, confidence=inexact.confidence
+            )
         return {"cost": replace(estimate, unit=f"per million {table.measure}", unit_factor=1.0)}
 
     names = dict.fromkeys(name for row in table.rows for name in amounts(row))
@@ -93,6 +102,12 @@ def add_cost(table: ResultTable, prices: Mapping[str, float]) -> ResultTable:
         if name not in names:
             message = f"{name} has a price but is not a parameter or measure"
             raise make_error(ModelError, "E0201", message, help=suggest(name, names))
+        lacking = (r.coordinates[MODEL] for r in table.rows if r.result and name not in amounts(r))
+        if models := list(dict.fromkeys(lacking)):
+            note = (
+                f"there is no {name} in {join_names(models)}, whose cost therefore omits its price"
+            )
+            table = replace(table, notes=(*table.notes, note))
     return _add_columns(table, cost)
 
 

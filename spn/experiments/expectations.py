@@ -25,6 +25,7 @@ from spn.solvers.selection import solve, solve_exactly
 
 CONFIDENCE = 0.999
 ROUNDING = 1e-9  # relative tolerance where none is stated
+LAST_DIGITS = 1e-12  # relative difference within which two exact values count as equal
 SEPARATION = 2.0  # half-widths that separate the sides while the interval is still wide
 
 
@@ -171,8 +172,11 @@ def decide(e: Expectation, left: float, right: float, half_width: float | None) 
     tolerance = (stated or ROUNDING * max(abs(left), abs(right))) if finite else 0.0
     excess = abs(gap) if e.op == "==" else gap if e.op.startswith("<") else -gap
     if half_width is None:
-        holds = excess <= tolerance and (left != right or "=" in e.op)
-        return Outcome.PASS if holds else Outcome.FAIL
+        noise = tolerance if e.op == "==" else tolerance * LAST_DIGITS / ROUNDING
+        if excess > tolerance or (left == right and "=" not in e.op):
+            return Outcome.FAIL
+        holds = excess <= noise if "=" in e.op else excess < 0
+        return Outcome.PASS if holds else Outcome.UNDECIDED
     if not (finite and math.isfinite(half_width)):
         return Outcome.UNDECIDED
     if e.op == "==":

@@ -147,7 +147,9 @@ class _Mechanism:
         if dominates(self.solved.net, other.solved.net):
             return True
         with suppress(_UndecidedError, ModelError):
-            if dominates(self.unfolded.net, other.unfolded.net):
+            # The unfolded nets lack the features that only change the timing.
+            is_plain = all(m.plain.net == m.solved.net for m in (self, other))
+            if is_plain and dominates(self.unfolded.net, other.unfolded.net):
                 self._check_unfolded()
                 other._check_unfolded()
                 return True

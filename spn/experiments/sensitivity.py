@@ -14,7 +14,7 @@ from spn.core.errors import ModelError, NotApplicableError
 from spn.core.expr.nodes import Exact, Node, Number
 from spn.core.formatting import number
 from spn.core.model import Model
-from spn.core.net.model import Timed, timed_transitions
+from spn.core.net.model import Timed, Transition, timed_transitions
 from spn.core.result import Estimate, Result
 from spn.core.result_table import ResultTable, Row
 from spn.experiments.paired import linear_combination
@@ -59,11 +59,12 @@ def sensitivity(
     method: str | Solver = "auto",
     **options: Any,
 ) -> ResultTable:
-    """Rank the parameters and transition speeds by their effect on each measure.
+    """Rank the parameters and the speeds of transitions and links by their effect on each measure.
 
     Exact results are differentiated by a fourth-order formula, simulated ones by a central
-    difference over ±5 %, or ±1 % if the slopes on its two sides differ. Counts and Booleans change by
-    1. Other parameters are skipped if 0.
+    difference over ±5 %, or ±1 % if the slopes on its two sides differ. At the end of a range,
+    the difference is one-sided. Counts and Booleans change by 1, which counts as 100 % if they are 0.
+    Other parameters are skipped if 0, and so are arrays and choices; a note names them.
 
     Parameters
     ----------
@@ -82,7 +83,7 @@ def sensitivity(
     ResultTable
         Rows with the coordinates ``of`` (a measure) and ``parameter``. ``elasticity`` is the
         percentage change per 1 % increase, and ``derivative`` is in base units. Both are NaN at a
-        kink. ``details["bottleneck"]`` names the most influential transition for each measure.
+        kink. ``details["bottleneck"]`` names the most influential transition or link for each measure.
 
     Raises
     ------
@@ -115,14 +116,19 @@ def sensitivity(
                 ranked |= _rank_factors(replace(origin, measures=names), base, method, context)
     bottlenecks = {}
     for name in base.measures:
-        for row in ranked[name]:
-            if _strength(row) and row.result and row.result.details["kind"] == "speed":
+        speeds = [r for r in ranked[name] if r.result and r.result.details["kind"] == "speed"]
+        # At a kink, a speed without a derivative may matter most.
+        for row in () if any(map(_is_rough, speeds)) else speeds:
+            if _strength(row) and row.result:
                 bottlenecks[name] = row.result.details["name"]
                 table = table.annotate(
-                    f"Of all transitions, {bottlenecks[name]} affects {name} most: "
+                    f"Of all transitions{' and links' * bool(origin.load().net.links)}, {bottlenecks[name]} affects {name} most: "
                     f"1 % more speed changes it by {number(row.result['elasticity'], 2)} %."
                 )
                 break
+    model = origin.load()
+    if skipped := [n for n in model.overridable if n not in dict(nearby)]:
+        notes.append(f"not varied, as a distribution, array, choice or 0: {', '.join(skipped)}")
     if not context.paired and any(e.confidence for e in base.measures.values()):
         notes.append("the option horizon gives narrower intervals by common random numbers")
     return replace(
@@ -156,8 +162,9 @@ def _rank_factors(
     # Only a kink remains at a smaller step.
     if rough := [k for k, by_name in enumerate(rows) if any(map(_is_rough, by_name.values()))]:
         step /= REFINEMENT if exact else SIMULATED_REFINEMENT
-        fine = list(_factors(origin, step, offsets))
-        for k, refined in zip(rough, differentiate([fine[k] for k in rough]), strict=True):
+        fine, wide = (list(_factors(origin, step, own)) for own in (offsets, FINE_OFFSETS))
+        factors = [(wide if any(map(_is_one_sided, rows[k].values())) else fine)[k] for k in rough]
+        for k, refined in zip(rough, differentiate(factors), strict=True):
             # A smaller step magnifies the sampling error, so smooth measures keep the large one.
             rows[k] |= {name: row for name, row in refined.items() if _is_rough(rows[k][name])}
     return {name: sorted((r[name] for r in rows), key=_strength, reverse=True) for name in names}
@@ -192,7 +199,7 @@ def _factors(origin: Point, relative: Fraction, offsets: Sequence[int]) -> Itera
         if p.kind in ("count", "bool"):
             at_maximum = p.value == (1 if p.kind == "bool" else p.high)
             kind, step, steps = "difference", Fraction(1), [-1 if at_maximum else 1]
-        if step:
+        if step and not p.kind.startswith("["):
             points = {k: origin.with_params({p.name: p.value + k * step}) for k in steps}
             yield _Factor(p.name, kind, p.value, step, points)
     for t in timed_transitions(model.net):
@@ -202,6 +209,26 @@ def _factors(origin: Point, relative: Fraction, offsets: Sequence[int]) -> Itera
                 for k in offsets
             }
             yield _Factor(t.name, "speed", 1.0, relative, points)
+    for link in model.net.links:
+        widen = {k: partial(_widen_link, link.name, 1 + k * relative) for k in offsets}
+        points = {k: replace(origin, transform=transform) for k, transform in widen.items()}
+        yield _Factor(f"link {link.name}", "speed", 1.0, relative, points)
+
+
+def _widen_link(name: str, factor: Fraction, model: Model) -> Model:
+    """Scale the capacity of a link, and the caps of the transfers over it."""
+
+    def scale(t: Transition) -> Transition:
+        if isinstance(t, Timed) and t.transfer and t.transfer.cap and name in t.transfer.links:
+            return replace(t, transfer=replace(t.transfer, cap=factor * t.transfer.cap))
+        return t
+
+    transitions = tuple(map(scale, model.net.transitions))
+    links = tuple(
+        replace(link, capacity=factor * link.capacity) if link.name == name else link
+        for link in model.net.links
+    )
+    return replace(model, net=replace(model.net, links=links, transitions=transitions, replicas=()))
 
 
 def _speed_up(name: str, factor: Fraction, model: Model) -> Model:
@@ -253,14 +280,19 @@ def _differentiate(
     elif derivative.kind == "approximate":  # The large step adds an unknown truncation error.
         derivative = replace(derivative, error=None, digits=2)
     elasticity = derivative.scaled(
-        float(factor.value) / base[measure] if base[measure] else math.nan
+        float(factor.value or 1) / base[measure] if base[measure] else math.nan
     )
     result = Result(
         method=base.method,
         reason="finite differences",
         measures={"elasticity": elasticity, "derivative": derivative},
         converged=all(r.converged for r in results.values()),
-        details={"name": factor.name, "kind": factor.kind, "at": float(factor.value)},
+        details={
+            "name": factor.name,
+            "kind": factor.kind,
+            "at": float(factor.value),
+            "one_sided": factor.kind == "derivative" and len(results) == 2,
+        },
         notes=(*notes, derivative.note) if derivative.note else notes,
     )
     return Row(coordinates, result)
@@ -276,7 +308,12 @@ def _bends(results: Mapping[int, Result], factor: _Factor, measure: str) -> bool
 
 
 def _is_rough(row: Row) -> bool:
-    return row.result is not None and NOT_SMOOTH in row.result.notes
+    return _is_one_sided(row) or (row.result is not None and NOT_SMOOTH in row.result.notes)
+
+
+def _is_one_sided(row: Row) -> bool:
+    """Return whether a derivative rests on one neighbour, which gives only the first order."""
+    return row.result is not None and bool(row.result.details["one_sided"])
 
 
 def _strength(row: Row) -> float:

@@ -94,7 +94,7 @@ def add_input_uncertainty(
             for name, e in row.measures.items()
         }
         rows.append(_drop_confidence_note(row.with_measures(widened)))
-    complete = len(notes) == 1
+    complete = table.complete and len(notes) == 1
     if held := dict.fromkeys(n for point in models.values() for n in point.load().fixed_fits):
         notes.append(
             f"the intervals omit the uncertainty of {join_names(list(held))}, whose data the model "

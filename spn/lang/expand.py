@@ -880,6 +880,10 @@ class Expander:
             return self._transition(s, later.name, frame)
         if isinstance(s, ast.Sweep):  # its axes are re-evaluated for each point
             return s
+        if isinstance(s, ast.Expect) and s.where:  # its values may depend on each other
+            sides = _map_children(replace(s, where=()), lambda e: self.expr(e, frame))
+            where = (replace(w, value=_bind_indices(w.value, frame)) for w in s.where)
+            return replace(cast("ast.Expect", sides), where=tuple(where))
         if isinstance(s, ast.Property) and s.given:
             arguments = tuple(self.expr(a, frame) for a in s.arguments)
             return replace(
@@ -1049,6 +1053,14 @@ def _map_field(part: Any, change: Callable[[ast.Expr], ast.Expr]) -> Any:
     return (
         _map_children(part, change) if is_dataclass(part) and not isinstance(part, type) else part
     )
+
+
+def _bind_indices(node: ast.Expr, frame: Frame) -> ast.Expr:
+    """Replace only the index variables in an expression by their values."""
+    if isinstance(node, ast.Name) and node.text in frame.variables:
+        return ast.Value(Fraction(frame.variables[node.text]), NUMBER, node.span)
+    bound: ast.Expr = _map_children(node, lambda e: _bind_indices(e, frame))
+    return bound
 
 
 def _names_in(node: ast.Expr) -> Iterator[ast.Name]:

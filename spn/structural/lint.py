@@ -312,11 +312,16 @@ def _check_lags(row: str, sequence: Sequence[tuple[str, Timed]]) -> Iterator[Dia
     first, t = sequence[0]
     for column, late in dict(sequence).items():
         lags = list(accumulate((c == first) - (c == column) for c, _ in sequence))
-        if min(lags) >= 0 and max(map(sub, accumulate(lags, max), lags)) > 1:
+        fall, rise = (
+            max(map(sub, accumulate(lags, max), lags)),
+            max(map(sub, lags, accumulate(lags, min))),
+        )
+        # Readers that start together in any order are up to one draw ahead or behind.
+        if (min(lags) >= 0 and fall > 1) or min(fall, rise) > 2:
             yield _warning(
                 "W0308",
                 f"{t.name} may draw {row} again before {late.name} has read it: overlapping "
-                "steps mix their draws",
+                "steps mix their draws, which can also change their means",
                 t.span,
                 "give each step in flight its own draw, as in `dist x[b in 1..n] = shared(…)`",
             )

@@ -35,6 +35,7 @@ def expectation(op: str = "==", tolerance: float = 0.01, absolute: bool = False)
         ("==", 10.099, 10, PASS), ("==", 10.101, 10, FAIL), ("==", -10.05, -10, PASS), ("==", 9.0, 10, FAIL),
         ("==", math.inf, math.inf, PASS), ("==", math.inf, 10, FAIL), ("==", math.nan, 10, FAIL), ("<=", math.nan, 10, FAIL),
         ("<=", 10, 10, PASS), ("<=", 10 + 1e-12, 10, PASS), ("<=", 10.001, 10, FAIL), (">=", 10 - 1e-12, 10, PASS), (">=", 9.999, 10, FAIL),
+        (">=", 1 - 4e-10, 1 - 1e-11, OPEN), (">", 1 - 1e-15, 1, OPEN),
         ("<", 9, 10, PASS), ("<", 11, 10, FAIL), (">", 11, 10, PASS), (">", 9, 10, FAIL), (">=", math.inf, 10, PASS), ("<", 0, 0, FAIL),
     ],
 )  # fmt: skip

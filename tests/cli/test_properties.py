@@ -106,6 +106,7 @@ def test_unsupported_measure_is_located(machine: Run) -> None:
 POOL = """
     param k : count = 2
     param n : count = k + 1
+    let half : count = k div 2
     place idle = n
     timed t : idle -> idle ~ exp(rate = 1/s) servers inf
     measure x = throughput(t) * 1 s
@@ -116,6 +117,7 @@ POOL = """
     "statements",
     [
         "expect x == 8 within 1e-9 where k = 8, n = k",
+        "expect x == 4 within 1e-9 where k = 8, n = half",
         "expect x == 18 within 1e-9 where k = 8, n = 2 * n",
         # The first loop shifts the position of each expectation in the second.
         "for i in 1..n { expect x > 0 }  for j in 1..4 { expect x == j within 1e-9 where n = j }",
@@ -132,6 +134,15 @@ def test_settings_cannot_change_the_block_around_them(machine: Run, block: str) 
     done = machine("test", "pool.spn")
     assert done.code == 2
     assert "cannot set k inside a block" in done.err
+
+
+def test_varied_values_need_their_units(machine: Run) -> None:
+    Path("pool.spn").write_text(
+        "param work : time = 1 s" + POOL.replace("rate = 1/s", "mean = work")
+    )
+    done = machine("compare", "pool.spn", "--over", "work=10,20,50 ms")
+    assert done.code != 0
+    assert "the unit is missing" in done.out + done.err
 
 
 def test_expectations_of_other_parameters(machine: Run) -> None:

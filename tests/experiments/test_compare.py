@@ -182,3 +182,15 @@ def test_sweeps_and_missing_properties_are_mentioned():
     text = " ".join(str(spn.compare(model, {"n": [4, 5]}, properties=True)).split())
     assert "sweep statements of text are not evaluated" in text
     assert "no model declares a property" in text
+
+
+def test_cost_allows_for_priced_measures_and_missing_names():
+    text = """place q  timed arrive : -> q ~ det(1 s)
+        timed job : q -> ~ lognormal(mean = 20 s, cv = 1) servers inf
+        measure rate = throughput(arrive)  measure busy = E(#q)"""
+    models = {"one": spn.parse(text), "other": spn.parse(f"param hosts : count = 0  {text}")}
+    prices = {"busy": 3.6, "hosts": 1}
+    table = spn.compare(models, {}, "simulate", prices=prices, confidence=0.999, seed=1, n_jobs=1)
+    cost = table.rows[0].measures["cost"]
+    assert cost.low < 20_000 < cost.high  # by Little's law
+    assert any("no hosts in one" in note for note in table.notes)

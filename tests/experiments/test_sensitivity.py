@@ -91,3 +91,31 @@ def test_simulated_elasticities_near_a_change_of_bottleneck(net, expected):
     for name in ("cpu", "net"):
         (elasticity,) = table.select(parameter=name)["elasticity"]
         assert elasticity == pytest.approx(expected.get(name, math.nan), abs=0.05, nan_ok=True)
+
+
+def test_simulated_derivative_near_the_end_of_a_range():
+    """A cycle takes 1 + 20 (1 - hit) ms, so the elasticity of its rate is 20 hit / 1.4."""
+    model = spn.parse("""param hit : probability = 0.98  place a = 1, b, c
+        timed look : a -> b ~ lognormal(mean = 1 ms, cv = 0.3)
+        immediate keep : b -> a weight hit  immediate miss : b -> c weight 1 - hit
+        timed disk : c -> a ~ lognormal(mean = 20 ms, cv = 0.3)  measure rate = throughput(look)""")
+    table = spn.sensitivity(model, horizon=60, seed=1, n_jobs=1)
+    assert table.select(parameter="hit")["elasticity"] == pytest.approx([14], rel=0.05)
+
+
+def test_links_switches_and_skipped_parameters():
+    """A cycle takes 3 s on the link and 1 s elsewhere, or 0.5 s with the cache."""
+    model = spn.parse("""param size[k in 1..1] : bytes = 3 MB  param cache : bool = false
+        link wire(capacity = 1 MB/s)  place a = 1, b
+        timed send : a -> b ~ size[1] over wire cap 1 MB/s
+        timed think : b -> a ~ exp(mean = if(cache, 0.5 s, 1 s))  measure rate = throughput(send)""")
+    table = spn.sensitivity(model)
+    assert table.details["bottleneck"] == {"rate": "link wire"}
+    assert table["elasticity"] == pytest.approx([0.75, 0.25, 1 / 7])
+    assert any(note.startswith("not varied") and "size" in note for note in table.notes)
+
+
+def test_distribution_function_at_its_jumps():
+    model = spn.parse("place up = 1  timed t : up -> ~ empirical([300 ms, 700 ms])")
+    table = spn.cdf(model, "time until #up == 0", until=1, points=11)
+    assert table["probability"] == [0] * 3 + [0.5] * 4 + [1] * 4

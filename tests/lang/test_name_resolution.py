@@ -110,6 +110,12 @@ def test_column_that_is_read_twice_in_a_step() -> None:
     assert [w.code for w in model.warnings] == ["W0308"]
 
 
+def test_shared_draw_with_readers_that_are_not_synchronised() -> None:
+    model = spn.parse("""dist x = shared(exp(mean = 1 s))  place a = 1, b = 1
+        timed t : a -> a ~ x  timed u : b -> b ~ scale(x, 2)""")
+    assert [w.code for w in model.warnings] == ["W0308"]
+
+
 QUEUE = """param T : time = 2 s  place q capacity 5
     timed arrive[i in 1..2] : -> q ~ exp(rate = 1/s) when (#q == 0) == (i == 1)
     timed serve : q -> ~ exp(rate = 1/s) servers 1

@@ -218,6 +218,14 @@ def test_comparison_states_the_theorem():
     assert "max staleness" in str(table)
 
 
+def test_no_theorem_ignores_slow_periods():
+    grid, params = {"slow_every": ["10 s", "100 s"]}, {"workers": 2}
+    table = spn.compare(
+        ["sgd/all_reduce.spn"], grid, params=params, precision=0.1, n_jobs=1, seed=1
+    )
+    assert table.details["dominance"] == []
+
+
 def test_a_pipeline_is_compared_by_examples():
     """Its `steps` count every stage, and would put it ahead in spite of its bubble."""
     params = {"workers": 2, "spread": 0, "update": 0, "size": 1}

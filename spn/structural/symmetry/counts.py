@@ -13,13 +13,14 @@ The net must be exponential (:mod:`spn.core.net.phase_expansion`) and its symmet
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from fractions import Fraction
 
 from spn.core import budget
 from spn.core.errors import SpnError
-from spn.core.expr.evaluate import fold
+from spn.core.expr.evaluate import evaluate, fold
 from spn.core.expr.nodes import (
     Binary,
     BinaryOp,
@@ -93,9 +94,12 @@ def fold_replicas(
 
 @dataclass(frozen=True, slots=True)
 class _Move:
-    """The enabling degree of a transition in a local state, and the successor state."""
+    """The enabling degree of a transition in a local state, and the successor state.
 
-    degree: int
+    The degree is infinite if no input arc from the replica limits it.
+    """
+
+    degree: float
     after: int
 
 
@@ -180,7 +184,10 @@ class _Folder:
                 if after not in number:
                     number[after] = len(self.states)
                     self.states.append(after)
-                self.moves[t.name][at] = _Move(degree, number[after])
+                is_limited = _has_input(
+                    local.transitions[i], dict(zip(self.part.places, m, strict=True))
+                )
+                self.moves[t.name][at] = _Move(degree if is_limited else math.inf, number[after])
             at += 1
             if len(self.states) > MAX_LOCAL:
                 raise NotFoldableError(
@@ -492,6 +499,7 @@ class _Folder:
         clocks = move.degree if t.servers == INFINITE else min(t.servers, move.degree)
         speed = self.counts(t.speed, s)
         if not any(a.kind is ArcKind.INPUT for a in shared):
+            clocks = 1 if math.isinf(move.degree) else clocks
             if clocks > 1 and t.transfer is not None:
                 raise NotFoldableError(f"{t.name}: a replica has several transfers at once")
             transfer = (
@@ -528,11 +536,14 @@ class _Folder:
         if t not in self.touching:
             return replace(changed, arcs=shared)
         moves = self.moves[t.name]
-        if isinstance(changed, Timed) and changed.servers != 1:
+        # Unless it takes from the replicas, only its shared inputs limit its clocks.
+        is_limited = any(math.isfinite(m.degree) for m in moves.values())
+        has_servers = isinstance(t, Timed) and t.servers != 1
+        if isinstance(changed, Timed) and has_servers and is_limited:
             if any(m.degree > 1 for m in moves.values()):
                 raise NotFoldableError(f"{t.name} has several clocks that take from all replicas")
             changed = replace(changed, servers=1)  # every replica limits it to one clock
-        if len(moves) == 1:
+        if len(moves) == 1 and (is_limited or not has_servers):
             ((s, move),) = moves.items()
             return replace(
                 changed, arcs=(*self._arcs(s, self._then(move), Number(Fraction(self.n))), *shared)
@@ -641,6 +652,11 @@ def _places(node: Node) -> Iterator[str]:
         stack.extend(children(top))
 
 
+def _has_input(t: Transition, marking: Mapping[str, int]) -> bool:
+    """Return whether a transition has an input arc whose multiplicity is not 0 in a marking."""
+    return any(a.kind is ArcKind.INPUT and evaluate(a.multiplicity, marking) for a in t.arcs)
+
+
 def _combine(op: BinaryOp | Function, nodes: Sequence[Node]) -> Node:
     """Combine operands with an associative operator, as a balanced tree."""
     if isinstance(op, Function):
@@ -662,6 +678,9 @@ def _thin(t: Transition, p: Fraction | float) -> Transition:
     """Multiply the rate or weight of a transition by the probability ``p``."""
     if isinstance(t, Immediate):
         return replace(t, weight=fold(Binary(BinaryOp.MUL, Number(p), t.weight)))
+    if t.transfer is not None:  # All copies together must use the link like one transfer.
+        share, cap = fold(Binary(BinaryOp.MUL, Number(p), t.transfer.share)), t.transfer.cap
+        return replace(t, transfer=replace(t.transfer, share=share, cap=cap and cap * p))
     return replace(t, speed=fold(Binary(BinaryOp.MUL, Number(p), t.speed)))
 
 

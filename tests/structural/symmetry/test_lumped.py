@@ -267,3 +267,36 @@ def test_shipped_models(path: Path):
     )
     lumped, whole = (solve(model, method="ctmc", lump=x) for x in ("auto", "off"))
     assert_same(lumped, whole)
+
+
+FAILING = """place idle = 4, queue, up[i in 1..3] = 1, down[i in 1..3]
+timed submit : idle -> queue ~ exp(mean = 1 s) servers inf
+timed fail[i in 1..3] : up[i] -> down[i] ~ exp(mean = 9 s)
+timed fix[i in 1..3] : down[i] -> up[i] ~ exp(mean = 2 s)
+measure rate = throughput(submit)
+"""
+
+
+@pytest.mark.parametrize(
+    "service",
+    [
+        "serve[i in 1..3] : queue, ?up[i] -> idle ~ exp(mean = 3 s) servers 2",
+        "serve : queue, ?up[*] -> idle ~ exp(mean = 1 s) servers inf",
+        "serve : queue, !down[*] -> idle ~ exp(mean = 1 s) servers 3",
+        "serve : queue, up[*] -> idle, up[*] ~ exp(mean = 1 s) servers inf",
+    ],
+)
+def test_only_input_arcs_from_replicas_limit_the_clocks(service: str):
+    source = f"{FAILING} timed {service}"
+    assert_same(solve_model(source, "auto"), solve_model(source, "off"))
+
+
+@pytest.mark.parametrize("clause", ["", "cap 70 MB/s", "share 3"])
+def test_transfer_before_a_choice_of_phases_uses_the_link_once(clause: str):
+    source = f"""link net(capacity = 100 MB/s)  place idle[i in 1..4] = 1, ready[i in 1..4]
+        timed pull[i in 1..4] : idle[i] -> ready[i] ~ exp(mean = 50 MB) over net {clause}
+        timed compute[i in 1..4] : ready[i] -> idle[i] ~ hyperexp(mean = 1 s, cv = 2)
+        measure steps = sum(throughput(compute[i]) for i in 1..4)  measure load = utilisation(net)"""
+    lumped = solve_model(source, "auto")
+    assert_same(lumped, solve_model(source, "off"))
+    assert "cap" in clause or lumped["steps"] == pytest.approx(38 / 21)  # machine repairman
