@@ -23,7 +23,7 @@ from spn.experiments.runner import Point
 from spn.io.loading import Setting, find, list_own_names, load, overridable_names, parse
 from spn.lang.format import format_source
 from spn.sgd.inputs import Inputs, evaluate
-from spn.sgd.job import DEFAULT_BUCKET, Job, reduces_every_pass
+from spn.sgd.job import DEFAULT_BUCKET, Job, reduces_every_pass, select_typical
 from spn.sgd.variation import Variation, fit_variation
 from spn.sgd.workload import Table, Workload, build_workload, follow_schedule
 
@@ -168,7 +168,9 @@ def align_means(inputs: Inputs, mechanism: str, workers: int) -> Inputs:
 
 def find_own_means(inputs: Inputs, mechanism: str, workers: int) -> dict[str, float]:
     """Return ``compute`` and ``update`` in seconds if a user's model does not follow its own."""
-    own = () if inputs.job else list_own_names(mechanism_file(mechanism))
+    own: tuple[str, ...] = () if inputs.job else list_own_names(mechanism_file(mechanism))
+    # Such a distribution was aligned for only one number of workers.
+    own += tuple(name for name, value in inputs.params.items() if "workers" in str(value))
     return {p: d.mean() for _, p, d in _find_misaligned(inputs, mechanism, workers, own)}
 
 
@@ -258,6 +260,8 @@ def configure(
             layers = min(layers, int(1 / bucket) + 2)
         share = _update_share(inputs, job, mechanism, workers)
         if traced:
+            if "update" in inputs.params and (recorded := _build_workload(job, 1).updates.mean()):
+                share = evaluate(inputs.params["update"], "update", "time") / float(recorded)
             new_bucket = bucket if "bucket" in inputs.params else None
             workload = _follow_schedule(job, size, new_bucket, share)
             inputs = inputs.with_params(_rescale_cycle(job, workload, inputs.params, share))
@@ -278,6 +282,9 @@ def configure(
         else:
             most = COARSE_LAYERS if layers >= MAX_LAYERS else 1
             values["layers"] = min(most, max(1, int(np.count_nonzero(workload.writes))))
+        if bucket is not None and "calls_per_bucket" in declared and "layers" not in inputs.params:
+            writes = workload.writes if tables else np.ones(int(str(values["layers"])))
+            values |= _describe_buckets(job, writes, bucket)
         if (
             len(workload.slowdown) > 1
             and "kinds" in declared
@@ -287,7 +294,8 @@ def configure(
             values["kinds"] = len(tables["workers"]["members"])
     link = inputs.links().get("")
     measured_ring = link and link.of_ring and "bandwidth" not in inputs.params
-    flat = "algorithm" in declared and "stages" not in declared and "shards" not in inputs.params
+    has_blocks = "stages" in declared or "shards" in declared & inputs.params.keys()
+    flat = "algorithm" in declared and not has_blocks
     if measured_ring and flat and workers > inputs.per_node > 1:
         inputs = inputs.with_params({"per_node": 1})  # its rate includes the links within nodes
     if "spread" in inputs.params:
@@ -422,6 +430,22 @@ def _describe_operations(workload: Workload, size: float) -> dict[str, Table]:
     if len(times.frequency) > 1:
         tables["variants"] = {"frequency": [f"{p:.6g}" for p in times.frequency]}
     return tables | ({"collectives": workload.collectives} if workload.collectives else {})
+
+
+def _describe_buckets(job: Job, writes: Floats, bucket: float) -> dict[str, Setting]:
+    """Keep the latency of the buckets that merging layers has removed; `bucket` is relative."""
+
+    def count_buckets(sizes: Floats) -> int:
+        closed, filled = 0, 0.0
+        for size in sizes[sizes > 0].tolist():
+            filled += size
+            if filled >= bucket * sizes.sum():
+                closed, filled = closed + 1, 0.0
+        return max(1, closed + (filled > 0))
+
+    tensors = np.maximum(select_typical(job.steps)[0].gradient_sizes, 0.0)
+    ratio = count_buckets(tensors) / count_buckets(writes)
+    return {"calls_per_bucket": round(ratio, 4)} if ratio > 1 else {}
 
 
 def _describe_workers(slowdown: Floats, workers: int) -> Table:

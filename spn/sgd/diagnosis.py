@@ -191,8 +191,11 @@ def suggest_changes(
     others = [
         m for m in ("all-reduce", "local-sgd") if m not in throughputs and "stages" not in values
     ]
+    # A ring that was measured over all devices stays flat if its bandwidth changes.
+    kept = {"bandwidth": {n: v for n, v in focus.values.items() if n == "per_node"}}
     configurations = [
-        configure(inputs.with_params({n: v}), mechanism, workers) for n, v, _, _ in candidates
+        configure(inputs.with_params({n: v} | kept.get(n, {})), mechanism, workers)
+        for n, v, _, _ in candidates
     ]
     results = solve([*configurations, *(configure(inputs, m, workers) for m in others)])
     baselines = {focus.file: throughputs[mechanism]}

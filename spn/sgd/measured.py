@@ -21,7 +21,7 @@ THROUGHPUT_COLUMNS = ("worker_steps_per_s", "steps_per_s", "throughput", "value"
 TIME_COLUMNS = {"step_time": 1.0, "step_s": 1.0, "step_ms": 1e-3}
 # Columns that label a run or report another of its results, and so are not settings.
 _DESCRIPTIVE = re.compile(
-    r"(?i)(.*[\W_])?(run|id|name|label|note|comment|description|date|timestamp|seed|trial|repeat"
+    r"(?i)(?!.*per[\W_])(.*[\W_])?(run|id|name|label|note|comment|description|date|timestamp|seed|trial|repeat"
     r"|repetition|job|case|host|file|path|url|loss|std)s?|(mean|median|std|p\d\d|run)[\W_].*|"
 )
 MAX_DISAGREEMENT = 1.05  # between the columns of one run, which may be rounded

@@ -18,7 +18,7 @@ MAX_DISAGREEMENT = 1.05  # between repetitions of a benchmark
 _PREFIXES = {"": 1.0, "K": 1e3, "M": 1e6, "G": 1e9, "T": 1e12}
 _NCCL_HEADER = re.compile(r"#\s+(size\s+count\s.*busbw.*)")
 _NCCL_ROW = re.compile(r"\b\d+[ \t]+\d+[ \t]+[a-z]\w+[ \t].*")  # a launcher may prefix it
-_NCCL_RANK = re.compile(r"#\s+Rank\s+(\d+)\s.*?\son\s+(\S+)")
+_NCCL_RANK = re.compile(r"#\s+Rank\s+(\d+)\s(?:\s*Group\s+(\d+)\s)?.*?\son\s+(\S+)")
 _IPERF_UDP = re.compile(r"Datagrams|\d/\s*\d+ +\(\S+%\)")  # the column of lost datagrams
 _IPERF_TOTAL = re.compile(r"\[\s*(SUM|\d+)\].*?([\d.]+) ([KMGT]?)(bits|Bytes)/sec.*receiver")
 
@@ -112,7 +112,9 @@ def read_benchmark(path: str | Path) -> Link | None:
 
 
 def _read_nccl_tests(text: str, columns: list[str], file: Path) -> Link:
-    hosts = dict(_NCCL_RANK.findall(text))
+    listed = _NCCL_RANK.findall(text)
+    hosts = {rank: host for rank, group, host in listed if group == listed[0][1]}
+    groups = len({group for _, group, _ in listed})
     # Times and rates are counted from the right, since the column of the reduction may be empty.
     picks = [0, *(columns.index("algbw") + offset - len(columns) for offset in (-1, 0, 1))]
     rows = []
@@ -127,7 +129,8 @@ def _read_nccl_tests(text: str, columns: list[str], file: Path) -> Link:
     if not (algorithm_rate * bus_rate).any() or len(hosts) < 2:
         raise _error(file, "must list at least two ranks and their times", "keep the whole output")
     # The output does not always name the collective, but the ratio of the two rates does.
-    ranks, ratio = max(map(int, hosts)) + 1, bus_rate.sum() / algorithm_rate.sum()
+    ranks = len(hosts) if groups > 1 else max(map(int, hosts)) + 1
+    ratio = bus_rate.sum() / algorithm_rate.sum()
     costs = [collective_cost(p, ranks) for p in ("all_reduce", "all_gather", "broadcast")]
     volume, messages = min(costs, key=lambda cost: abs(cost[0] - ratio))
     # sendrecv has the ratio of a broadcast but no root. With two ranks, so has all-reduce, but only
@@ -142,6 +145,11 @@ def _read_nccl_tests(text: str, columns: list[str], file: Path) -> Link:
         f"the times in {file.name} are too similar to separate latency from bandwidth, which may "
         "be higher: run nccl-tests with -b 8 -e 1G -f 2"
     ] * bool(microseconds.max() < 4 * microseconds.min())
+    if groups > 1:
+        warnings.append(
+            f"{file.name} has {groups} groups that ran at once, and the bandwidth is that of one: "
+            "do not share it among the workers of a node"
+        )
     if (runs := len(_NCCL_HEADER.findall(text))) > 1:
         warnings.append(
             f"{file.name} has {runs} runs, which are pooled: unless they are of the same "

@@ -31,6 +31,7 @@ from spn.experiments.runner import Context, run
 from spn.io.loading import Setting, list_own_names
 from spn.sgd import accuracy
 from spn.sgd.configuration import (
+    DEFAULT_BANDWIDTH,
     LINK_LOADS,
     Configuration,
     align_means,
@@ -156,6 +157,7 @@ def predict(  # noqa: PLR0913
             work.runs, warnings = read_runs(measured, mechanisms, work.declared())
             work.warnings += warnings
         logged = work.add_logged_run(unknown) if "size" in params else None
+        work.warn_own_nodes()
         counts = work.resolve_workers(workers, "size" in params)
         work.warn_unused(counts)
         work.warn_replaced(counts[-1])
@@ -307,6 +309,20 @@ class _Predictor:
                         f"the recorded values replace {join_names(names)} of {mechanism}: "
                         "to keep a value, give it with -p"
                     )
+
+    def warn_own_nodes(self) -> None:
+        """Warn if a model groups its workers into nodes, of which the measurements know nothing."""
+        if "per_node" in self.inputs.params or not self.inputs.links():
+            return
+        for mechanism in self.mechanisms:
+            with suppress(ModelError):  # The table reports an invalid configuration.
+                model = configure(replace(self.inputs, coarse=True), mechanism, 1).load()
+                self.warnings += [
+                    f"{mechanism} has {p.value} workers in a node, but measurements are used for the "
+                    f"links within nodes only if you give -p per_node={p.value}"
+                    for p in model.parameters
+                    if p.name == "per_node" and p.value > 1
+                ]
 
     def resolve_workers(self, workers: int | Iterable[int] | None, has_size: bool) -> list[int]:
         job = self.inputs.job
@@ -591,6 +607,8 @@ def _search_range(name: str, p: Parameter | None, step_time: float) -> tuple[flo
         message = f"{name} cannot be fitted: it is not a continuous parameter of the measured runs"
         raise make_error(ModelError, "E0212", message)
     guess = {"compute": 0.8 * step_time, "update": 0.02 * step_time}.get(name)
+    if name == "size" and p.value <= 1:  # the placeholder for a trace without sizes
+        guess = 0.1 * step_time * DEFAULT_BANDWIDTH
     highest = p.high if p.high is not None else 1 if p.kind == "probability" else math.inf
     return guess or float(p.value) or 1e-3 * step_time, float(p.low or 0), float(highest)
 

@@ -83,3 +83,20 @@ def test_ranks_that_take_turns_being_slow(tmp_path, take_turns):
     (tmp_path / "ranks.csv").write_text("\n".join(["step,rank,compute_s", *rows]))
     warnings = spn.calibrate(tmp_path / "ranks.csv").warnings
     assert any("take turns" in warning for warning in warnings) == take_turns
+
+
+@pytest.mark.parametrize("detail", ["fine", "coarse"])
+def test_every_bucket_pays_the_latency(tmp_path, detail):
+    """Each of 100 buckets takes 14 hops of 1 ms, so the link is busy from the first gradient on."""
+    write_trace(tmp_path / "trace.json", [[[1_000_000] * 100]] * 4)
+    params = {"bucket": "1 MB", "delay": "1 ms"}
+    prediction = spn.predict(
+        tmp_path / "trace.json",
+        workers=8,
+        bandwidth="100 TB/s",
+        params=params,
+        detail=detail,
+        seed=1,
+        explain=False,
+    )
+    assert prediction["step_time"][0] == pytest.approx(0.102 + 100 * 0.014 + 0.001, rel=0.02)

@@ -15,7 +15,7 @@ from spn.traces.fitting.arrays import Flags
 from spn.traces.fitting.goodness_of_fit import SAMPLES
 from spn.traces.fitting.result import Fit
 from spn.traces.fitting.select import fit
-from spn.traces.readers.csv_durations import flags
+from spn.traces.readers.csv_durations import read_flagged
 from spn.traces.readers.registry import read
 from spn.traces.records import CENSORING_IGNORED, ZERO_DURATION, Trace
 from spn.traces.steps import PHASES, steps, unknown_operation
@@ -136,26 +136,24 @@ def durations(trace: Trace, name: str | None = None, mark: str | None = None) ->
     return np.asarray(values / 1e9), "step" if name == "step" else f"{name} per step"
 
 
-def _version(path: Path) -> tuple[int, int]:
+def _version(path: Path) -> tuple[int, ...]:
     """Return a cache key for the file; zeros if it is missing, which the reader reports."""
     try:
         status = path.stat()
     except OSError:
         return 0, 0
-    return status.st_mtime_ns, status.st_size
+    return status.st_dev, status.st_ino, status.st_mtime_ns, status.st_size
 
 
 @lru_cache(maxsize=256)
 def _fit_cached(
-    path: Path, version: tuple[int, int], request: _FitRequest, options: tuple[tuple[str, str], ...]
+    path: Path, version: tuple[int, ...], request: _FitRequest, options: tuple[tuple[str, str], ...]
 ) -> Fit:
     trace = _read(path, version, options)
     values, label = durations(trace, request.name, request.mark)
-    cut = (
-        None
-        if request.censored is None
-        else _read_censoring(path, label, request.censored, values, dict(options))
-    )
+    cut = None
+    if request.censored is not None:
+        values, cut = _read_censoring(path, label, request.censored, len(values), dict(options))
     zeros = np.zeros(trace.zeros.get(label, 0))  # readers only count zero durations
     fitted = fit(
         np.append(values, zeros),
@@ -171,27 +169,31 @@ def _fit_cached(
         source=f"{label} in {path.name}",
     )
     handled = (ZERO_DURATION, CENSORING_IGNORED) if request.censored else ZERO_DURATION
-    problems = (w for w in trace.warnings() if not w.startswith(handled))
+    problems = (
+        w
+        for w in trace.warnings()
+        if not w.startswith(handled) and f"pooled: {request.censored} " not in w
+    )
     return replace(fitted, warnings=(*problems, *fitted.warnings))
 
 
 def _read_censoring(
-    path: Path, operation: str, column: str, values: Floats, options: dict[str, str]
-) -> Flags:
-    """Read the censoring mask from a CSV column."""
+    path: Path, operation: str, column: str, count: int, options: dict[str, str]
+) -> tuple[Floats, Flags]:
+    """Read durations with their censoring mask, since a trace has sorted its rows by time."""
     (source,) = open_sources(path)
-    cut = np.array(flags(source, column, operation, options), dtype=bool)
-    if len(cut) != len(values):
+    rows = np.reshape(read_flagged(source, column, operation, options), (-1, 2))
+    if len(rows) != count:
         raise make_error(
             DataError,
             "E0813",
             f"{path} must be a table of durations to use the censoring column {column}",
         )
-    return cut
+    return rows[:, 0], rows[:, 1] > 0
 
 
 @lru_cache(maxsize=4)
-def _read(path: Path, version: tuple[int, int], options: tuple[tuple[str, str], ...]) -> Trace:
+def _read(path: Path, version: tuple[int, ...], options: tuple[tuple[str, str], ...]) -> Trace:
     return read(path, **dict(options))
 
 

@@ -225,8 +225,10 @@ def _label(table: Table, name: str, on_device: bool = False) -> int:
     )
 
 
-def flags(source: Source, column: str, operation: str, options: Mapping[str, str]) -> list[bool]:
-    """Read a 0/1 column for the rows that :func:`read` keeps for an operation.
+def read_flagged(
+    source: Source, column: str, operation: str, options: Mapping[str, str]
+) -> list[tuple[float, bool]]:
+    """Read the seconds and a 0/1 column of the rows that :func:`read` keeps for an operation.
 
     Raises DataError for a missing column (E0806) or any other cell value (E0807).
     """
@@ -241,7 +243,7 @@ def flags(source: Source, column: str, operation: str, options: Mapping[str, str
         if cell not in ("0", "1"):
             text = f"{source.path}, line {line}: {cell!r} in column {column} is neither 0 nor 1"
             raise make_error(DataError, "E0807", text, help="1: cut short, 0: complete")
-        values.append(cell == "1")
+        values.append((round(duration) / 1e9, cell == "1"))
     return values
 
 
