@@ -103,7 +103,7 @@ class Solver(ABC):
             # Comparisons and maxima can hide a NaN, so it must not arise in the first place.
             with qualify_growth(model.net), np.errstate(invalid="raise"):
                 result = self.solve_subproblem(model)
-        except FloatingPointError as error:
+        except (FloatingPointError, np.linalg.LinAlgError) as error:
             message = f"the numbers in {self.name} exceed the floating-point range: {error}"
             raise make_error(
                 LimitExceededError, "E0640", message, help="use another method"

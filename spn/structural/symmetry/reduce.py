@@ -138,6 +138,8 @@ class _Reducer:
         for j, other in enumerate(self.groups):
             if other is not None and j > k:
                 self._replace(j, other, names, folding)
+            elif other is not None and any(names.intersection(p.names()) for p in other.parts):
+                self.groups[j] = None  # It was left for sorting, but some of its nodes are gone.
 
     def _replace(self, j: int, other: Group, names: set[tuple[str, str]], folding: Folded) -> None:
         parts = []

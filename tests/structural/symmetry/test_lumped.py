@@ -300,3 +300,29 @@ def test_transfer_before_a_choice_of_phases_uses_the_link_once(clause: str):
     lumped = solve_model(source, "auto")
     assert_same(lumped, solve_model(source, "off"))
     assert "cap" in clause or lumped["steps"] == pytest.approx(38 / 21)  # machine repairman
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        """place queue[j in 1..2] capacity 8
+        timed serve[j in 1..2] : queue[j] -> ~ exp(rate = 1/s) servers 1
+        component client() {
+          place a = 1, b, c, ready
+          timed think : a -> b ~ exp(mean = 1 s)  timed edit : b -> c ~ exp(mean = 1 s)
+          timed build : c -> ready ~ exp(mean = 1 s)  immediate send[j in 1..2] : ready -> a }
+        use client w[i in 1..3]()
+        for i in 1..3 { for j in 1..2 {
+          join w[i].send[j] : -> queue[j] when all(#queue[j] <= #queue[k] for k in 1..2) } }
+        measure busiest = max(sum(throughput(w[i].send[j]) for i in 1..3) for j in 1..2)""",
+        """component node() {
+          place free = 2, disk[k in 1..2]
+          timed put[k in 1..2] : free -> disk[k] ~ exp(mean = 1 s) servers inf
+          timed done[k in 1..2] : disk[k] -> free ~ exp(mean = 1 s) servers 1 }
+        use node w[i in 1..3]()
+        measure rate = sum(throughput(w[i].done[k]) for i in 1..3, k in 1..2)""",
+    ],
+    ids=["crossing", "nested"],
+)
+def test_sorted_group_that_overlaps_a_counted_one(source: str):
+    assert_same(solve_model(source, "auto"), solve_model(source, "off"))
