@@ -228,7 +228,9 @@ class ModelCommand(Command):
 
         path = model_file(str(file))
         with status.stage(f"loading {path}"):
-            model = load(path, params=self.overrides(path), **self.values("lossy"))
+            model = load(
+                path, params=self.overrides(path), lossy=self.values("lossy").get("lossy") or None
+            )
             model = model if self.sweeps(model) else check_overrides(model)
         if warn:
             print_diagnostics(*model.warnings)

@@ -83,7 +83,7 @@ def load(
     /,
     *,
     params: Mapping[str, Setting] | None = None,
-    lossy: bool = False,
+    lossy: bool | None = None,
     **overrides: Setting,
 ) -> Model:
     """Load a model from a file.
@@ -130,7 +130,7 @@ def load(
             data,
             _display_name(file),
             file.stem,
-            Choice(net=net, values=settings, lossy=lossy),
+            Choice(net=net, values=settings, lossy=bool(lossy)),
         )
     if net:
         raise make_error(
@@ -145,7 +145,7 @@ def load(
         file.parent,
         settings,
     )
-    return _warn_lossy(model) if lossy else model
+    return _check_lossy(model, lossy)
 
 
 def parse(
@@ -155,7 +155,7 @@ def parse(
     name: str = "<text>",
     base: str | os.PathLike[str] | None = None,
     params: Mapping[str, Setting] | None = None,
-    lossy: bool = False,
+    lossy: bool | None = None,
     **overrides: Setting,
 ) -> Model:
     """Parse a model from a string.
@@ -195,6 +195,8 @@ def parse(
     for keyword, value in {"name": name, "base": base or ""}.items():
         if not isinstance(value, str | os.PathLike):
             raise TypeError(f"{keyword} must be a str, got {value!r}; set a parameter with params=")
+    if base is not None and not Path(base).is_dir():
+        raise TypeError(f"base must be a directory, got {base!r}; set a parameter with params=")
     if not isinstance(text, str):
         raise TypeError(
             f"the text of a model must be a str, got {type(text).__name__}; spn.load(path) reads "
@@ -206,7 +208,7 @@ def parse(
             as_bytes(text),
             name,
             _title(name),
-            Choice(values=_merge_overrides(params, overrides), lossy=lossy),
+            Choice(values=_merge_overrides(params, overrides), lossy=bool(lossy)),
         )
     model = _build_model(
         parse_text(_source(name, text)),
@@ -214,11 +216,17 @@ def parse(
         Path(base or "."),
         _merge_overrides(params, overrides),
     )
-    return _warn_lossy(model) if lossy else model
+    if any(p.name == "name" and name in p.kind.strip("[]").split(",") for p in model.parameters):
+        raise TypeError("name is the file name in messages; set the parameter with params=")
+    return _check_lossy(model, lossy)
 
 
-def _warn_lossy(model: Model) -> Model:
-    """Warn that a lossy import was requested for a model that is not imported."""
+def _check_lossy(model: Model, lossy: bool | None) -> Model:
+    """Warn if a lossy import was requested for a model that is not imported."""
+    if lossy is False and "lossy" in model.overridable:
+        raise TypeError("lossy is an option for imports; set the parameter with params=")
+    if not lossy:
+        return model
     warning = Diagnostic(
         code="W0202",
         severity=Severity.WARNING,

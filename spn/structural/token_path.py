@@ -3,7 +3,7 @@
 A set S of places is a *token path* from t1 to t2 if t1 adds one token to S, t2 removes one, and no
 other transition changes the total. Candidates lie on directed paths from t1 to t2. Only minimal
 sets count, which excludes resources that are acquired and released in between. If several remain,
-their initial token counts must agree, or the path is ambiguous.
+their initial token counts must agree, or the path is ambiguous, and all must be FIFO for the path to be.
 
 The path is FIFO if it never holds more than one token, or if it is a chain: each place has one
 producer and one consumer, which moves single tokens and is immediate or single-server. With n
@@ -67,9 +67,11 @@ def find_token_path(net: Net, first: str, second: str) -> TokenPath:
         raise NoTokenPathError(
             f"it is ambiguous which tokens between {first} and {second} move on and which stay"
         )
-    chosen = min(candidates, key=lambda s: (len(s), sorted(s)))
-    path = TokenPath(places=tuple(p.name for p in net.places if p.name in chosen))
-    return TokenPath(places=path.places, overtaking=_overtaking(net, path, second))
+    candidates.sort(key=lambda s: (len(s), sorted(s)))
+    paths = [TokenPath(places=tuple(p.name for p in net.places if p.name in s)) for s in candidates]
+    # A counter of the tokens in flight keeps their order even if they themselves do not.
+    reasons = (why for path in paths if (why := _overtaking(net, path)))
+    return TokenPath(places=paths[0].places, overtaking=next(reasons, ""))
 
 
 class _Finder:
@@ -170,7 +172,7 @@ def _minimal_sets(sets: list[Places]) -> list[Places]:
 # --- order ----------------------------------------------------------------------------------------
 
 
-def _overtaking(net: Net, path: TokenPath, second: str) -> str:
+def _overtaking(net: Net, path: TokenPath) -> str:
     places = frozenset(path.places)
     servers = [
         t

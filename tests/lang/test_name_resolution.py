@@ -239,3 +239,10 @@ def test_table_and_declaration_in_separate_imports(tmp_path: Path) -> None:
 def test_unrolled_model_keeps_its_sample_size() -> None:
     model = spn.parse("param recorded_steps : count = 20  place p")
     assert spn.parse(unroll_model(model.source)[1]).parameters[0].value == 20
+
+
+@pytest.mark.parametrize("keywords", [{"base": "10 ms"}, {"name": "big"}, {"lossy": False}])
+def test_parameter_with_the_name_of_a_keyword(keywords: dict[str, object]) -> None:
+    text = "param base : time = 1 s  param name : [small, big] = small  param lossy : bool = true"
+    with pytest.raises(TypeError, match="params="):
+        spn.parse(text, **keywords)

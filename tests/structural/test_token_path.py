@@ -103,3 +103,11 @@ LOST = (
 def test_missing_token_path_is_reported(text: str, first: str, second: str, reason: str) -> None:
     with pytest.raises(NoTokenPathError, match=reason):
         find_token_path(spn.parse(f"units none {text}").net, first, second)
+
+
+def test_counter_beside_the_path_does_not_restore_the_order() -> None:
+    model = spn.parse("""place work, done, active
+        timed arrive : -> work, active ~ exp(rate = 10/s)
+        timed serve : work -> done ~ exp(mean = 1 s) servers inf
+        immediate leave : done, active ->""")
+    assert "overtake" in find_token_path(model.net, "arrive", "leave").overtaking

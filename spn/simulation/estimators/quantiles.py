@@ -35,6 +35,7 @@ from spn.simulation.engines.protocol import Floats
 from spn.simulation.estimators.intervals import Interval, student
 
 SLACK = 1e-12  # rounding tolerance of a distribution function
+CLOSE = 1e-9  # relative tolerance for non-integer values
 MAX_CUTS = 24  # of the distribution function of one expression in one run
 WHOLE = frozenset({BinaryOp.ADD, BinaryOp.SUB, BinaryOp.MUL, BinaryOp.IDIV, *COMPARISONS, *LOGICAL})
 
@@ -161,20 +162,24 @@ def is_integer_valued(node: Node) -> bool:
 class Support:
     """The values of an expression: all of them if ``complete``, else those observed.
 
-    If ``whole`` is set, any other integer is considered possible too.
+    If ``whole`` is set, any other integer is considered possible too, and otherwise any number.
+    Those numbers are resolved to the relative ``resolution``.
     """
 
     values: tuple[float, ...]
     whole: bool
     complete: bool
+    resolution: float = 1e-3
 
     def inside(self, low: float, high: float) -> list[float]:
         """Choose cuts in the open interval: evenly spaced, and geometric towards an infinite
         end.
         """
-        if self.complete or not self.whole:
-            return _thin([x for x in self.values if low < x < high])
         observed = [x for x in self.values if low < x < high]
+        if self.complete:
+            return _thin(observed)
+        if not self.whole:
+            return self._choose_real_cuts(_thin(observed), low, high)
         first = low + 1 if math.isfinite(low) else min(observed, default=high)
         last = high - 1 if math.isfinite(high) else max(observed, default=low)
         cuts = (
@@ -186,11 +191,34 @@ class Support:
         below = [first - s for s in reversed(steps)] if math.isinf(low) else []
         return below + cuts + ([last + s for s in steps] if math.isinf(high) else [])
 
+    def _choose_real_cuts(self, observed: list[float], low: float, high: float) -> list[float]:
+        """Cut at and just below each observed value, which reveals others between them."""
+        known = [x for x in (low, *observed, high) if math.isfinite(x)]
+        first, last = known[0], known[-1]
+        size = max(abs(first), abs(last))
+        cuts = [*observed, *(_just_below(x) for x in (*observed, high) if x in self.values)]
+        if not cuts and last - first > self.resolution * size:
+            cuts = np.linspace(first, last, MAX_CUTS)[1:-1].tolist()
+        steps = [(max(last - first, size / 4) or 1.0) * 4**k for k in range(4)]
+        cuts += [first - s for s in steps] * math.isinf(low) + [
+            last + s for s in steps
+        ] * math.isinf(high)
+        return sorted(x for x in cuts if low < x < high)
+
+    def lowest_above(self, x: float) -> float:
+        """Return a lower bound on all possible values above ``x``."""
+        following = self.after(x)
+        return following if self.complete or self.whole or x >= _just_below(following) else x
+
     def after(self, x: float) -> float:
-        """Return the next possible value above ``x``, or ``x`` if there is none."""
+        """Return the next known value above ``x``, or ``x`` if there is none."""
         if self.whole and not self.complete and math.isfinite(x):
             return x + 1
         return next((v for v in self.values if v > x), x)
+
+
+def _just_below(x: float) -> float:
+    return x - (3 * CLOSE * abs(x) or 1e-300)
 
 
 def _thin(values: Sequence[float]) -> list[float]:

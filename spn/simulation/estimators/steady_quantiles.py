@@ -9,9 +9,11 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from fractions import Fraction
 
-from spn.core.expr.nodes import Binary, BinaryOp, Node, Number, exact
+from spn.core.expr.linear import linear_form
+from spn.core.expr.nodes import Binary, BinaryOp, Node, Number, Tokens, balanced_tree, exact
 from spn.core.measure import (
     Average,
     FiringRate,
@@ -27,13 +29,15 @@ from spn.core.model import Model
 from spn.core.net.model import Net, transition_index
 from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.averages import AverageEstimation
-from spn.simulation.estimators.base import collect_rewards
+from spn.simulation.estimators.base import PRECISION, collect_rewards
 from spn.simulation.estimators.batch_means import Outcome
 from spn.simulation.estimators.intervals import Function, Interval
 from spn.simulation.estimators.quantiles import (
+    CLOSE,
     LevelCrossing,
     QuantileInterval,
     crossing,
+    is_integer_valued,
     spanning_interval,
 )
 from spn.simulation.estimators.support import SupportFinder
@@ -44,7 +48,7 @@ ROUNDS = 40  # maximum number of restarts
 NEIGHBOURS = 6  # cuts kept on each side of a refined band
 # a band with fewer cuts is refined
 FEW_CUTS = 8
-CLOSE = 1e-9  # relative tolerance for non-integer values
+MAX_DENOMINATOR = 10**9  # of coefficients, so that their integer multiples stay exact
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -59,6 +63,19 @@ def at_most(expression: Node, x: float, given: str | None) -> Average:
     """Build the measure P(expression <= x), at the firings of ``given`` if that is set."""
     bound = x if x.is_integer() else x + CLOSE * abs(x)
     return Average(Binary(BinaryOp.LE, expression, Number(exact(bound))), given)
+
+
+def _to_lattice(expression: Node) -> tuple[Node, Fraction, Fraction]:
+    """Write an expression as offset + step * x, with an integer x if the expression is linear."""
+    form = None if is_integer_valued(expression) else linear_form(expression)
+    if not form or not (weights := {p: Fraction(w) for p, w in form[0].items() if w}):
+        return expression, Fraction(0), Fraction(1)
+    denominator = math.lcm(*(w.denominator for w in weights.values()))
+    if denominator > MAX_DENOMINATOR:
+        return expression, Fraction(0), Fraction(1)
+    step = Fraction(math.gcd(*(int(w * denominator) for w in weights.values())), denominator)
+    terms: list[Node] = [Number(w / step) * Tokens(place) for place, w in weights.items()]
+    return balanced_tree(BinaryOp.ADD, terms), Fraction(form[1]), step
 
 
 def _share(body: Average, net: Net, rewards: Sequence[Reward]) -> Function:
@@ -79,14 +96,16 @@ class SteadyStateQuantiles(AverageEstimation):
             m.name: q for m in self.model.measures for q in atoms(m.body) if isinstance(q, Quantile)
         }
         one = next(iter(self.quantiles.values()))
-        self.expression, self.given = one.value, one.given
+        self.expression, self.offset, self.step = _to_lattice(one.value)
+        self.given = one.given
         o = self.options
         self.trial = SupportFinder(
             self.model.net, self.expression, self.given, o.seed, o.horizon, self.control, engine
         )
         self.finer: set[float] = set()
         self.min_firings = 0  # before the next restart
-        self.support = self.trial.support(self.graph)
+        resolution = (o.precision or PRECISION) / 2
+        self.support = replace(self.trial.support(self.graph), resolution=resolution)
         return self._with_cuts(self._start())
 
     def _start(self) -> list[float]:
@@ -111,7 +130,9 @@ class SteadyStateQuantiles(AverageEstimation):
     def _transform(self, m: Measure) -> Callable[[float], float]:
         """Return a measure as a function of its quantile."""
         q = self.quantiles[m.name]
-        return lambda x: value(m.body, self.model.net, {q: x})
+        return lambda x: value(
+            m.body, self.model.net, {q: float(self.offset + self.step * exact(x))}
+        )
 
     def _function(self, m: Measure) -> Function:
         level, of = float(self.quantiles[m.name].level), self._transform(m)
@@ -176,9 +197,9 @@ class SteadyStateQuantiles(AverageEstimation):
         at = crossing(self.cuts.at, shares, level)
         if math.isinf(at.at):
             return spanning_interval(
-                math.inf, [of(self.support.after(at.below))], confidence=c, samples=n
+                math.inf, [of(self.support.lowest_above(at.below))], confidence=c, samples=n
             )
-        low = self.support.after(at.below)
+        low = self.support.lowest_above(at.below)
         near = [x for x in self.cuts.at if low <= x <= at.reached]
         ends = [of(x) for x in (low, *near, at.reached)]
         source = max(
@@ -186,7 +207,8 @@ class SteadyStateQuantiles(AverageEstimation):
             key=lambda s: s.half_width,
             default=shares[0],
         )
-        adjacent = math.isfinite(at.reached) and at.reached <= self.support.after(low)
+        is_value = self.support.whole or low in self.support.values
+        adjacent = is_value and math.isfinite(at.reached) and at.reached <= self.support.after(low)
         relative_error = source.half_width / min(level, 1 - level) if adjacent else math.inf
         if (
             sample.random
@@ -226,12 +248,6 @@ class SteadyStateQuantiles(AverageEstimation):
             return set()
         levels = {float(q.level) for q in self.quantiles.values()}
         at = [crossing(self.cuts.at, shares, level) for level in levels]
-        if (
-            any(math.isinf(c.at) for c in at)
-            and not self.support.complete
-            and not self.support.whole
-        ):
-            self.support = self.trial.longer()
         return (
             {x for c in at for x in self._cuts_around(c)}
             if any(self._is_coarse(c) for c in at)

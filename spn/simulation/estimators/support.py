@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
 import numpy as np
 
@@ -19,7 +19,7 @@ from spn.simulation.estimators.quantiles import Support, is_integer_valued
 from spn.simulation.estimators.recurrent_classes import MarkingGraph
 from spn.simulation.streams import EngineChoice, Simulator
 
-PILOT_FIRINGS = 4_000  # initial firings per pilot run
+PILOT_FIRINGS = 4_000  # firings per pilot run
 PILOT_RUNS = 2
 FIRST_PILOT_STREAM = 2**40  # first random stream of the pilots, far from those of the estimates
 
@@ -38,8 +38,6 @@ class SupportFinder:
     horizon: float | None
     control: Control
     engine: EngineChoice
-    firings: int = PILOT_FIRINGS
-    seen: set[float] = field(default_factory=set)
 
     def support(self, graph: MarkingGraph | None) -> Support:
         """Return all values if the graph is known, else those observed in pilot runs."""
@@ -55,11 +53,6 @@ class SupportFinder:
                 pass  # undefined in a marking that may be irrelevant, so use the pilot
         return self._observe()
 
-    def longer(self) -> Support:
-        """Double the length of the pilot runs and return the observed values."""
-        self.firings *= 2
-        return self._observe()
-
     def _observe(self) -> Support:
         """Return the values observed in independent pilot runs."""
         expression, transition = self.expression, self.given
@@ -69,18 +62,17 @@ class SupportFinder:
             else (FiringRate(transition), FiringRate(transition, expression))
         )
         simulator = Simulator(self.net, rewards, self.seed, self.control, self.engine)
+        seen: set[float] = set()
         for k in range(PILOT_RUNS):
             engine = simulator.trajectory(FIRST_PILOT_STREAM + k)
             last: Floats = np.zeros(len(rewards))
-            for _ in range(self.firings):
+            for _ in range(PILOT_FIRINGS):
                 ending = simulator.run(engine, 1, self.horizon or np.inf)
-                self.seen |= self._read(engine.rates(), engine.totals() - last)
+                seen |= self._read(engine.rates(), engine.totals() - last)
                 last = engine.totals()
                 if ending is not StopReason.FIRINGS:
                     break
-        return Support(
-            tuple(sorted(self.seen)) or (0.0,), is_integer_valued(expression), complete=False
-        )
+        return Support(tuple(sorted(seen)) or (0.0,), is_integer_valued(expression), complete=False)
 
     def _read(self, rates: Floats, increments: Floats) -> set[float]:
         if self.given is None:

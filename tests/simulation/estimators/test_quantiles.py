@@ -9,6 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+import spn
 from spn.core.errors import AnalysisError
 from spn.core.expr.nodes import Number, Tokens, conditional
 from spn.core.result import Result
@@ -371,3 +372,26 @@ def test_a_passage_is_abandoned_after_its_deadline() -> None:
 def test_extreme_quantiles_need_observations_in_the_tail(text: str) -> None:
     result = simulate(parse(text), seed=1, max_firings=2e5)
     assert not result.converged and "observations" in " ".join(result.notes)
+
+
+BATCHES = """place batch, queue
+    timed one : -> batch ~ exp(rate = 1/s)  timed many : -> 8*batch ~ exp(rate = 1/s)
+    immediate admit : batch -> queue  timed serve : queue -> ~ exp(rate = 30/s) servers 1"""
+FLEET = """place up = 6000, down  timed fail : up -> down ~ exp(mean = 9 s) servers inf
+    timed fix : down -> up ~ exp(mean = 9 s) servers inf"""
+
+
+@pytest.mark.parametrize(
+    ("net", "expression", "median"),
+    [
+        (BATCHES, "1 / #batch | admit", 0.25),  # 5 of 9 admissions find at least 4 tokens
+        (BATCHES, "1 - #batch / 10 | admit", 0.6),
+        (FLEET, "sqrt(#up / 6000)", 0.5**0.5),  # binomial
+    ],
+    ids=["batch", "linear", "fleet"],
+)
+def test_quantile_among_values_that_the_pilot_missed(net: str, expression: str, median: float):
+    model = spn.parse(f"{net}  measure median = quantile(0.5, {expression})")
+    result = spn.simulate(model, seed=1, n_jobs=1)
+    assert result.converged
+    assert result["median"] == pytest.approx(median, rel=0.01)
