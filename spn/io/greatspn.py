@@ -32,6 +32,7 @@ from spn.core.errors import (
     ModelError,
     make_error,
 )
+from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import (
     ONE,
     Binary,
@@ -43,6 +44,8 @@ from spn.core.expr.nodes import (
     Tokens,
     Unary,
     constant,
+    exact,
+    places_of,
     walk,
 )
 from spn.core.expr.text import decimal, to_text
@@ -55,6 +58,7 @@ from spn.core.net.model import (
     Servers,
     Timed,
     Transition,
+    timed_transitions,
 )
 from spn.core.source import Span
 from spn.io.arithmetic import ZERO, number, split_call, total
@@ -76,6 +80,7 @@ from spn.io.plain import (
     capacities,
     clock_losses,
     constant_arcs,
+    describe_loss,
     export_error,
     identifiers,
     omission_warnings,
@@ -430,6 +435,12 @@ def write(model: Model) -> ExportedModel:
             )
         )
         edges += _edges(t, place_capacities, names)
+    # GreatSPN gives one server to a general delay, and to a rate that depends on the marking.
+    single = [
+        t
+        for t in timed_transitions(net)
+        if t.servers != 1 and (places_of(t.speed) or not isinstance(t.distribution, Exponential))
+    ]
     title = quoteattr(model.name or "net")
     head = (
         f'<?xml version="1.0" encoding="UTF-8" standalone="no"?>\n<project name={title} '
@@ -451,7 +462,7 @@ def write(model: Model) -> ExportedModel:
     return ExportedModel(
         files={"": text},
         warnings=(*omission_warnings(model, NAME), *rename_warnings(names, NAME)),
-        losses=tuple(clock_losses(net, NAME)),
+        losses=(*clock_losses(net, NAME), *describe_loss(NAME, "several servers", single)),
     )
 
 
@@ -499,6 +510,10 @@ def _attributes(t: Transition, names: Mapping[str, str]) -> dict[str, str]:
             if rate == ONE
             else Binary(BinaryOp.MUL, rate, t.speed)
         )
+        if t.servers != 1 and (value := constant(fold(total_rate))) is not None:
+            total_rate = Number(
+                exact(float(value))
+            )  # To GreatSPN, a quotient depends on the marking.
         return {"type": "EXP", "nservers": servers, "delay": _text(total_rate, names)}
     if t.speed != ONE or t.scale != ONE:
         raise export_error(

@@ -135,7 +135,7 @@ def to_guarded_commands(
     averages = {n: b.value for n, b in bodies.items() if isinstance(b, Average) and b.given is None}
     firings = {n: names[b.transition] for n, b in bodies.items() if isinstance(b, Throughput)}
     passages = {
-        n: b.condition
+        n: _when_tangible(b.condition, commands)
         for n, b in bodies.items()
         if isinstance(b, Passage) and b.within is None and b.quantile is None and b.reward == ONE
     }
@@ -190,11 +190,15 @@ def _command(t: Transition, name: str, net: Net, to: str) -> Command:
 
 def _prioritise_immediates(commands: list[Command]) -> list[Command]:
     """Disable timed commands in vanishing markings, which not every tool does implicitly."""
-    immediate_guards = [c.guard for c in commands if c.priority]
-    if not immediate_guards:
-        return commands
-    tangible = ~reduce(operator.or_, immediate_guards)
-    return [c if c.priority else replace(c, guard=fold(c.guard & tangible)) for c in commands]
+    return [
+        c if c.priority else replace(c, guard=_when_tangible(c.guard, commands)) for c in commands
+    ]
+
+
+def _when_tangible(condition: Node, commands: list[Command]) -> Node:
+    """Restrict a condition to the markings in which no immediate command is enabled."""
+    guards = [c.guard for c in commands if c.priority]
+    return fold(condition & ~reduce(operator.or_, guards)) if guards else condition
 
 
 def _clocks(t: Timed, net: Net) -> Node:

@@ -343,8 +343,10 @@ class _Reader(Importer):
                 if isinstance(d.get("probability"), dict)
                 else ONE
             )
-            assignments = entries(d, "assignments")
-            if len({a.get("index", 0) for a in assignments}) > 1:
+            # Storm puts the rewards that all destinations earn on the edge.
+            assignments = [*entries(e, "assignments"), *entries(d, "assignments")]
+            repeats = len({str(a.get("ref")) for a in assignments}) < len(assignments)
+            if repeats or len({a.get("index", 0) for a in assignments}) > 1:
                 raise self.scope.unsupported(
                     f"edge {i + 1} of {automaton} assigns in several steps", ""
                 )

@@ -59,6 +59,12 @@ class _Reader:
         places = tuple(
             p for n, e in nodes.items() if kinds[n] == "place" for p in self._places(n, e)
         )
+        if region := self.sim.first("blockingRegion"):
+            raise _unsupported_error("finite capacity regions are not supported", region)
+        for c in self.sim.all("userClass"):
+            name, customers = c.attributes.get("name", ""), c.attributes.get("customers", "0")
+            if _number(customers, c) and not any(self._initial_tokens(n).get(name) for n in nodes):
+                raise _unsupported_error(f"the customers of {name} are not preloaded in places", c)
         place_names = {p.name for p in places}
         sinks = frozenset(n for n, kind in kinds.items() if kind == "sink")
         transitions: list[Transition] = []
@@ -161,6 +167,7 @@ class _Reader:
             distribution=_distribution(strategy, name),
             arcs=arcs,
             servers=INFINITE if servers == -1 else servers,
+            priority=max(0, _value(priority, 0)) + 1,
             weight=firing_weight,
             span=strategy.span,
         )

@@ -431,7 +431,9 @@ class _Reader(Importer):
         arcs[transition] += make_arcs(kind, counts, what, e.span)
 
     def _kind(self, e: Element, to_transition: bool) -> ArcKind:
-        kind_name = e.attributes.get("type") or _kind_text(e) or "normal"
+        kind_name = (
+            e.attributes.get("type") or _label(e, "type") or _label(e, "arctype") or "normal"
+        )
         kind = KINDS.get(kind_name.strip().lower())
         if kind is None:
             raise element_error(
@@ -488,20 +490,15 @@ def _members(net: Element) -> Iterator[Element]:
 
 
 def _label(e: Element, name: str) -> str | None:
-    """Return a label's ``<text>``, or its ``<value>`` in older files."""
+    """Return a label's ``<text>``, or its ``value``, an element or attribute, in older files."""
     label = e.first(name)
     if label is None:
         return None
-    inside = label.first("text") or label.first("value")
-    return (inside.text if inside is not None else label.text).strip()
-
-
-def _kind_text(e: Element) -> str | None:
-    """``<type value="inhibitor"/>`` (PIPE) or ``<arctype><text>inhibitor</text></arctype>``."""
-    label = e.first("type")
-    if label is not None:
-        return label.attributes.get("value") or label.text.strip()
-    return _label(e, "arctype")
+    holder = label.first("token") or label
+    inside = holder.first("text") or holder.first("value")
+    return (
+        inside.text if inside is not None else label.attributes.get("value", label.text)
+    ).strip()
 
 
 def _by_class(text: str) -> dict[str, str]:

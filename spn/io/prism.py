@@ -34,7 +34,7 @@ NAME = "PRISM"
 _WORDS = """
 A bool clock const ctmc C double dtmc E endinit endinvariant endmodule endobservables endrewards endsystem false formula filter func F
 global G init invariant I int label max mdp min module X nondeterministic observable observables of Pmax Pmin P pomdp popta probabilistic
-prob pta rate rewards Rmax Rmin R S stochastic system true U W floor ceil round pow mod log time deadlock net
+prob pta rate rewards Rmax Rmin R S stochastic system true U W floor ceil round pow mod log time deadlock net ma smg
 """
 RESERVED = frozenset(_WORDS.split())
 _SIGNS = {

@@ -81,7 +81,10 @@ def clock_count_expression(t: Timed, net: Net) -> Node:
     limits = [
         conditional(a > 0, Tokens(p) // call("max", a, 1), servers) for p, a in _inputs(t).items()
     ]
-    degree = call("min", servers, *limits) if limits else ONE
+    degree: Node = call("min", servers, *limits) if limits else ONE
+    if limits and not any(isinstance(a, Number) for a in _inputs(t).values()):
+        present = balanced_tree(BinaryOp.OR, [a > 0 for a in _inputs(t).values()])
+        degree = conditional(present, degree, 1)  # An arc of multiplicity 0 is absent.
     return conditional(enabling_condition(t, net), degree, 0)
 
 

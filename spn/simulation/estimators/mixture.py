@@ -115,6 +115,8 @@ class ClassMixture:
             left[c] -= 1
             leave_one_out.append(function(self._mix(left / (n - 1), class_means)))
         weights = self.ends[seen]
+        if not np.isfinite(leave_one_out).all():
+            return VarianceComponent(variance=math.nan, freedom=n - 1)
         mean = np.average(leave_one_out, weights=weights)
         variance = (n - 1) / n * float((weights * (np.array(leave_one_out) - mean) ** 2).sum())
         return VarianceComponent(variance=variance, freedom=n - 1)

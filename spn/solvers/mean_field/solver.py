@@ -16,6 +16,7 @@ from spn.core.errors import (
     NotApplicableError,
     make_error,
 )
+from spn.core.expr.nodes import places_of
 from spn.core.formatting import count, number
 from spn.core.measure import (
     Average,
@@ -132,17 +133,23 @@ def _replace_insensitive(model: Model) -> tuple[Model, tuple[str, ...]]:
     In a closed BCMP network, the steady state depends on infinite-server and processor-sharing
     stations only through their means (Baskett, Chandy, Muntz and Palacios 1975, J. ACM 22, 248).
     """
+    timed = timed_transitions(model.net)
+    reset = {name for t in model.net.transitions for name in t.resets}
     general = {
         t.name
-        for t in timed_transitions(model.net)
-        if t.distribution.phase_type() is None
-        and (t.servers == INFINITE or t.transfer)
-        and not t.resets
+        for t in timed
+        if t.distribution.phase_type() is None and t.servers == INFINITE and t.name not in reset
     }
+    # Discrete delays alone can keep tokens in step for ever.
+    is_mixing = any(t.distribution.atoms() is None for t in timed)
+    is_local = all(
+        set(places_of(t.speed)) <= {a.place for a in t.arcs if a.kind is ArcKind.INPUT}
+        for t in timed
+    )
     is_steady = not any(
         isinstance(p, Horizon) for m in model.measures for p in measure_rewards(m.body, model.net)
     )
-    if not general or not is_steady or not fluid.is_compartmental(model.net):
+    if not (general and is_steady and is_mixing and is_local and fluid.is_compartmental(model.net)):
         return model, ()
 
     def exponential(t: Transition) -> Transition:

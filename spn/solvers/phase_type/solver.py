@@ -24,9 +24,9 @@ from spn.core.errors import (
     NotApplicableError,
     make_error,
 )
-from spn.core.expr.nodes import Node, constant
+from spn.core.expr.nodes import Node, constant, places_of
 from spn.core.formatting import number
-from spn.core.measure import Horizon, Passage, Reward, Throughput, measure_rewards
+from spn.core.measure import Average, Horizon, Passage, Reward, Throughput, atoms, measure_rewards
 from spn.core.model import Model
 from spn.core.net.absorbing import make_absorbing
 from spn.core.net.model import Net, Timed, timed_transitions
@@ -209,12 +209,7 @@ def _check_ties(model: Model) -> Iterator[Diagnostic]:
     """Reject nets of discrete delays in which ties matter, since phases never tie."""
     clocks = timed_transitions(model.net)
     discrete = [t for t in clocks if t.distribution.atoms() is not None]
-    if (
-        len(discrete) > 1
-        and len(discrete) == len(clocks)
-        and not precedence_graph(model.net)
-        and "marked graph" not in classes(model.net)
-    ):
+    if len(discrete) > 1 and len(discrete) == len(clocks) and not _ignores_ties(model):
         names = ", ".join(t.name for t in discrete[:4])
         yield Diagnostic(
             code="E0676",
@@ -223,6 +218,16 @@ def _check_ties(model: Model) -> Iterator[Diagnostic]:
             span=discrete[0].distribution_span or discrete[0].span,
             help="use --method deterministic, or simulate",
         )
+
+
+def _ignores_ties(model: Model) -> bool:
+    """Return whether the measures depend on neither the order nor the lockstep of firings."""
+    averages = (a for m in model.measures for a in atoms(m.body) if isinstance(a, Average))
+    return (
+        not any(t.transfer for t in timed_transitions(model.net))
+        and all(len(places_of(a.value)) < 2 and a.given is None for a in averages)
+        and bool(precedence_graph(model.net) or "marked graph" in classes(model.net))
+    )
 
 
 def check_transition(t: Timed) -> Iterator[Diagnostic]:

@@ -185,6 +185,7 @@ def _solve_clock_ages(model: Model, options: StateClassSolver) -> Result:
         (v.error / max(abs(v.value), 1e-3) for v in measures.values() if v.error is not None),
         default=0.0,
     )
+    worst = max(worst, fine.residual)  # Both grids can lose the same probability.
     recurrent = _classes(model, classes, fine)
     unused = [] if options.solver == "auto" else [unused_option_note("solver", NAME)]
     return Result(

@@ -96,6 +96,18 @@ def check_ties(a: AgeClasses, firing_times: Sequence[FiringTime | None]) -> None
     """Raise E0694 if two clocks can tie, by propagating atoms of the age through classes."""
     seen: set[tuple[int, float]] = set()
     queue = [(c, 0.0) for c, own in enumerate(a.classes) if not own.aged]
+    for own in (own for own in a.classes if own.aged):
+        # Whatever the age, clocks that started together can tie, and one that expires at an atom
+        # leaves the others at that age.
+        for older, after in ((True, GROWN), (False, FRESH)):
+            due = _due(own, 0.0, firing_times, older)
+            _reject_ties(a, own, due)
+            queue += [
+                (target, x)
+                for cause, becomes, target in own.branches
+                for x, at in due
+                if (at, after) == (cause, becomes) and a.classes[target].aged
+            ]
     while queue:
         budget.check()
         c, age = queue.pop()
@@ -105,15 +117,7 @@ def check_ties(a: AgeClasses, firing_times: Sequence[FiringTime | None]) -> None
         if len(seen) > MAX_POINTS:
             raise _unsupported_error("too many ages have positive probability", a)
         due = _due(a.classes[c], age, firing_times)
-        for (x, at), (y, other) in pairwise(due):
-            if abs(x - y) <= AGE_TOLERANCE * max(1.0, x):
-                owners = [a.classes[c].clocks[i].owner for i in (at, other)]
-                names = " and ".join(dict.fromkeys(a.general[k].name for k in owners))
-                raise _unsupported_error(
-                    f"clocks of {names} may expire at the same time, with positive probability",
-                    a,
-                    owners,
-                )
+        _reject_ties(a, a.classes[c], due)
         for (cause, becomes, target), _ in a.classes[c].branches.items():
             if not a.classes[target].aged:
                 continue
@@ -125,16 +129,33 @@ def check_ties(a: AgeClasses, firing_times: Sequence[FiringTime | None]) -> None
             )
 
 
+def _reject_ties(a: AgeClasses, own: AgeClass, due: Sequence[tuple[float, int]]) -> None:
+    for (x, at), (y, other) in pairwise(due):
+        if abs(x - y) <= AGE_TOLERANCE * max(1.0, x):
+            owners = [own.clocks[i].owner for i in (at, other)]
+            names = " and ".join(dict.fromkeys(a.general[k].name for k in owners))
+            message = f"clocks of {names} may expire at the same time, with positive probability"
+            raise _unsupported_error(message, a, owners)
+
+
 def _due(
-    own: AgeClass, age: float, firing_times: Sequence[FiringTime | None]
+    own: AgeClass, age: float, firing_times: Sequence[FiringTime | None], older: bool | None = None
 ) -> list[tuple[float, int]]:
-    """Return the sorted (time, clock) atoms of the expiries in an epoch."""
-    race, atoms = _Race(own, age, firing_times), []
-    for at, (firing, reached, _) in race.clocks.items():
+    """Return the sorted (time, clock) atoms of the expiries in an epoch.
+
+    If `older` is given, only the older or only the newer clocks take part.
+    """
+    clocks = _Race(own, age, firing_times).clocks
+    clocks = {at: x for at, x in clocks.items() if older in (None, own.clocks[at].older)}
+    end, atoms = (
+        min((firing.end - reached for firing, reached, _ in clocks.values()), default=0),
+        [],
+    )
+    for at, (firing, reached, _) in clocks.items():
         c = own.clocks[at]
         for v, _ in firing.atoms:
             x = float(v) - reached
-            if AGE_TOLERANCE < x <= race.end * (1 + AGE_TOLERANCE):
+            if AGE_TOLERANCE < x <= end * (1 + AGE_TOLERANCE):
                 atoms += [(x, at)] * min(2, c.count)
     return sorted(atoms)
 
@@ -385,6 +406,8 @@ class _Chain:
         grid = _cut(
             [0.0, *self._ends(c, age, race), race.end], self.steps[c], self._bulk(c), self.a
         )
+        if len(grid) < 2:
+            raise _unsupported_error(f"a remaining delay is below {AGE_TOLERANCE:g} s", self.a)
         length = np.diff(grid)[:, None]
         x = grid[:-1, None] + length * self.rule.points
         moves = self._moves(c, x)

@@ -1,0 +1,51 @@
+"""Methods that cannot represent simultaneous firings reject the nets in which these matter."""
+
+import pytest
+
+import spn
+
+BARRIER = """place go = 1, load, work, loaded, done
+    timed start : go -> load, 2*work ~ exp(mean = 20 ms)
+    timed prefetch : load -> loaded ~ uniform(10 ms, 50 ms)
+    timed compute : work -> done ~ det(100 ms) servers inf
+    immediate barrier : 2*done, loaded -> go  measure m = P(#work > 0)"""
+DEADLINE = """place go = 1, load, work, half, timer, over
+    immediate start : go -> load, work, timer
+    timed prefetch : load -> ~ uniform(10 ms, 50 ms)
+    timed forward : work -> half ~ det(100 ms)
+    timed backward : half, timer -> over ~ det(200 ms) priority 2
+    timed deadline : timer, flush work, flush half -> over ~ det(300 ms)
+    timed next : over, flush load -> go ~ exp(mean = 20 ms)  measure m = throughput(backward)"""
+LOCKSTEP = """link up(capacity = 100 MB/s)  place idle = 2, sending
+    timed compute : idle -> sending ~ det(1 s) servers inf
+    timed push : sending -> idle ~ 100 MB over up  measure m = throughput(push)"""
+TIMERS = """place on[i in 1..2] = 1, off[i in 1..2]
+    timed stop[i in 1..2] : on[i] -> off[i] ~ det(1 s)
+    timed start[i in 1..2] : off[i] -> on[i] ~ det(1 s)  measure m = P(#on[1] + #on[2] == 2)"""
+CRASHES = """place idle = 200, running, node = 1
+    timed submit : idle -> running ~ exp(mean = 10 min) servers inf
+    timed job : running -> idle ~ lognormal(mean = 1 h, cv = 0.2) servers inf
+    timed crash : node -> node ~ exp(mean = 1 h) resets job  measure m = throughput(job)"""
+
+
+@pytest.mark.parametrize(
+    ("text", "method", "expected"),
+    [
+        (BARRIER, "state-classes", 100 / 120),
+        (DEADLINE, "state-classes", 1 / 0.32),
+        (LOCKSTEP, "phase-type", 2 / 3),
+        (LOCKSTEP, "meanfield", 2 / 3),
+        (TIMERS, "phase-type", 0.5),
+    ],
+    ids=["barrier", "deadline", "lockstep", "fluid lockstep", "timers"],
+)
+def test_automatic_method_avoids_one_that_misses_ties(text, method, expected):
+    model = spn.parse(text)
+    with pytest.raises(spn.AnalysisError):
+        spn.solve(model, method)
+    assert spn.solve(model, seed=1)["m"] == pytest.approx(expected, rel=0.02)
+
+
+def test_a_clock_that_is_reset_is_not_insensitive():
+    with pytest.raises(spn.AnalysisError, match="not phase-type"):
+        spn.solve(spn.parse(CRASHES), "meanfield")
