@@ -51,7 +51,7 @@ def test_jani_goal_excludes_vanishing_markings():
 
 def test_greatspn_gets_a_plain_rate_for_several_servers():
     model = spn.parse("place p = 3  timed t : p -> p ~ exp(mean = 3 s) servers inf")
-    assert 'delay="0.3333333333333333"' in serialize_model(model, "pnpro").files[""]
+    assert 'delay="3.333333333333333e-1"' in serialize_model(model, "pnpro").files[""]
 
 
 @pytest.mark.parametrize(

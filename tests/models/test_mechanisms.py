@@ -276,3 +276,50 @@ def test_a_large_pipeline_is_exact_and_proved():
     result = spn.solve(spn.load("sgd/1f1b.spn", params=params))
     assert result["step_time"] == (256 + 31) * 3 and result.method == "deterministic"
     assert all(p.holds for p in result.properties.values())
+
+
+def test_frozen_layers_let_fast_workers_run_ahead():
+    params = {"workers": 8, "layers": 2, "spread": 0.3, "writes": [0, 0, 1, 0], **INSTANT}
+    folded, unfolded = (solve("all_reduce", unfold=unfold, **params) for unfold in (False, True))
+    check(folded, unfolded.value, unfolded.half_width)
+
+
+def test_update_overlaps_a_collective_that_ends_with_the_step():
+    """The all-reduce takes 150 ms, during which the update of 100 ms runs."""
+    params = {"layers": 2, "before": 6, "update": 0.1, "size": "100 MB", "bandwidth": "1 GB/s"}
+    check(solve("traced", **params, **CONSTANT), 0.18 + 0.15)
+
+
+@pytest.mark.parametrize(
+    ("name", "passes"), [("all_reduce", "accumulation"), ("local_sgd", "period")]
+)
+def test_every_pass_varies_as_its_operations_do(name, passes):
+    """The mean maximum of two Erlang times with two phases of mean 1 s is 2.75 s."""
+    params = {"workers": 2, "compute": 1, "cv": 1, "update": 0, passes: 2, **INSTANT}
+    check(solve(name, **params), 2.75 / (2 if name == "local_sgd" else 1))
+
+
+def test_pipeline_draws_the_variants():
+    """A step takes 1 s, or 11 s with probability 0.1, and waits for the slower of two workers."""
+    table = {"variants": 2, "frequency": [0.9, 0.1], "duration": [[1, 11]], "compute": 2}
+    estimate = solve("gpipe", workers=2, stages=1, microbatches=1, update=0, **table, **INSTANT)
+    check(estimate, 0.81 + 0.19 * 11)
+
+
+def test_one_replica_waits_for_the_slowest_update():
+    """The mean maximum of four exponential updates is 25/12 of their mean."""
+    params = {"workers": 4, "stages": 1, "compute": 1, "spread": 0, "update": 1, **INSTANT}
+    check(solve("gpipe", one_replica=True, **params), 1 + 25 / 12)
+
+
+@pytest.mark.parametrize("order", ["first_use", "reverse"])
+def test_layers_do_not_hide_the_latency_of_a_server(order):
+    params = {"workers": 1, "layers": 4, "delay": 0.05, "order": order, "size": "4 kB"}
+    check(solve("sync_server", **params, **CONSTANT), 0.05 + 0.18 + 0.05 + 0.012, slack=1e-5)
+
+
+def test_colocated_servers_share_the_core():
+    """Three quarters of each pull and push cross a core of 1 GB/s."""
+    network = {"oversubscription": 4, "bandwidth": "1 GB/s", "size": "100 MB", **IDEAL}
+    estimate = solve("async_server", "steps", shards=4, colocated=True, compute=0.01, **network)
+    assert estimate.low <= 1 / 0.15
