@@ -177,6 +177,8 @@ def _delay_range(t: Timed) -> tuple[tuple[float | Fraction, int], ...] | None:
 
 def _find_support(distribution: Distribution) -> list[float | Fraction]:
     """Return the ends of a continuous distribution as the fractions that a model would state."""
+    if distribution.family == "normal":  # Its quantile at 0 is rounded if the mean is large.
+        return [Fraction(0), math.inf]
     if isinstance(distribution, Uniform | Triangular):
         ends = [distribution.low, distribution.high]
     else:  # Sums of ends have rounding errors.

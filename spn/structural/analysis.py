@@ -256,7 +256,7 @@ def structure(model: Net | HasNet, *, most: int = 2_000, seconds: float = 5.0) -
         t_flows=t_flows,
         invariants=_invariants(net, p_flows),
         bounds={p.name: b for p, b in zip(net.places, bounds, strict=True)},
-        **_behaviour(matrix),
+        **_behaviour(net, matrix),
         classes=classes(net),
         siphons=siphons,
         traps=minimal_traps(net, limits),
@@ -377,12 +377,14 @@ def _invariants(net: Net, flows: Flows) -> tuple[Invariant, ...]:
     )
 
 
-def _behaviour(matrix: Incidence) -> dict[str, bool | None]:
+def _behaviour(net: Net, matrix: Incidence) -> dict[str, bool | None]:
     """Decide boundedness, conservativeness, consistency and repetitiveness by certificates."""
     columns = [c.changes for c in matrix.columns]
     rows = matrix.by_place()
     n, m = len(matrix.places), len(columns)
     varies = bool(matrix.varying)
+    # These can stop the firings that would fill a place.
+    is_limited = not {"inhibitor arcs", "guards", "capacities"}.isdisjoint(obstacles(net))
 
     def verdict(yes: object, no: object) -> bool | None:
         return True if yes is not None else False if no is not None and not varies else None
@@ -390,7 +392,7 @@ def _behaviour(matrix: Incidence) -> dict[str, bool | None]:
     return {
         "bounded": verdict(
             positive_certificate(columns, n, rising=-1),
-            alternative_certificate(rows, m, rising=1, signed=False),
+            None if is_limited else alternative_certificate(rows, m, rising=1, signed=False),
         ),
         "conservative": verdict(
             positive_certificate(columns, n),

@@ -357,3 +357,17 @@ def test_geometric_batch_is_no_zero_time_loop() -> None:
         timed serve : q -> ~ exp(mean = 0.5) servers 1""")
     estimate = spn.solve(model, seed=1).measures["x"]
     assert abs(estimate.value - 1) < 2 * estimate.half_width
+
+
+@pytest.mark.parametrize("method", ["ctmc", "simulate"])
+def test_undefined_average_stays_undefined(method: str) -> None:
+    model = spn.parse("""place a = 1, never
+        timed t : a -> a ~ exp(mean = 1 s)  timed u : never -> ~ exp(mean = 1 s) servers 1
+        measure capped = min(5, E(#a | u))  measure met = if(E(#a | u) > 5, 0, 1)""")
+    assert all(math.isnan(e.value) for e in spn.solve(model, method).measures.values())
+
+
+@pytest.mark.parametrize(("capacity", "bounded"), [("capacity 5", None), ("", False)])
+def test_capacity_is_no_evidence_of_unboundedness(capacity: str, bounded: bool | None) -> None:
+    model = spn.parse(f"place q {capacity}  timed t : -> q ~ exp(mean = 1 s)")
+    assert spn.structure(model).bounded is bounded

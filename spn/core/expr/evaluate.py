@@ -54,7 +54,7 @@ def arithmetic(node: Node, leaf: Callable[[Node], Exact]) -> Exact:
         case Number(value=v):
             return v
         case Tokens() | Atom():
-            return leaf(node)
+            return _defined(leaf(node))
         case Unary(op=UnaryOp.NEGATE, operand=x):
             return -arithmetic(x, leaf)
         case Unary(operand=x):
@@ -136,9 +136,16 @@ P = ParamSpec("P")
 def _within_range(operation: Callable[P, Exact], *args: P.args, **kwargs: P.kwargs) -> Exact:
     """Apply an operation and convert OverflowError to UndefinedError."""
     try:
-        return operation(*args, **kwargs)
+        return _defined(operation(*args, **kwargs))
     except OverflowError:
         raise UndefinedError("a number beyond 1e308") from None
+
+
+def _defined(x: Exact) -> Exact:
+    """Reject NaN, which a comparison, minimum or maximum would turn into a number."""
+    if isinstance(x, float) and math.isnan(x):
+        raise UndefinedError("a result that is not a number")
+    return x
 
 
 def _divide(a: Exact, b: Exact) -> Exact:
