@@ -348,7 +348,8 @@ def _declared_world(trace: Trace) -> int:
 
 
 def _world_size(trace: Trace, steps: list[Step]) -> int:
-    declared = max(_declared_world(trace), int(trace.rank.max(initial=0)) + 1)
+    stated = (part.about.get("workers", 1) for part in trace.parts)
+    declared = max(_declared_world(trace), int(trace.rank.max(initial=0)) + 1, *stated)
     groups = [
         t.group for t in steps[-1].transfers if t.group > 0 and t.pattern not in POINT_TO_POINT
     ]

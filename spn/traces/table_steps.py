@@ -15,6 +15,7 @@ from spn.traces.statistics import CLOCK_TOLERANCE
 from spn.traces.steps import count_warmup
 
 _EVALUATION = re.compile(r"(?i)(?<![a-z])(eval|val|test)")
+RARE_PHASE = 2  # times fewer rows than the typical one
 _INPUT = re.compile(r"(?i)data|load|input|batch")
 
 
@@ -59,7 +60,10 @@ def read_table_steps(trace: Trace, warmup: int | None = None) -> TableSteps | No
     if not names:
         return None
     is_local = len(names) > 1 or names == ["compute"]
-    main = trace.select(max(names, key=totals.__getitem__))
+    counts = {name: int(trace.select(name).sum()) for name in names}
+    # A rare phase, such as a checkpoint, can take most of the time.
+    regular = [name for name in names if RARE_PHASE * counts[name] > np.median([*counts.values()])]
+    main = trace.select(max(regular, key=totals.__getitem__))
     runs = [
         _add_up(trace, (trace.part == part) & (trace.rank == rank), main, names, warmup)
         for part, rank in np.unique([trace.part[main], trace.rank[main]], axis=1).T.tolist()
@@ -76,6 +80,12 @@ def read_table_steps(trace: Trace, warmup: int | None = None) -> TableSteps | No
     if is_local and rest not in names and rest_ns > CLOCK_TOLERANCE * totals.get(rest, np.inf):
         warnings.append(
             f"{duration(rest_ns / steps / 1e9)} of each {rest} are in no other operation"
+        )
+    workers = max(part.about.get("workers", 1) for part in trace.parts)
+    if workers > 1 and len(names) > 1 and totals.keys() == {*names} and "compute" not in names:
+        warnings.append(
+            f"the run had {workers} workers, but no operation is communication: if these times "
+            "contain it, give the time of whole steps instead, so that it is subtracted"
         )
     if len(names) > 1 and not len(trace.mark_number):
         warnings += [
@@ -132,8 +142,13 @@ def _add_up(trace: Trace, own: Flags, main: Flags, names: list[str], warmup: int
 def _distribute(rows: Ints, marks: Ints, steps: Ints) -> Ints:
     """Add rows to the steps with their marks, or else in order, or else spread them evenly."""
     has_marks = steps.min() >= 0 and len(np.unique(steps)) == len(steps)
-    if len(rows) != len(steps) and has_marks and np.isin(marks, steps).all():
-        return np.bincount(marks, rows, steps.max() + 1)[steps].astype(np.int64)
+    if len(rows) != len(steps) and has_marks and marks.min(initial=0) >= 0:
+        totals = np.bincount(marks, rows, steps.max() + 1).astype(np.int64)
+        # The run may have ended within a step.
+        between = (
+            totals[: steps.max() + 1].sum() + totals[steps.max() + 2 :].sum() - totals[steps].sum()
+        )
+        return np.asarray(totals[steps] + between // len(steps))
     if len(rows) % len(steps) == 0:
         return np.asarray(rows.reshape(len(steps), -1).sum(axis=1))
     return np.full(len(steps), rows.sum() // len(steps))

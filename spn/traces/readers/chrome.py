@@ -49,6 +49,7 @@ from spn.traces.table import (
 MAX_TIME_US: Final = 2.0**52  # about 140 years
 MAX_PRECISE_US: Final = 2.0**43  # larger doubles cannot resolve nanoseconds
 # A trace is reported as incomplete if more of its events or launches are missing.
+_OVERLAPPING_STEPS: Final = 3  # whose records can be mixed on one thread
 MAX_MISSING_FRACTION: Final = 0.5
 ASYNC: Final = "async"  # pseudo-thread for asynchronous events, which may overlap
 NESTING_SLACK_NS: Final = 1000  # ends may disagree by a microsecond of rounding
@@ -640,7 +641,13 @@ def _marks_from_arguments(step_numbers: Ints, columns: Columns) -> tuple[Marks, 
     A step extends from the first start to the last end of its records.
     """
     matched, at = _lookup(columns.entry.astype(np.int64), step_numbers[:, 0])
-    numbers, place = np.unique(step_numbers[at, 1], return_inverse=True)
+    own, threads = step_numbers[at, 1], columns.thread[matched]
+    epochs = np.zeros_like(own)
+    for thread in np.unique(threads).tolist():  # Numbers may start again in each epoch.
+        rows = np.flatnonzero(threads == thread)
+        epochs[rows] = np.cumsum(np.diff(own[rows], prepend=own[rows[0]]) < -_OVERLAPPING_STEPS)
+    keys, place = np.unique(np.column_stack([epochs, own]), axis=0, return_inverse=True)
+    numbers, place = keys[:, 1], place.reshape(-1)
     step = np.full(len(columns.entry), -1, dtype=np.int32)
     step[matched] = place
     start, end = np.full(len(numbers), 2**62), np.full(len(numbers), -(2**62))

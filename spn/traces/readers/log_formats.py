@@ -104,6 +104,9 @@ _BLOCK: Final = compile_pattern(  # as in "time for the last 100 steps", but not
     r"(?: (?:for|per|over|of)(?: the)? |(?<=[a-z]) ?/ ?|(?<![\w./])(?<!/ ))(?:last )?"
     r"([1-9]\d{0,8}) ?(?:train(?:ing)? )?(?:steps|iters|iterations|batches)\b"
 )
+_PER_STEP: Final = compile_pattern(  # says that a time over several steps is their mean
+    r"\b(?:avg|average|mean)[ _](?:\w+[ _])?time|s ?/ ?(?:step|it)|\b(?:step|iter\w*|batch)[ _]time"
+)
 _DATE_AND_TIME: Final = re.compile(r"\d{4}-\d\d-\d\d[ T]\d\d:\d\d:\d\d(?:[.,]\d+)?")
 _TIME_OF_DAY: Final = re.compile(
     r"(?:\d\d[-/]\d\d(?:/\d{4})?[ ,]+|^[IWE]\d{4} |^\[?)(\d\d:\d\d:\d\d(?:[.,]\d+)?)"
@@ -149,7 +152,9 @@ def match_line(
     text = _COMPOUND_TIME.sub(_as_seconds, raw)
     text = re.sub(r"\b(\d+) ?s (\d{1,3}) ?ms\b(?!/)", lambda m: f"{m[1]}.{m[2]:0>3}s", text)
     if block := None if pattern else _BLOCK.search(text):
-        text = text.replace(block[0], " per interval", 1)
+        field = next(part for part in (*re.split("[|,;]", text), text) if block[0] in part)
+        is_mean = _PER_STEP.search(field.replace(block[0], " "))
+        text = text.replace(block[0], " avg" if is_mean else " per interval", 1)
     counter = find_named_counter(text) or _find_unnamed_counter(text)
     numbered = {"step": counter["step"]} if counter else {}
     if pattern:

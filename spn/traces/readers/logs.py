@@ -40,11 +40,12 @@ _RANK: Final = compile_pattern(
 )
 _RANK_PREFIX: Final = compile_pattern(r"\[(?:rank ?|default|gpu ?)\d|^\[\d+,\d+\]<")
 _WORKERS: Final = compile_pattern(
-    r"\b(data.parallel.size|world.?size|num.processes|nproc.per.node|nranks"
+    r"\b(data.parallel.size|(?<!local.)world.?size|nnodes|num.processes|nproc.per.node|nranks"
     r"|(?:starting with|training on|using)(?= \d+ (?:processes|devices|gpus)))[\"' .:=]+(\d{1,6})\b"
 )
 _BATCH: Final = compile_pattern(
-    r"([a-z_ -]{0,30})batch[ _-]?size(?: \(w\. [^)]*\))?[\"' .:=]+(\d{1,12})\b"
+    r"([a-z_ -]{0,30})batch[ _-]?size(?: \(w\. [^)]*\))?[\"' .:=]+"
+    r"(\d{1,3}(?:,\d{3})+|\d{1,12})\b(?!,\d{3}| ?tokens| per )"
 )
 
 
@@ -59,12 +60,13 @@ class BatchSize:
     def update(self, text: str) -> None:
         """Take note of any batch size on a line."""
         for prefix, size in _BATCH.findall(text) if "batch" in text.lower() else ():
+            samples = float(size.replace(",", ""))
             if re.search(r"micro|per[ _-]|eval|val|test", prefix.lower()):
                 continue
             if re.search(r"global|total|effective|train_$", prefix.lower()):
-                self.total = float(size)
+                self.total = samples
             else:
-                self.others.add(float(size))
+                self.others.add(samples)
         # tf_cnn_benchmarks prints the rate of one worker, not that of the global batch.
         if "tf_cnn_benchmarks" in text and (match := re.search(r"--batch_size[=\s](\d+)", text)):
             devices = re.search(r"--num_gpus[=\s](\d+)", text)
@@ -158,6 +160,7 @@ def _collect(
         series.problems["lines with rounded step numbers, left out"] = rounded
     if len(timed_ranks) > 1:  # A single one may be that of a LoRA adapter.
         sizes["timed"] = max(timed_ranks) + 1
+    sizes["launched"] = sizes.pop("nnod", 1) * sizes.get("npro", 1)
     # Ranks beyond the data-parallel size hold parts of the same replicas.
     return list(groups.values()), position + 1, sizes.get("data") or max(sizes.values())
 

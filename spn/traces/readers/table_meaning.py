@@ -21,7 +21,6 @@ from spn.core.distributions.base import Floats
 from spn.core.errors import DataError, make_error
 from spn.traces.labels import UNITS, Role, parse_label
 from spn.traces.readers.csv_rows import (
-    SAMPLE_ROWS,
     Report,
     Row,
 )
@@ -66,6 +65,7 @@ _EPOCH = re.compile(
 _CUMULATIVE = re.compile(r"(?i)(?<![a-z])(le|upper|cum(ulative)?)(?![a-z])")
 _CENSORED = re.compile(r"(?i)(is|was|right)?[ _-]?(censored|censor|timed[ _]?out)")
 _MISSING = frozenset({"", "NA", "N/A", "#N/A", "[N/A]", "null", "NULL", "None"})
+EXAMINED_ROWS = 20_000  # enough to reach the second part of most concatenated files
 MAX_HISTOGRAM_SIZE = 10**6  # durations
 
 
@@ -80,19 +80,25 @@ def interpret(
 
     Raises DataError (E0806) if the meaning of the table is unclear.
     """
-    sample = list(islice(rows, SAMPLE_ROWS))
+    sample = list(islice(rows, EXAMINED_ROWS))
     cells = {c: [get_cell(row, c) for _, row in sample] for c in header}
     duration, minus = find_duration(cells, path, options)
     units = next(
         (c for c in header if c.text.lower() in ("unit", "units") and UNITS.keys() & cells[c]), None
     )
     is_stated = units is None or duration.scale is not None or "unit" in options
-    scale = scale_of(duration, options if is_stated else {"unit": "ns"}, path)
+    has_one_unit = units is None or len(set(cells[units])) == 1
+    common = cells[units][0] if units and has_one_unit else "ns"
+    scale = scale_of(duration, options if is_stated else {"unit": common}, path)
     layout = replace(
         find_roles(cells, duration, minus, scale), workers=count_workers(cells, report)
     )
+    layout = _find_unit_of_start(cells, layout, path) if has_one_unit else layout
     rows = _convert_cells(chain(sample, rows), layout, units, is_stated, path)
     if minus:
+        if _has_one_operation(cells, layout):
+            seconds = parse_floats(cells[duration]) - parse_floats(cells[minus])
+            report_groups(cells, seconds, layout.rank, report)
         _check_spacing(cells, layout, report)
         return layout, rows
     if _STATISTIC.search(duration.base) and options.get("unit") != "min":
@@ -116,7 +122,24 @@ def interpret(
             help = f"give one duration per row; --column {duration.text!r} counts each row once"
             raise make_error(DataError, "E0806", message, help=help)
         report("column of counts or weights, ignored", weights.text)
-    return _check_series(cells, layout, rows, path, report) if units is None else (layout, rows)
+    return _check_series(cells, layout, rows, path, report) if has_one_unit else (layout, rows)
+
+
+def _find_unit_of_start(cells: Mapping[Column, list[str]], layout: Layout, path: str) -> Layout:
+    """Give start times without a unit the one in which the phases of steps fill the time."""
+    start = layout.start
+    if not (start and layout.step) or start.scale or _has_one_operation(cells, layout):
+        return layout
+    own = _select_first_series(cells, replace(layout, operation=None))
+    clock = parse_floats(cells[start])[own]
+    busy = parse_floats(cells[layout.duration])[own].sum() * layout.scale
+    span = np.nansum(np.maximum(np.diff(clock), 0.0))
+    # Units differ by a factor of 1,000, so each is plausible within the root of that.
+    for scale in (layout.scale, 10**9, 10**6, 10**3, 1):
+        if not span or len(clock) <= MIN_GROUP or 1 / 32 < span * scale / busy < 32:
+            return replace(layout, start=replace(start, scale=scale))
+    message = f"the unit of column {start.text!r} of {path} is unclear"
+    raise make_error(DataError, "E0806", message, help=f"name it, as in {start.text}_s")
 
 
 def _has_row_per_epoch(cells: Mapping[Column, list[str]], layout: Layout) -> bool:

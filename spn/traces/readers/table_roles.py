@@ -49,6 +49,8 @@ _BIN_SIZE = re.compile(r"(?i)(num[ _]|n_)?(samples|steps|requests|observations|h
 _RANK = ("rank", "global_rank", "worker", "worker_id", "node", "local_rank", "gpu_id")
 _LIKELY_RANK = re.compile(r"(?i)(rank|worker|node|gpu|device|host|proc(ess)?)[ _]?(id|idx|name)?")
 _WORKERS = ("world_size", "workers", "num_gpus", "n_gpus", "gpus")
+_BYTES = re.compile(r"(?i)(?<![kmg])(?<![kmg]i)(?<![kmg]_)bytes|(?<=[a-z]{2}_)bytes")
+_MEMORY = re.compile(r"(?i)mem|alloc|peak|rss|reserved|free|used|disk|cache")
 _GROUP = ("group_size", "comm_group_size")
 _BARE = ("duration", "dur", "time", "latency", "elapsed", "elapsed_time", "step_time")
 # Limits for error messages, since prose may be mistaken for a header.
@@ -137,7 +139,8 @@ def find_roles(
     sizes = (
         c
         for c in header
-        if "bytes" in c.text.lower() or c.text.lower() in ("size", "msg_size", "message_size")
+        if (_BYTES.search(c.text) and not _MEMORY.search(c.text))
+        or c.text.lower() in ("size", "msg_size", "message_size")
     )
     starts = (
         replace(c, scale=c.scale or unix_time_scale(cells[c][0]))
