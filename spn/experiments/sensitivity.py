@@ -202,8 +202,12 @@ def _factors(origin: Point, relative: Fraction, offsets: Sequence[int]) -> Itera
         if step and not p.kind.startswith("["):
             points = {k: origin.with_params({p.name: p.value + k * step}) for k in steps}
             yield _Factor(p.name, kind, p.value, step, points)
+    capacities = {link.name: link.capacity for link in model.net.links}
     for t in timed_transitions(model.net):
-        if t.transfer is None:  # The speed of a transfer is set by its link.
+        # The speed of a transfer is set by its links, unless its cap is lower.
+        if t.transfer is None or all(
+            (t.transfer.cap or math.inf) < capacities[x] for x in t.transfer.links
+        ):
             points = {
                 k: replace(origin, transform=partial(_speed_up, t.name, 1 + k * relative))
                 for k in offsets
@@ -216,11 +220,17 @@ def _factors(origin: Point, relative: Fraction, offsets: Sequence[int]) -> Itera
 
 
 def _widen_link(name: str, factor: Fraction, model: Model) -> Model:
-    """Scale the capacity of a link, and the caps of the transfers over it."""
+    """Scale the capacity of a link, and the caps of its transfers that equal it."""
+    (capacity,) = (link.capacity for link in model.net.links if link.name == name)
 
     def scale(t: Transition) -> Transition:
-        if isinstance(t, Timed) and t.transfer and t.transfer.cap and name in t.transfer.links:
-            return replace(t, transfer=replace(t.transfer, cap=factor * t.transfer.cap))
+        if (
+            isinstance(t, Timed)
+            and t.transfer
+            and name in t.transfer.links
+            and t.transfer.cap == capacity
+        ):
+            return replace(t, transfer=replace(t.transfer, cap=factor * capacity))
         return t
 
     transitions = tuple(map(scale, model.net.transitions))
@@ -235,9 +245,13 @@ def _speed_up(name: str, factor: Fraction, model: Model) -> Model:
     def scale(speed: Node) -> Node:  # Several exact methods require a literal speed.
         return Number(factor * speed.value) if isinstance(speed, Number) else Number(factor) * speed
 
+    def change(t: Timed) -> Timed:
+        if t.transfer and t.transfer.cap:
+            return replace(t, transfer=replace(t.transfer, cap=factor * t.transfer.cap))
+        return replace(t, speed=scale(t.speed))
+
     transitions = tuple(
-        replace(t, speed=scale(t.speed)) if isinstance(t, Timed) and t.name == name else t
-        for t in model.net.transitions
+        change(t) if isinstance(t, Timed) and t.name == name else t for t in model.net.transitions
     )
     # The replicas are no longer interchangeable.
     return replace(model, net=replace(model.net, transitions=transitions, replicas=()))

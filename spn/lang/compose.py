@@ -42,6 +42,11 @@ def kind_of_formal(formal: ast.Formal) -> Kind:
     )
 
 
+def _find_names(node: ast.Expr) -> set[str]:
+    """Return the names in an expression, without their indices."""
+    return {n.path[0].text if n.path else n.text for n in ast.walk(node) if isinstance(n, ast.Name)}
+
+
 def _find_settings(statement: ast.Statement) -> Iterator[ast.Setting]:
     """Yield the settings of all ``where`` clauses in a statement and its blocks."""
     if isinstance(statement, ast.Expect):
@@ -87,10 +92,10 @@ class Composition(Checker):
         if not (settings := list(_find_settings(block))):
             return
         assert self.scope.file is not None
-        used = {n.text for node in header for n in ast.walk(node) if isinstance(n, ast.Name)}
+        used = {name for node in header for name in _find_names(node)}
         for p in reversed(self.scope.file.file.statements):
             if isinstance(p, ast.Param) and p.name.text in used and p.default is not None:
-                used |= {n.text for n in ast.walk(p.default) if isinstance(n, ast.Name)}
+                used |= _find_names(p.default)
         for s in (s for s in settings if s.name.text in used):
             self.report.error(
                 "E0222",

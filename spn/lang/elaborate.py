@@ -797,7 +797,8 @@ def _find_divisions_in_comments(
             continue
         names = IDENTIFIER.findall(match[2])
         is_label = match[2] in IDENTIFIER.findall(s.span.text)  # repeats a name
-        if not is_label and all(
+        is_remark = not names and not match[2].isdecimal()  # such as a range, or a worked sum
+        if not (is_label or is_remark) and all(
             n in scope.values and scope.values[n].kind is Kind.PARAM for n in names
         ):
             span = Span(s.span.source, *match.span(1))

@@ -359,7 +359,8 @@ class Inference:
             and right.dimension == self.dimension(TIME if is_sum else NUMBER)
             and is_constant(node.right, self.scope)
         ):
-            rest = f"{node.op} {excerpt(node.right)}"
+            operand = excerpt(node.right)
+            rest = f"{node.op} {f'({operand})' if isinstance(node.right, ast.Binary) else operand}"
             help = f"write ({excerpt(last.end)} {rest}) or ({excerpt(last)}) {rest}"
             message = f"`{rest}` could apply to the time or to the result"
             self.report.error("E0220", message, last.end.span.to(node.right.span), help=help)

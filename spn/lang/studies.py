@@ -67,7 +67,12 @@ class SweepEvaluator:
             )
         if statement is None or parameter is None:
             raise EvaluationError
-        check_value(value, statement, (parameter.low, parameter.high), self.report, node.span)
+        # A bound that depends on other parameters is checked when the model is built with them.
+        low, high = (
+            None if end is None or _has_names(end) else bound
+            for end, bound in ((statement.low, parameter.low), (statement.high, parameter.high))
+        )
+        check_value(value, statement, (low, high), self.report, node.span)
 
     def points(self, sweep: ast.Sweep, values: Values) -> tuple[Point, ...]:
         """Return all sweep points, last axis fastest. An axis may depend on earlier ones."""
@@ -93,6 +98,7 @@ class SweepEvaluator:
         values: Values,
     ) -> list[Point]:
         longer: list[Point] = []
+        parameter = self.parameters.get(axis.name.text)
         depends = names and any(_has_names(end) for end in (axis.low, axis.high) if end)
         fixed = None if depends else self._axis_values(axis, values)
         for point in points:
@@ -112,7 +118,11 @@ class SweepEvaluator:
                 )
                 raise EvaluationError
             longer.extend((*point, value) for value in along)
-        return longer
+        if parameter is None or not parameter.given:
+            return longer
+        # A range that depends on earlier axes says at which of their points a value makes sense.
+        inside = [p for p in longer if axis.high is not None and p[-1] == parameter.value]
+        return inside or [(*point, parameter.value) for point in points]
 
     def _apply_overrides(self, overrides: Mapping[str, Exact], values: Values) -> Values:
         """Apply overrides and re-evaluate the defaults of the other parameters."""
@@ -132,8 +142,6 @@ class SweepEvaluator:
 
     def _axis_values(self, axis: ast.Axis, values: Values) -> list[Exact]:
         name = axis.name.text
-        if (parameter := self.parameters.get(name)) is not None and parameter.given:
-            return [parameter.value]
         if axis.high is None:
             items = axis.low.items if isinstance(axis.low, ast.ListOf) else ()
             return [self.value(name, item, values) for item in items]

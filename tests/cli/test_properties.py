@@ -106,6 +106,7 @@ def test_unsupported_measure_is_located(machine: Run) -> None:
 POOL = """
     param k : count = 2
     param n : count = k + 1
+    let sizes[i in 1..2] : count = n
     let half : count = k div 2
     place idle = n
     timed t : idle -> idle ~ exp(rate = 1/s) servers inf
@@ -128,7 +129,9 @@ def test_settings_apply_in_order_and_per_iteration(machine: Run, statements: str
     assert machine("test", "pool.spn").code == 0
 
 
-@pytest.mark.parametrize("block", ["if k > 4", "if n > 4", "if n < 4", "for i in 5..n"])
+@pytest.mark.parametrize(
+    "block", ["if k > 4", "if n > 4", "if n < 4", "for i in 5..n", "for i in 1..sizes[1]"]
+)
 def test_settings_cannot_change_the_block_around_them(machine: Run, block: str) -> None:
     Path("pool.spn").write_text(f"{POOL} expect x > 0  {block} {{ expect x < 0 where k = 8 }}")
     done = machine("test", "pool.spn")

@@ -119,3 +119,13 @@ def test_distribution_function_at_its_jumps():
     model = spn.parse("place up = 1  timed t : up -> ~ empirical([300 ms, 700 ms])")
     table = spn.cdf(model, "time until #up == 0", until=1, points=11)
     assert table["probability"] == [0] * 3 + [0.5] * 4 + [1] * 4
+
+
+def test_cap_is_not_credited_to_an_idle_link():
+    model = spn.parse("""link core(capacity = 100 MB/s)  place a = 1
+        timed send : a -> a ~ exp(mean = 1 MB) over core cap 1 MB/s
+        measure rate = throughput(send)""")
+    table = spn.sensitivity(model)
+    assert dict(zip(table["parameter"], table["elasticity"], strict=True)) == pytest.approx(
+        {"speed of send": 1, "speed of link core": 0}
+    )

@@ -77,6 +77,7 @@ def test_sweep_uses_a_given_value_for_its_axis(params: dict[str, int], rates: li
         ("place p = 256 // (2 * workers)", True),
         ("place p = 8  timed t : p -> ~ det(1 s) servers workers // 2", True),
         ("place p // workers", False),
+        ("place p = 4096 // 64 * 64", False),
         ("place p = 256 // samples", False),
         ("place p = workers  // workers", False),
         ("place p = 1  timed t : p -> ~ det(1 s) // workers", False),
@@ -114,6 +115,13 @@ def test_shared_draw_with_readers_that_are_not_synchronised() -> None:
     model = spn.parse("""dist x = shared(exp(mean = 1 s))  place a = 1, b = 1
         timed t : a -> a ~ x  timed u : b -> b ~ scale(x, 2)""")
     assert [w.code for w in model.warnings] == ["W0308"]
+
+
+@pytest.mark.parametrize(("params", "points"), [({}, 7), ({"staff": 3}, 1), ({"staff": 1}, 3)])
+def test_range_that_depends_on_a_swept_parameter(params: dict[str, int], points: int) -> None:
+    text = """param n : count = 3  param staff : count = 1 in 1..n
+        sweep n in [1, 2, 4], staff in 1..n"""
+    assert len(spn.parse(text, params=params).sweeps[0].points) == points
 
 
 QUEUE = """param T : time = 2 s  place q capacity 5

@@ -323,3 +323,10 @@ def test_colocated_servers_share_the_core():
     network = {"oversubscription": 4, "bandwidth": "1 GB/s", "size": "100 MB", **IDEAL}
     estimate = solve("async_server", "steps", shards=4, colocated=True, compute=0.01, **network)
     assert estimate.low <= 1 / 0.15
+
+
+def test_one_replica_needs_a_constant_step():
+    params = {"workers": 4, "stages": 1, "spread": 0, "update": 0, "one_replica": True, **INSTANT}
+    check(solve("gpipe", step="det(50 ms)", **params), 0.05)
+    with pytest.raises(spn.ModelError, match="one_replica"):
+        spn.load("sgd/gpipe.spn", step="exp(mean = 50 ms)", **params)
