@@ -114,21 +114,21 @@ def sensitivity(
         for exact in (True, False):  # They need different steps.
             if names := [n for n, e in base.measures.items() if (e.kind == "exact") == exact]:
                 ranked |= _rank_factors(replace(origin, measures=names), base, method, context)
-    bottlenecks = {}
+    bottlenecks, model = {}, origin.load()
+    candidates = "transitions and links" if model.net.links else "transitions"
     for name in base.measures:
         speeds = [r for r in ranked[name] if r.result and r.result.details["kind"] == "speed"]
         # At a kink, a speed without a derivative may matter most.
-        for row in () if any(map(_is_rough, speeds)) else speeds:
+        for row in () if any(map(_needs_smaller_step, speeds)) else speeds:
             if _strength(row) and row.result:
                 bottlenecks[name] = row.result.details["name"]
                 table = table.annotate(
-                    f"Of all transitions{' and links' * bool(origin.load().net.links)}, {bottlenecks[name]} affects {name} most: "
+                    f"Of all {candidates}, {bottlenecks[name]} affects {name} most: "
                     f"1 % more speed changes it by {number(row.result['elasticity'], 2)} %."
                 )
                 break
-    model = origin.load()
     if skipped := [n for n in model.overridable if n not in dict(nearby)]:
-        notes.append(f"not varied, as a distribution, array, choice or 0: {', '.join(skipped)}")
+        notes.append(f"not varied (distributions, arrays, choices and zeros): {', '.join(skipped)}")
     if not context.paired and any(e.confidence for e in base.measures.values()):
         notes.append("the option horizon gives narrower intervals by common random numbers")
     return replace(
@@ -160,13 +160,17 @@ def _rank_factors(
     step, offsets = (EXACT_STEP, FINE_OFFSETS) if exact else (SIMULATED_STEP, (-1, 1))
     rows = differentiate(list(_factors(origin, step, offsets)))
     # Only a kink remains at a smaller step.
-    if rough := [k for k, by_name in enumerate(rows) if any(map(_is_rough, by_name.values()))]:
+    if rough := [
+        k for k, by_name in enumerate(rows) if any(map(_needs_smaller_step, by_name.values()))
+    ]:
         step /= REFINEMENT if exact else SIMULATED_REFINEMENT
         fine, wide = (list(_factors(origin, step, own)) for own in (offsets, FINE_OFFSETS))
         factors = [(wide if any(map(_is_one_sided, rows[k].values())) else fine)[k] for k in rough]
         for k, refined in zip(rough, differentiate(factors), strict=True):
             # A smaller step magnifies the sampling error, so smooth measures keep the large one.
-            rows[k] |= {name: row for name, row in refined.items() if _is_rough(rows[k][name])}
+            rows[k] |= {
+                name: row for name, row in refined.items() if _needs_smaller_step(rows[k][name])
+            }
     return {name: sorted((r[name] for r in rows), key=_strength, reverse=True) for name in names}
 
 
@@ -321,7 +325,7 @@ def _bends(results: Mapping[int, Result], factor: _Factor, measure: str) -> bool
     return abs(bend.value) > BEND * change + 2 * (bend.error or 0.0)
 
 
-def _is_rough(row: Row) -> bool:
+def _needs_smaller_step(row: Row) -> bool:
     return _is_one_sided(row) or (row.result is not None and NOT_SMOOTH in row.result.notes)
 
 

@@ -436,10 +436,10 @@ def _describe_buckets(job: Job, writes: Floats, bucket: float) -> dict[str, Sett
     """Keep the latency of the buckets that merging layers has removed; `bucket` is relative."""
 
     def count_buckets(sizes: Floats) -> int:
-        closed, filled = 0, 0.0
+        closed, filled, limit = 0, 0.0, bucket * sizes.sum()
         for size in sizes[sizes > 0].tolist():
             filled += size
-            if filled >= bucket * sizes.sum():
+            if filled >= limit:
                 closed, filled = closed + 1, 0.0
         return max(1, closed + (filled > 0))
 

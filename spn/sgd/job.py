@@ -376,9 +376,9 @@ def _check_regularity(steps: Sequence[Step], passes: float) -> Iterator[str]:
 def _check_turns(runs: Sequence[Sequence[Step]]) -> Iterator[str]:
     """Yield a warning if ranks take turns being slow, by a permutation test at the level 1 / 200."""
     numbers = set.intersection(*({step.number for step in run} for run in runs))
-    rows = [list({s.number: s.local for s in run if s.number in numbers}.values()) for run in runs]
     if len(runs) < 2 or not numbers:
         return
+    rows = [list({s.number: s.local for s in run if s.number in numbers}.values()) for run in runs]
     rng, observed = np.random.default_rng(0), np.max(rows, axis=0).mean()
     times = np.array(rows)
     independent = [rng.permuted(times, axis=1).max(axis=0).mean() for _ in range(199)]

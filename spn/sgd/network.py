@@ -147,8 +147,8 @@ def _read_nccl_tests(text: str, columns: list[str], file: Path) -> Link:
     ] * bool(microseconds.max() < 4 * microseconds.min())
     if groups > 1:
         warnings.append(
-            f"{file.name} has {groups} groups that ran at once, and the bandwidth is that of one: "
-            "do not share it among the workers of a node"
+            f"{file.name} has {groups} groups that ran at once, and the bandwidth is that of one "
+            "group: if workers share a node's link in the prediction, give its total as --bandwidth"
         )
     if (runs := len(_NCCL_HEADER.findall(text))) > 1:
         warnings.append(
