@@ -14,10 +14,11 @@ import math
 import re
 from collections.abc import Iterator
 from fractions import Fraction
+from functools import cached_property
 from pathlib import Path
 
 from spn.core.distributions.deterministic import Deterministic
-from spn.core.errors import DataError, ModelError, SpnError, make_error
+from spn.core.errors import DataError, ModelError, make_error
 from spn.core.expr.nodes import Number, Tokens, constant
 from spn.core.model import Model
 from spn.core.net.model import INFINITE, Arc, ArcKind, Immediate, Place, Timed, Transition
@@ -40,13 +41,14 @@ KINDS = (ArcKind.INPUT, ArcKind.OUTPUT, ArcKind.INHIBITOR)
 
 
 def read(data: bytes, name: str, title: str, choice: Choice) -> Model:
-    """Read a ``.net`` file, and the adjacent ``.def`` if needed.
+    """Read a ``.net`` file, and the rates and results of the adjacent ``.def``.
 
     Raises DataError for a malformed file (E0822), and ModelError for coloured nets (E0823) or other
     unsupported features (E0832).
     """
     reader = _Reader(_Scanner(data, name), choice)
     reader.transitions += reader.read_net()
+    reader.read_results()
     return reader.build(title, reader.words.source)
 
 
@@ -129,6 +131,7 @@ class _Reader(Importer):
         super().__init__(choice)
         self.words = words
         self.default = default  # for parameters without a value
+        self.def_path = Path(words.source.name).with_suffix(".def")
 
     def read_declarations(self) -> tuple[list[str], int, int]:
         """Read parameters and places; return the rate names and group and transition counts."""
@@ -314,26 +317,27 @@ class _Reader(Importer):
 
     # --- the .def file
 
-    def _read_definition(self, i: int, name: str, span: Span) -> str:
-        """Return a transition's entry in the ``.def`` file."""
-        def_path = Path(self.words.source.name).with_suffix(".def")
+    @cached_property
+    def _entries(self) -> list[str] | None:
+        """The entries of the ``.def`` file, each of which follows a ``|``, or None without it."""
         try:
-            text = def_path.read_text(errors="backslashreplace")
+            text = self.def_path.read_text(errors="backslashreplace")
         except (OSError, ValueError):
-            help = "GreatSPN writes the two files together"
-            raise self._missing(
-                f"the rate of {name} depends on the marking and is defined in {def_path.name}, "
-                "which cannot be read",
-                span,
-                help,
-            ) from None
-        match = re.search(rf"^\|{i}\s*\n([^\n|]+)", text.replace("\r\n", "\n"), re.MULTILINE)
-        if match is None:
-            raise self._missing(
-                f"the rate of {name} should appear in {def_path.name} after |{i}, but does not",
-                span,
-            )
-        return match[1].strip().rstrip(";")
+            return None
+        return [" ".join(entry.split()) for entry in re.split(r"(?m)^\|(?!\|)", text)]
 
-    def _missing(self, message: str, span: Span, help: str = "") -> SpnError:
-        return make_error(DataError, "E0801", message, span=span, help=help)
+    def _read_definition(self, i: int, name: str, span: Span) -> str:
+        """Return the rate or distribution of the i-th transition."""
+        for entry in self._entries or ():
+            if match := re.fullmatch(rf"{i} (.+?);?", entry):
+                return match[1]
+        problem = "cannot be read" if self._entries is None else f"has no entry |{i}"
+        message = f"the rate of {name} is defined in {self.def_path.name}, which {problem}"
+        help = "GreatSPN writes the two files together"
+        raise make_error(DataError, "E0801", message, span=span, help=help)
+
+    def read_results(self) -> None:
+        """Add the results, whose entries have the form ``name x y : formula;``."""
+        for entry in self._entries or ():
+            if match := re.fullmatch(r"(\w+)[-\d. ]*: ?(.+?);?", entry):
+                self.add_measure(match[1], re.sub(r"\bp ?\{", "P{", match[2]), None)

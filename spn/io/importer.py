@@ -149,7 +149,7 @@ class Importer:
         self,
         name: str,
         text: str,
-        span: Span,
+        span: Span | None,
         time: Exact | None = None,
         convert: Callable[[Node], Node] | None = None,
     ) -> None:

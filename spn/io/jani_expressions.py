@@ -59,6 +59,7 @@ class Variable:
 
     place: str
     low: int
+    high: int | None = None
     bounded: bool = True  # whether ``low`` is declared rather than assumed
 
 

@@ -19,10 +19,12 @@ from dataclasses import dataclass, replace
 from fractions import Fraction
 from functools import cached_property, reduce
 from itertools import accumulate, combinations, product, zip_longest
+from operator import or_
 from typing import Any
 
 from spn.core.errors import (
     DataError,
+    ModelError,
     SpnError,
     make_error,
 )
@@ -142,6 +144,7 @@ class _Reader(Importer):
         self.impulse_rewards: dict[str, list[tuple[str, Node]]] = {}  # (transition, reward) pairs
         self.choices: list[Sequence[_Edge]] = []  # the sets of edges that fire together
         self.choice_of: list[int] = []  # for each transition
+        self.out_of_range: dict[str, dict[str, Node]] = defaultdict(dict)  # by transition, variable
 
     def model(self, title: str) -> Model:
         kind = self.document.get("type")
@@ -160,6 +163,7 @@ class _Reader(Importer):
         places = {a["name"]: self._locations(a) for a in automata}
         self.scope.transient = self._read_state_rewards(automata, places)
         self._add_transitions(automata, places, kind)
+        self._check_ranges()
         self._check_choices()
         self.measures += self._measures()
         return self.build(str(self.document.get("name") or title), self.scope.source)
@@ -239,9 +243,11 @@ class _Reader(Importer):
         if v.get("transient"):
             self.rewards[name] = self._fold_constant(v.get("initial-value", 0), name)
             return
-        low = 0
+        low, high = 0, None
         if isinstance(kind, dict) and kind.get("kind") == "bounded" and kind.get("base") == "int":
             low = int(self._constant(kind.get("lower-bound"), f"the lower bound of {name}") or 0)
+            limit = self._constant(kind.get("upper-bound"), f"the upper bound of {name}")
+            high = None if limit is None else int(limit)
         elif kind not in ("int", "bool"):
             raise self.scope.unsupported(f"the variable {name} is neither int nor bool", "", name)
         start = self._constant(v.get("initial-value"), f"the initial value of {name}")
@@ -256,7 +262,7 @@ class _Reader(Importer):
                 name,
             )
         self.scope.variables[name] = Variable(
-            place=name, low=low, bounded=isinstance(kind, dict) and "lower-bound" in kind
+            place=name, low=low, high=high, bounded=isinstance(kind, dict) and "lower-bound" in kind
         )
         self.places.append(Place(name=name, initial=int(start) - low, span=self.scope.at(name)))
 
@@ -310,6 +316,32 @@ class _Reader(Importer):
     def _explored(self) -> tuple[Net, Graph | None]:
         net = self.build("", self.scope.source).net
         return net, reachability_graph(net)
+
+    def _check_ranges(self) -> None:
+        """Reject a model that takes a variable out of its range within the explored states.
+
+        Each assignment that would do so is replaced by a transition that changes nothing.
+        """
+        checked, probes = [], {}
+        for t in self.transitions:
+            guard = ONE if t.guard is None else t.guard
+            tests = [
+                a for a in t.arcs if a.kind is ArcKind.INPUT and a.place not in self.scope.variables
+            ]
+            arcs = tuple(replace(a, kind=ArcKind.TEST) for a in tests)
+            for variable, violation in self.out_of_range[t.name].items():
+                probe = replace(t, name=f"{t.name} {variable}", arcs=arcs, guard=guard & violation)
+                probes[len(checked)] = t.name, variable
+                checked.append(probe)
+                guard &= ~violation
+            checked.append(replace(t, guard=guard))
+        net = Net(name="", places=tuple(self.places), transitions=tuple(checked))
+        graph = reachability_graph(net) if probes else None
+        if graph and (fired := probes.keys() & set(graph.transition.tolist())):
+            name, variable = probes[min(fired)]
+            message = f"{name} can take {variable} out of its declared range"
+            help = "add a guard to the edge, or widen the range"
+            raise make_error(ModelError, "E0825", message, span=self.scope.at(variable), help=help)
 
     def _check_choices(self) -> None:
         """Report nondeterminism, unless it is unreachable or makes no difference."""
@@ -457,6 +489,9 @@ class _Reader(Importer):
         v = self.scope.variables[ref]
         new = fold(self.scope.expression(value) - Number(Fraction(v.low)))
         change = _change(new, v.place)
+        violations = [new < 0] * v.bounded + ([] if v.high is None else [new > v.high - v.low])
+        if violations and (violation := fold(reduce(or_, violations))) != ZERO:
+            self.out_of_range[name][ref] = violation
         # An input arc would block silently where an unbounded variable becomes negative.
         if change is None or (change < 0 and not v.bounded):
             yield Arc(kind=ArcKind.FLUSH, place=v.place)

@@ -536,6 +536,11 @@ def walk(node: Expr) -> Iterator[Expr]:
         stack.extend(children(top))
 
 
+def names(node: Expr) -> Iterator[Name]:
+    """Yield the names in an expression, including those in indices."""
+    return (n for n in walk(node) if isinstance(n, Name))
+
+
 def expressions(statement: Statement) -> Iterator[Expr]:  # noqa: PLR0912
     """Return the top-level expressions of a statement, excluding nested blocks."""
     roots: list[Expr | None] = []

@@ -44,7 +44,7 @@ def kind_of_formal(formal: ast.Formal) -> Kind:
 
 def _find_names(node: ast.Expr) -> set[str]:
     """Return the names in an expression, without their indices."""
-    return {n.path[0].text if n.path else n.text for n in ast.walk(node) if isinstance(n, ast.Name)}
+    return {n.path[0].text if n.path else n.text for n in ast.names(node)}
 
 
 def _find_settings(statement: ast.Statement) -> Iterator[ast.Setting]:

@@ -330,7 +330,7 @@ class Expander:
             variables = {
                 n.text
                 for slot in index
-                for n in ((slot.variable,) if isinstance(slot, ast.Range) else _names_in(slot))
+                for n in ((slot.variable,) if isinstance(slot, ast.Range) else ast.names(slot))
             }
             family = self.families[key] = Array(key[1], _shifts(node, frozenset(variables)))
         family.has_gaps |= self.open_ifs > 0
@@ -344,7 +344,7 @@ class Expander:
             return
         for k, slot in enumerate(index[:-1]):
             ends = ((s.low, s.high) if isinstance(s, ast.Range) else (s,) for s in index[k + 1 :])
-            later = (name.text for own in ends for end in own for name in _names_in(end))
+            later = (name.text for own in ends for end in own for name in ast.names(end))
             if isinstance(slot, ast.Range) and slot.variable.text in later:  # as in j in i..n
                 for head, outer in self._frames(index[: k + 1], frame, 0):
                     for tail, inner in self._frames(index[k + 1 :], outer, each):
@@ -745,7 +745,7 @@ class Expander:
         if frame.prefix:
             return self.expr(node, frame)
         if id(node) not in self.expansions:
-            used = [*frame.variables.keys() & {n.text for n in _names_in(node)}]
+            used = [*frame.variables.keys() & {n.text for n in ast.names(node)}]
             self.expansions[id(node)] = used, {}
         used, known = self.expansions[id(node)]
         key, terms = tuple(map(frame.variables.get, used)), self.terms
@@ -1063,15 +1063,6 @@ def _bind_indices(node: ast.Expr, frame: Frame) -> ast.Expr:
     return bound
 
 
-def _names_in(node: ast.Expr) -> Iterator[ast.Name]:
-    stack = [node]
-    while stack:
-        top = stack.pop()
-        if isinstance(top, ast.Name):
-            yield top
-        stack.extend(ast.children(top))
-
-
 def _shifts(node: Any, variables: frozenset[str]) -> bool:
     """Return whether a declaration uses a computed index such as ``i mod n + 1``."""
     stack = [node]
@@ -1080,7 +1071,7 @@ def _shifts(node: Any, variables: frozenset[str]) -> bool:
         if isinstance(top, ast.Step):
             for index in top.indices:
                 bare = isinstance(index, ast.Name | ast.Star)
-                if not bare and any(n.text in variables for n in _names_in(index)):
+                if not bare and any(n.text in variables for n in ast.names(index)):
                     return True
         elif isinstance(top, tuple):
             stack.extend(top)

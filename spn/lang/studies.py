@@ -176,7 +176,7 @@ class SweepEvaluator:
 
 def _has_names(node: ast.Expr) -> bool:
     """Return whether an expression may depend on parameters."""
-    return any(isinstance(n, ast.Name) and not is_unit(n.text) for n in ast.walk(node))
+    return any(not is_unit(n.text) for n in ast.names(node))
 
 
 def check_query(atom: Special, report: Report) -> None:

@@ -349,7 +349,10 @@ def _declared_world(trace: Trace) -> int:
 
 def _world_size(trace: Trace, steps: list[Step]) -> int:
     stated = (part.about.get("workers", 1) for part in trace.parts)
-    declared = max(_declared_world(trace), int(trace.rank.max(initial=0)) + 1, *stated)
+    ranks = np.unique(trace.rank[trace.rank >= 0])
+    # Without a 0, several numbers are labels of workers rather than a sample of the ranks.
+    count = len(ranks) if len(ranks) > 1 and ranks[0] else int(ranks.max(initial=0)) + 1
+    declared = max(_declared_world(trace), count, *stated)
     groups = [
         t.group for t in steps[-1].transfers if t.group > 0 and t.pattern not in POINT_TO_POINT
     ]

@@ -104,6 +104,10 @@ def test_parameters_and_the_def(tmp_path: Path) -> None:
     (tmp_path / "x.def").write_text("|1\nmu*#p\n|256\n%\n|\n")
     model = load(file, mu=3, N=5)
     assert solve(with_default_measures(model))["E(#p)"] == pytest.approx(5 * 2 / 5, rel=1e-12)
+    results = "|mean 1.5 2.0 : E{#p};\n|full 1.5 3.0 :\np{#p=5};\n"
+    (tmp_path / "x.def").write_text(f"|1\nmu\n*#p;\n|256\n%\n{results}|\n")
+    result = solve(load(file, mu=3, N=5))
+    assert (result["mean"], result["full"]) == pytest.approx((2, 0.4**5), rel=1e-12)
 
 
 def test_a_distribution_in_the_def(tmp_path: Path) -> None:

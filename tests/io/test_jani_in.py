@@ -335,3 +335,21 @@ def test_choice_between_rare_outcomes_is_relevant(other: float, relevant: bool) 
     edges = [risky(1e-13), risky(other), edge("b", "a", 1)]
     model = parse(jani(automaton("m", "abc", *edges), type="ma"), lossy=True)
     assert any("nondeterministic" in w.message for w in model.warnings) == relevant
+
+
+@pytest.mark.parametrize(("most", "least"), [(3, 0), (4, 0), (3, -1)])
+def test_variables_must_stay_in_range(most: int, least: int) -> None:
+    """A queue with room for 3 and equal rates has a mean of 1.5, if both guards are right."""
+    up, down = ({"op": op, "left": "n", "right": 1} for op in "+-")
+    queue = automaton(
+        "q",
+        "l",
+        edge("l", "l", 1, guard={"op": "<", "left": "n", "right": most}, n=up),
+        edge("l", "l", 1, guard={"op": ">", "left": "n", "right": least}, n=down),
+    )
+    text = jani(queue, variables=[variable("n", 0, 3, 0)])
+    if (most, least) == (3, 0):
+        assert solve(with_default_measures(parse(text)))["E(#n)"] == pytest.approx(1.5)
+    else:
+        with pytest.raises(ModelError, match="can take n out of its declared range"):
+            parse(text)

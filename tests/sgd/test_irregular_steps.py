@@ -100,3 +100,18 @@ def test_every_bucket_pays_the_latency(tmp_path, detail):
         explain=False,
     )
     assert prediction["step_time"][0] == pytest.approx(0.102 + 100 * 0.014 + 0.001, rel=0.02)
+
+
+@pytest.mark.parametrize("labels", [(0, 1, 2, 3), (1, 2, 3, 4), (101, 102, 201, 202)])
+def test_workers_need_not_be_numbered_from_zero(tmp_path, labels):
+    """A ring of four sends 1.5 times the 100 MB in 30 ms."""
+    phases = [("forward", 0, 30, 0), ("backward", 30, 60, 0), ("all_reduce", 90, 30, 10**8)]
+    rows = [
+        f"{rank},{step},{name},{120 * step + start},{duration},{size}"
+        for step in range(30)
+        for rank in labels
+        for name, start, duration, size in phases
+    ]
+    path = tmp_path / "steps.csv"
+    path.write_text("\n".join(["rank,step,op,start_ms,duration_ms,bytes", *rows]))
+    assert spn.calibrate(path).parameters["bandwidth"] == pytest.approx(5e9)

@@ -45,7 +45,7 @@ from spn.simulation.streams import Simulator, Stream
 
 MAX_CLASSES = 16  # live classes; a net with more is estimated by replications
 # firings after which a run is assumed never to reach a closed class
-EVADED = 2**14
+MAX_TRANSIENT_FIRINGS = 2**14
 
 
 class NoClassReachedError(NotErgodicError):
@@ -56,14 +56,14 @@ class NoClassReachedError(NotErgodicError):
 class ClassMixture:
     """A sample that weights the recurrent classes by their probabilities.
 
-    ``ends`` counts the runs that reached each class, if the probabilities are estimated. ``inside``
-    holds the sample of each live class, and ``resting`` the values of each absorbing one.
+    ``ends`` counts the runs that reached each class, if the probabilities are estimated. ``live``
+    holds the sample of each live class, and ``absorbing`` the values of each absorbing one.
     """
 
     probabilities: Floats
     ends: Floats | None
-    inside: dict[int, Sample]
-    resting: dict[int, Floats]
+    live: dict[int, Sample]
+    absorbing: dict[int, Floats]
     members: tuple[tuple[Marking, int], ...]  # of each class: a marking, and how many there are
     replications: int
     batches: int = 0
@@ -81,7 +81,7 @@ class ClassMixture:
         return self._mix(self.probabilities, self._class_means())
 
     def _class_means(self) -> dict[int, Floats]:
-        return {**self.resting, **{c: averages(s.rows) for c, s in self.inside.items()}}
+        return {**self.absorbing, **{c: averages(s.rows) for c, s in self.live.items()}}
 
     def _mix(self, probabilities: Floats, class_means: dict[int, Floats]) -> Floats:
         return np.asarray(
@@ -96,8 +96,8 @@ class ClassMixture:
         mixed = self._mix(self.probabilities, class_means)
         centre = function(mixed)
         parts = [self._probability_variance(function, class_means)] if self.ends is not None else []
-        parts += [self._class_variance(c, function, class_means, centre) for c in self.inside]
-        samples = sum(len(s.rows) for s in self.inside.values()) + (
+        parts += [self._class_variance(c, function, class_means, centre) for c in self.live]
+        samples = sum(len(s.rows) for s in self.live.values()) + (
             self.replications if self.ends is not None else 0
         )
         size = magnitude(mixed) if magnitude is not None else 0.0
@@ -124,7 +124,7 @@ class ClassMixture:
     def _class_variance(
         self, c: int, function: Function, class_means: dict[int, Floats], centre: float
     ) -> VarianceComponent:
-        sample = self.inside[c]
+        sample = self.live[c]
         return jackknife(
             sample.rows,
             lambda x: function(self._mix(self.probabilities, {**class_means, c: x})),
@@ -135,8 +135,8 @@ class ClassMixture:
 
     def constant(self, column: int) -> float | None:
         """Return the value of a reward if it is the same in all rows and classes, else None."""
-        values = {s.constant(column) for s in self.inside.values()} | {
-            float(x[column]) for x in self.resting.values()
+        values = {s.constant(column) for s in self.live.values()} | {
+            float(x[column]) for x in self.absorbing.values()
         }
         return values.pop() if len(values) == 1 else None
 
@@ -170,11 +170,15 @@ class MixtureCollector:
         self.ends: dict[int, int] = {}  # of each run, its class
         self.arrivals = ReplicationRunner(
             simulator,
-            partial(until_inside, home=self.home, most=EVADED if graph.evadable else None),
+            partial(
+                run_to_class,
+                home=self.home,
+                max_firings=MAX_TRANSIENT_FIRINGS if graph.evadable else None,
+            ),
         )
         self.count = REPLICATIONS
-        self.inside: dict[int, Batches] = {}
-        self.resting = {
+        self.live: dict[int, Batches] = {}
+        self.absorbing = {
             c: absorbing_values(simulator.net, simulator.rewards, next(iter(k.markings)))
             for c, k in enumerate(graph.closed)
             if k.absorbing
@@ -186,12 +190,12 @@ class MixtureCollector:
             self._arrive()
         else:
             self._enter(self.exact)
-        for batches in self.inside.values():
+        for batches in self.live.values():
             batches.extend()
 
     def grow(self, factors: Sequence[float]) -> bool:
         """Plan more work for each source; return False if the limit on firings allows none."""
-        sources = len(self.inside) + (self.exact is None)
+        sources = len(self.live) + (self.exact is None)
         of_classes = list(factors) if len(factors) == sources else [max(factors)] * sources
         grown = False
         if self.exact is None:
@@ -199,12 +203,12 @@ class MixtureCollector:
             if factor > 1:
                 self.count = math.ceil(self.count * max(factor, 1.02))
                 grown = True
-        for batches, factor in zip(self.inside.values(), of_classes, strict=True):
+        for batches, factor in zip(self.live.values(), of_classes, strict=True):
             grown |= factor > 1 and batches.grow([factor])
         return grown
 
     def sample(self) -> ClassMixture | None:
-        samples = {c: b.sample() for c, b in self.inside.items()}
+        samples = {c: b.sample() for c, b in self.live.items()}
         done = next((k for k in range(len(self.ends) + 1) if k not in self.ends), 0)
         if self.exact is None and done < 2:
             return None
@@ -215,36 +219,34 @@ class MixtureCollector:
         )
         probabilities = self.exact if counts is None else counts / counts.sum()
         assert probabilities is not None
-        inside = {c: s for c, s in samples.items() if s is not None}
+        live = {c: s for c, s in samples.items() if s is not None}
         if any(
-            p > 0 and c not in inside and c not in self.resting for c, p in enumerate(probabilities)
+            p > 0 and c not in live and c not in self.absorbing for c, p in enumerate(probabilities)
         ):
             return None
         return ClassMixture(
             probabilities=probabilities,
             ends=None if counts is None else counts.astype(np.float64),
-            inside=inside,
-            resting=self.resting,
+            live=live,
+            absorbing=self.absorbing,
             members=tuple((min(k.markings), len(k.markings)) for k in self.graph.closed),
-            replications=done
-            if counts is not None
-            else sum(s.replications for s in inside.values()),
-            batches=sum(s.batches for s in inside.values()),
-            warm_up=max((s.warm_up for s in inside.values()), default=0.0),
-            halves=max((s.halves for s in inside.values()), default=0.0),
-            warmed=all(s.warmed for s in inside.values()),
-            activity=tuple(runs for s in inside.values() for runs in s.activity),
-            disagree=any(s.disagree for s in inside.values()),
-            absorbed=frozenset(self.resting),
+            replications=done if counts is not None else sum(s.replications for s in live.values()),
+            batches=sum(s.batches for s in live.values()),
+            warm_up=max((s.warm_up for s in live.values()), default=0.0),
+            halves=max((s.halves for s in live.values()), default=0.0),
+            warmed=all(s.warmed for s in live.values()),
+            activity=tuple(runs for s in live.values() for runs in s.activity),
+            disagree=any(s.disagree for s in live.values()),
+            absorbed=frozenset(self.absorbing),
             random=counts is None
-            or any(s.random for s in inside.values())
+            or any(s.random for s in live.values())
             or any(f.drew for f in self.arrivals.done.values()),
         )
 
     def _enter(self, probabilities: Floats) -> None:
         """Start long runs in the entry markings of each class, where no clock has an age."""
         for c in np.flatnonzero(probabilities).tolist():
-            if c in self.inside or c in self.resting:
+            if c in self.live or c in self.absorbing:
                 continue
             starts = entry_markings(self.graph, c)
             simulators = [self.simulator.starting_in(m) for m in starts[:STREAMS]]
@@ -252,16 +254,16 @@ class MixtureCollector:
                 Stream(simulators[k % len(simulators)], c * STREAMS + k, FIRST_BATCH)
                 for k in range(STREAMS)
             ]
-            self.inside[c] = Batches(self.simulator, self.warmup, streams)
+            self.live[c] = Batches(self.simulator, self.warmup, streams)
 
     def _arrive(self) -> None:
         self._run([k for k in range(self.count) if k not in self.ends])
-        for c in sorted(set(self.ends.values()) - set(self.inside) - set(self.resting)):
+        for c in sorted(set(self.ends.values()) - set(self.live) - set(self.absorbing)):
             first = [k for k in sorted(self.ends) if self.ends[k] == c][:STREAMS]
             streams = [
                 Stream(self.simulator, k, FIRST_BATCH, self._replay_arrival(k)) for k in first
             ]
-            self.inside[c] = Batches(self.simulator, self.warmup, streams)
+            self.live[c] = Batches(self.simulator, self.warmup, streams)
 
     def _run(self, numbers: Sequence[int]) -> None:
         self.arrivals.run(numbers)
@@ -274,12 +276,12 @@ class MixtureCollector:
         return engine
 
 
-def until_inside(
-    simulator: Simulator, home: Mapping[Marking, int], most: int | None = None
+def run_to_class(
+    simulator: Simulator, home: Mapping[Marking, int], max_firings: int | None = None
 ) -> Callable[[Engine], tuple[Floats, FinalState]]:
     """Return a task that runs until the marking is in ``home`` and reports its class.
 
-    A class is never left, so it is enough to check at doubling intervals. After ``most`` firings
+    A class is never left, so it is enough to check at doubling intervals. After ``max_firings`` firings
     the task raises :class:`NoClassReachedError`.
     """
 
@@ -294,7 +296,7 @@ def until_inside(
                 )
             if absorbed:
                 raise NotErgodicError("a run stopped in a marking that is not absorbing")
-            if most is not None and firings > most:
+            if max_firings is not None and firings > max_firings:
                 raise NoClassReachedError("a run did not reach a recurrent class")
             firings *= 2
 

@@ -45,9 +45,9 @@ from spn.simulation.estimators.transient import (
     at_times,
     length,
     passage_horizon,
+    run_until,
     transient_rewards,
 )
-from spn.simulation.estimators.transient import until as until_met
 from spn.simulation.estimators.value_ranges import ValueRanges
 from spn.simulation.streams import EngineChoice, Simulator
 from spn.statespace.properties import SEARCHED, decide
@@ -147,7 +147,7 @@ class PassageEstimation(TransientEstimation):
     def _replications(self) -> Replications:
         self.reason = "first passages, by independent replications"
         task = partial(
-            until_met, queries=self.rewards, condition=self.condition, stopped=self.stopped
+            run_until, queries=self.rewards, condition=self.condition, stopped=self.stopped
         )
         ending = self.simulator.trajectory(0).run(SHORT_TRAJECTORY, passage_horizon(self.rewards))
         return self._replicate(task, 1 if ending is StopReason.FIRINGS else PASSAGE_REPEATS)

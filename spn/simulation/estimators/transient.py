@@ -231,7 +231,7 @@ def passage_horizon(queries: tuple[Reward, ...]) -> float:
     )
 
 
-def until(
+def run_until(
     simulator: Simulator,
     queries: tuple[Reward, ...],
     condition: Node,
