@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Mapping, Sequence, Set
+from contextlib import suppress
 from dataclasses import dataclass
 from fractions import Fraction
 
@@ -14,9 +15,9 @@ from spn.core.distributions.family import cumulative
 from spn.core.distributions.joint import Column
 from spn.core.distributions.last_arrivals import CellMean
 from spn.core.distributions.leaves import Leaf, leaves
-from spn.core.expr.evaluate import fold
-from spn.core.expr.nodes import ONE, Exact, Node, constant, exact
-from spn.core.net.model import ArcKind, Net, Timed
+from spn.core.expr.evaluate import UndefinedError, evaluate, fold
+from spn.core.expr.nodes import ONE, Exact, Node, Number, constant, exact, places_of, walk
+from spn.core.net.model import ArcKind, Net, Timed, timed_transitions
 
 MARGIN = 2.0**-40  # relative; above the tolerance with which the kernels round to ticks
 _BOUNDED = ("beta", "total", "maximum")  # families whose density can be infinite at an end above 0
@@ -62,12 +63,9 @@ def find_rounded_races(net: Net) -> list[str]:
     Their progress is accumulated separately, so rounding decides an exact tie between them.
     """
     rivals: dict[str, dict[str, Group]] = {}  # by input place
-    is_discrete: dict[int, bool] = {}
-    for t in net.transitions:
-        if isinstance(t, Timed) and (group := _group_key(t)) is not None:
-            if (key := id(t.distribution)) not in is_discrete:
-                is_discrete[key] = any(x.distribution.atoms() for x in leaves(t.distribution))
-            for arc in t.arcs if is_discrete[key] else ():
+    for t in _with_discrete_work(net):
+        if (group := _group_key(t)) is not None:
+            for arc in t.arcs:
                 if arc.kind is ArcKind.INPUT:
                     rivals.setdefault(arc.place, {})[t.name] = group
     return list(
@@ -197,15 +195,17 @@ def clockwork(net: Net) -> Clockwork:
 
 
 def _refine_tick(net: Net, ticks: int) -> int:
-    """Subdivide the tick so that discrete work at variable speed can tie with delays."""
+    """Subdivide the tick so that discrete work at a variable speed or scale can tie with delays."""
+    marking = {p.name: p.initial for p in net.places}
     capacities = {link.name: link.capacity for link in net.links}
     members: dict[tuple[int, Exact], Distribution] = {}  # by identity and seconds per unit of work
-    for t in net.transitions:
-        if isinstance(t, Timed) and _group_key(t) is not None:
+    for t in _with_discrete_work(net):
+        if _group_key(t) is not None or _has_variable_scale(t):
             factor = _factor(t)
             if transfer := t.transfer:
                 factor /= min(transfer.cap or math.inf, *(capacities[x] for x in transfer.links))
-            members[id(t.distribution), factor] = t.distribution
+            for typical in (1, *_typical_factors(t, marking)):
+                members[id(t.distribution), factor * typical] = t.distribution
     cache: dict[tuple[int, Exact, Exact, Exact], int | None] = {}
     denominators = [
         _leaf_denominator(leaf, factor, cache)
@@ -219,6 +219,30 @@ def _refine_tick(net: Net, ticks: int) -> int:
     for prime in (2, 3, 2, 5, 7, 2, 3) if denominators else ():  # speeds and shares from 2 to 10
         ticks *= prime if ticks * prime <= MAX_REFINED_TICKS else 1
     return ticks
+
+
+def _has_variable_scale(t: Timed) -> bool:
+    return t.scale is not ONE and constant(fold(t.scale)) is None
+
+
+def _typical_factors(t: Timed, marking: Mapping[str, int]) -> Iterator[Exact]:
+    """Yield the initial scale and 1 / speed if they vary, and the fractions in the scale."""
+    for node, power in ((t.scale, 1), (t.speed, -1)):
+        with suppress(UndefinedError):
+            if places_of(node) and is_positive(value := evaluate(node, marking)):
+                yield value**power
+    for node in walk(fold(t.scale)) if _has_variable_scale(t) else ():
+        if isinstance(node, Number) and is_positive(node.value):
+            yield from (node.value, 1 / node.value)
+
+
+def _with_discrete_work(net: Net) -> Iterator[Timed]:
+    is_discrete: dict[int, bool] = {}
+    for t in timed_transitions(net):
+        if (key := id(t.distribution)) not in is_discrete:
+            is_discrete[key] = any(x.distribution.atoms() for x in leaves(t.distribution))
+        if is_discrete[key]:
+            yield t
 
 
 def latency(t: Timed, work: Clockwork) -> float:

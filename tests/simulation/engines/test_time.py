@@ -185,3 +185,38 @@ def assert_agrees_with_oracle(seed: int, horizon: float) -> None:
 @pytest.mark.parametrize("seed", [1])
 def test_random_nets_agree_with_the_oracle(seed: int) -> None:
     assert_agrees_with_oracle(seed, horizon=200.0)
+
+
+@ENGINES
+@pytest.mark.parametrize(
+    ("timing", "tokens", "deadline"),
+    [
+        ("scaled 1 + #k / 10", 1, "12.1 s"),
+        ("scaled 1 + 0.13 * #k", 3, "15.29 s"),
+        ("scaled 1 / #k", 11, "1 s"),
+        ("speed #k", 11, "1 s"),
+    ],
+)
+def test_variable_scale_or_speed_meets_a_deadline(engine, timing, tokens, deadline):
+    """Eleven steps end exactly at the deadline, so the priority decides."""
+    for priority, late in ((3, 0), (1, 1)):
+        model = spn.parse(f"""
+            place todo = 11, k = {tokens}, armed = 1, late
+            timed step : todo, ?k -> ~ det(1 s) {timing} servers 1 priority {priority}
+            timed check : armed, ?todo -> late ~ det({deadline}) priority 2
+            measure missed = E(#late) at 20 s
+        """)
+        assert spn.simulate(model, seed=1, engine=engine)["missed"] == late
+
+
+@pytest.mark.parametrize("method", ["deterministic", "simulate"])
+@pytest.mark.parametrize(("priority", "time"), [(3, 1), (1, 10)])
+def test_frozen_clock_waits_even_without_work(method, priority, time):
+    model = spn.parse(f"""
+        place on = 1, off, job = 1
+        timed sleep : on -> off ~ det(1 s) priority 2
+        timed wake : off -> on ~ det(9 s)
+        timed work : job -> ~ det(1 s) speed #on priority {priority}
+        measure done = E(time until #job == 0)
+    """)
+    assert spn.solve(model, method)["done"] == time
