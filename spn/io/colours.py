@@ -42,6 +42,7 @@ class Palette:
     sets: dict[str, list[Colour]] = field(default_factory=dict)  # classes, subclasses and colours
     subclasses: dict[Colour, list[Colour]] = field(default_factory=dict)
     domains: dict[str, list[str]] = field(default_factory=lambda: {"": []})
+    circular: set[str] = field(default_factory=set)
     constants: dict[str, Multiset] = field(default_factory=dict)  # also "#place"
 
     def declare(self, e: Element, importer: Importer) -> None:
@@ -50,6 +51,8 @@ class Palette:
         if "{" not in text:
             self.domains[name] = [part.strip() for part in text.split("*")]
             return
+        if re.match(r"(agent\s+)?(circular|ordered)\b", text):
+            self.circular.add(name)
         members: list[Colour] = []
         for part in re.sub(r"^((ordered|unordered|circular|enum|agent)\b\s*)*", "", text).split(
             "+"
@@ -159,10 +162,7 @@ class ColouredExpression(Expression):
                 return self.palette.subclasses[colour]
             case "shift", [operand, sign]:
                 step = 1 if sign == "++" else -1
-                return [
-                    sets[c.owner][(c.position + step) % len(sets[c.owner])]
-                    for c in self._colours(operand, owner)
-                ]
+                return [self._shift(c, step) for c in self._colours(operand, owner)]
             case "this", [name, index]:
                 return [c for c in self.filtered if name[1:] in ("", c.owner)][
                     int(float(index or 0)) :
@@ -174,6 +174,12 @@ class ColouredExpression(Expression):
                     colours = colours | other if sign == "+" else colours - other
                 return sorted(colours)
         raise self.error(f"has '{tree.children[0]}' where a colour is expected")
+
+    def _shift(self, colour: Colour, step: int) -> Colour:
+        members, position = self.palette.sets[colour.owner], colour.position + step
+        if colour.owner not in self.palette.circular and not 0 <= position < len(members):
+            raise self.error(f"steps past {colour.name}, but {colour.owner} is not circular")
+        return members[position % len(members)]
 
     def _colour(self, tree: Any) -> Colour:
         colours = self._colours(tree)

@@ -296,9 +296,18 @@ class _Reader(Importer):
                 e.span,
                 help="set nservers",
             )
-        return exponential(
-            rate, servers=self._servers(e, "1" if constant(rate) is None else "inf"), **fields
-        )
+        servers = self._servers(e, "1" if constant(rate) is None else "inf")
+        is_plain = text in self.names.reals or re.fullmatch(r"[\d.]+([eE][+-]?\d+)?", text)
+        if servers != 1 and not is_plain and not self.binding:
+            self.warn(
+                f"{name} has several servers as declared, but GreatSPN's solvers would give it "
+                "one, since its rate is an expression",
+                e.span,
+                help="set nservers to 1, or name the rate in a real constant",
+            )
+        if re.search(r"CN\[\w+\]\s*/\s*\d+(?![\d.])", text):
+            self.warn(f"the rate of {name} has a quotient that GreatSPN would round down", e.span)
+        return exponential(rate, servers=servers, **fields)
 
     def _servers(self, e: Element, default: str) -> Servers:
         text = e.get("nservers", default)

@@ -322,7 +322,8 @@ class _Reader(Importer):
 
         Each assignment that would do so is replaced by a transition that changes nothing.
         """
-        checked, probes = [], {}
+        checked: list[Transition] = []
+        probes = {}
         for t in self.transitions:
             guard = ONE if t.guard is None else t.guard
             tests = [

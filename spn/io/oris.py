@@ -30,7 +30,7 @@ from spn.core.distributions.exponential import Exponential
 from spn.core.distributions.factory import distribution
 from spn.core.errors import DataError, ModelError, SemanticsError, make_error
 from spn.core.expr.evaluate import fold
-from spn.core.expr.nodes import ONE, Conditional, Exact, Node, Number, Tokens, places_of
+from spn.core.expr.nodes import ONE, Conditional, Exact, Node, Number, Tokens, constant, places_of
 from spn.core.model import Model
 from spn.core.net import semantics
 from spn.core.net.model import (
@@ -218,6 +218,8 @@ class _Reader(Importer):
             "priority": 1
             + self.integer(timing.get("priority", "0"), f"the priority of {name}", e.span),
         }
+        if constant(weight := fields["weight"]) is None:  # A weight of 0 disables in ORIS.
+            fields["guard"] = (weight > 0) & fields["guard"] if guard else weight > 0
 
         def value(key: str) -> Exact:
             return number(timing.get(key), self.names, f"{key} of {name}", e.span)

@@ -16,7 +16,18 @@ from typing import Any
 
 from spn.core.distributions.factory import distribution
 from spn.core.expr.evaluate import fold
-from spn.core.expr.nodes import ONE, Binary, BinaryOp, Node, Tokens, call, constant, walk
+from spn.core.expr.nodes import (
+    ONE,
+    Binary,
+    BinaryOp,
+    Node,
+    Tokens,
+    Unary,
+    UnaryOp,
+    call,
+    constant,
+    walk,
+)
 from spn.core.measure import Average, Throughput
 from spn.core.model import Model
 from spn.core.net.model import INFINITE, Arc, ArcKind, Immediate, Memory, Place, Timed, Transition
@@ -87,6 +98,8 @@ def _average_terms(node: Node) -> Node:
     """Convert a measure without ``P{}`` or ``E{}``, in which each count or condition is averaged."""
     if isinstance(node, Binary) and node.op in _ARITHMETIC:
         return replace(node, left=_average_terms(node.left), right=_average_terms(node.right))
+    if isinstance(node, Unary) and node.op is UnaryOp.NEGATE:
+        return replace(node, operand=_average_terms(node.operand))
     has_throughput = any(isinstance(n, Throughput) for n in walk(node))
     return node if has_throughput or constant(node) is not None else Average(node)
 

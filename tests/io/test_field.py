@@ -79,7 +79,11 @@ def test_unsupported_features_need_a_lossy_import(case: str, old: str, new: str)
     ],
 )
 def test_multisets(marking: str, tokens: list[int]) -> None:
-    model = spn.parse(edit("greatspn-coloured", '"&lt;All&gt;"', quoteattr(marking)))
+    text = edit("greatspn-coloured", '"&lt;All&gt;"', quoteattr(marking))
+    if "++" in marking:
+        with pytest.raises(ModelError, match="U is not circular"):
+            spn.parse(text)
+    model = spn.parse(text.replace("u{1..3}", "circular u{1..3}"))
     assert [p.initial for p in model.net.places[:3]] == tokens
 
 

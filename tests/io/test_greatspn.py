@@ -96,10 +96,9 @@ def test_general_distributions(delay: str, distribution: object) -> None:
 def test_marking_dependent_rate_is_the_whole_rate() -> None:
     """u at rate min(#q, 2): two servers, expressed by the rate."""
     model = parse(project('type="EXP" delay="min(#q,2)"'), mu=0.5)
-    assert (
-        "u depends on the marking" in model.warnings[0].message
-        and model.warnings[0].code == "W0503"
-    )
+    constant, dependent = model.warnings
+    assert "t has several servers" in constant.message  # Its rate is 2*mu.
+    assert "u depends on the marking" in dependent.message and dependent.code == "W0503"
     same = parse(project('type="EXP" nservers="2" delay="1"'), mu=0.5)
     assert solve(measure_values(model))["E(#q)"] == pytest.approx(
         solve(measure_values(same))["E(#q)"], rel=1e-12

@@ -192,3 +192,17 @@ def test_deterministic_transition_ties_with_an_immediate(priority: int, probabil
     )
     result = solve(with_default_measures(parse(text, name="tie.xpn")))
     assert result["E(#expired)"] == pytest.approx(probability)
+
+
+def test_weight_of_zero_disables() -> None:
+    """Work starts only while the machine is up; the chain of four states gives 0.3."""
+    cycles = (("up", "fail", "down", "mend"), ("idle", "go", "busy", "back"))
+    parts = [
+        place(p, 1)
+        + place(q)
+        + transition(t, "exponential", **{"lambda": 1, "weight": "up" if t == "go" else 1})
+        + transition(u, "exponential", **{"lambda": 1})
+        + arcs(f"{p}>{t}", f"{t}>{q}", f"{q}>{u}", f"{u}>{p}")
+        for p, t, q, u in cycles
+    ]
+    assert solve(with_default_measures(parse(net(*parts))))["E(#busy)"] == pytest.approx(0.3)

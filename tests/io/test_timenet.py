@@ -59,3 +59,8 @@ def test_measures(measure: str, value: float) -> None:
 def test_multiplicities_are_rounded_down() -> None:
     actual = solve(3, 'exponentialTransition delay="1"', 2, "#up", "1.7+0*#up")
     assert actual == pytest.approx(0.7333333, abs=1e-7)
+
+
+def test_negated_product_is_one_of_means() -> None:
+    fail = 'exponentialTransition delay="3"'
+    assert solve(1, fail, 2, "-(#up * #down)") == pytest.approx(-0.6 * 0.4)
