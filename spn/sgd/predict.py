@@ -292,7 +292,8 @@ class _Predictor:
             for m, n, params in cases:
                 with suppress(ModelError):  # The table reports an invalid configuration.
                     is_given = name in params and not isinstance(params[name], FileSetting)
-                    if is_given and name in parameter_names(m):
+                    # A size also scales the recorded collectives, before any model is built.
+                    if is_given and name in parameter_names(m) and not (job and name == "size"):
                         yield Override(name, params, partial(build, m, n), build(m, n, params))
 
         self.warnings += [w.headline() for w in override_warnings(map(overrides, names))]

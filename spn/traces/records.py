@@ -22,10 +22,20 @@ INCOMPLETE = "trace that is not complete"
 WARMUP_STEP = "warm-up step, left out"
 OVERLAPPING_MARKS = "trace whose step marks overlap"
 MIXED_CLOCKS = "start years away from the others: of another clock?"
+OPAQUE_GRAPH = "CUDA graph, counted as computation even if it contains collectives"
+DISPATCH_MARKS = "step marks that end before their work, ignored"
 NEGATIVE_DURATION = "negative duration"
 TABLE_FORMATS = frozenset({"CSV", "JSON", "Parquet", "training log"})
 CENSORING_IGNORED = "censored durations, read as complete"
 ZERO_DURATION = "duration of 0"
+_SEVERE = (
+    INCOMPLETE,
+    OVERLAPPING_MARKS,
+    MIXED_CLOCKS,
+    NEGATIVE_DURATION,
+    OPAQUE_GRAPH,
+    DISPATCH_MARKS,
+)
 
 
 class Kind(IntEnum):
@@ -75,7 +85,7 @@ class Problem:
     @property
     def severe(self) -> bool:
         """Whether times derived from the trace as a whole are in doubt."""
-        return self.what in (INCOMPLETE, OVERLAPPING_MARKS, MIXED_CLOCKS, NEGATIVE_DURATION)
+        return self.what in _SEVERE
 
     def __str__(self) -> str:
         if self.count == 1:

@@ -436,6 +436,7 @@ def _find_boundaries(trace: Trace, mark: str | None) -> _Boundaries:
             "operations do not repeat regularly",
             help="call profiler.step() once a step when recording, or name the operation that "
             'starts each step: --mark OP, or mark = "OP" in fit(…)',
+            notes=tuple(trace.warnings()),
         )
     return _from_operation(trace, operation, f"repeated structure, each beginning with {operation}")
 

@@ -1,6 +1,6 @@
 """Reader for Nsight Systems databases written by ``nsys export --type sqlite``.
 
-Reads kernels, memory copies and fills, CUDA runtime calls, synchronisations and NVTX ranges.
+Reads kernels, graphs, memory copies and fills, CUDA runtime calls, synchronisations and NVTX ranges.
 Times are in nanoseconds. Columns missing from a schema version are treated as unknown.
 See the SQLite schema in https://docs.nvidia.com/nsight-systems/UserGuide/.
 """
@@ -10,6 +10,8 @@ from __future__ import annotations
 import re
 import sqlite3
 from collections.abc import Iterator, Mapping
+from contextlib import closing
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
@@ -20,20 +22,23 @@ from spn.core.errors import DataError, make_error
 from spn.traces import classify
 from spn.traces.files import SQLITE, Source, digest_of
 from spn.traces.readers.chrome import launches_of
-from spn.traces.records import Collective, Kind, Origin, Trace
-from spn.traces.table import Table, finish, marks_of, step_of
+from spn.traces.records import OPAQUE_GRAPH, Collective, Kind, Origin, Trace
+from spn.traces.table import Marks, Table, by_label, finish, marks_of, step_of
 
-_KERNEL, _COPY, _FILL = (
-    "CUPTI_ACTIVITY_KIND_KERNEL",
-    "CUPTI_ACTIVITY_KIND_MEMCPY",
-    "CUPTI_ACTIVITY_KIND_MEMSET",
+_CALL, _KERNEL, _GRAPH, _COPY, _FILL, _SYNC = (
+    f"CUPTI_ACTIVITY_KIND_{name}"
+    for name in ("RUNTIME", "KERNEL", "GRAPH_TRACE", "MEMCPY", "MEMSET", "SYNCHRONIZATION")
 )
-_CALL, _SYNC, _NVTX = (
-    "CUPTI_ACTIVITY_KIND_RUNTIME",
-    "CUPTI_ACTIVITY_KIND_SYNCHRONIZATION",
-    "NVTX_EVENTS",
-)
-_TABLES = (_CALL, _KERNEL, _COPY, _FILL, _SYNC, _NVTX)
+_NVTX = "NVTX_EVENTS"
+_CATEGORIES = {
+    _CALL: "cuda_runtime",
+    _KERNEL: "kernel",
+    _GRAPH: "kernel",
+    _COPY: "gpu_memcpy",
+    _FILL: "gpu_memset",
+    _SYNC: "cuda_sync",
+    _NVTX: "nvtx",
+}
 _STEP = re.compile(r"(?:iteration|iter|step)[\s_#:]*(\d{1,18})$", re.IGNORECASE)
 _MAX_TIME = 2**61  # nanoseconds
 _DIRECTIONS = {1: "HtoD", 2: "DtoH", 8: "DtoD", 10: "PtoP"}
@@ -44,8 +49,11 @@ def recognises(head: bytes) -> bool:
     return head.startswith(SQLITE)
 
 
-def read(source: Source, options: Mapping[str, str]) -> Trace:
-    """Read a database. Raise DataError (E0802) if it is damaged, compressed or unrelated."""
+def read(source: Source, options: Mapping[str, str]) -> list[Trace]:
+    """Read a database, with one trace for each process that uses a GPU.
+
+    Raises DataError (E0802) if it is damaged, compressed or unrelated.
+    """
     if source.uncompressed_path is None:
         raise make_error(
             DataError,
@@ -53,34 +61,10 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
             f"{source.path} is a packed SQLite database",
             help="unpack it first: it is read in place",
         )
-    table = Table()
-    marks: list[tuple[int, int, int]] = []
-    pairs: list[tuple[int, int]] = []
+    address = f"file:{quote(str(Path(source.uncompressed_path).resolve()))}?mode=ro"
     try:
-        connection = sqlite3.connect(
-            f"file:{quote(str(Path(source.uncompressed_path).resolve()))}?mode=ro", uri=True
-        )
-        try:
-            present = {
-                row[0]
-                for row in connection.execute("SELECT name FROM sqlite_master WHERE type = 'table'")
-            }
-            if not present & set(_TABLES):
-                listed = ", ".join(sorted(present)[:6])
-                raise make_error(
-                    DataError,
-                    "E0802",
-                    f"{source.path} is a database, but not of Nsight Systems (its tables: "
-                    f"{listed})",
-                )
-            names = (
-                dict(connection.execute("SELECT id, value FROM StringIds"))
-                if "StringIds" in present
-                else {}
-            )
-            entry = _add_rows(connection, present, names, table, marks, pairs)
-        finally:
-            connection.close()
+        with closing(sqlite3.connect(address, uri=True)) as connection:
+            processes = _read_processes(connection, source.path)
     except sqlite3.Error as error:
         raise make_error(
             DataError,
@@ -88,57 +72,101 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
             f"{source.path} is a damaged SQLite database: {error}",
             help="export it again",
         ) from None
-    return _build_trace(source, table, marks, pairs, entry)
+    digest = digest_of(source.uncompressed_path).hexdigest()
+    return [process.build(source.path, digest) for process in processes]
 
 
-def _add_rows(
-    connection: sqlite3.Connection,
-    present: set[str],
-    names: Mapping[int, str],
-    table: Table,
-    marks: list[tuple[int, int, int]],
-    pairs: list[tuple[int, int]],
-) -> int:
-    """Add the rows of all event tables and return the index of the last row."""
-    entry = -1
-    for name in (t for t in _TABLES if t in present):
+def _read_processes(connection: sqlite3.Connection, path: str) -> list[_Process]:
+    query = "SELECT name FROM sqlite_master WHERE type = 'table'"
+    present = {name for (name,) in connection.execute(query)}
+    if not present & _CATEGORIES.keys():
+        listed = ", ".join(sorted(present)[:6])
+        message = f"{path} is a database, but not of Nsight Systems (its tables: {listed})"
+        raise make_error(DataError, "E0802", message)
+    query = "SELECT id, value FROM StringIds"
+    names = dict(connection.execute(query)) if "StringIds" in present else {}
+    owners = {_process_id(r) for t in {_KERNEL, _GRAPH} & present for r in _select(connection, t)}
+    processes = {pid: _Process() for pid in sorted(owners) or [-1]}
+    first = processes[min(processes)]
+    for name in (t for t in _CATEGORIES if t in present):
         for row in _select(connection, name):
-            entry += 1
-            start, end, text = row.get("start"), row.get("end"), _event_name(name, row, names)
-            if name == _NVTX and (end is None or start is None):
-                continue  # instant marks and unmatched ranges have no duration
-            if (
-                not isinstance(start, int)
-                or not isinstance(end, int)
-                or max(abs(start), abs(end)) > _MAX_TIME
-            ):
-                table.problem("event without a time or duration", text)
-            elif end <= start:
-                _report_invalid(table, text, end - start)
-            elif name == _NVTX and (mark := _STEP.search(text)):
-                marks.append((start, int(mark[1]), end - start))
+            pid = _process_id(row)
+            # Correlation IDs are unique only within a process, and helpers launch no kernels.
+            if pid not in processes and min(pid, *processes) >= 0:
+                row["correlationId"] = None
+            processes.get(pid, first).add(name, row, _event_name(name, row, names))
+    return list(processes.values())
+
+
+def _process_id(row: Mapping[str, Any]) -> int:
+    global_id = row.get("globalTid", row.get("globalPid"))
+    return global_id >> 24 & 0xFFFFFF if isinstance(global_id, int) else -1
+
+
+@dataclass(slots=True)
+class _Process:
+    """The records of one process, its launches as (correlation ID, start), and its step ranges."""
+
+    table: Table = field(default_factory=Table)
+    launches: list[tuple[int, int]] = field(default_factory=list)
+    steps: list[tuple[dict[str, Any], re.Match[str], int]] = field(default_factory=list)
+    events: int = 0
+
+    def add(self, table_name: str, row: dict[str, Any], text: str) -> None:
+        start, end = row.get("start"), row.get("end")
+        self.events += 1
+        if table_name == _NVTX and (end is None or start is None):
+            return  # instant marks and unmatched ranges have no duration
+        if not (isinstance(start, int) and isinstance(end, int)) or (
+            max(abs(start), abs(end)) > _MAX_TIME
+        ):
+            self.table.problem("event without a time or duration", text)
+        elif end <= start:
+            _report_invalid(self.table, text, end - start)
+        elif table_name == _NVTX and (mark := _STEP.search(text)):
+            self.steps.append((row, mark, self.events - 1))
+        else:
+            self._add_record(table_name, row, text, self.events - 1)
+
+    def _add_record(self, table_name: str, row: Mapping[str, Any], text: str, entry: int) -> None:
+        key, size = (
+            n if isinstance(n := row.get(column), int) and n >= 0 else -1
+            for column in ("correlationId", "bytes")
+        )
+        if table_name == _GRAPH:
+            self.table.problem(OPAQUE_GRAPH, "to separate them, use nsys --cuda-graph-trace=node")
+        if table_name == _CALL and key >= 0:
+            self.launches.append((key, row["start"]))
+        label = _label(self.table, table_name, text)
+        thread = self.table.thread(*_node_and_thread(table_name, row))
+        self.table.add(label, thread, row["start"], row["end"] - row["start"], size, -1, key, entry)
+
+    def _find_marks(self) -> Marks:
+        """Return the steps. Ranges within a step, or with its number, are phases of that step."""
+        marks: list[tuple[int, int, int]] = []
+        phases: set[str] = set()
+        for row, match, entry in sorted(self.steps, key=lambda s: (s[0]["start"], -s[0]["end"])):
+            start, number, duration = marks[-1] if marks else (-_MAX_TIME, -1, 0)
+            phase = match.string[: match.start(1)].rstrip(" _#:")
+            if row["end"] <= start + duration or (int(match[1]) == number and phase not in phases):
+                marks[-1] = start, number, max(duration, row["end"] - start)
+                self._add_record(_NVTX, row, phase, entry)
             else:
-                key = row.get("correlationId")
-                # SQLite's integers have 64 bits
-                key = key if isinstance(key, int) and key >= 0 else -1
-                if name == _CALL and key >= 0:
-                    pairs.append((key, start))
-                size = row.get("bytes")
-                label, thread = (
-                    _label(table, name, row, text),
-                    table.thread(*_node_and_thread(name, row)),
-                )
-                table.add(
-                    label,
-                    thread,
-                    start,
-                    end - start,
-                    size if isinstance(size, int) else -1,
-                    -1,
-                    key,
-                    entry,
-                )
-    return entry
+                marks.append((row["start"], int(match[1]), row["end"] - row["start"]))
+                phases.clear()
+            phases.add(phase)
+        return marks_of(marks)
+
+    def build(self, path: str, digest: str) -> Trace:
+        table, marks = self.table, self._find_marks()
+        if not table.labels:
+            table.problem("trace without any events", path)
+        columns, pairs = table.columns(), np.array(self.launches, dtype=np.int64).reshape(-1, 2)
+        layer = by_label(table, 2)[columns.label]
+        launched, dependencies = launches_of(columns, layer, pairs, table)
+        origin = Origin(path=path, format="Nsight Systems", events=self.events, sha256=digest)
+        step = step_of(launched, marks)
+        return finish(table, columns, origin, step=step, marks=marks, dependencies=dependencies)
 
 
 def _select(connection: sqlite3.Connection, table: str) -> Iterator[dict[str, Any]]:
@@ -153,6 +181,8 @@ def _event_name(table: str, row: Mapping[str, Any], names: Mapping[int, str]) ->
         return f"Memcpy {_DIRECTIONS.get(row.get('copyKind', 0), '')}".strip()
     if table == _FILL:
         return "Memset"
+    if table == _GRAPH:
+        return "CUDA graph"
     if table == _SYNC:
         return "synchronization"
     if table == _NVTX:
@@ -170,16 +200,8 @@ def _report_invalid(table: Table, name: str, duration: int) -> None:
         table.zeros[name] += 1
 
 
-def _label(table: Table, table_name: str, row: Mapping[str, Any], name: str) -> int:
-    categories = {
-        _KERNEL: "kernel",
-        _COPY: "gpu_memcpy",
-        _FILL: "gpu_memset",
-        _CALL: "cuda_runtime",
-        _SYNC: "cuda_sync",
-        _NVTX: "nvtx",
-    }
-    kind, layer = classify.classify(categories[table_name], name)
+def _label(table: Table, table_name: str, name: str) -> int:
+    kind, layer = classify.classify(_CATEGORIES[table_name], name)
     return table.label(
         name,
         kind,
@@ -189,40 +211,9 @@ def _label(table: Table, table_name: str, row: Mapping[str, Any], name: str) -> 
 
 
 def _node_and_thread(table_name: str, row: Mapping[str, Any]) -> tuple[str, str]:
-    if table_name in (_KERNEL, _COPY, _FILL):
+    if table_name in (_KERNEL, _GRAPH, _COPY, _FILL):
         return f"GPU {row.get('deviceId', '')}", f"stream {row.get('streamId', '')}"
     global_id = row.get("globalTid", row.get("globalPid"))
     if not isinstance(global_id, int):
         return "host", ""
-    return f"process {global_id >> 24 & 0xFFFFFF}", f"thread {global_id & 0xFFFFFF}"
-
-
-def _build_trace(
-    source: Source,
-    table: Table,
-    rows: list[tuple[int, int, int]],
-    pairs: list[tuple[int, int]],
-    entry: int,
-) -> Trace:
-    if not table.labels:
-        table.problem("trace without any events", source.path)
-    columns = table.columns()
-    layer = np.array([label[2] for label in table.labels], dtype=np.int8)[columns.label]
-    launched, dependencies = launches_of(
-        columns, layer, np.array(pairs, dtype=np.int64).reshape(-1, 2), table
-    )
-    marks = marks_of(rows)
-    digest = (
-        digest_of(source.uncompressed_path).hexdigest()
-        if source.uncompressed_path
-        else source.sha256
-    )
-    origin = Origin(path=source.path, format="Nsight Systems", events=entry + 1, sha256=digest)
-    return finish(
-        table,
-        columns,
-        origin,
-        step=step_of(launched, marks),
-        marks=marks,
-        dependencies=dependencies,
-    )
+    return f"process {_process_id(row)}", f"thread {global_id & 0xFFFFFF}"

@@ -29,7 +29,7 @@ class Reader:
 
     name: str
     recognises: Callable[[bytes], bool]
-    read: Callable[[Source, Mapping[str, str]], Trace]
+    read: Callable[[Source, Mapping[str, str]], Trace | list[Trace]]
     options: frozenset[str] = frozenset()
 
 
@@ -109,7 +109,8 @@ def read(
     if pattern is not None:
         options["pattern"] = pattern
     paths = [path] if isinstance(path, str | Path) else list(path)
-    traces = [_read(source, options) for file in paths for source in open_sources(file)]
+    sources = (source for file in paths for source in open_sources(file))
+    traces = [trace for source in sources for trace in _read(source, options)]
     if not traces:
         raise make_error(DataError, "E0801", "no trace was named", help="name at least one file")
     return combine(traces, str(path) if isinstance(path, str | Path) else f"{len(paths)} files")
@@ -131,7 +132,7 @@ def sound(trace: Trace) -> Trace:
     return trace
 
 
-def _read(source: Source, options: Mapping[str, str]) -> Trace:
+def _read(source: Source, options: Mapping[str, str]) -> list[Trace]:
     reader = (
         LOG
         if "pattern" in options
@@ -144,7 +145,8 @@ def _read(source: Source, options: Mapping[str, str]) -> Trace:
         )
     reader = reader or LOG  # the first step may follow a long preamble
     _check_options(reader, options, source.path)
-    return reader.read(source, options)
+    traces = reader.read(source, options)
+    return traces if isinstance(traces, list) else [traces]
 
 
 def _check_options(reader: Reader, options: Mapping[str, str], path: str) -> None:

@@ -30,6 +30,7 @@ _RECEIVED = re.compile(
     r"(?:\[[^\]]*\] )*(?:edge_\d+_)?(?P<tensor>\S+) from (?P<source>/\S+) to (?P<target>/\S+)"
 )
 _TASK = re.compile(r"/job:(?P<job>[^/]+)(?:/replica:\d+)?/task:(?P<task>\d+)")
+_STREAM = re.compile(r"/stream:\d+$")
 _MAX_INTEGER = 2**61  # nanoseconds, and bytes
 _CLIENT = re.compile(r"_S\d+$|/_\d+$")  # suffix of received tensors in a partition
 # Times and sizes are read as unsigned, so that negative values fail the range checks.
@@ -82,7 +83,10 @@ class Run:
     def add(self, device: str, node: Node) -> None:
         """Add an execution, or report it if its times are invalid."""
         self.entry += 1
-        label, inputs = self._label(node)
+        if device.endswith(("/stream:all", "/memcpy")):
+            return  # The GPU tracer also lists these under their own streams.
+        on_stream = _STREAM.search(device)
+        label, inputs = self._label_kernel(node) if on_stream else self._label(node)
         start, duration = _time(node)
         if not 0 < start < _MAX_INTEGER or not 0 <= duration < _MAX_INTEGER:
             self.table.problem("event without a time or duration", node.name)
@@ -103,6 +107,14 @@ class Run:
             -1,
             self.entry,
         )
+
+    def _label_kernel(self, node: Node) -> tuple[int, tuple[str, ...]]:
+        """Label the work of a GPU, which is named NAME:TYPE after the operation that launched it."""
+        op = node.name.rpartition(":")[2]
+        kind = classify.tensorflow_kind("MEMCPY" if "MEMCPY" in node.label.upper() else op)
+        pattern = classify.collective(op) if kind is Kind.COMMUNICATION else Collective.NONE
+        self.table.types.setdefault(node.name, op)
+        return self.table.label(node.name, kind, Layer.HOST, pattern), ()
 
     def _label(self, node: Node) -> tuple[int, tuple[str, ...]]:
         received = _RECEIVED.match(node.label) if node.name == "RecvTensor" else None
@@ -194,6 +206,7 @@ def _time(node: Node) -> tuple[int, int]:
 def trace(run: Run, source: Source) -> Trace:
     """Build the trace. Its single mark is numbered -1, as the step number is not recorded."""
     columns = run.table.columns()
+    _assign_streams(run.table)
     if not len(columns.start_ns):
         run.table.problem("trace without any events", source.path)
     origin = Origin(
@@ -212,6 +225,17 @@ def trace(run: Run, source: Source) -> Trace:
     return finish(
         run.table, columns, origin, rank=rank, marks=marks, dependencies=_dependencies(run, columns)
     )
+
+
+def _assign_streams(table: Table) -> None:
+    """Move GPU streams, which are recorded without a task, to the only worker."""
+    workers = {node for node, _ in table.threads if rank_of(node) >= 0}
+    if len(workers) == 1:
+        (worker,) = workers
+        table.threads = {
+            (worker, f"{node} {name}") if _STREAM.search(node) else (node, name): index
+            for (node, name), index in table.threads.items()
+        }
 
 
 def _mark(columns: Columns) -> Marks:

@@ -7,21 +7,41 @@ The schema is a subset of tsl/profiler/protobuf/xplane.proto.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
+import numpy as np
 from google.protobuf.message import DecodeError
 
 from spn.core.errors import DataError, make_error
 from spn.traces import classify
 from spn.traces.files import Source
+from spn.traces.intervals import beyond, union
+from spn.traces.readers.chrome import launches_of
 from spn.traces.readers.protobuf import Schema, decode_text, read_varint
-from spn.traces.records import Collective, Kind, Layer, Origin, Trace
-from spn.traces.table import Table, finish, marks_of
+from spn.traces.records import DISPATCH_MARKS, Collective, Ints, Kind, Layer, Origin, Trace
+from spn.traces.table import (
+    NO_DEPENDENCIES,
+    NO_MARKS,
+    Columns,
+    Marks,
+    Table,
+    by_label,
+    finish,
+    marks_of,
+    step_of,
+)
 
 _STEP = "step_num"
 _MAX_INTEGER = 2**62
+MAX_LATE_WORK = 0.05  # fraction of asynchronous work that may run outside the step marks
+_CONTROL_FLOW = re.compile(r"(while|call|conditional)(\.\d+)*")
+# XLA's broadcast, reduce, gather and scatter are local.
+_COLLECTIVE = re.compile(
+    r"(ragged-)?(all-(reduce|gather|to-all)|reduce-scatter|collective-|send\b|recv\b)"
+)
 _SCHEMA = Schema(
     XSpace=[
         "repeated XPlane planes = 1",
@@ -60,6 +80,11 @@ class Plane:
     events: dict[int, str]
     stats: dict[int, str]
 
+    @property
+    def is_device(self) -> bool:
+        """Whether the plane is that of an accelerator."""
+        return self.name.startswith("/device:") and "CPU" not in self.name
+
 
 @dataclass(slots=True)
 class Space:
@@ -67,6 +92,10 @@ class Space:
 
     table: Table = field(default_factory=Table)
     marks: list[tuple[int, int, int]] = field(default_factory=list)
+    device_marks: list[tuple[int, int, int]] = field(default_factory=list)
+    launches: list[tuple[int, int]] = field(default_factory=list)  # correlation ID and start
+    asynchronous: list[int] = field(default_factory=list)  # entries of kernels and XLA operations
+    runs: dict[int, tuple[int, int]] = field(default_factory=dict)  # start and end by run ID
     planes: list[str] = field(default_factory=list)
     entry: int = -1
 
@@ -127,7 +156,38 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
         sha256=source.sha256,
         about=about,
     )
-    return finish(space.table, columns, origin, marks=marks_of(space.marks))
+    launched, dependencies = columns.start_ns, NO_DEPENDENCIES
+    if space.launches:
+        layer = by_label(space.table, 2)[columns.label]
+        launched, dependencies = launches_of(columns, layer, np.array(space.launches), space.table)
+    marks = _check_marks(space, columns, launched)
+    step = step_of(launched, marks)
+    return finish(space.table, columns, origin, step=step, marks=marks, dependencies=dependencies)
+
+
+def _check_marks(space: Space, columns: Columns, launched: Ints) -> Marks:
+    """Return the marks, or replace them if they only time the dispatch of their work.
+
+    JAX returns from a call before it has run, and only CUDA records which call launched a kernel.
+    Otherwise the runs of XLA programs are shared equally among the marks, in order.
+    """
+    marks = marks_of(space.device_marks or space.marks)
+    untraced = np.isin(columns.entry, space.asynchronous) & (launched == columns.start_ns)
+    if space.device_marks or not space.marks:
+        return marks
+    untraced &= columns.start_ns >= marks.start_ns[0]
+    work = union(columns.start_ns[untraced], (columns.start_ns + columns.duration_ns)[untraced])
+    late = beyond(work, union(marks.start_ns, marks.start_ns + marks.duration_ns))
+    if late <= MAX_LATE_WORK * work.length():
+        return marks
+    runs = np.array(sorted(space.runs.values()), dtype=np.int64).reshape(-1, 2)
+    per_step, rest = divmod(len(runs), len(marks.number))
+    if per_step and not rest:
+        starts = runs[::per_step, 0]
+        return replace(marks, start_ns=starts, duration_ns=np.diff(starts, append=runs.max()))
+    example = f"{late / work.length():.0%} runs outside; call block_until_ready() within each step"
+    space.table.problem(DISPATCH_MARKS, example)
+    return NO_MARKS
 
 
 def _add_plane(space: Space, message: Any) -> None:
@@ -164,40 +224,54 @@ def _add_event(
         space.table.problem("duration of 0", name)
         space.table.zeros[name] += 1
     elif _STEP in stats and stats[_STEP] < _MAX_INTEGER:
-        space.marks.append((start_ns, max(0, stats[_STEP]), max(1, duration_ns)))
+        marks = space.device_marks if plane.is_device else space.marks
+        marks.append((start_ns, max(0, stats[_STEP]), max(1, duration_ns)))
     else:
         size = stats.get("bytes_accessed", stats.get("bytes", -1)) if "Memcpy" in name else -1
-        label = _label(space.table, plane.name, line, name)
+        is_xla = any(plane.stats.get(stat.metadata_id) == "hlo_op" for stat in event.stats)
+        kind, layer = _classify(plane, line, name, is_xla)
+        key = stats.get("correlation_id", -1)
+        key = key if 0 <= key < _MAX_INTEGER else -1
+        if (run := stats.get("run_id")) is not None and (is_xla or plane.is_device):
+            first, last = space.runs.get(run, (start_ns, start_ns))
+            space.runs[run] = min(first, start_ns), max(last, start_ns + duration_ns)
+        if layer is Layer.DEVICE or is_xla:
+            space.asynchronous.append(space.entry)
+        elif key >= 0 and not plane.is_device:
+            space.launches.append((key, start_ns))
+        pattern = classify.collective(_instruction(name)) if kind is Kind.COMMUNICATION else None
         space.table.add(
-            label,
+            space.table.label(name, kind, layer, pattern or Collective.NONE),
             thread,
             start_ns,
             max(1, duration_ns),
             size if 0 <= size < _MAX_INTEGER else -1,
             -1,
-            -1,
+            key if layer is Layer.DEVICE or not plane.is_device else -1,
             space.entry,
         )
 
 
-def _label(table: Table, plane: str, line: str, name: str) -> int:
-    on_device = plane.startswith("/device:") and "CPU" not in plane
-    if on_device and line.startswith(("Stream", "XLA Ops")):
-        kind, layer = classify.classify("kernel", name)
-        if (
-            kind is Kind.COMPUTE
-            and classify.collective(name) is not Collective.NONE
-            and classify.by_name(name) is Kind.COMMUNICATION
-        ):
-            kind = Kind.COMMUNICATION
-        kind = Kind.MEMORY if name.lower().startswith(("memcpy", "memset")) else kind
-    elif on_device:
-        # Other device lines repeat the same work as steps, modules and scopes.
-        kind, layer = Kind.OTHER, Layer.HOST
+def _instruction(name: str) -> str:
+    """Return the name of an operation without its operands, which HLO text includes."""
+    return name.partition(" = ")[0].lstrip("%")
+
+
+def _classify(plane: Plane, line: str, name: str, is_xla: bool) -> tuple[Kind, Layer]:
+    if plane.is_device and not line.startswith(("Stream", "XLA Ops")):
+        return Kind.OTHER, Layer.HOST  # These repeat the work as steps, modules and scopes.
+    if not (plane.is_device or is_xla):
+        return _host_kind(name), Layer.HOST
+    name = _instruction(name)
+    if _CONTROL_FLOW.fullmatch(name):
+        return Kind.OTHER, Layer.HOST  # It encloses other operations.
+    if name.lower().startswith(("memcpy", "memset")):
+        kind = Kind.MEMORY
     else:
-        kind, layer = _host_kind(name), Layer.HOST
-    pattern = classify.collective(name) if kind is Kind.COMMUNICATION else Collective.NONE
-    return table.label(name, kind, layer, pattern)
+        kind = (
+            Kind.COMMUNICATION if _COLLECTIVE.match(name) else classify.classify("kernel", name)[0]
+        )
+    return kind, Layer.DEVICE if plane.is_device else Layer.HOST
 
 
 def _host_kind(name: str) -> Kind:
