@@ -8,7 +8,9 @@ from cython import (
     bint,
     cast,
     cclass,
+    cfunc,
     double,
+    exceptval,
     final,
     gil,
     nogil,
@@ -16,6 +18,7 @@ from cython import (
     p_void,
     pointer,
     sizeof,
+    void,
 )
 from cython.cimports.libc.stdint import int64_t
 from cython.cimports.libc.stdlib import free
@@ -40,6 +43,23 @@ from spn.kernels.net import NetTables, load_table, new_context
 from spn.kernels.rewards import integral_at, read_reward
 from spn.kernels.sampling import stream_from_words
 from spn.kernels.snapshots import allocate_simulation, load_state, save_state, state_size
+
+
+@cfunc
+@nogil
+@exceptval(check=False)
+def add_counters(sim: pointer[Simulation], out: Matrix, sign: double) -> void:
+    """Add or subtract the counters of all transitions."""
+    for t in range(sim.net.size.transitions):
+        state, g = sim.transitions + t, sim.net.transitions[t].group
+        grouped: bint = g >= 0 and sim.clock_rates == NULL
+        progress = sim.groups[g].progress if grouped else state.progress
+        out[0, t] += sign * state.firings
+        out[1, t] += sign * integral_at(state.clocks, sim.state.time)
+        out[2, t] += sign * integral_at(progress, sim.state.time)
+        out[3, t] += sign * state.draws
+        out[4, t] += sign * state.offers
+        out[5, t] += sign * state.expected
 
 
 @final
@@ -148,16 +168,8 @@ class Trajectory:
 
     def read_counters(self, out: Matrix) -> None:
         """Write each :class:`spn.simulation.engines.protocol.Counter` of each transition."""
-        sim = address(self.sim)
-        for t in range(sim.net.size.transitions):
-            state, g = sim.transitions + t, sim.net.transitions[t].group
-            grouped: bint = g >= 0 and sim.clock_rates == NULL
-            out[0, t] = state.firings
-            out[1, t] = integral_at(state.clocks, sim.state.time)
-            out[2, t] = integral_at(
-                sim.groups[g].progress if grouped else state.progress, sim.state.time
-            )
-            out[3, t], out[4, t], out[5, t] = state.draws, state.offers, state.expected
+        out[:, :] = 0.0
+        add_counters(address(self.sim), out, 1.0)
 
     def take_log(self) -> bytes:
         """Return the ``Firing`` records since the last call. The first call starts the log."""

@@ -21,7 +21,7 @@ from cython import (
 from cython.cimports.libc.math import INFINITY
 from cython.cimports.libc.stdint import int64_t
 from cython.cimports.libc.stdlib import calloc, free
-from cython.cimports.spn.kernels.common import Index, Int64Vector, Status, wall_time
+from cython.cimports.spn.kernels.common import Index, Int64Vector, Matrix, Status, wall_time
 from cython.cimports.spn.kernels.state import RootSums, Simulation, Split, SplitReward
 
 from spn.kernels.event_loop import importance, simulate
@@ -29,7 +29,7 @@ from spn.kernels.memory import Arena, array_data, resize_buffer
 from spn.kernels.net import load_table
 from spn.kernels.rewards import read_reward
 from spn.kernels.sampling import bisect_right
-from spn.kernels.simulator import Trajectory
+from spn.kernels.simulator import Trajectory, add_counters
 from spn.kernels.snapshots import load_state, save_state, state_size
 
 
@@ -47,6 +47,7 @@ class Splitter:
     factors: pointer[int64_t]
     hits: Int64Vector
     roots: Int64Vector
+    counters: Matrix  # of the paths that have ended
     rewards: pointer[SplitReward]
     tally: pointer[RootSums]
     n_rewards: Index
@@ -71,6 +72,7 @@ class Splitter:
         load_table(self.arena, levels.factors, address(self.factors))
         load_table(self.arena, levels.weights(), address(self.weights))
         self.arrays, self.hits, self.roots = (sums, tally.sums), tally.hits, tally.roots
+        self.counters = tally.counters
         self.rewards = cast(pointer[SplitReward], array_data(sums, sizeof(SplitReward)))
         self.tally = cast(pointer[RootSums], array_data(tally.sums, sizeof(RootSums)))
         self.splits = cast(pointer[Split], calloc(self.top + 1, sizeof(Split)))
@@ -165,8 +167,10 @@ class Splitter:
     def start_retrial(self) -> Status:
         """Start the next retrial of the last split, or resume the path that was split."""
         split = self.splits + self.depth - 1
+        add_counters(self.sim, self.counters, 1.0)
         if not load_state(self.sim, split.state.data, split.state.size):
             return Status.OUT_OF_MEMORY
+        add_counters(self.sim, self.counters, -1.0)
         for i in range(self.n_rewards):
             self.rewards[i].before = read_reward(self.sim, i).total
         self.region = split.region

@@ -103,7 +103,7 @@ class RunLog:
 class Record:
     """The logs of long runs (``tracks``) and the sets of replications (``sections``).
 
-    Both are numbered in the order in which the simulation creates them.
+    Both are numbered in the order in which the estimator of one kind of measure creates them.
     """
 
     tracks: dict[int, RunLog] = field(default_factory=dict)
@@ -113,6 +113,10 @@ class Record:
     pause: float = EVERY
     _runs: int = 0
     _sections: int = 0
+
+    def select_part(self, number: int) -> None:
+        """Start the numbers of another estimator, since a limit may have cut the last one short."""
+        self._runs = self._sections = number << 32
 
     def track(self) -> RunLog:
         """Return the log of the next long run."""

@@ -252,6 +252,8 @@ def _estimate_each_kind(
             max_seconds=max(max_seconds / len(parts), left / (len(parts) - done)),
             max_firings=max_firings / len(parts),
         )
+        if control.record is not None:
+            control.record.select_part(done)
         try:
             results.append(estimate(kind, part, control))
         except SimulationStoppedError:

@@ -326,3 +326,18 @@ def test_full_disk_does_not_abort_the_run(
         "could not be written (No space left on device)" in n for n in result.notes
     )
     assert saved_checkpoint.read_bytes() == before
+
+
+def test_kinds_of_measure_keep_their_own_replications(tmp_path: Path) -> None:
+    """A limit ends the long-run part before it has created all its sets of replications."""
+    model = spn.parse("""place q capacity 20, up = 1, down
+        timed arrive : -> q ~ exp(rate = 0.8/s)
+        timed serve : q, ?up -> ~ exp(rate = 1/s) servers 1
+        timed fail : up -> down ~ exp(mean = 1000 s)
+        timed fix : down -> up ~ exp(mean = 100 s)
+        measure available = P(#up == 1)
+        measure queue = E(#q) over 0 s..1 h""")
+    options: dict[str, Any] = {"seed": 1, "n_jobs": 1, "replications": 30}
+    spn.simulate(model, checkpoint=tmp_path / "c", max_firings=6e5, **options)
+    resumed = spn.simulate(model, checkpoint=tmp_path / "c", **options)
+    assert resumed.measures == spn.simulate(model, **options).measures

@@ -25,14 +25,29 @@ from spn.simulation.estimators.convergence.rare_events import has_heavy_tail
 ADVICE = "splitting cannot favour that route to the event, so use an exact method"
 
 
-def find_blind_spots(facts: NetFacts, counters: Floats, duration: float) -> Iterator[Problem]:
-    """Report the rare firings and draws of the main paths, which lasted ``duration`` seconds."""
+def _pool_expected_firings(facts: NetFacts, counters: Floats) -> Floats:
+    expected = [facts.expected_firings(i, counters) for i in range(counters.shape[1])]
+    return np.bincount(facts.families, expected)[facts.families].astype(np.float64)
+
+
+def find_blind_spots(
+    facts: NetFacts, counters: Floats, duration: float, retrials: Floats
+) -> Iterator[Problem]:
+    """Report rare firings and draws, given the counters of the main paths and of the retrials.
+
+    The main paths lasted ``duration`` seconds.
+    """
     active, busiest = facts.active_time(counters), counters[Counter.FIRINGS].max()
-    expected = [facts.expected_firings(i, counters) for i in range(len(active))]
-    pooled = np.bincount(facts.families, expected)[facts.families]
+    pooled = _pool_expected_firings(facts, counters)
     # A transition that is seldom enabled may fire often enough on the copied paths.
     exposed = (active > RARE * duration) | (counters[Counter.OFFERS] > RARE * busiest)
-    for i in np.flatnonzero(exposed & (pooled > 0) & (pooled < MIN_RARE_EVENTS)).tolist():
+    missed = exposed & (pooled > 0) & (pooled < MIN_RARE_EVENTS)
+    # Near the event, the same holds for all paths together.
+    total = counters + retrials
+    near, everywhere = facts.active_time(total), _pool_expected_firings(facts, total)
+    exposed = (near > RARE * near.max()) | (RARE * total[Counter.OFFERS] > everywhere)
+    missed |= exposed & (everywhere > 0) & (everywhere < MIN_RARE_EVENTS)
+    for i in np.flatnonzero(missed).tolist():
         message = f"{facts.net.transitions[i].name} is often enabled but hardly ever fires"
         yield facts.problem(i, Severity.UNSAMPLED, f"{message}; {ADVICE}")
     for i in {facts.families[i]: i for i in facts.timed if counters[Counter.STARTS, i]}.values():

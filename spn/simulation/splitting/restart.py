@@ -22,7 +22,7 @@ from numpy.typing import NDArray
 
 from spn.core.net.model import Marking
 from spn.kernels import Splitter, Status
-from spn.simulation.engines.protocol import Floats, StopReason
+from spn.simulation.engines.protocol import Counter, Floats, StopReason
 from spn.simulation.engines.snapshot import Snapshot
 from spn.simulation.splitting.path import Path
 
@@ -60,14 +60,17 @@ class Tally:
         The sum, sum of squares and maximum of the roots' contributions, the sum of squares expected
         without splitting, the total including the time outside roots, and the number of roots with
         a positive contribution.
+    counters : ndarray, shape (len(Counter), transitions)
+        The unweighted counters of the retrials.
     original, firings : int
         Firings of the main paths and of all paths.
     """
 
-    def __init__(self, levels: Levels, width: int) -> None:
+    def __init__(self, levels: Levels, width: int, transitions: int) -> None:
         m = len(levels.thresholds)
         self.hits, self.roots = np.zeros(m, dtype=np.int64), np.zeros(m, dtype=np.int64)
         self.sums = np.zeros(width, dtype=ROOT_SUMS)
+        self.counters = np.zeros((len(Counter), transitions))
         self.count = 0
         self.original = 0
         self.firings = 0

@@ -38,7 +38,9 @@ from spn.simulation.estimators.batch_means import (
     Sample,
 )
 from spn.simulation.estimators.convergence.facts import MIN_RARE_EVENTS, Problem, Severity
+from spn.simulation.estimators.convergence.scenarios import Scenario
 from spn.simulation.estimators.intervals import unobserved_probability_bound
+from spn.simulation.estimators.terminating import TransientEstimation
 from spn.simulation.estimators.transient import (
     check_measures_supported,
     length,
@@ -330,11 +332,14 @@ class _Split(Estimation):
 
     def _assess(self, sample: Outcome) -> None:
         """Add the problems that matter only for an event that the main paths hardly reach."""
-        super()._assess(sample)
         simulator = self._split_simulator()
         # If the pilot did not reach the event, the highest region is far more likely than it.
         visits = simulator.tally.hits[-1:].sum() * simulator.levels.weights()[-1]
-        if simulator.levels.thresholds and (self.remarks or visits < MIN_RARE_EVENTS):
+        is_rare = simulator.levels.thresholds and (self.remarks or visits < MIN_RARE_EVENTS)
+        # Otherwise replications get the search for rare events of a plain simulation.
+        self.terminating = not is_rare and math.isfinite(self.sort.horizon)
+        super()._assess(sample)
+        if is_rare:
             assert isinstance(sample, Sample)
             if sample.mean_activity is None:
                 counters = np.sum([run.counters for run in sample.activity[0]], axis=0)
@@ -342,7 +347,9 @@ class _Split(Estimation):
             else:
                 totals = sample.replications * sample.mean_activity
                 duration, counters = totals[0], totals[1:].reshape(len(Counter), -1)
-            problems = find_blind_spots(self.checker.facts, counters, duration)
+            problems = find_blind_spots(
+                self.checker.facts, counters, duration, simulator.tally.counters
+            )
             self.problems += [p for p in problems if p.measures]
             if self.importance.favours_one_route:
                 message = (
@@ -467,6 +474,9 @@ class _LongRun(_Split):
     def _sample(self) -> Outcome | None:
         if self.graph is not None and not self.graph.one_long_run:
             raise self._no_long_run(self._ends())
+        if self.options.replications is not None:
+            message = "splitting estimates long-run averages from batches, not from replications"
+            raise make_error(AnalysisError, "E0705", message, help="omit the option replications")
         if not self._prepare():
             return None
         try:
@@ -487,7 +497,7 @@ class _LongRun(_Split):
         )
 
 
-class _ToHorizon(_Split):
+class _ToHorizon(_Split, TransientEstimation):
     """Estimates measures with a finite horizon from independent split replications."""
 
     HOW: ClassVar[str] = "up to a time, by independent replications"
@@ -546,8 +556,15 @@ class _ToHorizon(_Split):
     def _total(self, tally: Tally, k: int) -> float:
         return float(tally.sums["sum"][k])
 
+    def _replication_end(self) -> tuple[float, Node | None]:
+        return self.sort.horizon, self.sort.condition
+
+    def _excess_rewards(self, scenario: Scenario) -> list[float]:
+        is_passage = self.sort.condition is not None
+        return [0.0] * len(self.rewards) if is_passage else super()._excess_rewards(scenario)
+
     def _may_vary(self, p: Reward, value: float) -> bool:
-        return value == 0
+        return value == 0 or not isinstance(p, Horizon) or super()._may_vary(p, value)
 
     def _unseen_rate(self, sample: Outcome, p: Reward) -> float:
         return unobserved_probability_bound(self.options.confidence, sample.replications)

@@ -284,3 +284,31 @@ def test_alternatives_of_an_event(load: float, k: int) -> None:
         assert result.converged and near(result, "p", 2e-8)
     else:
         assert not result.converged and "nearest alternative" in " ".join(result.notes)
+
+
+REPLICAS = """place up = 4, down, risky
+timed fix : down -> up ~ exp(mean = 10 h) servers 1
+timed fail : up -> down ~ exp(mean = 5000 h) servers inf when #down == 0
+timed fail_again : up -> risky ~ exp(mean = 5000 h) servers inf when #down > 0
+immediate covered : risky -> down weight 0.9999
+"""
+UNCOVERED = "immediate uncovered : risky, flush up -> (#up + 1)*down weight 0.0001"
+
+
+@pytest.mark.parametrize(
+    ("text", "importance", "note"),
+    [
+        (f"{UNCOVERED} measure x = P(time until #down >= 4 <= 1000 h)", None, "uncovered is often"),
+        ("measure x = E(#down + 1e9 * (#up == 0)) over 0 h..1000 h", "#down", "large effect"),
+        ("measure x = 1 - P(#up > 0) at 100 h", None, "never seen to vary"),
+    ],
+)
+def test_transient_event_that_no_path_reaches(text: str, importance: str | None, note: str) -> None:
+    """The exact first value is 5.1e-7, of which only 3.6e-8 comes from covered failures."""
+    result = splitting(spn.parse(REPLICAS + text), importance, seed=1, replications=2000)
+    assert not result.converged and note in " ".join(result.notes)
+
+
+def test_long_run_takes_no_replications() -> None:
+    with pytest.raises(AnalysisError, match="not from replications"):
+        splitting(spn.parse(QUEUE + "measure x = P(#q >= 20)"), replications=100)
