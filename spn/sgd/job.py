@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import groupby, pairwise
 from pathlib import Path
+from textwrap import shorten
 
 import numpy as np
 
@@ -24,7 +25,7 @@ from spn.traces.fitting.clean import outlier_warnings
 from spn.traces.intervals import union
 from spn.traces.readers.table_roles import GROUP_RATIO
 from spn.traces.records import OVERLAPPING_MARKS, WARMUP_STEP, Collective, Ints, Kind, Trace
-from spn.traces.steps import members
+from spn.traces.steps import PERIODIC, members
 from spn.traces.table_steps import Run, TableSteps, read_table_steps
 
 DEFAULT_BUCKET = 25 * 2**20  # bytes, as in DistributedDataParallel
@@ -245,6 +246,11 @@ def _read_steps(trace: Trace, mark: str | None, warmup: int | None) -> tuple[lis
     earlier = np.unique(trace.mark_number[trace.mark_number < complete.number[0]])
     numbers = np.append(np.arange(warmup) if warmup else earlier, complete.number[own])
     warnings = _check_level(complete.local[own], numbers)
+    if complete.marked_by.startswith(PERIODIC):
+        warnings.append(
+            f"the trace has no step marks, so its {len(complete)} steps are guessed from "
+            f"{shorten(complete.marked_by, 120)}: check that they are not layers, and confirm with --mark"
+        )
     if trace.timed().any():
         return measure_steps(trace, complete, mark), warnings
     skipped = sum(problem.count for problem in complete.problems if problem.what == WARMUP_STEP)

@@ -148,7 +148,8 @@ def _notes(part: Model, r: Result) -> Iterator[str]:
             f"the part of {_name(part.net)} ends in one of {len(r.classes)} classes, with "
             f"probabilities {probabilities}"
         )
-    yield from r.notes
+    if part.net.transitions:
+        yield from (f"the part of {_name(part.net)}: {note}" for note in r.notes)
 
 
 def _name(part: Net) -> str:

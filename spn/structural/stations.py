@@ -243,6 +243,12 @@ def _chains(net: Net) -> tuple[Chain, ...] | Diagnostic:
             )
         if not routes[end[0]]:
             return _diagnostic(f"tokens are absorbed in {end[0]}", p.span)
+        passed = reachable(p.name, ends.successors).difference(end)
+        for t in (t for place in sorted(passed) for t in out[place]):
+            if isinstance(t, Timed) and constant(t.speed) is None:
+                return _diagnostic(
+                    f"the speed of {t.name} may keep tokens out of the cycles", t.span
+                )
         tokens[end] = tokens.get(end, 0) + k
         if tokens[end] > MAX_TOKENS:
             return _diagnostic(

@@ -27,11 +27,12 @@ from spn.traces.records import (
 )
 
 PHASES = ("step", "compute", "communication", "exposed", "update", "local", "wait")
-MARKS = "marks"
+MARKS, OPTIMIZER, PERIODIC = "marks", "optimizer calls", "repeated structure, each beginning with"
 MIN_STEPS = 5  # steps needed before any is dropped for missing transfers
 MIN_AGREEMENT = 0.8  # fraction of steps that must transfer the same number of bytes
 # An initial step is warm-up if it exceeds this multiple of the median of later steps.
 WARMUP_RATIO = 2.0
+MIN_LAST_STEP = 0.9  # of the shortest other step, if no mark ends it
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
@@ -434,11 +435,11 @@ def _find_boundaries(trace: Trace, mark: str | None) -> _Boundaries:
             "E0805",
             f"{trace.origin.path} has no step marks (ProfilerStep#N) with a time, and its "
             "operations do not repeat regularly",
-            help="call profiler.step() once a step when recording, or name the operation that "
-            'starts each step: --mark OP, or mark = "OP" in fit(…)',
+            help="call profiler.step() once a step when recording (StepTraceAnnotation in JAX, an "
+            'NVTX range "step N" for Nsight), or name the operation that starts each step: --mark OP, or mark = "OP" in fit(…)',
             notes=tuple(trace.warnings()),
         )
-    return _from_operation(trace, operation, f"repeated structure, each beginning with {operation}")
+    return _from_operation(trace, operation, f"{PERIODIC} {operation}")
 
 
 def _profiler_boundaries(trace: Trace) -> _Boundaries:
@@ -453,13 +454,21 @@ def _profiler_boundaries(trace: Trace) -> _Boundaries:
 
 
 def _from_operation(trace: Trace, mark: str, by: str) -> _Boundaries:
-    """Split each process at every record of ``mark``; the last step runs to the end."""
+    """Split each process at every record of ``mark``; the last step runs to the end.
+
+    If the operation runs on devices, the first device of each file and rank sets the steps.
+    """
     chosen = trace.named(mark) & trace.timed()
     if not chosen.any():
         raise unknown_operation(trace, mark)
-    end = trace.start_ns + trace.duration_ns
+    end, timed = trace.start_ns + trace.duration_ns, trace.timed()
+    if (chosen & (trace.layer == Layer.DEVICE)).any():
+        timed &= trace.layer == Layer.DEVICE
+        chosen &= timed
+        for process in _processes(trace, np.zeros_like(chosen)):
+            chosen &= ~process | (trace.node() == trace.node()[process & chosen].min(initial=2**30))
     processes = [p for p in _processes(trace, chosen) if (p & chosen).any()]
-    edges = [np.append(trace.start_ns[p & chosen], end[p & trace.timed()].max()) for p in processes]
+    edges = [np.append(trace.start_ns[p & chosen], end[p & timed].max()) for p in processes]
     return _from_edges(trace, processes, edges, trace.start_ns, by)
 
 
@@ -475,11 +484,7 @@ def _from_optimizer(trace: Trace) -> _Boundaries | None:
         # The time before the first call includes start-up, so it counts only if it is all there is.
         start = trace.start_ns[process & trace.timed() & (trace.kind == Kind.COMPUTE)].min()
         edges.append(ends if len(ends) > 1 else np.append(start, ends))
-    return (
-        _from_edges(trace, processes, edges, launch_times(trace), "optimizer calls")
-        if edges
-        else None
-    )
+    return _from_edges(trace, processes, edges, launch_times(trace), OPTIMIZER) if edges else None
 
 
 def _from_edges(
@@ -542,7 +547,9 @@ def _select_complete(
     truncated: list[int] = []
     for run in _runs(boundaries, ranks):
         duration, record_counts = boundaries.duration[run], records[run]
-        if (
+        # Without a mark to end it, the last step can lack a pause or contain the program's exit.
+        is_open = len(run) > 3 and boundaries.by not in (MARKS, OPTIMIZER)
+        if (is_open and not _is_usual(duration[-1], duration[:-1])) or (
             len(run) > 1
             and record_counts[-1] < np.median(record_counts[:-1]) / 2
             and duration[-1] < np.median(duration[:-1]) / 2
@@ -569,6 +576,10 @@ def _select_complete(
     return keep, tuple(problems)
 
 
+def _is_usual(duration: int, others: Ints) -> bool:
+    return bool(MIN_LAST_STEP * others.min() <= duration <= WARMUP_RATIO * others.max())
+
+
 def _runs(boundaries: _Boundaries, ranks: Ints) -> list[Ints]:
     """Group step indices by file and rank, or by rank alone if each file is one step."""
     several = len(np.unique(boundaries.part)) < len(boundaries.part)
@@ -582,11 +593,12 @@ def _runs(boundaries: _Boundaries, ranks: Ints) -> list[Ints]:
 
 def count_warmup(duration: Ints) -> int:
     """Count initial steps longer than all later steps and than twice their median."""
-    for i in range(max(0, len(duration) - 3)):
+    most = max(0, len(duration) - 3) or int(len(duration) == 3)
+    for i in range(most):
         rest = duration[i + 1 :]
         if not (duration[i] > WARMUP_RATIO * np.median(rest) and duration[i] > rest.max()):
             return i
-    return max(0, len(duration) - 3)
+    return most
 
 
 def _check_transfers(sent: Ints, number: Ints) -> tuple[Flags, tuple[Problem, ...]]:

@@ -261,4 +261,4 @@ def test_short_setup_loop_is_not_a_step(tmp_path: Path) -> None:
     ]
     with pytest.raises(DataError, match="do not repeat regularly"):
         steps(read(write(tmp_path, [*loop, event("other", 1000, 1e6)])))
-    assert len(steps(read(write(tmp_path, loop)))) == 10
+    assert len(steps(read(write(tmp_path, loop)))) == 9  # The last lacks its pause.

@@ -58,6 +58,8 @@ def mean_of_largest_time(parts: Sequence[tuple[Time, int]]) -> tuple[float, floa
     distributions = tuple(_distributions(largest))
     if not all(math.isfinite(distribution.mean()) for distribution in distributions):
         return math.inf, 0.0
+    if not _upper_bound(largest, TAIL):
+        return 0.0, 0.0
     divisor = _divisor(
         [x for distribution in distributions for x in _corners(distribution)]
         + list(_shifts(largest))

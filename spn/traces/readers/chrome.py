@@ -524,9 +524,6 @@ def _detect_profiler(events: Events, about: Mapping[str, Any]) -> str:
         return TIMELINE
     if "Kineto" in events.signatures or "deviceProperties" in about or "distributedInfo" in about:
         return "Kineto"
-    metadata = about.get("metadata")
-    if isinstance(metadata, dict) and "highres-ticks" in metadata:
-        return "TensorFlow profile"
     profiler = next(
         (
             sign

@@ -11,7 +11,7 @@ from typing import Any, Protocol
 from spn.core.errors import DataError, SpnError, make_error
 from spn.traces.classify import TIMELINE
 from spn.traces.files import Source
-from spn.traces.readers import chrome, execution_graphs, stepstats
+from spn.traces.readers import chrome, execution_graphs, stepstats, xplane
 from spn.traces.readers.jsonstream import Document, is_json
 from spn.traces.records import Trace
 
@@ -126,6 +126,9 @@ def _read(source: Source) -> Trace:
             keys.append(key)
         if consumer is None:
             consumer, key_of_consumer = _consumer(key, value, elements), key
+        is_first = elements and isinstance(consumer, ChromeConsumer) and not consumer.events.events
+        if is_first and xplane.JsonConsumer.recognises(about, value):
+            consumer = xplane.JsonConsumer()
         if consumer is None and key in ("stepStats", "step_stats") and isinstance(value, dict):
             consumer, key_of_consumer = stepstats.JsonConsumer(), None
             devices = value.get("devStats", value.get("dev_stats", []))

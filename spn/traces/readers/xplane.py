@@ -1,15 +1,16 @@
 """Reader for TensorFlow 2 and JAX profiles in the XSpace format.
 
 Planes (hosts and devices) contain lines (threads) of events. Times are picoseconds from the start
-of the line and are rounded to nanoseconds. Events with a ``step_num`` statistic mark the steps.
+of the line and are rounded to nanoseconds. Events with a ``step_num`` statistic mark the steps,
+or else those of a device's line ``Steps``.
 The schema is a subset of tsl/profiler/protobuf/xplane.proto.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
-from dataclasses import dataclass, field, replace
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
 from typing import Any
 
 import numpy as np
@@ -21,7 +22,17 @@ from spn.traces.files import Source
 from spn.traces.intervals import beyond, union
 from spn.traces.readers.chrome import launches_of
 from spn.traces.readers.protobuf import Schema, decode_text, read_varint
-from spn.traces.records import DISPATCH_MARKS, Collective, Ints, Kind, Layer, Origin, Trace
+from spn.traces.records import (
+    DISPATCH_MARKS,
+    NEGATIVE_DURATION,
+    ZERO_DURATION,
+    Collective,
+    Ints,
+    Kind,
+    Layer,
+    Origin,
+    Trace,
+)
 from spn.traces.table import (
     NO_DEPENDENCIES,
     NO_MARKS,
@@ -72,32 +83,130 @@ _SCHEMA = Schema(
 )
 
 
-@dataclass(slots=True)
-class Plane:
-    """The name of a plane, and the names of its events and statistics by metadata ID."""
+@dataclass(frozen=True, slots=True)
+class Line:
+    """A thread or stream: its name, that of its plane, and its index in the table."""
 
+    plane: str
     name: str
-    events: dict[int, str]
-    stats: dict[int, str]
+    thread: int
 
     @property
     def is_device(self) -> bool:
         """Whether the plane is that of an accelerator."""
-        return self.name.startswith("/device:") and "CPU" not in self.name
+        return "/device:" in self.plane and "CPU" not in self.plane
 
 
 @dataclass(slots=True)
 class Space:
-    """The records, step marks and plane names read so far from an XSpace."""
+    """The records and step marks read so far. A mark is (start, number, duration)."""
 
     table: Table = field(default_factory=Table)
     marks: list[tuple[int, int, int]] = field(default_factory=list)
-    device_marks: list[tuple[int, int, int]] = field(default_factory=list)
+    device_marks: dict[str, list[tuple[int, int, int]]] = field(default_factory=dict)  # by plane
     launches: list[tuple[int, int]] = field(default_factory=list)  # correlation ID and start
     asynchronous: list[int] = field(default_factory=list)  # entries of kernels and XLA operations
     runs: dict[int, tuple[int, int]] = field(default_factory=dict)  # start and end by run ID
+    devices: set[str] = field(default_factory=set)  # that compute
     planes: list[str] = field(default_factory=list)
     entry: int = -1
+
+    def add(
+        self, line: Line, name: str, start: int, duration: int, stats: Mapping[str, int]
+    ) -> None:
+        """Add an event. Times are in nanoseconds, and statistics that are not integers are -1."""
+        self.entry += 1
+        if not (0 <= duration < _MAX_INTEGER and abs(start) < _MAX_INTEGER):
+            what = NEGATIVE_DURATION if duration < 0 else "event without a time or duration"
+            self.table.problem(what, name)
+        elif duration == 0 and not line.is_device:  # A TPU step has the same operations each time.
+            self.table.problem(ZERO_DURATION, name)
+            self.table.zeros[name] += 1
+        elif line.is_device and (line.name == "Steps" or _STEP in stats):
+            own = self.device_marks.setdefault(line.plane, [])
+            own.append((start, len(own), max(1, duration)))
+        elif _STEP in stats:
+            self.marks.append((start, max(0, stats[_STEP]), duration))
+        else:
+            self._add_record(line, name, start, max(1, duration), stats)
+
+    def _add_record(
+        self, line: Line, name: str, start: int, duration: int, stats: Mapping[str, int]
+    ) -> None:
+        key = stats.get("correlation_id", -1)
+        is_launch = key >= 0 and not line.is_device
+        is_xla = "hlo_op" in stats and not is_launch
+        kind, layer = (Kind.OTHER, Layer.HOST) if is_launch else _classify(line, name, is_xla)
+        if (run := stats.get("run_id", -1)) != -1 and (is_xla or line.is_device):
+            first, last = self.runs.get(run, (start, start))
+            self.runs[run] = min(first, start), max(last, start + duration)
+        if is_launch:
+            self.launches.append((key, start))
+        elif layer is Layer.DEVICE or is_xla:
+            self.asynchronous.append(self.entry)
+        if layer is Layer.DEVICE and kind is Kind.COMPUTE:
+            self.devices.add(line.plane)
+        size = stats.get("bytes_accessed", stats.get("bytes", -1)) if "Memcpy" in name else -1
+        pattern = classify.collective(_instruction(name)) if kind is Kind.COMMUNICATION else None
+        label = self.table.label(name, kind, layer, pattern or Collective.NONE)
+        key = key if is_launch or layer is Layer.DEVICE else -1
+        self.table.add(label, line.thread, start, duration, max(size, -1), -1, key, self.entry)
+
+    def build(self, source: Source, format_name: str) -> Trace:
+        """Return the trace, with the host's step marks if they tell which work they launched."""
+        if self.entry < 0:
+            self.table.problem("trace without any events", source.path)
+        columns, about = self.table.columns(), {"planes": self.planes}
+        origin = Origin(
+            path=source.path,
+            format=format_name,
+            events=self.entry + 1,
+            sha256=source.sha256,
+            about=about | {"workers": len(self.devices)} if self.devices else about,
+        )
+        launched, dependencies = columns.start_ns, NO_DEPENDENCIES
+        if self.launches:
+            layer = by_label(self.table, 2)[columns.label]
+            launched, dependencies = launches_of(
+                columns, layer, np.array(self.launches), self.table
+            )
+        marks = marks_of(self.marks)
+        if not self.marks or self._late_work(columns, launched, marks) > MAX_LATE_WORK:
+            marks = self._find_execution_marks()
+            if len(marks.number):
+                launched, dependencies = columns.start_ns, NO_DEPENDENCIES
+        step = step_of(launched, marks)
+        return finish(
+            self.table, columns, origin, step=step, marks=marks, dependencies=dependencies
+        )
+
+    def _late_work(self, columns: Columns, launched: Ints, marks: Marks) -> float:
+        """Return the fraction of the work without a recorded launch that runs outside the marks.
+
+        JAX returns from a call before it has run, and only GPUs record the launch of a kernel.
+        """
+        start, end = columns.start_ns, columns.start_ns + columns.duration_ns
+        later = np.isin(columns.entry, self.asynchronous) & (start >= marks.start_ns[0])
+        untraced = later & (launched == start)
+        marked = union(marks.start_ns, marks.start_ns + marks.duration_ns)
+        late = beyond(union(start[untraced], end[untraced]), marked)
+        return late / max(1, union(start[later], end[later]).length())
+
+    def _find_execution_marks(self) -> Marks:
+        """Return the steps of the first device, or share the runs of XLA among the host's marks."""
+        if self.device_marks:
+            spans = [(at, at + time) for at, _, time in self.device_marks[min(self.device_marks)]]
+            per_step = 1
+        elif self.marks:
+            spans, per_step = [*self.runs.values()], len(self.runs) // len(self.marks)
+            if not per_step or len(spans) % len(self.marks):
+                self.table.problem(DISPATCH_MARKS, "call block_until_ready() within each step")
+                return NO_MARKS
+        else:
+            return NO_MARKS
+        starts = np.sort([start for start, _ in spans])[::per_step]
+        durations = np.diff(starts, append=max(end for _, end in spans))
+        return Marks(number=np.arange(len(starts)), start_ns=starts, duration_ns=durations)
 
 
 def recognises(head: bytes) -> bool:
@@ -145,111 +254,83 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
                 help="record it again",
             ) from None
         space.table.problem("event cut off at the end of the file", str(error))
-    if space.entry < 0:
-        space.table.problem("trace without any events", source.path)
-    columns = space.table.columns()
-    about = {"planes": space.planes}
-    origin = Origin(
-        path=source.path,
-        format="TensorFlow XSpace",
-        events=space.entry + 1,
-        sha256=source.sha256,
-        about=about,
-    )
-    launched, dependencies = columns.start_ns, NO_DEPENDENCIES
-    if space.launches:
-        layer = by_label(space.table, 2)[columns.label]
-        launched, dependencies = launches_of(columns, layer, np.array(space.launches), space.table)
-    marks = _check_marks(space, columns, launched)
-    step = step_of(launched, marks)
-    return finish(space.table, columns, origin, step=step, marks=marks, dependencies=dependencies)
-
-
-def _check_marks(space: Space, columns: Columns, launched: Ints) -> Marks:
-    """Return the marks, or replace them if they only time the dispatch of their work.
-
-    JAX returns from a call before it has run, and only CUDA records which call launched a kernel.
-    Otherwise the runs of XLA programs are shared equally among the marks, in order.
-    """
-    marks = marks_of(space.device_marks or space.marks)
-    untraced = np.isin(columns.entry, space.asynchronous) & (launched == columns.start_ns)
-    if space.device_marks or not space.marks:
-        return marks
-    untraced &= columns.start_ns >= marks.start_ns[0]
-    work = union(columns.start_ns[untraced], (columns.start_ns + columns.duration_ns)[untraced])
-    late = beyond(work, union(marks.start_ns, marks.start_ns + marks.duration_ns))
-    if late <= MAX_LATE_WORK * work.length():
-        return marks
-    runs = np.array(sorted(space.runs.values()), dtype=np.int64).reshape(-1, 2)
-    per_step, rest = divmod(len(runs), len(marks.number))
-    if per_step and not rest:
-        starts = runs[::per_step, 0]
-        return replace(marks, start_ns=starts, duration_ns=np.diff(starts, append=runs.max()))
-    example = f"{late / work.length():.0%} runs outside; call block_until_ready() within each step"
-    space.table.problem(DISPATCH_MARKS, example)
-    return NO_MARKS
+    return space.build(source, "TensorFlow XSpace")
 
 
 def _add_plane(space: Space, message: Any) -> None:
-    plane = Plane(
-        decode_text(message.name),
-        {entry.key: decode_text(entry.value.name) for entry in message.event_metadata},
-        {entry.key: decode_text(entry.value.name) for entry in message.stat_metadata},
+    plane = decode_text(message.name)
+    events, statistics = (
+        {entry.key: decode_text(entry.value.name) for entry in metadata}
+        for metadata in (message.event_metadata, message.stat_metadata)
     )
-    space.planes.append(plane.name)
-    for line in message.lines:
-        name = decode_text(line.name)
-        thread = space.table.thread(plane.name, f"{name} ({line.id})" if name else str(line.id))
-        for event in line.events:
-            space.entry += 1
-            _add_event(space, plane, name, thread, line.timestamp_ns, event)
+    space.planes.append(plane)
+    for row in message.lines:
+        name = decode_text(row.name)
+        line = Line(
+            plane, name, space.table.thread(plane, f"{name} ({row.id})" if name else str(row.id))
+        )
+        for event in row.events:
+            stats = {statistics.get(s.metadata_id, ""): _read_statistic(s) for s in event.stats}
+            start = row.timestamp_ns + round(event.offset_ps / 1000)
+            duration = _round(event.duration_ps / 1000)
+            text = events.get(event.metadata_id, f"event {event.metadata_id}")
+            space.add(line, text, start, duration, stats)
 
 
-def _add_event(
-    space: Space, plane: Plane, line: str, thread: int, line_start: int, event: Any
-) -> None:
-    stats = {
-        plane.stats.get(stat.metadata_id): stat.int64_value or stat.uint64_value
-        for stat in event.stats
-        if stat.HasField("int64_value") or stat.HasField("uint64_value")
-    }
-    name = plane.events.get(event.metadata_id, f"event {event.metadata_id}")
-    duration = event.duration_ps
-    start_ns, duration_ns = line_start + round(event.offset_ps / 1000), round(duration / 1000)
-    if duration < 0 or not abs(start_ns) < _MAX_INTEGER:
-        space.table.problem(
-            "negative duration" if duration < 0 else "event without a time or duration", name
-        )
-    elif duration == 0:
-        space.table.problem("duration of 0", name)
-        space.table.zeros[name] += 1
-    elif _STEP in stats and stats[_STEP] < _MAX_INTEGER:
-        marks = space.device_marks if plane.is_device else space.marks
-        marks.append((start_ns, max(0, stats[_STEP]), max(1, duration_ns)))
-    else:
-        size = stats.get("bytes_accessed", stats.get("bytes", -1)) if "Memcpy" in name else -1
-        is_xla = any(plane.stats.get(stat.metadata_id) == "hlo_op" for stat in event.stats)
-        kind, layer = _classify(plane, line, name, is_xla)
-        key = stats.get("correlation_id", -1)
-        key = key if 0 <= key < _MAX_INTEGER else -1
-        if (run := stats.get("run_id")) is not None and (is_xla or plane.is_device):
-            first, last = space.runs.get(run, (start_ns, start_ns))
-            space.runs[run] = min(first, start_ns), max(last, start_ns + duration_ns)
-        if layer is Layer.DEVICE or is_xla:
-            space.asynchronous.append(space.entry)
-        elif key >= 0 and not plane.is_device:
-            space.launches.append((key, start_ns))
-        pattern = classify.collective(_instruction(name)) if kind is Kind.COMMUNICATION else None
-        space.table.add(
-            space.table.label(name, kind, layer, pattern or Collective.NONE),
-            thread,
-            start_ns,
-            max(1, duration_ns),
-            size if 0 <= size < _MAX_INTEGER else -1,
-            -1,
-            key if layer is Layer.DEVICE or not plane.is_device else -1,
-            space.entry,
-        )
+def _round(duration: float) -> int:
+    """Round nanoseconds, but not to 0."""
+    return round(duration) or int(np.sign(duration))
+
+
+def _read_statistic(stat: Any) -> int:
+    value: int = stat.int64_value or stat.uint64_value
+    is_integer = stat.HasField("int64_value") or stat.HasField("uint64_value")
+    return value % _MAX_INTEGER if is_integer and value >= 0 else -1
+
+
+class JsonConsumer:
+    """Consumer of ``trace.json.gz``, which has the events of an XSpace in Chrome's format."""
+
+    def __init__(self) -> None:
+        self.space = Space()
+        self.names: dict[tuple[str, str | None], str] = {}  # of processes and threads
+
+    @staticmethod
+    def recognises(about: Mapping[str, Any], first: Sequence[Any]) -> bool:
+        """Detect the writer's metadata, and a host or device as the first process."""
+        is_process = re.search(r"/(host|device):", str(first[:1]))
+        return "highres-ticks" in str(about.get("metadata")) and bool(is_process)
+
+    def take(self, elements: Sequence[Any]) -> None:
+        """Add a batch of events. The names of their threads precede them."""
+        for event in (e for e in elements if isinstance(e, dict)):
+            self.space.entry += bool(event) and event.get("ph") != "X"
+            pid, tid, name = (str(event.get(key, "")) for key in ("pid", "tid", "name"))
+            arguments = args if isinstance(args := event.get("args"), dict) else {}
+            if event.get("ph") == "M" and name in ("process_name", "thread_name"):
+                self.names[pid, tid if name == "thread_name" else None] = str(arguments.get("name"))
+            elif event.get("ph") == "X":
+                plane, line = self.names.get((pid, None), pid), self.names.get((pid, tid), "")
+                thread = self.space.table.thread(plane, f"{line} ({tid})" if line else tid)
+                start, duration = (
+                    x * 1000 if isinstance(x, int | float) and abs(x) < 1e16 else _MAX_INTEGER
+                    for x in (event.get("ts"), event.get("dur", 0))
+                )
+                stats = {
+                    key: int(text) % _MAX_INTEGER if (text := str(value)[:30]).isdecimal() else -1
+                    for key, value in arguments.items()
+                }
+                self.space.add(
+                    Line(plane, line, thread), name, round(start), _round(duration), stats
+                )
+
+    def finish(self, about: Mapping[str, Any], source: Source, cut: bool) -> Trace:
+        """Build the trace, reporting a truncated file as a problem."""
+        if cut:
+            self.space.table.problem(
+                "event cut off at the end of the file", "the writer was stopped"
+            )
+        return self.space.build(source, "TensorFlow profile")
 
 
 def _instruction(name: str) -> str:
@@ -257,10 +338,10 @@ def _instruction(name: str) -> str:
     return name.partition(" = ")[0].lstrip("%")
 
 
-def _classify(plane: Plane, line: str, name: str, is_xla: bool) -> tuple[Kind, Layer]:
-    if plane.is_device and not line.startswith(("Stream", "XLA Ops")):
+def _classify(line: Line, name: str, is_xla: bool) -> tuple[Kind, Layer]:
+    if line.is_device and not line.name.startswith(("Stream", "XLA Ops")):
         return Kind.OTHER, Layer.HOST  # These repeat the work as steps, modules and scopes.
-    if not (plane.is_device or is_xla):
+    if not (line.is_device or is_xla):
         return _host_kind(name), Layer.HOST
     name = _instruction(name)
     if _CONTROL_FLOW.fullmatch(name):
@@ -271,12 +352,14 @@ def _classify(plane: Plane, line: str, name: str, is_xla: bool) -> tuple[Kind, L
         kind = (
             Kind.COMMUNICATION if _COLLECTIVE.match(name) else classify.classify("kernel", name)[0]
         )
-    return kind, Layer.DEVICE if plane.is_device else Layer.HOST
+    return kind, Layer.DEVICE if line.is_device else Layer.HOST
 
 
 def _host_kind(name: str) -> Kind:
     """Classify a host event. Operations are named NAME:TYPE or TYPE; others are internal."""
     op = name.rpartition(":")[2] if ":" in name and "::" not in name else name
+    if re.match(r"_(Host)?(Send|Recv)\b", op) or name.startswith("_Send input"):
+        return Kind.MEMORY  # These also join a host to its own devices.
     kind = classify.tensorflow_kind(op)
     if kind is Kind.COMPUTE and ("::" in name or " " in op or not op[:1].isupper()):
         return classify.by_name(name)

@@ -1,5 +1,6 @@
 """Profiles of accelerators, whose work runs apart from the host. Times are known by construction."""
 
+import json
 import sqlite3
 from contextlib import closing
 
@@ -138,3 +139,44 @@ def test_kernels_of_run_metadata_count_once(tmp_path):
     trace = spn.read_trace(path)
     assert (trace.counts()["mm:MatMul"], len(trace.nodes)) == (1, 1)
     assert steps(trace).update.tolist() == [10 * MS]
+
+
+def test_steps_without_marks_on_several_devices(tmp_path):
+    """Four devices run each step of 100 ms together, and then the profiler takes 6 s to stop."""
+    parts = (("a", 0, 20), ("b", 20, 0), ("c", 20, 30))
+    work = [(n, 100 * i + start, time, {}) for i in range(STEPS) for n, start, time in parts]
+    content = encode_plane("/host:CPU", "python", [("stop_trace", 100 * STEPS, 6000, {})])
+    for device in range(4):
+        content += encode_plane(f"/device:TPU:{device}", "XLA Ops", work)
+    (path := tmp_path / "a.xplane.pb").write_bytes(content)
+    calibration = spn.calibrate(path)
+    assert steps(spn.read_trace(path)).step.tolist() == [100 * MS] * (STEPS - 1)
+    assert any("steps are guessed" in warning for warning in calibration.warnings)
+
+
+def test_keras_profile_in_json(tmp_path):
+    """The device's line Steps marks the step, and a local _Send is not network traffic."""
+    lines = [
+        ("/device:GPU:0", "Stream #24(Compute)"),
+        ("/device:GPU:0", "Steps"),
+        ("/host:CPU", "main"),
+    ]
+    events = []
+    for tid, ((plane, line), name, time) in enumerate(
+        zip(
+            lines,
+            ["volta_sgemm", "0", "_Send input 0 from CPU:0 to GPU:0"],
+            [130, 160, 25],
+            strict=True,
+        )
+    ):
+        where = {"pid": plane, "tid": tid}
+        events += [
+            where | {"ph": "M", "name": "process_name", "args": {"name": plane}},
+            where | {"ph": "M", "name": "thread_name", "args": {"name": line}},
+            where | {"ph": "X", "name": name, "ts": 5, "dur": time * 1000},
+        ]
+    document = {"metadata": {"highres-ticks": True}, "traceEvents": events}
+    (path := tmp_path / "trace.json").write_text(json.dumps(document))
+    parameters = spn.calibrate(path).parameters
+    assert (parameters["compute"], parameters["host"]) == pytest.approx((0.13, 0.03))
