@@ -16,7 +16,15 @@ from spn.core.errors import DataError, make_error
 from spn.core.formatting import count, join_names
 from spn.sgd.network import Link, weighted_rate
 from spn.sgd.schedule import Schedule, estimate_costs, find_schedule, is_gradient
-from spn.sgd.timeline import NS, POINT_TO_POINT, Step, Transfer, measure_steps, merge_gradients
+from spn.sgd.timeline import (
+    NS,
+    POINT_TO_POINT,
+    PREFETCH,
+    Step,
+    Transfer,
+    measure_steps,
+    merge_gradients,
+)
 from spn.sgd.variation import find_level_change, is_smoothed, spread_periodic_steps
 from spn.traces import steps as find_steps
 from spn.traces.classify import GRADIENT
@@ -398,6 +406,21 @@ def _check_turns(runs: Sequence[Sequence[Step]]) -> Iterator[str]:
         )
 
 
+def _check_overlap(trace: Trace, job: Job) -> Iterator[str]:
+    """Yield warnings about overlap that a larger job has, but that the trace cannot show."""
+    loading = trace.duration_ns[trace.matching(PREFETCH)].sum() * NS / len(job.steps)
+    if (waiting := min(loading, np.mean([s.idle for s in job.steps]))) > job.step_time / 10:
+        yield (
+            f"steps wait {waiting * 1e3:,.1f} ms for the data loader, which is modelled as work: "
+            "its processes also prefetch during communication, so larger jobs can be much faster"
+        )
+    if trace.named("CompiledFunctionBackward").any() and not job.steps[0].transfers:
+        yield (
+            "torch.compile delivers the gradients of a graph together, so communication can hardly "
+            "overlap: record the model in DistributedDataParallel, which splits the graph"
+        )
+
+
 def _check_recording(trace: Trace, job: Job, has_timeline: bool) -> list[str]:
     warnings = trace.warnings()
     durations, periods = spread_periodic(np.array([s.duration for s in job.steps]), job.steps)
@@ -431,10 +454,11 @@ def _check_recording(trace: Trace, job: Job, has_timeline: bool) -> list[str]:
         )
     if select_typical(job.steps)[0].early_updates:
         warnings.append(
-            f"the optimizer runs between the {passes} passes of a profiler step, but they are "
-            "modelled as accumulation with one exchange: call profiler.step() after each optimizer "
+            "the optimizer runs between the backward passes of a profiler step, but they are "
+            "modelled with one exchange and one update: call profiler.step() after each optimizer "
             "step"
         )
+    warnings += _check_overlap(trace, job)
     if job.mechanism not in PIPELINES:
         warnings += [
             *_check_regularity(select_training(job.steps), passes),
@@ -463,7 +487,8 @@ def _check_recording(trace: Trace, job: Job, has_timeline: bool) -> list[str]:
             "some gradients are sparse, but the trace records only their dense size: set the "
             "bytes that a step sends with -p size=BYTES"
         )
-    if steps == 1 < passes <= len(np.unique(trace.mark_number)):
+    marks_per_file = np.bincount(trace.mark_part).max(initial=0)
+    if len(job.steps) <= len(trace.parts) and 1 < passes <= marks_per_file:
         warnings.append(
             f"the recording may have begun within the accumulation, of which it shows {passes} "
             "passes: set -p accumulation=N, or call profiler.step() once per optimizer step"
@@ -572,7 +597,9 @@ def _name_collective_mechanism(schedule: Schedule) -> str:
     reducing = [any(is_gradient(t, step) for t in step.transfers) for step in cycle]
     if sum(reducing) == 1 < len(cycle):
         return "local-sgd"
-    spreading = schedule.spreads
+    # A broadcast before the gradients is of buffers, such as the statistics of batch norms.
+    is_early = np.arange(len(gradient)) < gradient.argmax()
+    spreading = schedule.spreads & (~is_early | np.isin(schedule.patterns, "all_gather"))
     weights = schedule.payloads if schedule.payloads.any() else np.ones(len(gradient))
     if not gradient.any() or weights[spreading].sum() < weights[gradient].sum() / 3:
         return "all-reduce"

@@ -29,6 +29,7 @@ MAX_BURST_GAP_NS = 100_000  # between transfers that keep a link busy
 MIN_FORWARD_OPERATORS = 0.25  # per gradient; most parameters have an operator of their own
 MAX_LAG_CHANGE = 0.05  # of a step; see _Worker.windows
 POINT_TO_POINT = (Collective.SEND, Collective.RECV)
+PREFETCH = "_MultiProcessingDataLoaderIter.__next__"
 _BACKWARD = r"^autograd::engine|Backward\d*$|^backward$"
 
 
@@ -65,13 +66,14 @@ class Step:
     local : float
         Duration without the time blocked by communication.
     idle : float
-        Part of ``local``, outside the optimizer, in which the device waited for the host.
+        Part of ``local``, outside the optimizer, in which the device waited for the host, or
+        without a device the host for a prefetching data loader.
     optimizer : tuple of float
         Start and end of the optimizer on the local clock.
     operators : int
         Number of operators or kernels.
     early_updates : int
-        Number of optimizer calls between the backward passes.
+        Number of optimizer calls between the first and the last gradient.
     server_update : float
         Time that a parameter server spent on the update.
     backward : ndarray, shape (passes,)
@@ -201,6 +203,7 @@ class _Worker:
         self.updates = np.flatnonzero(self.host & (trace.kind == Kind.UPDATE))
         self.optimizer_calls = self.updates[trace.matching(r"^Optimizer\.step")[self.updates]]
         self.server_updates = np.flatnonzero(servers & (trace.kind == Kind.UPDATE))
+        self.loader_calls = np.flatnonzero(self.host & trace.matching(PREFETCH))
         self.remote = servers
         self.backward = self._union(self.host & trace.matching(_BACKWARD))
         self.between_passes = self._times_between_passes()
@@ -358,7 +361,7 @@ class _Worker:
         ]
         if updating and adjacent.all():  # marks may separate the passes of an accumulated step
             spans = list(pairwise([-1, *updating]))
-            if len(spans) > 1 and updating[0] + 1 < updating[1] - updating[0]:
+            if len(spans) > 1 and updating[0] + 1 != updating[1] - updating[0]:
                 del spans[0]
             windows = [
                 (windows[last][0], windows[after + 1][1], windows[last][2]) for after, last in spans
@@ -395,6 +398,7 @@ class _Worker:
             np.append(self.backward.start, end)[following],
             self.start[gradients].min(axis=1, initial=end),
         )
+        first_gradient = self.start[gradients].min(initial=end)
         transfers = self._within(self.transfers, begin, end)
         optimizer = self._optimizer_window(self._within(self.updates, pass_ends[-1], end), stop)
         bounds = np.array([zero, *optimizer, stop])
@@ -410,10 +414,10 @@ class _Worker:
             start=(zero - self.origin) * NS,
             duration=(stop - zero) * NS,
             local=float(local(stop)),
-            idle=max(idle, 0.0) if self.on_device else 0.0,
+            idle=max(idle, 0.0) if self.on_device else self._loading_time(begin, end),
             optimizer=tuple(local(optimizer).tolist()),
             operators=len(self._within(self.work, begin, end)),
-            early_updates=len(self._within(self.optimizer_calls, pass_ends[0], pass_ends[-1])),
+            early_updates=len(self._within(self.optimizer_calls, first_gradient, pass_ends[-1])),
             server_update=self._union(self._within(self.server_updates, begin, end)).length() * NS,
             backward=local(self.reach(backward)),
             gradient_times=local(self.reach(self.end[gradients])),
@@ -427,6 +431,9 @@ class _Worker:
             ),
             blocked=tuple(map(tuple, blocked[blocked[:, 0] < blocked[:, 1]].tolist())),
         )
+
+    def _loading_time(self, begin: int, end: int) -> float:
+        return self._union(self._within(self.loader_calls, begin, end)).length() * NS
 
     def _optimizer_window(self, updates: Ints, stop: int) -> Ints:
         if not len(updates):

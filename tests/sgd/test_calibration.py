@@ -16,7 +16,7 @@ from spn.sgd.calibrate import read_settings
 from spn.sgd.measured import read_runs
 from spn.sgd.network import read_benchmark
 from spn.sgd.variation import spread_periodic_steps
-from tests.sgd.synthetic import step_time, write_job
+from tests.sgd.synthetic import ELEMENTS, step_time, write_job
 
 ROOT = Path(__file__).parents[2]
 QUICK = {"explain": False, "n_jobs": 1, "seed": 1}
@@ -214,7 +214,7 @@ def test_two_optimizer_steps_within_one_mark(tmp_path):
             events.remove(second)
 
     file = edit(write_job(tmp_path, steps=8)[0], merge)
-    assert "between the 2 passes" in spn.calibrate(file).warnings[0]
+    assert "between the backward passes" in spn.calibrate(file).warnings[0]
 
 
 def test_time_between_marks(tmp_path):
@@ -393,3 +393,62 @@ def test_table_of_ranks_has_the_cost_of_its_own_barriers(tmp_path, slow_rank, sl
     table = spn.predict(tmp_path / "a.csv", workers=4, params={"size": 1}, seed=1, n_jobs=1)
     expected = times.max(axis=1).mean() / 1000
     assert sum(table.breakdowns[0].parts.values()) == pytest.approx(expected, rel=0.02)
+
+
+def add_before(events, name, **fields):
+    """Add a host event at the start of each step."""
+    for mark in [e for e in events if e["name"].startswith("ProfilerStep")]:
+        events.append(mark | {"name": name, "cat": "cpu_op", "dur": 0.001} | fields)
+
+
+@pytest.mark.parametrize("workers", [1, 2])
+def test_optimizer_with_a_closure(tmp_path, workers):
+    def enclose(events):
+        marks = [e for e in events if e["name"].startswith("ProfilerStep")]
+        calls = [e for e in events if e["name"].startswith("Optimizer.step")]
+        for mark, call in zip(marks, calls, strict=True):
+            call |= {"ts": mark["ts"], "dur": call["ts"] + call["dur"] - mark["ts"]}
+
+    files = [edit(file, enclose) for file in write_job(tmp_path, workers)]
+    parameters = spn.calibrate(files).parameters
+    assert (parameters["compute"], parameters["update"]) == pytest.approx((0.12, 0.01), rel=0.01)
+
+
+def test_weight_with_the_shape_of_an_activation(tmp_path):
+    (file,) = write_job(tmp_path)
+    size, shapes = spn.calibrate(file).parameters["size"], {"Input Dims": [[ELEMENTS], [7, 7]]}
+    edit(file, lambda events: add_before(events, "aten::linear", args=shapes))
+    assert spn.calibrate(file).parameters["size"] == size
+
+
+def test_large_buffers_do_not_make_ddp_sharded(tmp_path):
+    def broadcast(events):
+        message = {"Collective name": "broadcast", "In msg nelems": 4 * ELEMENTS, "dtype": "Float"}
+        for k, mark in enumerate([e for e in events if e["name"].startswith("ProfilerStep")]):
+            launch = mark | {
+                "ts": mark["ts"] + 1,
+                "dur": 1,
+                "args": message | {"correlation": 10**6 + k},
+            }
+            events.append(launch | {"name": "cudaLaunchKernel", "cat": "cuda_runtime"})
+            events.append(
+                launch
+                | {"name": "ncclKernel_Broadcast", "cat": "kernel", "tid": 20, "ts": mark["ts"] + 2}
+            )
+
+    files = [edit(file, broadcast) for file in write_job(tmp_path, 2)]
+    assert ": all-reduce, workers = 2" in str(spn.calibrate(files))
+
+
+@pytest.mark.parametrize(
+    ("name", "duration", "warning"),
+    [
+        ("CompiledFunctionBackward", 1, "torch.compile"),
+        ("enumerate(DataLoader)#_MultiProcessingDataLoaderIter.__next__", 50_000, "data loader"),
+    ],
+)
+def test_overlap_that_a_trace_cannot_show(tmp_path, name, duration, warning):
+    (file,) = write_job(tmp_path, gap=50)
+    assert warning not in str(spn.calibrate(file).warnings)
+    edit(file, lambda events: add_before(events, name, dur=duration))
+    assert warning in str(spn.calibrate(file).warnings)

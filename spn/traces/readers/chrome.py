@@ -11,9 +11,10 @@ References: "Trace Event Format", Google; https://github.com/pytorch/kineto.
 from __future__ import annotations
 
 import math
+import re
 from array import array
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, fields, replace
 from itertools import pairwise
 from typing import Any, Final
 
@@ -60,6 +61,7 @@ Event = Mapping[str, Any]
 _SKIP, _PLAIN, _INDEX, _CALL, _DEVICE, _SIZED, _MARK, _NODE, _LAYER = range(9)
 # Operators whose first input is an activation. Except for a checkpoint, weights follow it.
 _LAYERS: Final = ("aten::linear", "aten::convolution", "aten::layer_norm", "CheckpointFunction")
+_BACKWARD: Final = re.compile(r"^autograd::engine|ddp\.reducer::")
 _FLOWS: Final = {"s": 0, "t": 1, "f": 2}
 _ASYNC: Final = {"b": 1, "S": 1, "e": -1, "F": -1}
 
@@ -168,7 +170,7 @@ class Events:
         elif action == _LAYER:
             self._count_index(arguments)
             shapes, is_checkpoint = _shapes(arguments), event["name"] == _LAYERS[-1]
-            self.activation_shapes.update(shapes if is_checkpoint else shapes[:1])
+            self.activation_shapes.update(shapes if is_checkpoint else ())
             self.weight_shapes.update(() if is_checkpoint else shapes[1:])
         elif action == _NODE:
             label, size = self._node(event, arguments, label)
@@ -458,10 +460,39 @@ def _shapes(arguments: Mapping[str, Any]) -> list[str]:
 
 
 def _clear_activation_gradients(events: Events, columns: Columns) -> None:
-    """Give no size to gradients of inputs, as in reentrant checkpoints: they are never sent."""
+    """Give no size to the gradients of the inputs of reentrant checkpoints: they are never sent."""
     shapes = events.activation_shapes - events.weight_shapes
     entries = [entry for entry, shape in events.gradient_shapes.items() if shape in shapes]
     columns.bytes[np.isin(columns.entry, entries)] = 0
+
+
+def _trim_closures(table: Table, columns: Columns) -> Columns:
+    """Start each ``optimizer.step(closure)`` after the backward pass and exchange that it contains."""
+    names = [label[0] for label in table.labels]
+    kind, layer = (by_label(table, field)[columns.label] for field in (1, 2))
+    is_gradient = np.array([name == classify.GRADIENT for name in names], dtype=bool)[columns.label]
+    updates = np.flatnonzero((kind == Kind.UPDATE) & (layer != Layer.DEVICE))
+    start, end = columns.start_ns, columns.start_ns + columns.duration_ns
+    first, last = np.searchsorted(start[is_gradient], [start[updates], end[updates]])
+    if not len(closures := updates[first < last]):
+        return columns
+    in_pass = np.array([bool(_BACKWARD.search(name)) for name in names])[columns.label]
+    in_pass |= (
+        (kind == Kind.COMMUNICATION)
+        & (layer != Layer.DEVICE)
+        & np.isin(
+            by_label(table, 3)[columns.label], (Collective.ALL_REDUCE, Collective.REDUCE_SCATTER)
+        )
+    )
+    for i in closures.tolist():
+        inside = (in_pass | is_gradient) & (start >= start[i]) & (end < end[i])
+        start[i] = end[inside].max(initial=start[i])
+    # The recording can end in the forward pass of a last closure.
+    unfinished = (columns.label == columns.label[closures[-1]]) & (start > end[closures[-1]])
+    order = np.argsort(start, kind="stable")
+    order = order[~unfinished[order]]
+    columns = replace(columns, duration_ns=end - start)
+    return Columns(*(getattr(columns, column.name)[order] for column in fields(columns)))
 
 
 def trace(events: Events, about: Mapping[str, Any], path: str, sha256: str) -> Trace:
@@ -470,7 +501,7 @@ def trace(events: Events, about: Mapping[str, Any], path: str, sha256: str) -> T
     table = events.table
     if not events.events:
         table.problem("trace without any events", path)
-    columns = table.columns()
+    columns = _trim_closures(table, table.columns())
     format_ = _detect_profiler(events, about)
     _rename_threads(events)
     _clear_activation_gradients(events, columns)
