@@ -10,13 +10,13 @@ import numpy as np
 from scipy import special
 
 from spn.core.distributions.base import SAMPLES_PER_MEMBER, largest_supported_group
-from spn.core.formatting import count
+from spn.core.formatting import count, join_names
 from spn.core.model import Parameter
 from spn.sgd.configuration import NEGLIGIBLE, Configuration, follows_schedule
 from spn.sgd.inputs import Inputs
 from spn.sgd.job import PIPELINES, Job
 from spn.sgd.prediction import Assumption, format_quantity, format_time
-from spn.sgd.workload import other_communication
+from spn.sgd.workload import has_other_traffic, other_communication
 
 CONFIDENCE = 0.9
 Z = 1.645
@@ -246,11 +246,13 @@ def find_caveats(
             yield f"without a trace, the model's default is used for {' and '.join(unknown)}"
         return
     yield from job.warnings
-    if (
-        job.schedule
-        and len(job.runs) < job.workers
-        and job.overheads.sum() > 5 * NEGLIGIBLE * job.step_time
-    ):
+    # Waiting in a collective is taken either for its overhead or for a lower bandwidth.
+    blocked = np.mean([step.duration - step.local for step in job.steps])
+    is_measured = (
+        job.link is not None and not inputs.benchmarks and "bandwidth" not in inputs.params
+    )
+    unclear = max(job.overheads.sum(), blocked * is_measured)
+    if job.schedule and len(job.runs) < job.workers and unclear > 5 * NEGLIGIBLE * job.step_time:
         yield (
             f"with {len(job.runs)} of {job.workers} ranks traced, waiting for peers cannot be "
             "told from transfer time: give the traces of all ranks"
@@ -263,6 +265,14 @@ def find_caveats(
         yield (
             f"these settings replace the recorded collectives by the library's {job.mechanism}, "
             "which the replay does not check"
+        )
+    if has_other_traffic(job) and (
+        names := {c.mechanism for c in largest if "collectives" not in c.tables}
+    ):
+        yield (
+            "the job also has large collectives that are not gradients, such as all-to-all: for "
+            f"{join_names(sorted(names))} they keep their recorded waiting time and do not load "
+            "the network, so on a slower one the throughput is too high"
         )
     for c in largest:
         observed = c.mechanism == job.mechanism and job.schedule

@@ -21,7 +21,7 @@ from spn.sgd.configuration import NEGLIGIBLE
 from spn.sgd.inputs import Files, Inputs, read_inputs
 from spn.sgd.job import PIPELINES, Job, reduces_every_pass, spread_periodic
 from spn.sgd.prediction import format_time
-from spn.sgd.workload import build_workload, other_communication
+from spn.sgd.workload import build_workload, has_other_traffic, other_communication
 from spn.traces.fitting import Fit, fit
 from spn.traces.fitting.clean import equal
 from spn.traces.fitting.files import RESOLUTION
@@ -134,6 +134,8 @@ class Calibration:
                 "overlap computation": job.has_layers,
                 f"unlike spn predict, this omits {format_time(overhead)} per step that collectives "
                 "take beyond their transfer time": overhead > NEGLIGIBLE * job.step_time,
+                "compute includes the wait for collectives other than gradients, whose traffic is "
+                "not modelled": has_other_traffic(job),
                 f"update is the time for one of {job.workers} shards; spn predict rescales it for "
                 "other numbers": job.mechanism in ("zero1", "fsdp") and job.workers > 1,
             }

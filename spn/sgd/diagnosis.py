@@ -27,7 +27,7 @@ from spn.sgd.configuration import (
 from spn.sgd.inputs import Inputs
 from spn.sgd.job import PIPELINES
 from spn.sgd.prediction import Breakdown, Change, format_quantity
-from spn.sgd.workload import spread_extra_work
+from spn.sgd.workload import has_other_traffic, spread_extra_work
 from spn.simulation.timeline import record_activities, step_transitions
 
 Solve = Callable[[Sequence[Configuration]], Floats]  # returns worker steps per second
@@ -191,6 +191,8 @@ def suggest_changes(
     others = [
         m for m in ("all-reduce", "local-sgd") if m not in throughputs and "stages" not in values
     ]
+    if inputs.job and has_other_traffic(inputs.job):  # Their models would gain by omitting it.
+        others, throughputs = [], {mechanism: throughputs[mechanism]}
     # A ring that was measured over all devices stays flat if its bandwidth changes.
     kept = {"bandwidth": {n: v for n, v in focus.values.items() if n == "per_node"}}
     configurations = [

@@ -173,7 +173,7 @@ def detect_job(
     elif patterns <= set(POINT_TO_POINT):
         job = _detect_server(job, trace, size)
     else:
-        job = _detect_collectives(job, size)
+        job = _detect_collectives(job, trace, size)
     _check_one_model(trace, job)
     if job.logged_workers > 1 and size is None:
         warnings.append(
@@ -512,13 +512,20 @@ def _check_recording(trace: Trace, job: Job, has_timeline: bool) -> list[str]:
 # --- collectives
 
 
-def _detect_collectives(job: Job, given_size: float | None) -> Job:
+def _detect_collectives(job: Job, trace: Trace, given_size: float | None) -> Job:
     schedule = find_schedule(job.steps, job.workers)
     if not schedule.patterns:
         return job
     warnings = []
     _, service = estimate_costs(replace(schedule, payloads=0 * schedule.payloads), 2)
-    if job.workers == 1 and service.sum() > job.step_time * schedule.period / 10:
+    is_declared = any(
+        "world_size" in str(part.about.get("distributedInfo")) for part in trace.parts
+    )
+    if (
+        job.workers == 1
+        and not is_declared
+        and service.sum() > job.step_time * schedule.period / 10
+    ):
         workers = max(2, len(job.runs))
         warnings.append(f"the trace does not record its world size, which is taken to be {workers}")
         job, schedule = replace(job, workers=workers), find_schedule(job.steps, workers)

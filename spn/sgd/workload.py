@@ -18,12 +18,13 @@ from spn.sgd.job import (
     spread_periodic,
 )
 from spn.sgd.schedule import is_gradient, rebucket
-from spn.sgd.timeline import NS, Step
+from spn.sgd.timeline import NS, Step, Transfer
 from spn.sgd.variation import Variation, fit_variation, group_effects, spread_steps
 from spn.traces.records import Collective, Ints
 
 MAX_CUTS = 100  # operations of a workload that follows a recorded schedule
 MIN_OPERATION = 2e-3  # of a step
+OTHER_TRAFFIC = 0.1  # of the gradients' bytes or, without sizes, of the step
 MIN_LAYER = 0.15  # of the mean time between gradients; closer ones, such as a bias, share a layer
 MAX_USUAL_OPERATORS = 1.02  # relative to the step with the fewest
 Table = dict[str, list[str]]  # columns of cells in the model language
@@ -143,14 +144,24 @@ def _update_time(step: Step, job: Job) -> float:
 
 def other_communication(step: Step, job: Job) -> float:
     """Return the seconds blocked by collectives that any mechanism needs, such as all-to-all."""
+    return min(sum(t.blocked for t in _other_transfers(step, job)), step.duration - step.local)
+
+
+def has_other_traffic(job: Job) -> bool:
+    """Return whether those collectives load the network noticeably beside the gradients."""
+    sizes = [[t.size for t in _other_transfers(step, job)] for step in job.steps]
+    if all(size >= 0 for row in sizes for size in row):
+        return bool(np.mean([*map(sum, sizes)]) > OTHER_TRAFFIC * (job.size or 0))
+    blocked = np.mean([other_communication(step, job) for step in job.steps])
+    return bool(blocked > OTHER_TRAFFIC * job.step_time)
+
+
+def _other_transfers(step: Step, job: Job) -> list[Transfer]:
     if job.schedule is None or job.workers == 1:
-        return 0.0
+        return []
     sharded = job.mechanism in ("zero1", "fsdp")
     replaced = (Collective.ALL_GATHER, Collective.BROADCAST) if sharded else ()
-    blocked = sum(
-        t.blocked for t in step.transfers if not is_gradient(t, step) and t.pattern not in replaced
-    )
-    return min(blocked, step.duration - step.local)
+    return [t for t in step.transfers if not is_gradient(t, step) and t.pattern not in replaced]
 
 
 def _measure_layers(steps: Sequence[Step], job: Job) -> tuple[Floats, Floats]:

@@ -65,7 +65,7 @@ _COLLECTIVES = tuple(
         (r"all[-_ ]?to[-_ ]?all", Collective.ALL_TO_ALL),
         (r"broadcast", Collective.BROADCAST),
         (r"barrier", Collective.BARRIER),
-        (r"send[-_ ]?recv|dispatch|combine|collective.permute", Collective.ALL_TO_ALL),
+        (r"send[-_ ]?recv|dispatch|combine|collective.permute|[_:]ep::", Collective.ALL_TO_ALL),
         (r"gather", Collective.GATHER),
         (r"scatter", Collective.SCATTER),
         (r"reduce", Collective.REDUCE),

@@ -421,9 +421,12 @@ def test_weight_with_the_shape_of_an_activation(tmp_path):
     assert spn.calibrate(file).parameters["size"] == size
 
 
-def test_large_buffers_do_not_make_ddp_sharded(tmp_path):
+@pytest.mark.parametrize("pattern", ["broadcast", "all_to_all"])
+def test_large_collective_before_the_gradients(tmp_path, pattern):
+    """The job is not sharded, and other mechanisms must not gain by omitting that traffic."""
+
     def broadcast(events):
-        message = {"Collective name": "broadcast", "In msg nelems": 4 * ELEMENTS, "dtype": "Float"}
+        message = {"Collective name": pattern, "In msg nelems": 4 * ELEMENTS, "dtype": "Float"}
         for k, mark in enumerate([e for e in events if e["name"].startswith("ProfilerStep")]):
             launch = mark | {
                 "ts": mark["ts"] + 1,
@@ -438,6 +441,9 @@ def test_large_buffers_do_not_make_ddp_sharded(tmp_path):
 
     files = [edit(file, broadcast) for file in write_job(tmp_path, 2)]
     assert ": all-reduce, workers = 2" in str(spn.calibrate(files))
+    prediction = spn.predict(files, workers=2, mechanism=["all-reduce", "local-sgd"], seed=1)
+    assert "do not load the network" in str(prediction.warnings)
+    assert "use local-sgd" not in str(prediction)
 
 
 @pytest.mark.parametrize(
