@@ -45,7 +45,11 @@ class Status:
         # Forked workers must not inherit an import or a write that another thread has begun.
         self._lock = threading.RLock()
         if hasattr(os, "register_at_fork"):
-            os.register_at_fork(before=self._lock.acquire, after_in_parent=self._lock.release)
+            os.register_at_fork(
+                before=self._lock.acquire,
+                after_in_parent=self._lock.release,
+                after_in_child=self._lock.release,
+            )
 
     def set(self, text: str, fraction: float = math.nan) -> None:
         """Say what the command is doing. Empty text hides the line."""

@@ -26,6 +26,11 @@ def write_log(tmp_path, times=(0.5,) * 8, prefixes=("",), header=""):
         ("", ["[rank0]: ", "[rank1]: ", "[rank2]: "], 3),
         ("", ["[1,0]<stdout>: ", "[1,1]<stdout>: "], 2),
         ("world_size ... 8", [""], 8),
+        ("world size: 64, model_parallel_size 4, pipe_parallel_size 8, nranks 8", [""], 2),
+        ("Using GPUs 1, 2, 3, 4", [""], 4),
+        ("Namespace(gpus='2,3', lr=0.1)", [""], 2),
+        ("GPU number: 4", [""], 4),
+        ("I am rank 0 of 4", [""], 4),
         ("using world size: 64, data-parallel size: 8, tensor-model-parallel size: 8", [""], 8),
         ("All distributed processes registered. Starting with 4 processes", [""], 4),
         ("training on 50000 examples, world_size=-1", [""], 1),
@@ -111,3 +116,22 @@ def test_noise_is_no_change_of_level():
     random = np.random.default_rng(1)
     samples = [random.lognormal(0, 0.5, n) for n in (8, 30, 200) * 200]
     assert sum(find_level_change(x) > 0 for x in samples) < 5
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        ["Downloading weights.bin", "  0%|  | 0/900 [00:00<?, ?it/s]"]
+        + [f" {i}0%|  | {90 * i}/900 [00:0{i}<00:30, 90.0it/s]" for i in range(1, 9)],
+        [
+            f':::MLLOG {{"time_ms": {1682827976064 + 4400 * i}, "key": "{key}"{more}}}'
+            for i in range(1, 9)
+            for key, more in (("epoch_start", ""), ("tracked_stats", f', "step": {i}'))
+        ],
+    ],
+    ids=["download", "epochs of MLPerf"],
+)
+def test_timers_of_other_activities(tmp_path, lines):
+    (path := tmp_path / "train.log").write_text("\n".join(lines))
+    with pytest.raises(spn.SpnError, match="no step times"):
+        spn.calibrate(path)

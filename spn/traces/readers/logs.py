@@ -41,10 +41,14 @@ _RANK: Final = compile_pattern(
 _RANK_PREFIX: Final = compile_pattern(r"\[(?:rank ?|default|gpu ?)\d|^\[\d+,\d+\]<")
 _WORKERS: Final = compile_pattern(
     r"\b(data.parallel.size|(?<!local.)world.?size|nnodes|num.processes|nproc.per.node|nranks"
+    r"|num.gpus|gpu number|rank \d+ of|pipe(?:line)?(?:.model)?.parallel.size"
+    r"|(?<!expert.)(?:tensor.)?(?:model|tensor).parallel.size"
     r"|(?:starting with|training on|using)(?= \d+ (?:processes|devices|gpus)))[\"' .:=]+(\d{1,6})\b"
 )
+_GPU_LIST: Final = compile_pattern(r"\b(?:using gpus |gpus=')(\d+(?:, ?\d+)+)")
+_OTHER_BAR: Final = compile_pattern(r"\b(?:downloading|start evaluation)\b(?!.*%)")
 _BATCH: Final = compile_pattern(
-    r"([a-z_ -]{0,30})batch[ _-]?size(?: \(w\. [^)]*\))?[\"' .:=]+"
+    r"([a-z_ -]{0,30})batch[ _-]?size(?: \(w\. [^)]*\))?(?:\W+value)?[\"' .:=]+"
     r"(\d{1,3}(?:,\d{3})+|\d{1,12})\b(?!,\d{3}| ?tokens| per )"
 )
 
@@ -128,17 +132,21 @@ def _collect(
 ) -> tuple[list[Series], int, int]:
     """Group the timers into series, and count all lines and the job's workers."""
     groups: dict[tuple[object, ...], Series] = {}
-    timed_ranks, rounded = set[int](), ""
+    timed_ranks, rounded, heading, epochs = set[int](), "", "", 0
     batch, position, sizes, in_epoch = BatchSize(), -1, {"": 1}, False
     for position, raw in enumerate(lines):
         text = _COLOUR.sub("", raw[:_MAX_LINE_LENGTH]).rstrip()
         batch.update(text)
         ranks = _RANK.findall(text)[:1]
-        sizes |= {name[:4].lower(): int(size) for name, size in _WORKERS.findall(text)}
+        _update_sizes(sizes, text)
+        is_after_other = bool(_OTHER_BAR.search(heading))
+        if text and ("%|" not in text or "100%|" in text):  # the last line before a running bar
+            heading = text
+        epochs += '"epoch_start"' in text
         sizes |= {rank: int(rank) + 1 for rank in ranks if _RANK_PREFIX.search(text)}
         in_epoch = in_epoch or text.startswith("Epoch ")
-        if pattern is None and not _KEYWORD.search(text):
-            continue
+        if pattern is None and (not _KEYWORD.search(text) or "Callback method" in text):
+            continue  # The latter is a warning of Keras, with the time of one batch.
         if pattern is None and _ROUNDED_STEP.search(text):
             rounded = rounded or f"from line {position + 1}: {text[:80]}"
             continue
@@ -153,16 +161,28 @@ def _collect(
             key = (timer, occurrences[timer], training, is_fit, fields.get("label"), *ranks)
             step = int(parse_number(fields.pop("step", "-1")))
             clock, is_global = read_clock(text, fields, step), batch.total > 0
-            groups.setdefault(key, Series(timer, training)).lines.append(
+            is_other = timer.format == "tqdm" and "loss" not in text and is_after_other
+            groups.setdefault(key, Series(timer, training and not is_other)).lines.append(
                 Line(position, text.strip(), fields, step, clock, batch.value(), is_global)
             )
+    for series in groups.values():  # In MLPerf's events, "step" may count the epochs.
+        series.training &= ":::MLL" not in series.lines[0].text or len(series.lines) > 2 * epochs
     for series in groups.values() if rounded else ():
         series.problems["lines with rounded step numbers, left out"] = rounded
     if len(timed_ranks) > 1:  # A single one may be that of a LoRA adapter.
         sizes["timed"] = max(timed_ranks) + 1
     sizes["launched"] = sizes.pop("nnod", 1) * sizes.get("npro", 1)
     # Ranks beyond the data-parallel size hold parts of the same replicas.
-    return list(groups.values()), position + 1, sizes.get("data") or max(sizes.values())
+    parts = max(sizes.pop("tens", 1), sizes.pop("mode", 1), 1) * max(sizes.pop("pipe", 1), 1)
+    return list(groups.values()), position + 1, sizes.get("data") or max(sizes.values()) // parts
+
+
+def _update_sizes(sizes: dict[str, int], text: str) -> None:
+    """Keep the largest number that a log gives for each kind of group, by four letters of its name."""
+    stated = [(name[:4].lower(), int(size)) for name, size in _WORKERS.findall(text)]
+    stated += [("list", devices.count(",") + 1) for devices in _GPU_LIST.findall(text)]
+    for name, size in stated:
+        sizes[name] = max(size, sizes.get(name, 0))
 
 
 def _build_trace(table: Table, series: Series, origin: Origin) -> Trace:
