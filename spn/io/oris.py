@@ -218,7 +218,7 @@ class _Reader(Importer):
             "priority": 1
             + self.integer(timing.get("priority", "0"), f"the priority of {name}", e.span),
         }
-        if constant(weight := fields["weight"]) is None:  # A weight of 0 disables in ORIS.
+        if not constant(weight := fields["weight"]):  # A weight of 0 disables in ORIS.
             fields["guard"] = (weight > 0) & fields["guard"] if guard else weight > 0
 
         def value(key: str) -> Exact:

@@ -54,7 +54,7 @@ class Inputs:
         if link is None or link in self.benchmarks:
             return bool(link and link.within_node)
         # Devices in one machine have much faster links than machines, and a trace does not tell which.
-        return bool(self.job and any(step.idle for step in self.job.steps))
+        return bool(self.job and self.job.steps[0].on_device)
 
     def network(self) -> dict[str, tuple[float, str]]:
         """Return the measured parameters of the network, each with its source."""

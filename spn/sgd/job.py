@@ -414,7 +414,9 @@ def _check_overlap(trace: Trace, job: Job) -> Iterator[str]:
             f"steps wait {waiting * 1e3:,.1f} ms for the data loader, which is modelled as work: "
             "its processes also prefetch during communication, so larger jobs can be much faster"
         )
-    if trace.named("CompiledFunctionBackward").any() and not job.steps[0].transfers:
+    compiled = trace.duration_ns[trace.named("CompiledFunctionBackward")].sum()
+    backward = trace.duration_ns[trace.matching("^autograd::engine")].sum()
+    if 2 * compiled > backward and not job.steps[0].transfers:
         yield (
             "torch.compile delivers the gradients of a graph together, so communication can hardly "
             "overlap: record the model in DistributedDataParallel, which splits the graph"

@@ -68,6 +68,8 @@ class Step:
     idle : float
         Part of ``local``, outside the optimizer, in which the device waited for the host, or
         without a device the host for a prefetching data loader.
+    on_device : bool
+        Whether the work ran on an accelerator.
     optimizer : tuple of float
         Start and end of the optimizer on the local clock.
     operators : int
@@ -94,6 +96,7 @@ class Step:
     duration: float
     local: float
     idle: float = 0.0
+    on_device: bool = False
     optimizer: tuple[float, float]
     operators: int = 0
     early_updates: int = 0
@@ -201,11 +204,13 @@ class _Worker:
         self.work_done = np.append(NO_TIME, np.maximum.accumulate(self.end[self.work]))
         self.gradients = np.flatnonzero(self.host & trace.named(GRADIENT))
         self.updates = np.flatnonzero(self.host & (trace.kind == Kind.UPDATE))
-        self.optimizer_calls = self.updates[trace.matching(r"^Optimizer\.step")[self.updates]]
         self.server_updates = np.flatnonzero(servers & (trace.kind == Kind.UPDATE))
         self.loader_calls = np.flatnonzero(self.host & trace.matching(PREFETCH))
         self.remote = servers
         self.backward = self._union(self.host & trace.matching(_BACKWARD))
+        # Calls from the hooks of gradients are part of the backward pass.
+        calls = self.updates[trace.matching(r"^Optimizer\.step")[self.updates]]
+        self.optimizer_calls = calls[~covers(self.backward, self.start[calls])]
         self.between_passes = self._times_between_passes()
         self.blocked, self.waited = self._find_blocking()
 
@@ -415,6 +420,7 @@ class _Worker:
             duration=(stop - zero) * NS,
             local=float(local(stop)),
             idle=max(idle, 0.0) if self.on_device else self._loading_time(begin, end),
+            on_device=self.on_device,
             optimizer=tuple(local(optimizer).tolist()),
             operators=len(self._within(self.work, begin, end)),
             early_updates=len(self._within(self.optimizer_calls, first_gradient, pass_ends[-1])),

@@ -25,6 +25,7 @@ from spn.traces.records import Collective, Ints
 MAX_CUTS = 100  # operations of a workload that follows a recorded schedule
 MIN_OPERATION = 2e-3  # of a step
 OTHER_TRAFFIC = 0.1  # of the gradients' bytes or, without sizes, of the step
+SLOW_LINK = 125e6  # bytes/s; traffic that is small even for this link never matters
 MIN_LAYER = 0.15  # of the mean time between gradients; closer ones, such as a bias, share a layer
 MAX_USUAL_OPERATORS = 1.02  # relative to the step with the fewest
 Table = dict[str, list[str]]  # columns of cells in the model language
@@ -151,7 +152,8 @@ def has_other_traffic(job: Job) -> bool:
     """Return whether those collectives load the network noticeably beside the gradients."""
     sizes = [[t.size for t in _other_transfers(step, job)] for step in job.steps]
     if all(size >= 0 for row in sizes for size in row):
-        return bool(np.mean([*map(sum, sizes)]) > OTHER_TRAFFIC * (job.size or 0))
+        least = max(job.size or 0, job.step_time * SLOW_LINK)
+        return bool(np.mean([*map(sum, sizes)]) > OTHER_TRAFFIC * least)
     blocked = np.mean([other_communication(step, job) for step in job.steps])
     return bool(blocked > OTHER_TRAFFIC * job.step_time)
 

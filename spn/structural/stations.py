@@ -244,8 +244,8 @@ def _chains(net: Net) -> tuple[Chain, ...] | Diagnostic:
         if not routes[end[0]]:
             return _diagnostic(f"tokens are absorbed in {end[0]}", p.span)
         passed = reachable(p.name, ends.successors).difference(end)
-        for t in (t for place in sorted(passed) for t in out[place]):
-            if isinstance(t, Timed) and constant(t.speed) is None:
+        for place, t in ((q, t) for q in sorted(passed) for t in out[q]):
+            if isinstance(t, Timed) and _can_stall(t, place, sum(initial_marking(net))):
                 return _diagnostic(
                     f"the speed of {t.name} may keep tokens out of the cycles", t.span
                 )
@@ -259,6 +259,13 @@ def _chains(net: Net) -> tuple[Chain, ...] | Diagnostic:
     return tuple(
         Chain(tokens=k, places=end, hops=tuple(h for p in end for h in routes[p]))
         for end, k in tokens.items()
+    )
+
+
+def _can_stall(t: Timed, place: str, tokens: int) -> bool:
+    return constant(t.speed) is None and (
+        tokens > MAX_TOKENS
+        or not all(0 < _speed_at(t.speed, place, n) < math.inf for n in range(1, tokens + 1))
     )
 
 

@@ -418,6 +418,9 @@ def test_weight_with_the_shape_of_an_activation(tmp_path):
     (file,) = write_job(tmp_path)
     size, shapes = spn.calibrate(file).parameters["size"], {"Input Dims": [[ELEMENTS], [7, 7]]}
     edit(file, lambda events: add_before(events, "aten::linear", args=shapes))
+    assert "size" not in spn.calibrate(file).parameters  # They look like gradients of inputs.
+    weights = {"Input Dims": [[4, 4, 7], [], [[ELEMENTS], [7]]]}
+    edit(file, lambda events: add_before(events, "aten::lstm", args=weights))
     assert spn.calibrate(file).parameters["size"] == size
 
 
@@ -449,7 +452,7 @@ def test_large_collective_before_the_gradients(tmp_path, pattern):
 @pytest.mark.parametrize(
     ("name", "duration", "warning"),
     [
-        ("CompiledFunctionBackward", 1, "torch.compile"),
+        ("CompiledFunctionBackward", 50_000, "torch.compile"),
         ("enumerate(DataLoader)#_MultiProcessingDataLoaderIter.__next__", 50_000, "data loader"),
     ],
 )

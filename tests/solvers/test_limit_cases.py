@@ -15,6 +15,9 @@ def test_rate_that_keeps_a_reserve():
     assert spn.solve(model)["running"] == pytest.approx(10 * (1 - 1 / 1.5464))
     with pytest.raises(spn.SpnError, match="speed of commission"):
         spn.solve(model, "product-form")
+    everything = spn.parse(model.source.text.replace("(#pool - 2)", "#pool"))
+    exact = spn.solve(everything, "ctmc")["running"]
+    assert spn.solve(everything, "product-form")["running"] == pytest.approx(exact)
 
 
 def test_nested_joins_that_take_no_time():

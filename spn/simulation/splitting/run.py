@@ -160,6 +160,9 @@ def splitting(  # noqa: PLR0913
         parse_importance(model, importance) if importance is not None else None, _thresholds(levels)
     )
     parts = _group_measures(model, request.importance)
+    if replications is not None and all(math.isinf(sort.horizon) for sort, _ in parts):
+        message = "splitting estimates long-run averages from batches, not from replications"
+        raise make_error(AnalysisError, "E0705", message, help="omit the option replications")
     results = []
     for (sort, how), part in parts.items():
         control = Control(
@@ -474,9 +477,6 @@ class _LongRun(_Split):
     def _sample(self) -> Outcome | None:
         if self.graph is not None and not self.graph.one_long_run:
             raise self._no_long_run(self._ends())
-        if self.options.replications is not None:
-            message = "splitting estimates long-run averages from batches, not from replications"
-            raise make_error(AnalysisError, "E0705", message, help="omit the option replications")
         if not self._prepare():
             return None
         try:

@@ -59,8 +59,25 @@ Event = Mapping[str, Any]
 
 # Actions that determine how an event's arguments are processed.
 _SKIP, _PLAIN, _INDEX, _CALL, _DEVICE, _SIZED, _MARK, _NODE, _LAYER = range(9)
-# Operators whose first input is an activation. Except for a checkpoint, weights follow it.
-_LAYERS: Final = ("aten::linear", "aten::convolution", "aten::layer_norm", "CheckpointFunction")
+# The number of activations that precede the weights among the inputs of an operator; None for all.
+_LAYERS: Final = {
+    **{
+        f"aten::{name}": 1
+        for name in (
+            "linear",
+            "convolution",
+            "layer_norm",
+            "lstm",
+            "gru",
+            "rnn_tanh",
+            "rnn_relu",
+            "mkldnn_rnn_layer",
+        )
+    },
+    "aten::embedding": 0,
+    "aten::embedding_bag": 0,
+    "CheckpointFunction": None,
+}
 _BACKWARD: Final = re.compile(r"^autograd::engine|ddp\.reducer::")
 _FLOWS: Final = {"s": 0, "t": 1, "f": 2}
 _ASYNC: Final = {"b": 1, "S": 1, "e": -1, "F": -1}
@@ -169,9 +186,9 @@ class Events:
                 self._count_index(arguments)
         elif action == _LAYER:
             self._count_index(arguments)
-            shapes, is_checkpoint = _shapes(arguments), event["name"] == _LAYERS[-1]
-            self.activation_shapes.update(shapes if is_checkpoint else ())
-            self.weight_shapes.update(() if is_checkpoint else shapes[1:])
+            shapes, count = _shapes(arguments), _LAYERS[event["name"]]
+            self.activation_shapes.update(shapes[:count])
+            self.weight_shapes.update(() if count is None else shapes[count:])
         elif action == _NODE:
             label, size = self._node(event, arguments, label)
         else:
@@ -456,11 +473,12 @@ class Events:
 
 def _shapes(arguments: Mapping[str, Any]) -> list[str]:
     shapes = arguments.get("Input Dims")
-    return [str(shape) for shape in shapes if shape] if isinstance(shapes, list) else []
+    # A list of tensors is recorded as a list of shapes.
+    return re.findall(r"\[[\d, ]+\]", str(shapes)) if isinstance(shapes, list) else []
 
 
 def _clear_activation_gradients(events: Events, columns: Columns) -> None:
-    """Give no size to the gradients of the inputs of reentrant checkpoints: they are never sent."""
+    """Give no size to gradients of inputs, as in reentrant checkpoints: they are never sent."""
     shapes = events.activation_shapes - events.weight_shapes
     entries = [entry for entry, shape in events.gradient_shapes.items() if shape in shapes]
     columns.bytes[np.isin(columns.entry, entries)] = 0

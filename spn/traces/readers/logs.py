@@ -41,8 +41,9 @@ _RANK: Final = compile_pattern(
 _RANK_PREFIX: Final = compile_pattern(r"\[(?:rank ?|default|gpu ?)\d|^\[\d+,\d+\]<")
 _WORKERS: Final = compile_pattern(
     r"\b(data.parallel.size|(?<!local.)world.?size|nnodes|num.processes|nproc.per.node|nranks"
-    r"|num.gpus|gpu number|rank \d+ of|pipe(?:line)?(?:.model)?.parallel.size"
-    r"|(?<!expert.)(?:tensor.)?(?:model|tensor).parallel.size"
+    r"|num_gpus|gpu number(?=:)|rank \d+ of"
+    # As Megatron prints them; inference engines have parallel sizes of their own.
+    r"|(?<!expert.)(?:(?:pipe|pipeline|tensor).)?(?:model.)?parallel(?:_size(?= \.{3})| size(?=:))"
     r"|(?:starting with|training on|using)(?= \d+ (?:processes|devices|gpus)))[\"' .:=]+(\d{1,6})\b"
 )
 _GPU_LIST: Final = compile_pattern(r"\b(?:using gpus |gpus=')(\d+(?:, ?\d+)+)")
@@ -173,7 +174,8 @@ def _collect(
         sizes["timed"] = max(timed_ranks) + 1
     sizes["launched"] = sizes.pop("nnod", 1) * sizes.get("npro", 1)
     # Ranks beyond the data-parallel size hold parts of the same replicas.
-    parts = max(sizes.pop("tens", 1), sizes.pop("mode", 1), 1) * max(sizes.pop("pipe", 1), 1)
+    sizes.pop("para", 1)  # of another kind
+    parts = max(*(sizes.pop(key, 1) for key in ("tens", "mode")), 1) * max(sizes.pop("pipe", 1), 1)
     return list(groups.values()), position + 1, sizes.get("data") or max(sizes.values()) // parts
 
 

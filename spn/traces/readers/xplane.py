@@ -19,7 +19,7 @@ from google.protobuf.message import DecodeError
 from spn.core.errors import DataError, make_error
 from spn.traces import classify
 from spn.traces.files import Source
-from spn.traces.intervals import beyond, union
+from spn.traces.intervals import beyond, covers, union
 from spn.traces.readers.chrome import launches_of
 from spn.traces.readers.protobuf import Schema, decode_text, read_varint
 from spn.traces.records import (
@@ -48,6 +48,7 @@ from spn.traces.table import (
 _STEP = "step_num"
 _MAX_INTEGER = 2**62
 MAX_LATE_WORK = 0.05  # fraction of asynchronous work that may run outside the step marks
+MIN_COMPLETE = 0.9  # fraction of the marks that must contain work and end after it
 _CONTROL_FLOW = re.compile(r"(while|call|conditional)(\.\d+)*")
 # XLA's broadcast, reduce, gather and scatter are local.
 _COLLECTIVE = re.compile(
@@ -106,7 +107,8 @@ class Space:
     device_marks: dict[str, list[tuple[int, int, int]]] = field(default_factory=dict)  # by plane
     launches: list[tuple[int, int]] = field(default_factory=list)  # correlation ID and start
     asynchronous: list[int] = field(default_factory=list)  # entries of kernels and XLA operations
-    runs: dict[int, tuple[int, int]] = field(default_factory=dict)  # start and end by run ID
+    # By run ID: start, end, and the names of the operations, which identify the program.
+    runs: dict[int, tuple[int, int, set[str]]] = field(default_factory=dict)
     devices: set[str] = field(default_factory=set)  # that compute
     planes: list[str] = field(default_factory=list)
     entry: int = -1
@@ -138,8 +140,9 @@ class Space:
         is_xla = "hlo_op" in stats and not is_launch
         kind, layer = (Kind.OTHER, Layer.HOST) if is_launch else _classify(line, name, is_xla)
         if (run := stats.get("run_id", -1)) != -1 and (is_xla or line.is_device):
-            first, last = self.runs.get(run, (start, start))
-            self.runs[run] = min(first, start), max(last, start + duration)
+            first, last, operations = self.runs.get(run) or (start, start, set())
+            operations.add(name)
+            self.runs[run] = min(first, start), max(last, start + duration), operations
         if is_launch:
             self.launches.append((key, start))
         elif layer is Layer.DEVICE or is_xla:
@@ -171,7 +174,7 @@ class Space:
                 columns, layer, np.array(self.launches), self.table
             )
         marks = marks_of(self.marks)
-        if not self.marks or self._late_work(columns, launched, marks) > MAX_LATE_WORK:
+        if not self.marks or self._times_dispatch(columns, launched, marks):
             marks = self._find_execution_marks()
             if len(marks.number):
                 launched, dependencies = columns.start_ns, NO_DEPENDENCIES
@@ -180,33 +183,43 @@ class Space:
             self.table, columns, origin, step=step, marks=marks, dependencies=dependencies
         )
 
-    def _late_work(self, columns: Columns, launched: Ints, marks: Marks) -> float:
-        """Return the fraction of the work without a recorded launch that runs outside the marks.
+    def _times_dispatch(self, columns: Columns, launched: Ints, marks: Marks) -> bool:
+        """Return whether the marks end before their work, and no launch tells which that is.
 
         JAX returns from a call before it has run, and only GPUs record the launch of a kernel.
         """
         start, end = columns.start_ns, columns.start_ns + columns.duration_ns
         later = np.isin(columns.entry, self.asynchronous) & (start >= marks.start_ns[0])
-        untraced = later & (launched == start)
-        marked = union(marks.start_ns, marks.start_ns + marks.duration_ns)
-        late = beyond(union(start[untraced], end[untraced]), marked)
-        return late / max(1, union(start[later], end[later]).length())
+        untraced, mark_ends = later & (launched == start), marks.start_ns + marks.duration_ns
+        work = union(start[untraced], end[untraced])
+        late = beyond(work, union(marks.start_ns, mark_ends))
+        # Work outside complete steps is something else, such as an evaluation.
+        first, last = np.searchsorted(work.start, [marks.start_ns, mark_ends])
+        is_complete = (first < last) & ~covers(work, mark_ends)
+        total = union(start[later], end[later]).length()
+        return bool(late > MAX_LATE_WORK * total and is_complete.mean() < MIN_COMPLETE)
 
     def _find_execution_marks(self) -> Marks:
-        """Return the steps of the first device, or share the runs of XLA among the host's marks."""
+        """Return the steps of the first device, or else those of XLA's runs."""
         if self.device_marks:
             spans = [(at, at + time) for at, _, time in self.device_marks[min(self.device_marks)]]
-            per_step = 1
-        elif self.marks:
-            spans, per_step = [*self.runs.values()], len(self.runs) // len(self.marks)
-            if not per_step or len(spans) % len(self.marks):
+        elif not (spans := self._group_runs() if self.marks else []):
+            if self.marks:
                 self.table.problem(DISPATCH_MARKS, "call block_until_ready() within each step")
-                return NO_MARKS
-        else:
             return NO_MARKS
-        starts = np.sort([start for start, _ in spans])[::per_step]
+        starts = np.sort([start for start, _ in spans])
         durations = np.diff(starts, append=max(end for _, end in spans))
         return Marks(number=np.arange(len(starts)), start_ns=starts, duration_ns=durations)
+
+    def _group_runs(self) -> list[tuple[int, int]]:
+        """Give each of the host's marks the same sequence of programs, and return their spans."""
+        count, zero = len(self.marks), min(self.marks)[0]
+        runs = sorted(run for run in self.runs.values() if run[0] >= zero)
+        programs = [operations for *_, operations in runs]
+        for k in range(len(runs) // count, 0, -1):
+            if programs[: k * count] == programs[:k] * count:
+                return [(runs[i][0], runs[i + k - 1][1]) for i in range(0, k * count, k)]
+        return []
 
 
 def recognises(head: bytes) -> bool:
@@ -285,7 +298,12 @@ def _round(duration: float) -> int:
 def _read_statistic(stat: Any) -> int:
     value: int = stat.int64_value or stat.uint64_value
     is_integer = stat.HasField("int64_value") or stat.HasField("uint64_value")
-    return value % _MAX_INTEGER if is_integer and value >= 0 else -1
+    return _shorten(value) if is_integer else -1
+
+
+def _shorten(value: int) -> int:
+    """Fit an identifier into the columns of a trace, keeping its sign."""
+    return value if abs(value) < _MAX_INTEGER else value % _MAX_INTEGER
 
 
 class JsonConsumer:
@@ -317,7 +335,7 @@ class JsonConsumer:
                     for x in (event.get("ts"), event.get("dur", 0))
                 )
                 stats = {
-                    key: int(text) % _MAX_INTEGER if (text := str(value)[:30]).isdecimal() else -1
+                    key: _shorten(int(value)) if re.fullmatch(r"-?\d{1,30}", str(value)) else -1
                     for key, value in arguments.items()
                 }
                 self.space.add(

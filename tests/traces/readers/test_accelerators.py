@@ -180,3 +180,16 @@ def test_keras_profile_in_json(tmp_path):
     (path := tmp_path / "trace.json").write_text(json.dumps(document))
     parameters = spn.calibrate(path).parameters
     assert (parameters["compute"], parameters["host"]) == pytest.approx((0.13, 0.03))
+
+
+@pytest.mark.parametrize("spacing", [1, 50], ids=["asynchronous", "blocking"])
+def test_evaluation_after_the_steps(tmp_path, spacing):
+    """Run IDs are signed, and the evaluation has as many batches as there are steps."""
+    host = [("train", spacing * i, spacing, {"step_num": i}) for i in range(STEPS)]
+    work = [
+        ("dot" if k < STEPS else "add", 0.1 + 50 * k, 49.8, {"run_id": 2**64 - 9 - k, "hlo_op": 1})
+        for k in range(2 * STEPS)
+    ]
+    content = encode_plane("/host:CPU", "python", host) + encode_plane("/host:CPU", "worker", work)
+    (path := tmp_path / "a.xplane.pb").write_bytes(content)
+    assert steps(spn.read_trace(path)).step / MS == pytest.approx([50] * STEPS, rel=0.01)
