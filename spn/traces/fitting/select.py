@@ -60,6 +60,7 @@ RANKED_FAMILIES = ("auto", "hypoexp", "coxian", "ph", "hyper_erlang", "mix_logno
 METHODS = ("likelihood", "moments")
 LEAST = 5  # minimum sample size for automatic selection
 MAX_KS, SIGNIFICANCE = 0.2, 0.01  # thresholds for falling back to the empirical distribution
+KS_CRITICAL = 1.63  # times the root of the sample size, at that significance level
 NEGLIGIBLE_CV = 0.01  # cv below which the shape of a distribution hardly matters
 # Smaller differences are not meaningful (Burnham and Anderson 2002, section 2.6).
 CRITERION_TOLERANCE = 2.0
@@ -767,11 +768,33 @@ def _censored_fit(x: Floats, cut: Flags, options: _FitOptions, warnings: list[st
         criterion=options.criterion,
         reason=reason,
         alternatives=tuple(candidates) if options.kind == "auto" else (),
-        warnings=(*warnings, share),
+        warnings=(*warnings, share, *_check_censored_fit(chosen, x, cut, options.kind)),
         censored=int(cut.sum()),
         source=options.source,
         seed=options.seed,
     )
+
+
+def _check_censored_fit(chosen: Alternative, x: Floats, cut: Flags, kind: str) -> list[str]:
+    """Return warnings about a poor fit, or raise DataError if it is far off and was not asked for."""
+    assert chosen.distribution is not None
+    warnings, complete = [], int((~cut).sum())
+    if chosen.ks > KS_CRITICAL / math.sqrt(complete):
+        text = f"the durations differ from {chosen.family} (KS distance {chosen.ks:.3f})"
+        # If most are censored, the Kaplan-Meier estimate itself ends in large jumps.
+        if kind == "auto" and chosen.ks > MAX_KS and 2 * complete > len(x):
+            help = "fit each mode separately and mix them, or name a family to use it anyway"
+            message = f"no family fits the censored durations: {text}"
+            raise make_error(DataError, "E0812", message, help=help)
+        warnings.append(text)
+    limit = np.median(x[cut])
+    observed, expected = (x >= limit).sum(), len(x) * (1 - float(chosen.distribution.cdf(limit)))
+    if observed > 1.25 * expected + 3 * math.sqrt(expected + 1):
+        warnings.append(
+            f"the tail of {chosen.family} is too light: {observed} durations reach the median of "
+            f"the censored ones, but it predicts {expected:.3g}"
+        )
+    return warnings
 
 
 def _censored_candidate(name: str, x: Floats, cut: Flags) -> Alternative:

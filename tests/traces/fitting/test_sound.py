@@ -355,3 +355,16 @@ def test_every_family_fits_or_gives_a_reason(name: str, values: list[float]) -> 
         return
     assert fit_result.distribution.mean() > 0
     assert fit_result.n == len(values)
+
+
+def test_censored_durations_with_a_slow_mode() -> None:
+    """Of 1,000 durations, 86 time out, but the best family gives that a probability of 0.003."""
+    rng = np.random.default_rng(1)
+    cut = np.arange(1000) < 86
+    durations = np.where(cut, 0.5, rng.lognormal(np.log(0.1), 0.1, 1000))
+    with pytest.raises(DataError, match="no family fits the censored"):
+        fit(durations, censored=cut)
+    assert "too light: 86 durations" in str(fit(durations, "lognormal", censored=cut).warnings)
+    # For a right family, each of the two warnings has a probability below 0.01.
+    times = rng.gamma(3, 0.1, 1000)
+    assert len(fit(np.minimum(times, 0.5), censored=times > 0.5).warnings) == 1
