@@ -22,6 +22,7 @@ from spn.core.formatting import count, number, quantity
 from spn.core.table import Align, Column, Table
 from spn.lang.distribution_files import FILE_OPTIONS
 from spn.traces.fitting import Bootstrap, Fit, bootstrap, durations, fit_file
+from spn.traces.fitting.resample import insert_zeros
 from spn.traces.fitting.select import RANKED_FAMILIES
 from spn.traces.readers.registry import read
 from spn.traces.records import Trace
@@ -101,7 +102,7 @@ class FitDurations(TraceCommand):
 
     def _sample(self, fit: Fit) -> list[float]:
         values, _ = durations(read(Path(self.file), **self.reader_options()), self.name, self.mark)
-        return [*values.tolist(), *[0.0] * (fit.n - len(values))]
+        return list(insert_zeros(values, max(0, fit.n - len(values))).tolist())
 
     def _describe(self, fit: Fit) -> Iterator[str | Table]:
         special = ", ".join(

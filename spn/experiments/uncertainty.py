@@ -95,6 +95,8 @@ def add_input_uncertainty(
         }
         rows.append(_drop_confidence_note(row.with_measures(widened)))
     complete = table.complete and len(notes) == 1
+    if (reached := 1 - 2 / (replicates + 1)) < confidence:
+        notes.append(f"{replicates} replicates give a confidence of only {reached:.1%}; use more")
     if held := dict.fromkeys(n for point in models.values() for n in point.load().fixed_fits):
         notes.append(
             f"the intervals omit the uncertainty of {join_names(list(held))}, whose data the model "

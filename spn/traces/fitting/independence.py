@@ -20,7 +20,7 @@ SIGNIFICANCE = 1e-3
 class Independence:
     """Result of the Ljung-Box test.
 
-    ``correlations`` holds the rank autocorrelations from lag 1, ``ljung_box`` the test statistic
+    ``correlations`` holds the autocorrelations, usually of ranks, from lag 1, ``ljung_box`` the test statistic
     and ``effective`` the effective sample size for the mean.
     """
 
@@ -43,7 +43,7 @@ class Independence:
             return ""
         lag = max(range(len(self.correlations)), key=lambda i: abs(self.correlations[i]))
         message = (
-            f"consecutive durations are correlated (rank correlation {self.correlations[0]:.2f}"
+            f"consecutive durations are correlated (autocorrelation {self.correlations[0]:.2f}"
         )
         if lag:
             message += f", {self.correlations[lag]:.2f} at lag {lag + 1}"
@@ -75,6 +75,9 @@ def independence(x: Floats, lags: int = LAGS) -> Independence | None:
 
     _, index, counts = np.unique(x, return_inverse=True, return_counts=True)
     ranks = (np.cumsum(counts) - (counts - 1) / 2)[index]
+    # Rare episodes of long durations hardly move the ranks, but they dominate the mean.
+    if _has_episodes(x) and np.corrcoef(ranks[1:], ranks[:-1])[0, 1] < MIN_CORRELATION:
+        ranks = x
     ranks = ranks - ranks.mean()
     square = float(ranks @ ranks)
     rho = [float(ranks[k:] @ ranks[:-k]) / square for k in range(1, lags + 1)]
@@ -91,6 +94,15 @@ def independence(x: Floats, lags: int = LAGS) -> Independence | None:
         effective=n / (1 + 2 * total),
         n=n,
     )
+
+
+def _has_episodes(x: Floats) -> bool:
+    """Return whether the longest 5 % follow each other more often than by chance, at level 1e-4."""
+    from scipy.special import bdtrc
+
+    is_long = x > np.quantile(x, 0.95)
+    pairs = int((is_long[1:] & is_long[:-1]).sum())
+    return pairs > 0 and bool(bdtrc(pairs - 1, is_long.sum(), is_long.mean()) < 1e-4)
 
 
 def length_of_blocks(rho: float, n: int) -> int:

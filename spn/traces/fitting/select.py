@@ -212,14 +212,10 @@ def fit(  # noqa: PLR0913
         message = f"the family {family} cannot be fitted by moments"
         raise make_error(DataError, "E0811", message, help="use one of " + ", ".join(MOMENTS))
     sample = clean(durations, censored, zeros)
-    dependence_test = independence(sample.x) if sample.cut is None else None
+    dependence_test = independence(sample.x)
     warnings = [
         *sample.warnings,
-        *(
-            sample_warnings(sample.x, sample.numbers, resolution, dependence_test)
-            if sample.cut is None
-            else []
-        ),
+        *sample_warnings(sample.x, sample.numbers, resolution, dependence_test),
     ]
     positive_fit = replace(_fit_positive(sample, options, warnings), independence=dependence_test)
     result = (
@@ -787,6 +783,20 @@ def _check_censored_fit(chosen: Alternative, x: Floats, cut: Flags, kind: str) -
             message = f"no family fits the censored durations: {text}"
             raise make_error(DataError, "E0812", message, help=help)
         warnings.append(text)
+    mean = chosen.distribution.mean()
+    values = chosen.distribution.quantile((np.arange(10_000) + 0.5) / 10_000)
+    if mean > 2 * np.minimum(values, x.max()).mean():
+        text = f"most of the mean of {chosen.family}, {mean:.3g} s, lies beyond all durations"
+        if kind == "auto" and mean > 100 * x.max():
+            help = "record with a longer timeout, or name a family whose tail you trust"
+            raise make_error(
+                DataError, "E0812", f"the data do not bound the mean: {text}", help=help
+            )
+        warnings.append(f"{text}, so it rests on the choice of the family")
+    elif mean < 0.98 * x.mean():
+        warnings.append(
+            f"the fitted mean is below {x.mean():.4g} s, that of the recorded durations"
+        )
     limit = np.median(x[cut])
     observed, expected = (x >= limit).sum(), len(x) * (1 - float(chosen.distribution.cdf(limit)))
     if observed > 1.25 * expected + 3 * math.sqrt(expected + 1):

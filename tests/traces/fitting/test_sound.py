@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from pathlib import Path
 from typing import Any
 
 import numpy as np
@@ -11,6 +12,7 @@ import scipy.stats
 from hypothesis import given
 from hypothesis import strategies as st
 
+import spn
 from spn.core.distributions.base import Floats
 from spn.core.distributions.families import (
     Deterministic,
@@ -368,3 +370,38 @@ def test_censored_durations_with_a_slow_mode() -> None:
     # For a right family, each of the two warnings has a probability below 0.01.
     times = rng.gamma(3, 0.1, 1000)
     assert len(fit(np.minimum(times, 0.5), censored=times > 0.5).warnings) == 1
+
+
+def test_timeouts_that_do_not_bound_the_mean() -> None:
+    durations = np.random.default_rng(1).exponential(1, 500)
+    durations[::84] = 30
+    with pytest.raises(DataError, match="do not bound the mean"):
+        fit(durations, censored=durations == 30)
+
+
+def test_censoring_keeps_the_warning_about_outliers() -> None:
+    durations = np.random.default_rng(1).lognormal(np.log(0.2), 0.1, 500)
+    durations[99] = 40
+    result = fit(durations, "lognormal", censored=np.arange(500) == 499)
+    assert "1 outlier" in str(result.warnings) and "mean is below" in str(result.warnings)
+
+
+def test_rare_slow_episodes_are_dependence() -> None:
+    """The values have an autocorrelation of about 0.9, but their ranks of only 0.07."""
+    durations = np.random.default_rng(1).lognormal(0, 0.1, 4000)
+    assert "correlated" not in str(fit(durations, "gamma", samples=0).warnings)
+    durations[np.arange(4000) % 1000 < 25] *= 5
+    assert "correlated" in str(fit(durations, "gamma", samples=0).warnings)
+
+
+@pytest.mark.parametrize("source", ['empirical("waits.csv")', 'fit("waits.csv", family = "exp")'])
+def test_zeros_in_a_model_and_its_bootstrap(tmp_path: Path, source: str) -> None:
+    """The standard error of 100 replicates is within 25 % except with probability 1e-3."""
+    rng = np.random.default_rng(1)
+    waits = np.round(rng.uniform(0.9, 1.1, 1000) * (rng.random(1000) < 0.1), 6)
+    (tmp_path / "waits.csv").write_text("\n".join(["duration_s", *map(str, waits)]))
+    (tmp_path / "m.spn").write_text(f"place p = 1  timed t : p -> p ~ {source}")
+    model = spn.load(tmp_path / "m.spn")
+    assert model.net.transitions[0].distribution.mean() == pytest.approx(waits.mean())
+    means = [model.resample(k).net.transitions[0].distribution.mean() for k in range(100)]
+    assert np.std(means) == pytest.approx(waits.std() / math.sqrt(1000), rel=0.25)
