@@ -406,8 +406,14 @@ def _check_turns(runs: Sequence[Sequence[Step]]) -> Iterator[str]:
         )
 
 
-def _check_overlap(trace: Trace, job: Job) -> Iterator[str]:
-    """Yield warnings about overlap that a larger job has, but that the trace cannot show."""
+def _check_hidden_behaviour(trace: Trace, job: Job) -> Iterator[str]:
+    """Yield warnings about exchanges and overlap that a larger job has, but the trace cannot show."""
+    passes = job.settings["accumulation"]
+    if passes > 1 and trace.matching(r"^Optimizer\.step#(LBFGS|\w*SAM)").any():
+        yield (
+            f"the optimizer evaluates its closure {passes} times, which is modelled as accumulation "
+            "with one exchange, although DistributedDataParallel would exchange each time"
+        )
     loading = trace.duration_ns[trace.matching(PREFETCH)].sum() * NS / len(job.steps)
     if (waiting := min(loading, np.mean([s.idle for s in job.steps]))) > job.step_time / 10:
         yield (
@@ -460,7 +466,7 @@ def _check_recording(trace: Trace, job: Job, has_timeline: bool) -> list[str]:
             "modelled with one exchange and one update: call profiler.step() after each optimizer "
             "step"
         )
-    warnings += _check_overlap(trace, job)
+    warnings += _check_hidden_behaviour(trace, job)
     if job.mechanism not in PIPELINES:
         warnings += [
             *_check_regularity(select_training(job.steps), passes),

@@ -23,6 +23,7 @@ WARMUP_STEP = "warm-up step, left out"
 OVERLAPPING_MARKS = "trace whose step marks overlap"
 MIXED_CLOCKS = "start years away from the others: of another clock?"
 OPAQUE_GRAPH = "CUDA graph, counted as computation even if it contains collectives"
+INPUT_GRADIENTS = "gradients with the shape of a layer's input, not counted as parameters"
 DISPATCH_MARKS = "step marks that end before their work, ignored"
 NEGATIVE_DURATION = "negative duration"
 TABLE_FORMATS = frozenset({"CSV", "JSON", "Parquet", "training log"})
@@ -35,6 +36,7 @@ _SEVERE = (
     NEGATIVE_DURATION,
     OPAQUE_GRAPH,
     DISPATCH_MARKS,
+    INPUT_GRADIENTS,
 )
 
 

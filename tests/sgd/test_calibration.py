@@ -418,7 +418,7 @@ def test_weight_with_the_shape_of_an_activation(tmp_path):
     (file,) = write_job(tmp_path)
     size, shapes = spn.calibrate(file).parameters["size"], {"Input Dims": [[ELEMENTS], [7, 7]]}
     edit(file, lambda events: add_before(events, "aten::linear", args=shapes))
-    assert "size" not in spn.calibrate(file).parameters  # They look like gradients of inputs.
+    assert "shape of a layer's input" in str(spn.calibrate(file).warnings)
     weights = {"Input Dims": [[4, 4, 7], [], [[ELEMENTS], [7]]]}
     edit(file, lambda events: add_before(events, "aten::lstm", args=weights))
     assert spn.calibrate(file).parameters["size"] == size

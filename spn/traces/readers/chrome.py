@@ -26,6 +26,7 @@ from spn.traces.flows import count_partial_overlaps, dependencies_of_flows
 from spn.traces.intervals import union
 from spn.traces.records import (
     INCOMPLETE,
+    INPUT_GRADIENTS,
     NEGATIVE_DURATION,
     NO_TIME,
     OVERLAPPING_MARKS,
@@ -76,6 +77,11 @@ _LAYERS: Final = {
     },
     "aten::embedding": 0,
     "aten::embedding_bag": 0,
+    # These update parameters in optimizers.
+    **{
+        f"aten::{name}_": 0
+        for name in ("addcdiv", "_foreach_add", "_foreach_addcdiv", "_fused_adam", "_fused_adamw")
+    },
     "CheckpointFunction": None,
 }
 _BACKWARD: Final = re.compile(r"^autograd::engine|ddp\.reducer::")
@@ -481,7 +487,13 @@ def _clear_activation_gradients(events: Events, columns: Columns) -> None:
     """Give no size to gradients of inputs, as in reentrant checkpoints: they are never sent."""
     shapes = events.activation_shapes - events.weight_shapes
     entries = [entry for entry, shape in events.gradient_shapes.items() if shape in shapes]
-    columns.bytes[np.isin(columns.entry, entries)] = 0
+    inputs = np.isin(columns.entry, entries)
+    total = columns.bytes[np.isin(columns.entry, list(events.gradient_shapes))].sum()
+    has_checkpoints = any(name == "CheckpointFunction" for name, *_ in events.table.labels)
+    if not has_checkpoints and (cleared := columns.bytes[inputs].sum()) > max(0, total) / 100:
+        example = f"{cleared / total:.0%} of all bytes; if they are parameters, set -p size=BYTES"
+        events.table.problem(INPUT_GRADIENTS, example)
+    columns.bytes[inputs] = 0
 
 
 def _trim_closures(table: Table, columns: Columns) -> Columns:
@@ -506,9 +518,12 @@ def _trim_closures(table: Table, columns: Columns) -> Columns:
         inside = (in_pass | is_gradient) & (start >= start[i]) & (end < end[i])
         start[i] = end[inside].max(initial=start[i])
     # The recording can end in the forward pass of a last closure.
-    unfinished = (columns.label == columns.label[closures[-1]]) & (start > end[closures[-1]])
-    order = np.argsort(start, kind="stable")
-    order = order[~unfinished[order]]
+    calls, order = (
+        updates[columns.label[updates] == columns.label[closures[-1]]],
+        np.argsort(start, kind="stable"),
+    )
+    if len(calls) > 1 and calls[-2] == closures[-1] and start[is_gradient].max() < end[calls[-2]]:
+        order = order[order != calls[-1]]
     columns = replace(columns, duration_ns=end - start)
     return Columns(*(getattr(columns, column.name)[order] for column in fields(columns)))
 

@@ -134,7 +134,9 @@ class _Process:
             for column in ("correlationId", "bytes")
         )
         if table_name == _GRAPH:
-            self.table.problem(OPAQUE_GRAPH, "to separate them, use nsys --cuda-graph-trace=node")
+            self.table.problem(
+                OPAQUE_GRAPH, "to separate them, set cuda-graph-trace to node in nsys"
+            )
         if table_name == _CALL and key >= 0:
             self.launches.append((key, row["start"]))
         label = _label(self.table, table_name, text)

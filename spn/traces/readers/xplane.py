@@ -9,8 +9,10 @@ The schema is a subset of tsl/profiler/protobuf/xplane.proto.
 from __future__ import annotations
 
 import re
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import pairwise
 from typing import Any
 
 import numpy as np
@@ -212,14 +214,21 @@ class Space:
         return Marks(number=np.arange(len(starts)), start_ns=starts, duration_ns=durations)
 
     def _group_runs(self) -> list[tuple[int, int]]:
-        """Give each of the host's marks the same sequence of programs, and return their spans."""
+        """Return the spans of steps, set by the longest program that every mark runs equally often."""
         count, zero = len(self.marks), min(self.marks)[0]
         runs = sorted(run for run in self.runs.values() if run[0] >= zero)
-        programs = [operations for *_, operations in runs]
-        for k in range(len(runs) // count, 0, -1):
-            if programs[: k * count] == programs[:k] * count:
-                return [(runs[i][0], runs[i + k - 1][1]) for i in range(0, k * count, k)]
-        return []
+        programs = defaultdict(list)
+        for start, end, operations in runs:
+            programs[frozenset(operations)].append((start, end))
+        # An evaluation after the loop may also run as often as there are steps.
+        early = {frozenset(operations) for *_, operations in runs[: len(runs) // 2]}
+        regular = [own for key, own in programs.items() if key in early and not len(own) % count]
+        if not regular:
+            return []
+        main = max(regular, key=lambda own: sum(end - start for start, end in own))
+        starts = [start for start, _ in main[:: len(main) // count]]
+        # With other programs, the end of the last step is unknown.
+        return list(pairwise(starts + [main[-1][1]] * (len(programs) == 1 or count < 3)))
 
 
 def recognises(head: bytes) -> bool:

@@ -192,4 +192,4 @@ def test_evaluation_after_the_steps(tmp_path, spacing):
     ]
     content = encode_plane("/host:CPU", "python", host) + encode_plane("/host:CPU", "worker", work)
     (path := tmp_path / "a.xplane.pb").write_bytes(content)
-    assert steps(spn.read_trace(path)).step / MS == pytest.approx([50] * STEPS, rel=0.01)
+    assert steps(spn.read_trace(path)).step.tolist() == [50 * MS] * (STEPS - (spacing == 1))
