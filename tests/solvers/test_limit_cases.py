@@ -1,8 +1,376 @@
-"""Valid limits of parameters, at which the assumptions of a method end."""
+"""Degenerate, extreme and stiff inputs, and the state limit of the automatic method."""
+
+from __future__ import annotations
+
+import math
+from pathlib import Path
 
 import pytest
 
 import spn
+from spn.core.errors import AnalysisError, ModelError, SemanticsError
+from spn.core.model import Model
+from spn.solvers.deterministic.steps import Steps
+from spn.solvers.state_limit import state_limit
+from spn.statespace import space
+
+
+def cycle(delay: str, arc: str = "b") -> Model:
+    return spn.parse(
+        f"place a = 1, b\ntimed t : a -> {arc} ~ {delay}\ntimed u : {arc} -> a ~ exp(mean = 1 "
+        "s)\nmeasure x = throughput(u)"
+    )
+
+
+@pytest.mark.parametrize(
+    ("delay", "mean"),
+    [
+        *(
+            (f"{family}(mean = {mean} s, cv = {cv})", mean)
+            for family in ("gamma", "lognormal", "weibull")
+            for mean, cv in ((3, 0), (0, 2))
+        ),
+        ("normal(mean = 3 s, sd = 0 s)", 3),
+        ("lognormal(mu = 1, sigma = 0)", math.e),
+        ("uniform(3 s, 3 s)", 3),
+        ("triangular(low = 3 s, mode = 3 s, high = 3 s)", 3),
+        ("exp(mean = 0 s)", 0),
+        ("erlang(3, mean = 0 s)", 0),
+        ("hypoexp(means = [0 s, 3 s])", 3),
+        ("mix(0: det(1 s), 1: det(3 s))", 3),
+    ],
+)
+def test_degenerate_distributions(delay: str, mean: float) -> None:
+    assert spn.solve(cycle(delay))["x"] == pytest.approx(1 / (1 + mean), rel=1e-9)
+
+
+@pytest.mark.parametrize(
+    "delay", ["gamma(mean = 0 s, cv = -1)", "gamma(mean = -1 s, cv = 0)", "uniform(-1 s, -1 s)"]
+)
+def test_degenerate_distributions_are_still_validated(delay: str) -> None:
+    with pytest.raises(ModelError):
+        cycle(delay)
+
+
+@pytest.mark.parametrize("delay", ["exp(mean = 2 s)", "det(2 s)", "uniform(1 s, 3 s)"])
+def test_zero_weight(delay: str) -> None:
+    text = (
+        f"place a = 1, b\ntimed t : a -> b ~ {delay}\nimmediate never : b -> a weight 0\nmeasure "
+        "x = throughput(never)\n"
+    )
+    result = spn.solve(spn.parse(text + "immediate back : b -> a\nmeasure y = throughput(back)"))
+    assert (result["x"], result["y"]) == (0, pytest.approx(0.5))
+    with pytest.raises(SemanticsError, match="sum to 0"):
+        spn.solve(spn.parse(text))
+
+
+@pytest.mark.parametrize(
+    ("delay", "arc"),
+    [
+        ("det(1e-300 s)", "b"),
+        ("exp(rate = 1e300/s)", "b"),
+        ("det(1 s)", "1e160*b"),
+        ("gamma(mean = 1 s, cv = 1e-300)", "b"),
+        ("det(1 s) speed 1e300", "b"),
+    ],
+)
+def test_extreme_values_are_rejected(delay: str, arc: str) -> None:
+    with pytest.raises(ModelError, match=r"must be (between|at most)"):
+        cycle(delay, arc)
+
+
+def test_time_scales_far_apart() -> None:
+    """The slow transition is busy all the time, so the throughput is one over its mean."""
+    text = (
+        "place a = 2, b\ntimed t : a -> b ~ {}\ntimed u : b -> a ~ exp(mean = 1 s)\nmeasure x = "
+        "throughput(u)"
+    )
+    assert 1 / spn.solve(spn.parse(text.format("pareto(alpha = 3, scale = 1e18 s)")), method="mrp")[
+        "x"
+    ] == pytest.approx(1.5e18)
+    with pytest.raises(AnalysisError, match="time resolution"):
+        spn.solve(spn.parse(text.format("det(1e-14 s)")), method="state-classes")
+
+
+def test_unequal_tails_after_a_shared_link() -> None:
+    """With start times a and b, the second transfer ends at b + 2 - |a - b| if it is the earlier
+    one and at a + 2 otherwise. So a round takes 4 + E min(a, b) - E (a - b)+ = 31/6 seconds.
+    False alarm (6 standard errors): below 1e-6."""
+    text = "link l(capacity = 1 MB/s)\nimmediate g : a3, b3 -> a, b\nmeasure x = throughput(g)\n"
+    for w, tail in (("a", 1), ("b", 2)):
+        text += f"""place {w} = 1, {w}1, {w}2, {w}3
+timed c{w} : {w} -> {w}1 ~ uniform(1 s, 2 s)
+timed s{w} : {w}1 -> {w}2 ~ 1 MB over l
+timed u{w} : {w}2 -> {w}3 ~ det({tail} s)
+"""
+    assert spn.solve(spn.parse(text), seed=1, precision=0.002)["x"] == pytest.approx(
+        6 / 31, rel=0.006
+    )
+
+
+@pytest.mark.parametrize(("tokens", "rate"), [(1, "1e3"), (1, "1e20"), (120, "1e3")])
+def test_stiff_transient(tokens: int, rate: str) -> None:
+    """The time to failure is exponential, however fast the other transitions are."""
+    text = f"""place a = {tokens}, b, up = 1
+timed go : a -> b ~ exp(rate = {rate}/s)
+timed back : b -> a ~ exp(rate = {rate}/s)
+timed fail : up -> ~ exp(mean = 1 h)
+measure point = E(#up) at 1 h
+measure average = E(#up) over 0 h..1 h
+measure median = quantile(0.5, time until #up == 0)
+"""
+    result = spn.solve(spn.parse(text), method="ctmc")
+    assert "squared" in result.details["solver"]
+    assert [v.value for v in result.measures.values()] == pytest.approx(
+        [1 / math.e, 1 - 1 / math.e, 3600 * math.log(2)], rel=1e-9
+    )
+
+
+def test_state_limit_follows_time_memory_and_size(monkeypatch: pytest.MonkeyPatch) -> None:
+    text = (Path(__file__).parents[1] / "cases/nets/kanban4.spn").read_text()
+    kanban5, kanban20 = (spn.parse(text.replace("= 4\n", f"= {cards}\n")).net for cards in (5, 20))
+    states = 2_546_432
+    monkeypatch.setattr(space, "available_memory", lambda: 8e9)
+    assert max(state_limit(kanban5, 5), state_limit(kanban20)) < states < state_limit(kanban5)
+    monkeypatch.setattr(space, "available_memory", lambda: 1e9)
+    assert state_limit(kanban5) < states
+
+
+@pytest.mark.parametrize(
+    ("controller", "file", "key"),
+    [("", "memory.max", "anon"), ("memory", "memory.limit_in_bytes", "total_rss")],
+)
+def test_memory_limit_of_a_parent_cgroup(
+    tmp_path: Path, controller: str, file: str, key: str
+) -> None:
+    parent = tmp_path / controller / "job"
+    (parent / "step").mkdir(parents=True)
+    (parent / "step" / file).write_text("max\n")
+    (parent / file).write_text("1000\n")
+    (parent / "memory.stat").write_text(f"{key} 300\nfile 600\n")
+    (tmp_path / "cgroup").write_text(f"0:{controller}:/job/step\n")
+    assert space.cgroup_memory(tmp_path, tmp_path / "cgroup") == 700
+    assert space.cgroup_memory(tmp_path, tmp_path / "missing") == math.inf
+
+
+def test_state_classes_reject_distant_time_scales() -> None:
+    # Resolving the step over the lifetime of the failure clock would take about 1e8 panels.
+    model = spn.parse(
+        """place up = 1, down
+        timed step   : up -> up   ~ lognormal(mean = 200 ms, cv = 0.02)
+        timed fail   : up -> down ~ weibull(mean = 6 h, cv = 1.2)
+        timed repair : down -> up ~ det(40 min)
+        measure available = P(#up == 1)"""
+    )
+    with pytest.raises(AnalysisError, match="differ too much in time scale"):
+        spn.solve(model, "state-classes")
+
+
+RACE = """units none  place a = 1  dist delay = {}
+    timed work : a -> a ~ delay resets timeout
+    timed timeout : a -> a ~ det({}) resets work
+    measure late = throughput(timeout) / (throughput(timeout) + throughput(work))"""
+
+
+@pytest.mark.parametrize(
+    ("delay", "timeout", "expected"),
+    [
+        ("maximum(exp(mean = 1), 8)", 15, 1 - (1 - math.exp(-15)) ** 8),
+        ("total(3: uniform(0, 1))", 2.98, 0.02**3 / 6),
+        ("shared(exp(mean = 1))", 13, math.exp(-13)),
+    ],
+)
+def test_timeout_in_the_far_tail(delay: str, timeout: float, expected: float) -> None:
+    result = spn.solve(spn.parse(RACE.format(delay, timeout)), "state-classes")
+    assert result["late"] == pytest.approx(expected, rel=1e-4)
+    assert not result.notes
+
+
+@pytest.mark.parametrize(
+    ("delay", "timeout", "expected"),
+    [
+        ("maximum(exp(mean = 1), 8)", 3, 1 - (1 - math.exp(-3)) ** 8),
+        # The atom ties with the timeout, and wins half of the ties.
+        ("shared(mix(0.5: det(0.3), 0.5: exp(mean = 1)))", 0.3, 0.25 + 0.5 * math.exp(-0.3)),
+        ("total(3: mix(0.5: det(0.1), 0.5: uniform(1, 2)))", 0.3, 15 / 16),
+    ],
+)
+def test_simulated_timeout(delay: str, timeout: float, expected: float) -> None:
+    """The tolerance is two 95 % half-widths, so the false-alarm probability is 1e-4."""
+    model = spn.parse(RACE.format(delay, timeout))
+    result = spn.solve(model, "simulate", seed=1, precision=0.005, n_jobs=1)
+    assert result["late"] == pytest.approx(expected, rel=0.01)
+
+
+@pytest.mark.parametrize("delay", ["shared({})", "maximum({}, 2)", "total(2: {})"])
+def test_infinite_variance_of_a_combined_delay_is_reported(delay: str) -> None:
+    model = spn.parse(f"""units none  dist work = {delay.format("pareto(alpha = 1.9, scale = 1)")}
+        place queue  measure length = E(#queue)
+        timed arrive : -> queue ~ exp(rate = 0.1)
+        timed serve : queue -> ~ work servers 1""")
+    result = spn.solve(model, seed=1, n_jobs=1)
+    assert not result.converged
+    assert any("infinite variance" in note for note in result.notes)
+
+
+@pytest.mark.parametrize(
+    ("method", "alpha", "codes"), [("simulate", 1.9, ["W0404"]), ("state-classes", 2.5, [])]
+)
+def test_staggered_maximum_is_reported_as_a_table(
+    method: str, alpha: float, codes: list[str]
+) -> None:
+    delay = f"maximum(pareto(alpha = {alpha}, scale = 1), 8, exp(mean = 1), row, 0.5)"
+    model = spn.parse("dist row = shared(uniform(0, 1)) " + RACE.format(delay, 3))
+    assert [w.code for w in model.warnings] == codes
+    notes = spn.solve(model, method, **({"seed": 1} if method == "simulate" else {})).notes
+    assert sum("work is tabulated" in note for note in notes) == 1
+
+
+def test_class_behind_a_race_that_cannot_be_won_is_not_reported() -> None:
+    model = spn.parse("""units none  place p = 1, won, lost  measure x = throughput(fast)
+        timed fast : p -> won ~ det(2) speed 4
+        timed slow : p -> lost ~ det(1)
+        timed back : won -> p ~ exp(mean = 1)""")
+    result = spn.solve(model)
+    assert result["x"] == pytest.approx(2 / 3)
+    assert not result.classes and not result.notes
+
+
+def test_simulated_growth_of_a_counter_is_not_called_exact() -> None:
+    text = "units none place p = 1, n timed t : p -> p, n ~ exp(mean = 1) measure x = E(#n)"
+    result = spn.solve(spn.parse(text), "simulate", seed=1, precision=0.1, n_jobs=1)
+    assert result["x"] == math.inf
+    assert "95 % intervals (simulate)" in str(result)
+
+
+def test_message_for_a_rate_of_zero_gives_working_text() -> None:
+    text = "param r : 1/s = 0/s  place p = 1  measure x = E(#p)  timed t : p -> "
+    with pytest.raises(spn.ModelError) as error:
+        spn.parse(text + "~ exp(rate = r)")
+    advice = error.value.diagnostics[0].message.split("`")[1]
+    assert spn.solve(spn.parse(text + advice))["x"] == 1
+
+
+def test_overload_is_proved_from_a_short_schedule(monkeypatch: pytest.MonkeyPatch) -> None:
+    states, after = [], Steps.after
+    monkeypatch.setattr(Steps, "after", lambda steps, s: states.append(s) or after(steps, s))
+    model = spn.parse("""units none  place queue  property finite : bounded
+        timed arrive : -> queue ~ det(1)
+        timed serve : queue -> ~ det(1.1) servers 1""")
+    assert spn.solve(model, max_states=5000).properties["finite"].holds is False
+    assert len(states) < 2000
+
+
+@pytest.mark.parametrize("measure", ["P(#ready == 1) at 0 s", "P(time until #ready == 1 <= 0 s)"])
+def test_zero_delays_count_at_time_zero(measure: str) -> None:
+    """Three of four loads take no time. Two half-widths have a false-alarm probability of 1e-4."""
+    model = spn.parse(f"""place waiting = 1, ready  measure x = {measure}
+        timed load : waiting -> ready ~ empirical([0 ms, 0 ms, 0 ms, 40 ms])
+        timed train : ready -> waiting ~ lognormal(mean = 180 ms, cv = 0.3)""")
+    estimate = spn.solve(model, seed=1).measures["x"]
+    assert estimate.value == pytest.approx(0.75, abs=2 * estimate.half_width)
+    with pytest.raises(AnalysisError, match="may take no time"):
+        spn.solve(model, "state-classes")
+
+
+@pytest.mark.parametrize("time", [0, 1])
+def test_phases_cannot_give_the_value_at_a_jump(time: int) -> None:
+    model = spn.parse(f"""units none  place a = 1, b  measure x = P(#b == 1) at {time}
+        timed t : a -> b ~ mix(0.5: det({time}), 0.5: exp(mean = 2))""")
+    result = spn.solve(model, "phase-type")
+    assert not result.converged
+    assert result.measures["x"].error == math.inf
+
+
+def test_transient_analysis_does_not_depend_on_the_time_scale() -> None:
+    """The token leaves at the rate 1 / scale, and cannot have returned yet."""
+    for scale in (1, 1e-13):
+        model = spn.parse(f"""units none  place a = 1, b  measure x = P(#b == 1) at {scale / 2}
+            timed t : a -> b ~ exp(mean = {scale})  timed u : b -> a ~ det({scale})""")
+        assert spn.solve(model, "mrp")["x"] == pytest.approx(-math.expm1(-0.5))
+
+
+def test_interval_below_the_resolution_of_its_end() -> None:
+    with pytest.raises(ModelError, match="rounding changes its length"):
+        spn.parse("""place a = 1  timed t : a -> a ~ exp(mean = 1 s)
+            measure x = throughput(t) total over 1e9 s..(1e9 s + 1 us)""")
+
+
+@pytest.mark.parametrize(
+    ("work", "timeout", "holds"),
+    [
+        ("uniform(0 s, 2 s / 3)", "det(2 s / 3)", True),
+        ("det(2 s / 3)", "uniform(2 s / 3, 1 s)", True),
+        ("det(1 s)", "pareto(alpha = 2, scale = 1 s)", True),
+        ("uniform(1 s, 2.0000000000000004 s)", "det(2 s)", False),
+    ],
+)
+def test_ranges_that_touch(work: str, timeout: str, holds: bool) -> None:
+    model = spn.parse(f"""place p = 1, bad  property safe : always #bad == 0
+        timed work : p -> p ~ {work} resets timeout  timed timeout : p -> bad ~ {timeout}""")
+    assert (spn.solve(model, max_seconds=3).properties["safe"].holds is True) == holds
+
+
+@pytest.mark.parametrize(
+    ("early", "late"),
+    [
+        ("det(1 s)", "shift(gamma(mean = 10 ms, cv = 4), 1 s)"),
+        ("det(1 s)", "total(2: shift(gamma(mean = 10 ms, cv = 6), 0.5 s))"),
+        ("det(1 s)", "shift(gamma(mean = 10 kB, cv = 4), 1 MB) over l"),
+        ("beta(alpha = 2, beta = 0.05, low = 0.5 s, high = 1 s)", "det(1 s)"),
+    ],
+)
+def test_draw_at_the_end_of_its_range_does_not_tie(early: str, late: str) -> None:
+    model = spn.parse(f"""link l(capacity = 1 MB/s)  place a = 1  measure x = throughput(late)
+        timed early : a -> a ~ {early} resets late  timed late : a -> a ~ {late} priority 2""")
+    assert spn.simulate(model, seed=1, horizon=100, replications=8)["x"] == 0
+
+
+@pytest.mark.parametrize(("shift", "converges"), [(1, False), (1.001, True)])
+def test_race_that_rounding_decides(shift: float, converges: bool) -> None:
+    model = spn.parse(f"""units none  place a = 1  measure x = throughput(t)
+        timed t : a -> a ~ shift(gamma(mean = 0.01, cv = 6), 1) resets u
+        timed u : a -> a ~ shift(gamma(mean = 0.01, cv = 4), {shift}) resets t""")
+    result = spn.simulate(model, seed=1, n_jobs=1)
+    assert result.converged == converges
+    assert ("rounding decides their race" in str(result)) != converges
+
+
+def test_durations_near_a_nanosecond(tmp_path: Path) -> None:
+    for name, values, warns in (("a.csv", "1.3\n1.4\n", True), ("b.csv", "130.3\n140.4\n", False)):
+        (tmp_path / name).write_text(f"duration_ns\n{values}")
+        model = cycle(f'empirical("{(tmp_path / name).as_posix()}")')
+        assert any("integer number of nanoseconds" in w.message for w in model.warnings) == warns
+
+
+def test_quadrature_gives_up_on_rounding_noise() -> None:
+    model = spn.parse("""units none  place a = 1, b  measure x = throughput(t)
+        timed t : a -> b ~ shift(gamma(mean = 0.01, cv = 6), 1)  timed back : b -> a ~ det(1)
+        timed u : a -> b ~ shift(gamma(mean = 0.01, cv = 4), 1)""")
+    assert not spn.solve(model, "state-classes").converged
+
+
+def test_geometric_batch_is_no_zero_time_loop() -> None:
+    """Batches have the mean 1. Two half-widths have a false-alarm probability of 1e-4."""
+    model = spn.parse("""units none  place a = 1, b, q  measure x = throughput(serve)
+        timed arrive : a -> b ~ exp(mean = 1)  immediate more : b -> b, q  immediate stop : b -> a
+        timed serve : q -> ~ exp(mean = 0.5) servers 1""")
+    estimate = spn.solve(model, seed=1).measures["x"]
+    assert abs(estimate.value - 1) < 2 * estimate.half_width
+
+
+@pytest.mark.parametrize("method", ["ctmc", "simulate"])
+def test_undefined_average_stays_undefined(method: str) -> None:
+    model = spn.parse("""place a = 1, never
+        timed t : a -> a ~ exp(mean = 1 s)  timed u : never -> ~ exp(mean = 1 s) servers 1
+        measure capped = min(5, E(#a | u))  measure met = if(E(#a | u) > 5, 0, 1)""")
+    assert all(math.isnan(e.value) for e in spn.solve(model, method).measures.values())
+
+
+@pytest.mark.parametrize(("capacity", "bounded"), [("capacity 5", None), ("", False)])
+def test_capacity_is_no_evidence_of_unboundedness(capacity: str, bounded: bool | None) -> None:
+    model = spn.parse(f"place q {capacity}  timed t : -> q ~ exp(mean = 1 s)")
+    assert spn.structure(model).bounded is bounded
 
 
 def test_rate_that_keeps_a_reserve():
