@@ -254,7 +254,8 @@ def _read_steps(trace: Trace, mark: str | None, warmup: int | None) -> tuple[lis
     earlier = np.unique(trace.mark_number[trace.mark_number < complete.number[0]])
     numbers = np.append(np.arange(warmup) if warmup else earlier, complete.number[own])
     warnings = _check_level(complete.local[own], numbers)
-    if complete.marked_by.startswith(PERIODIC):
+    has_updates = (trace.kind == Kind.UPDATE).sum() >= len(complete)  # unlike the layers of a pass
+    if complete.marked_by.startswith(PERIODIC) and not has_updates:
         warnings.append(
             f"the trace has no step marks, so its {len(complete)} steps are guessed from "
             f"{shorten(complete.marked_by, 120)}: check that they are not layers, and confirm with --mark"
