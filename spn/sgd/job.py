@@ -254,7 +254,7 @@ def _read_steps(trace: Trace, mark: str | None, warmup: int | None) -> tuple[lis
     earlier = np.unique(trace.mark_number[trace.mark_number < complete.number[0]])
     numbers = np.append(np.arange(warmup) if warmup else earlier, complete.number[own])
     warnings = _check_level(complete.local[own], numbers)
-    has_updates = (trace.kind == Kind.UPDATE).sum() >= len(complete)  # unlike the layers of a pass
+    has_updates = 2 * (trace.kind == Kind.UPDATE).sum() > len(complete)  # unlike layers
     if complete.marked_by.startswith(PERIODIC) and not has_updates:
         warnings.append(
             f"the trace has no step marks, so its {len(complete)} steps are guessed from "
