@@ -184,8 +184,10 @@ def steps(trace: Trace, mark: str | None = None, warmup: int | None = None) -> S
     Notes
     -----
     The last step is dropped as truncated if its duration and record count are both below half the
-    median. If at least 80 % of steps transfer the same number of bytes, steps that transfer fewer
-    are dropped too. Simulated timelines are not filtered unless ``warmup`` is given.
+    median. If no mark or optimizer call ends it, it is also dropped if it is below 90 % of the
+    shortest other step or above twice the longest. If at least 80 % of steps transfer the same
+    number of bytes, steps that transfer fewer are dropped too. Simulated timelines are not filtered
+    unless ``warmup`` is given.
     """
     boundaries = _find_boundaries(trace, mark)
     ranks = _ranks(trace, boundaries)
@@ -593,12 +595,13 @@ def _runs(boundaries: _Boundaries, ranks: Ints) -> list[Ints]:
 
 def count_warmup(duration: Ints) -> int:
     """Count initial steps longer than all later steps and than twice their median."""
-    most = max(0, len(duration) - 3) or int(len(duration) == 3)
-    for i in range(most):
+    # Three steps remain, but of only three, a slow first one would dominate the mean.
+    limit = 1 if len(duration) == 3 else max(0, len(duration) - 3)
+    for i in range(limit):
         rest = duration[i + 1 :]
         if not (duration[i] > WARMUP_RATIO * np.median(rest) and duration[i] > rest.max()):
             return i
-    return most
+    return limit
 
 
 def _check_transfers(sent: Ints, number: Ints) -> tuple[Flags, tuple[Problem, ...]]:

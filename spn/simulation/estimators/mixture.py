@@ -165,14 +165,14 @@ class MixtureCollector:
         self.simulator = simulator
         self.graph = graph
         self.warmup = warmup
-        self.home = graph.class_of()
+        self.class_of = graph.class_of()
         self.exact = absorption_probabilities(graph)
         self.ends: dict[int, int] = {}  # of each run, its class
         self.arrivals = ReplicationRunner(
             simulator,
             partial(
                 run_to_class,
-                home=self.home,
+                class_of=self.class_of,
                 max_firings=MAX_TRANSIENT_FIRINGS if graph.evadable else None,
             ),
         )
@@ -187,23 +187,23 @@ class MixtureCollector:
     def extend(self) -> None:
         """Simulate the planned work of every source."""
         if self.exact is None:
-            self._arrive()
+            self._sample_classes()
         else:
-            self._enter(self.exact)
+            self._start_in_classes(self.exact)
         for batches in self.live.values():
             batches.extend()
 
     def grow(self, factors: Sequence[float]) -> bool:
         """Plan more work for each source; return False if the limit on firings allows none."""
         sources = len(self.live) + (self.exact is None)
-        of_classes = list(factors) if len(factors) == sources else [max(factors)] * sources
+        class_factors = list(factors) if len(factors) == sources else [max(factors)] * sources
         grown = False
         if self.exact is None:
-            factor = of_classes.pop(0)
+            factor = class_factors.pop(0)
             if factor > 1:
                 self.count = math.ceil(self.count * max(factor, 1.02))
                 grown = True
-        for batches, factor in zip(self.live.values(), of_classes, strict=True):
+        for batches, factor in zip(self.live.values(), class_factors, strict=True):
             grown |= factor > 1 and batches.grow([factor])
         return grown
 
@@ -243,7 +243,7 @@ class MixtureCollector:
             or any(f.drew for f in self.arrivals.done.values()),
         )
 
-    def _enter(self, probabilities: Floats) -> None:
+    def _start_in_classes(self, probabilities: Floats) -> None:
         """Start long runs in the entry markings of each class, where no clock has an age."""
         for c in np.flatnonzero(probabilities).tolist():
             if c in self.live or c in self.absorbing:
@@ -256,7 +256,7 @@ class MixtureCollector:
             ]
             self.live[c] = Batches(self.simulator, self.warmup, streams)
 
-    def _arrive(self) -> None:
+    def _sample_classes(self) -> None:
         self._run([k for k in range(self.count) if k not in self.ends])
         for c in sorted(set(self.ends.values()) - set(self.live) - set(self.absorbing)):
             first = [k for k in sorted(self.ends) if self.ends[k] == c][:STREAMS]
@@ -277,9 +277,9 @@ class MixtureCollector:
 
 
 def run_to_class(
-    simulator: Simulator, home: Mapping[Marking, int], max_firings: int | None = None
+    simulator: Simulator, class_of: Mapping[Marking, int], max_firings: int | None = None
 ) -> Callable[[Engine], tuple[Floats, FinalState]]:
-    """Return a task that runs until the marking is in ``home`` and reports its class.
+    """Return a task that runs until the marking is in ``class_of`` and reports its class.
 
     A class is never left, so it is enough to check at doubling intervals. After ``max_firings`` firings
     the task raises :class:`NoClassReachedError`.
@@ -289,7 +289,7 @@ def run_to_class(
         firings = 1
         while True:
             absorbed = simulator.run(engine, firings, math.inf) is StopReason.STILL
-            c = home.get(engine.marking)
+            c = class_of.get(engine.marking)
             if c is not None:
                 return np.array([float(c)]), FinalState(
                     key=c, marking=engine.marking, absorbed=absorbed, size=0

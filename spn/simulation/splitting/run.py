@@ -123,7 +123,8 @@ def splitting(  # noqa: PLR0913
     ------
     AnalysisError
         If no importance can be derived (E0731), or a measure is unsupported or the net has no
-        single live recurrent class (E0732).
+        single live recurrent class (E0732), or ``replications`` is given although all measures are
+        long-run averages (E0705).
     """
     model = expand_mean_delays(validate_model(model))
     unsupported = [*check_measures_supported(model), *_check_supported(model)]

@@ -63,8 +63,9 @@ class Independence:
 def independence(x: Floats, lags: int = LAGS) -> Independence | None:
     """Apply the Ljung-Box test (Biometrika 65 (1978) 297) to the mid-ranks of a sample.
 
-    Ranks make the test robust to heavy tails. The effective sample size is n / (1 + 2 s), where s
-    sums the initial positive autocorrelations (after Geyer, Statist. Sci. 7 (1992) 473). Returns
+    Ranks make the test robust to heavy tails. The values themselves are tested if long durations
+    come in episodes that the ranks hide. The effective sample size is n / (1 + 2 s), where s sums
+    the initial positive autocorrelations (after Geyer, Statist. Sci. 7 (1992) 473). Returns
     None for constant samples and for fewer than :data:`MIN_SAMPLE_SIZE` values.
     """
     n = len(x)
