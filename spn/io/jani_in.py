@@ -60,6 +60,7 @@ from spn.io.nondeterminism import (
     reachability_graph,
 )
 from spn.statespace.space import Graph
+from spn.structural.exclusion import is_unsatisfiable
 
 MAX_TRANSITIONS = 10_000  # after composing the automata
 _EXPRESSION_KEYS = {"exp", "left", "right", "if", "then", "else", "args", "ref", "value"}
@@ -320,8 +321,14 @@ class _Reader(Importer):
     def _check_ranges(self) -> None:
         """Reject a model that takes a variable out of its range within the explored states.
 
-        Each assignment that would do so is replaced by a transition that changes nothing.
+        Each assignment whose guard does not exclude this is replaced, where it would do so, by a
+        transition that changes nothing.
         """
+        spans = {
+            v.place: v.high - v.low for v in self.scope.variables.values() if v.high is not None
+        }
+        index = {p.name: i for i, p in enumerate(self.places)}
+        upper = [spans.get(name, math.inf) for name in index]
         checked: list[Transition] = []
         probes = {}
         for t in self.transitions:
@@ -331,6 +338,8 @@ class _Reader(Importer):
             ]
             arcs = tuple(replace(a, kind=ArcKind.TEST) for a in tests)
             for variable, violation in self.out_of_range[t.name].items():
+                if is_unsatisfiable(guard & violation, index, upper):
+                    continue
                 probe = replace(t, name=f"{t.name} {variable}", arcs=arcs, guard=guard & violation)
                 probes[len(checked)] = t.name, variable
                 checked.append(probe)
@@ -338,6 +347,10 @@ class _Reader(Importer):
             checked.append(replace(t, guard=guard))
         net = Net(name="", places=tuple(self.places), transitions=tuple(checked))
         graph = reachability_graph(net) if probes else None
+        if probes and graph is None:
+            names = ", ".join(sorted({variable for _, variable in probes.values()}))
+            message = f"the model is too large to check that it keeps {names} in range"
+            self.warn(message, None, help="results are invalid if an assignment leaves the range")
         if graph and (fired := probes.keys() & set(graph.transition.tolist())):
             name, variable = probes[min(fired)]
             message = f"{name} can take {variable} out of its declared range"

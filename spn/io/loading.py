@@ -781,9 +781,7 @@ class Files(Resolver, Reader):
             from spn.traces.fitting.resample import refit_resampled
 
             seconds = [float(x) for x in self.samples(file, options)]
-            fitted = replace(
-                fitted, distribution=refit_resampled(fitted, seconds, self.bootstrap_seed)
-            )
+            fitted = replace(fitted, distribution=refit_resampled(fitted, seconds))
         return Fitted(
             distribution=fitted.distribution,
             description=fitted.describe(),
@@ -815,7 +813,6 @@ class Files(Resolver, Reader):
         from spn.traces import read
         from spn.traces.fitting import durations
         from spn.traces.fitting.clean import outlier_warnings
-        from spn.traces.fitting.resample import insert_zeros
 
         reading = {k: v for k, v in options.items() if k in ("column", "unit", "pattern")}
         trace = read(self._find(file), **reading)
@@ -823,7 +820,6 @@ class Files(Resolver, Reader):
         if "name" not in options and len(trace.operations) > 1 and label != "step":
             self.warnings.append(f'a step of {file.value} is {label}; choose with name = "…"')
         self.warnings += [*trace.warnings(), *outlier_warnings(seconds)]
-        seconds = insert_zeros(seconds, trace.zeros.get(label, 0))
         self.sample_sizes.append(len(seconds))
         return tuple(
             Fraction(round(float(v) * 10**9), 10**9) for v in seconds[self._select(file, seconds)]

@@ -11,10 +11,10 @@ time. The method is sound but incomplete.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from spn.core.expr.evaluate import fold
-from spn.core.expr.nodes import Node, Tokens
+from spn.core.expr.nodes import Binary, BinaryOp, Node, Tokens
 from spn.core.net.model import Net, place_index
 from spn.core.net.semantics import PlaceArcs, TransitionRules, rules
 from spn.structural.algebra import StepBudget, StepLimitError
@@ -38,6 +38,24 @@ def always(net: Net, condition: Node) -> bool:
     """Try to prove that a condition holds in every reachable marking."""
     systems = negate(fold(condition), place_index(net))
     return systems is not None and _prove_unreachable(net, [tuple(systems)])
+
+
+def is_unsatisfiable(condition: Node, index: Mapping[str, int], upper: Sequence[float]) -> bool:
+    """Try to prove a condition false for all token counts up to `upper`, ordered as in `index`.
+
+    Conjuncts that are not linear are left out, which only weakens the condition.
+    """
+    choices, pending = [], [fold(condition)]
+    while pending:
+        node = pending.pop()
+        if isinstance(node, Binary) and node.op is BinaryOp.AND:
+            pending += node.left, node.right
+        elif (systems := negate(~node, index)) is not None:
+            choices.append(tuple(systems))
+    try:
+        return prove_infeasible((), choices, upper, StepBudget(SECONDS))
+    except StepLimitError:
+        return False
 
 
 def _prove_unreachable(net: Net, choices: Sequence[Disjunction]) -> bool:

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 
 import numpy as np
 
-from spn.traces.records import Ints, Origin, Problem, Trace
+from spn.traces.records import ENTRIES_PER_PART, Ints, Origin, Problem, Trace
 
 _COLUMNS = (
     "kind",
@@ -47,9 +47,10 @@ def combine(traces: Sequence[Trace], path: str) -> Trace:
     def concatenate(of: Callable[[int, Trace], Ints]) -> Ints:
         return np.concatenate([of(i, t) for i, t in enumerate(traces)])
 
-    zeros: Counter[str] = Counter()
-    for t in traces:
-        zeros.update(t.zeros)
+    zeros: defaultdict[str, list[Ints]] = defaultdict(list)
+    for i, t in enumerate(traces):
+        for name, entries in t.zeros.items():
+            zeros[name].append(i * ENTRIES_PER_PART + entries)
     return _number_marks(
         Trace(
             operations=operations,
@@ -71,7 +72,7 @@ def combine(traces: Sequence[Trace], path: str) -> Trace:
             mark_start_ns=concatenate(lambda _, t: t.mark_start_ns),
             mark_duration_ns=concatenate(lambda _, t: t.mark_duration_ns),
             mark_part=concatenate(lambda i, t: np.full(len(t.mark_number), i, dtype=np.int32)),
-            zeros=zeros,
+            zeros={name: np.concatenate(positions) for name, positions in zeros.items()},
             problems=_merge_problems(traces),
             origin=_origin(traces, path),
             parts=tuple(t.origin for t in traces),

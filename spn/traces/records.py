@@ -18,6 +18,7 @@ from spn.traces.statistics import duration_statistics, statistics_table
 Ints = NDArray[Any]  # 8, 32 or 64 bits, to keep large tables small
 Flags = NDArray[np.bool_]
 NO_TIME = -(2**63)  # unknown start time
+ENTRIES_PER_PART = 2**31  # entries are 32-bit integers
 INCOMPLETE = "trace that is not complete"
 WARMUP_STEP = "warm-up step, left out"
 OVERLAPPING_MARKS = "trace whose step marks overlap"
@@ -137,8 +138,9 @@ class Trace(Tabular):
         (record, predecessor) pairs.
     mark_number, mark_start_ns, mark_duration_ns, mark_part : ndarray, shape (m,)
         Step number, start, duration and file index of each step mark.
-    zeros : mapping of str to int
-        Number of discarded zero-duration events per operation.
+    zeros : mapping of str to ndarray
+        Positions of each operation's discarded zero-duration events, comparable with
+        ``part * ENTRIES_PER_PART + entry``.
     problems : tuple of Problem
         Defects detected while reading.
     parts : tuple of Origin
@@ -168,7 +170,7 @@ class Trace(Tabular):
     mark_start_ns: Ints
     mark_duration_ns: Ints
     mark_part: Ints
-    zeros: Mapping[str, int]
+    zeros: Mapping[str, Ints]
     problems: tuple[Problem, ...]
     origin: Origin
     parts: tuple[Origin, ...]

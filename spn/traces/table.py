@@ -7,7 +7,7 @@ Names are interned and rows are converted to narrow integer columns in blocks. A
 from __future__ import annotations
 
 from array import array
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
@@ -44,7 +44,8 @@ class Table:
     blocks: dict[str, list[Ints]] = field(default_factory=lambda: {name: [] for name in _ROW})
     # operation -> type, if recorded
     types: dict[str, str] = field(default_factory=dict)
-    zeros: Counter[str] = field(default_factory=Counter)
+    # operation -> entries with a duration of 0
+    zeros: defaultdict[str, list[int]] = field(default_factory=lambda: defaultdict(list))
     problems: Counter[str] = field(default_factory=Counter)
     examples: dict[str, str] = field(default_factory=dict)
 
@@ -236,7 +237,7 @@ def finish(  # noqa: PLR0913
         mark_start_ns=marks.start_ns,
         mark_duration_ns=marks.duration_ns,
         mark_part=np.zeros(len(marks.number), dtype=np.int32),
-        zeros=dict(table.zeros),
+        zeros={name: np.array(entries, dtype=np.int64) for name, entries in table.zeros.items()},
         problems=table.collect_problems(),
         origin=origin,
         parts=(origin,),

@@ -353,3 +353,11 @@ def test_variables_must_stay_in_range(most: int, least: int) -> None:
     else:
         with pytest.raises(ModelError, match="can take n out of its declared range"):
             parse(text)
+
+
+@pytest.mark.parametrize(("most", "n_warnings"), [(10**6, 0), (10**6 + 1, 1)])
+def test_a_range_that_is_too_large_to_explore(most: int, n_warnings: int) -> None:
+    up = {"op": "+", "left": "n", "right": 1}
+    count = edge("l", "l", 1, guard={"op": "<", "left": "n", "right": most}, n=up)
+    model = parse(jani(automaton("q", "l", count), variables=[variable("n", 0, 10**6, 0)]))
+    assert sum("keeps n in range" in w.message for w in model.warnings) == n_warnings

@@ -95,7 +95,7 @@ def test_steps_of_the_device(path: str) -> None:
     end of the next one.
     """
     trace, expected_values = read(find_trace(path)), expected(path)
-    zero = sum(trace.zeros.values())
+    zero = sum(map(len, trace.zeros.values()))
     on_device = trace.step[(trace.layer == Layer.DEVICE) & (trace.step >= 0)]
     per_step = np.bincount(on_device)
     assert all(
@@ -463,7 +463,9 @@ def test_nsight() -> None:
         chosen = trace.named(name)
         assert int(chosen.sum()) == count
         assert total in (int(trace.duration_ns[chosen].sum()), int(trace.bytes[chosen].sum()))
-    nvtx = (trace.layer == Layer.RANGE).sum() + sum(trace.zeros.get(n, 0) for n in trace.operations)
+    nvtx = (trace.layer == Layer.RANGE).sum() + sum(
+        len(trace.zeros.get(n, ())) for n in trace.operations
+    )
     assert nvtx == expected_values["nvtx_ranges"]
 
 
@@ -471,13 +473,13 @@ def test_phases_of_eight_ranks_in_parquet_and_in_chrome() -> None:
     pytest.importorskip("pyarrow")
     path = "straggler/bytedance_ST_8rank.parquet"
     trace, expected_values = read(find_trace(path), unit="s"), expected(path)
-    zeros = sum(trace.zeros.values())
+    zeros = sum(map(len, trace.zeros.values()))
     assert len(trace) + zeros == expected_values["rows"]
     assert np.unique(trace.rank).tolist() == list(range(expected_values["ranks"]))
     assert len(np.unique(trace.mark_number)) == expected_values["steps"]
     for name, row in expected_values["optypes"].items():
         values = microseconds(trace, trace.select(name)) / 1e6
-        assert len(values) + trace.zeros.get(name, 0) == row["count"]
+        assert len(values) + len(trace.zeros.get(name, ())) == row["count"]
         if len(values):
             assert values.mean() == pytest.approx(row["mean"], abs=6e-7)
             assert values.std(ddof=1) == pytest.approx(row["std"], abs=6e-7)
@@ -583,7 +585,7 @@ def test_malformed_traces(file: Path, outcome: dict[str, Any]) -> None:
             read(file)
         return
     trace = read(file)
-    zero = sum(trace.zeros.values())
+    zero = sum(map(len, trace.zeros.values()))
     events = outcome.get(
         "events",
         outcome.get(

@@ -69,7 +69,8 @@ def clean(
             f"all {len(x)} durations are censored: there is nothing to fit",
             help="record complete ones",
         )
-    n_zeros = int(len(x) - positive.sum())
+    # A duration that is censored at 0 says nothing.
+    n_zeros = int((~positive if cut is None else ~positive & ~cut).sum())
     if n_zeros and zeros == "error":
         raise make_error(
             DataError,

@@ -17,7 +17,7 @@ from spn.traces.fitting.result import Fit
 from spn.traces.fitting.select import fit
 from spn.traces.readers.csv_durations import read_flagged
 from spn.traces.readers.registry import read
-from spn.traces.records import CENSORING_IGNORED, ZERO_DURATION, Trace
+from spn.traces.records import CENSORING_IGNORED, ENTRIES_PER_PART, ZERO_DURATION, Trace
 from spn.traces.steps import PHASES, steps, unknown_operation
 from spn.traces.table_steps import read_table_steps
 
@@ -95,7 +95,7 @@ class _FitRequest:
 def durations(trace: Trace, name: str | None = None, mark: str | None = None) -> tuple[Floats, str]:
     """Return the durations of an operation or phase in seconds, and a label for them.
 
-    Values are in recorded order. See :func:`fit_file` for ``name`` and ``mark``.
+    Values are in recorded order and include zeros. See :func:`fit_file` for ``name`` and ``mark``.
     """
     if len(trace) == 0 and len(trace.mark_number) == 0:
         raise make_error(
@@ -121,7 +121,9 @@ def durations(trace: Trace, name: str | None = None, mark: str | None = None) ->
                 f"mark has no effect: {name} is an operation, not a phase of a step",
                 help="leave out mark",
             )
-        return np.asarray(trace.duration_ns[chosen] / 1e9), name
+        positions = trace.part[chosen].astype(np.int64) * ENTRIES_PER_PART + trace.entry[chosen]
+        zeros = np.searchsorted(np.sort(positions), trace.zeros.get(name, []))
+        return np.insert(trace.duration_ns[chosen] / 1e9, zeros, 0.0), name
     if name not in PHASES:
         raise unknown_operation(trace, name)
     complete_steps = steps(trace, mark)
@@ -154,14 +156,13 @@ def _fit_cached(
     cut = None
     if request.censored is not None:
         values, cut = _read_censoring(path, label, request.censored, len(values), dict(options))
-    zeros = np.zeros(trace.zeros.get(label, 0))  # readers only count zero durations
     fitted = fit(
-        np.append(values, zeros),
+        values,
         request.family,
         request.criterion,
         method=request.method,
         zeros=request.zeros,
-        censored=None if cut is None else np.append(cut, zeros > 0),
+        censored=cut,
         every=request.every,
         seed=request.seed,
         samples=request.samples,

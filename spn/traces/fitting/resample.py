@@ -173,23 +173,12 @@ def resample_indices(values: Floats, seed: Sequence[int]) -> Ints:
     return in_blocks(n, block, np.random.default_rng([*seed, n]))
 
 
-def insert_zeros(values: Floats, count: int) -> Floats:
-    """Put back zero durations, which readers only count, at reproducible random positions."""
-    positions = np.random.default_rng(0).choice(len(values) + count, len(values), replace=False)
-    merged = np.zeros(len(values) + count)
-    merged[np.sort(positions)] = values
-    return merged
-
-
-def refit_resampled(fitted: Fit, durations: Sequence[float], seed: int) -> Distribution:
-    """Refit to a bootstrap sample, redrawing the zeros that readers only count. Raises DataError."""
-    # With the positive durations fixed, this gives the share of zeros its binomial variance.
-    positive = len(durations)
-    zeros = np.random.default_rng(seed).negative_binomial(positive, min(1, positive / fitted.n))
+def refit_resampled(fitted: Fit, durations: Sequence[float]) -> Distribution:
+    """Refit to a bootstrap sample, or raise DataError (E0812)."""
     try:
         if fitted.censored:
             raise ValueError("the durations are censored")
-        return refit_sample(fitted, np.append(durations, np.zeros(zeros)))
+        return refit_sample(fitted, np.asarray(durations))
     except ValueError as error:
         raise make_error(DataError, "E0812", f"cannot fit a bootstrap sample: {error}") from None
 

@@ -27,7 +27,14 @@ from spn.traces.fitting.censored import (
     censored_likelihood,
     estimate_censored,
 )
-from spn.traces.fitting.clean import SMALL_SAMPLE, Sample, clean, equal, sample_warnings
+from spn.traces.fitting.clean import (
+    SMALL_SAMPLE,
+    Sample,
+    clean,
+    equal,
+    sample_warnings,
+    validate_durations,
+)
 from spn.traces.fitting.cross_validation import cross_validate
 from spn.traces.fitting.density import log_density
 from spn.traces.fitting.estimate import DISCRETE
@@ -212,7 +219,9 @@ def fit(  # noqa: PLR0913
         message = f"the family {family} cannot be fitted by moments"
         raise make_error(DataError, "E0811", message, help="use one of " + ", ".join(MOMENTS))
     sample = clean(durations, censored, zeros)
-    dependence_test = independence(sample.x)
+    dependence_test = independence(
+        validate_durations(durations) if sample.keeps_zeros else sample.x
+    )
     warnings = [
         *sample.warnings,
         *sample_warnings(sample.x, sample.numbers, resolution, dependence_test),

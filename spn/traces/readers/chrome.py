@@ -307,7 +307,7 @@ class Events:
             self.signatures.add(f"rank {name}")  # the moment at which this rank was ready
         else:
             problem("duration of 0", name)
-            self.table.zeros[name] += 1
+            self.table.zeros[name].append(self.entry)
             arguments = event.get("args")
             if (
                 action == _CALL
@@ -431,7 +431,7 @@ class Events:
             name = next((n for i, (n, *_) in enumerate(self.table.labels) if i == label), "")
             self.table.problem(NEGATIVE_DURATION if end < start else "duration of 0", name)
             if end == start:
-                self.table.zeros[name] += 1
+                self.table.zeros[name].append(entry)
         elif label <= -2:
             self.marks[start, -2 - label] = end - start
         else:

@@ -141,7 +141,7 @@ def build_trace(
         entry += 1
         start, duration, name = _parse_row(layout, row, line, path)
         if duration is None or not _is_valid(start, duration):
-            _report_invalid(table, duration, name, line)
+            _report_invalid(table, duration, name, line, entry)
             continue
         rank, step, size, group = (
             -1 if c is None else parse_integer(get_cell(row, c)) for c in columns
@@ -228,7 +228,7 @@ def _label(table: Table, name: str, on_device: bool = False) -> int:
 def read_flagged(
     source: Source, column: str, operation: str, options: Mapping[str, str]
 ) -> list[tuple[float, bool]]:
-    """Read the seconds and a 0/1 column of the rows that :func:`read` keeps for an operation.
+    """Read the seconds and a 0/1 column of the valid rows of an operation, including zeros.
 
     Raises DataError for a missing column (E0806) or any other cell value (E0807).
     """
@@ -237,7 +237,7 @@ def read_flagged(
     flag_column, values = find_column(header, column, source.path), []
     for line, row in rows:
         start, duration, name = _parse_row(layout, row, line, source.path)
-        if duration is None or not _is_valid(start, duration) or name != operation:
+        if duration is None or name != operation or (duration and not _is_valid(start, duration)):
             continue
         cell = get_cell(row, flag_column)
         if cell not in ("0", "1"):
@@ -272,13 +272,15 @@ def _is_valid(start: Decimal | None, duration: Decimal) -> bool:
     return 0 < duration < MAX_TIME_NS and (start is None or abs(start) < MAX_TIME_NS)
 
 
-def _report_invalid(table: Table, duration: Decimal | None, name: str, line: int) -> None:
+def _report_invalid(
+    table: Table, duration: Decimal | None, name: str, line: int, entry: int
+) -> None:
     example = f"{name} in line {line}"
     if duration is None or duration >= MAX_TIME_NS:
         table.problem("duration that is not finite", example)
     elif duration == 0:
         table.problem(ZERO_DURATION, example)
-        table.zeros[name] += 1
+        table.zeros[name].append(entry)
     else:
         table.problem("negative duration", example)
 

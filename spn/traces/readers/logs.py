@@ -199,7 +199,7 @@ def _build_trace(table: Table, series: Series, origin: Origin) -> Trace:
             steps.append(line.step)
         elif seconds == 0:
             table.problem("duration of 0", line.text[:80])
-            table.zeros["step"] += 1
+            table.zeros["step"].append(line.position)
         elif steps:
             table.problem("line without a usable step time", line.text[:80])
     columns, position = table.columns(), np.arange(len(steps))

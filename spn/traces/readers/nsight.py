@@ -122,7 +122,7 @@ class _Process:
         ):
             self.table.problem("event without a time or duration", text)
         elif end <= start:
-            _report_invalid(self.table, text, end - start)
+            _report_invalid(self.table, text, end - start, self.events - 1)
         elif table_name == _NVTX and (mark := _STEP.search(text)):
             self.steps.append((row, mark, self.events - 1))
         else:
@@ -196,10 +196,10 @@ def _event_name(table: str, row: Mapping[str, Any], names: Mapping[int, str]) ->
     return "kernel" if table == _KERNEL else "call"
 
 
-def _report_invalid(table: Table, name: str, duration: int) -> None:
+def _report_invalid(table: Table, name: str, duration: int, entry: int) -> None:
     table.problem("negative duration" if duration < 0 else "duration of 0", name)
     if duration == 0:
-        table.zeros[name] += 1
+        table.zeros[name].append(entry)
 
 
 def _label(table: Table, table_name: str, name: str) -> int:

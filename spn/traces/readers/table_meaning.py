@@ -40,6 +40,7 @@ from spn.traces.readers.table_roles import (
     GROUP_RATIO,
     MIN_GROUP,
     SHARE,
+    WORKER_COLUMNS,
     count_workers,
     find_duration,
     find_roles,
@@ -94,7 +95,8 @@ def interpret(
         find_roles(cells, duration, minus, scale), workers=count_workers(cells, report)
     )
     layout = _find_unit_of_start(cells, layout, path) if has_one_unit else layout
-    rows = _convert_cells(chain(sample, rows), layout, units, is_stated, path)
+    rows = chain(sample, _check_later_rows(cells, rows, report))
+    rows = _convert_cells(rows, layout, units, is_stated, path)
     if minus:
         if _has_one_operation(cells, layout):
             seconds = parse_floats(cells[duration]) - parse_floats(cells[minus])
@@ -109,9 +111,6 @@ def interpret(
         report("column that seems to time whole epochs, not steps", duration.text)
     if "column" not in options:
         _report_other_columns(cells, layout, report)
-    for column in header:
-        if _CENSORED.fullmatch(column.text) and set(cells[column]) - {"0", "False", "false"}:
-            report(CENSORING_IGNORED, f"pass {column.text} as the option censored of a fit")
     if weights := find_weights(cells, layout):
         has_counts = all(map(str.isdecimal, cells[weights])) and not SHARE.fullmatch(weights.text)
         if len(header) == 2 and has_counts:
@@ -123,6 +122,28 @@ def interpret(
             raise make_error(DataError, "E0806", message, help=help)
         report("column of counts or weights, ignored", weights.text)
     return _check_series(cells, layout, rows, path, report) if has_one_unit else (layout, rows)
+
+
+def _check_later_rows(
+    cells: Mapping[Column, list[str]], rows: Iterator[Row], report: Report
+) -> Iterator[Row]:
+    """Pass on the remaining rows, and report censoring or new numbers of workers in any row."""
+    labels = {
+        c: set(texts)
+        for c, texts in cells.items()
+        if _CENSORED.fullmatch(c.text) or c.text.lower() in WORKER_COLUMNS
+    }
+    for line, row in rows:
+        for column, seen in labels.items():
+            seen.add(get_cell(row, column))
+        yield line, row
+    for column, seen in labels.items():
+        if _CENSORED.fullmatch(column.text):
+            if seen - {"0", "False", "false"}:
+                report(CENSORING_IGNORED, f"pass {column.text} as the option censored of a fit")
+        elif later := seen - set(cells[column]) - _MISSING:
+            example = f"{column.text} becomes {min(later)}; give one run per file"
+            report("runs of different sizes, all read as the first", example)
 
 
 def _find_unit_of_start(cells: Mapping[Column, list[str]], layout: Layout, path: str) -> Layout:

@@ -48,7 +48,7 @@ _BIN = re.compile(r"(?i)bucket|(?<![a-z])(bin|le|upper)(?![a-z])")
 _BIN_SIZE = re.compile(r"(?i)(num[ _]|n_)?(samples|steps|requests|observations|hits)")
 _RANK = ("rank", "global_rank", "worker", "worker_id", "node", "local_rank", "gpu_id")
 _LIKELY_RANK = re.compile(r"(?i)(rank|worker|node|gpu|device|host|proc(ess)?)[ _]?(id|idx|name)?")
-_WORKERS = ("world_size", "workers", "num_gpus", "n_gpus", "gpus")
+WORKER_COLUMNS = ("world_size", "workers", "num_gpus", "n_gpus", "gpus")
 _BYTES = re.compile(r"(?i)(?<![kmg])(?<![kmg]i)(?<![kmg]_)bytes|(?<=[a-z]{2}_)bytes")
 _MEMORY = re.compile(r"(?i)mem|alloc|peak|rss|reserved|free|used|disk|cache")
 _GROUP = ("group_size", "comm_group_size")
@@ -72,7 +72,7 @@ def is_known_column(name: str) -> bool:
 
 def count_workers(cells: Mapping[Column, list[str]], report: Report) -> int:
     """Return the number in a column such as world_size, or 1 without one."""
-    column = next((c for name in _WORKERS for c in cells if c.text.lower() == name), None)
+    column = next((c for name in WORKER_COLUMNS for c in cells if c.text.lower() == name), None)
     if column is None:
         return 1
     counts = {n for n in map(parse_integer, set(cells[column])) if n > 0}

@@ -125,7 +125,7 @@ class Space:
             self.table.problem(what, name)
         elif duration == 0 and not line.is_device:  # A TPU step has the same operations each time.
             self.table.problem(ZERO_DURATION, name)
-            self.table.zeros[name] += 1
+            self.table.zeros[name].append(self.entry)
         elif line.is_device and (line.name == "Steps" or _STEP in stats):
             own = self.device_marks.setdefault(line.plane, [])
             own.append((start, len(own), max(1, duration)))

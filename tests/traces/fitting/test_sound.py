@@ -23,7 +23,7 @@ from spn.core.distributions.families import (
     Weibull,
 )
 from spn.core.errors import DataError
-from spn.traces.fitting import bootstrap, fit
+from spn.traces.fitting import bootstrap, durations, fit, fit_file
 from spn.traces.fitting.censored import censored_likelihood, kaplan_meier
 from spn.traces.fitting.cross_validation import cross_validate
 from spn.traces.fitting.estimate import exponential
@@ -309,7 +309,7 @@ def test_invalid_bootstrap_is_rejected() -> None:
 
 
 def test_zeros_are_resampled() -> None:
-    x = np.concatenate((np.zeros(30), RNG(19).gamma(4, 0.25, 70)))
+    x = RNG(0).permutation(np.concatenate((np.zeros(30), RNG(19).gamma(4, 0.25, 70))))
     drawn = bootstrap(fit(x, "gamma", samples=0), x, 40)
     assert drawn.values()["parts[0][0]"].std() == pytest.approx(math.sqrt(0.3 * 0.7 / 100), rel=0.5)
 
@@ -405,3 +405,24 @@ def test_zeros_in_a_model_and_its_bootstrap(tmp_path: Path, source: str) -> None
     assert model.net.transitions[0].distribution.mean() == pytest.approx(waits.mean())
     means = [model.resample(k).net.transitions[0].distribution.mean() for k in range(100)]
     assert np.std(means) == pytest.approx(waits.std() / math.sqrt(1000), rel=0.25)
+
+
+def test_runs_of_zeros_widen_the_bootstrap(tmp_path: Path) -> None:
+    """Waits are 0 in 20 of 40 episodes of 50 steps, so the sample is worth far fewer than 2,000."""
+    rng = RNG(3)
+    waits = np.repeat(rng.permutation([0, 1] * 20), 50) * rng.gamma(9, 1, 2000).round(3)
+    path = tmp_path / "waits.csv"
+    path.write_text("wait_ms\n" + "\n".join(map(str, waits)))
+    values, _ = durations(spn.read_trace(path))
+    assert values == pytest.approx(waits / 1000)
+    fitted = fit_file(path, family="gamma", samples=0)
+    assert any("correlated" in warning for warning in fitted.warnings)
+    standard_error = waits.std() / 1000 / math.sqrt(2000)  # of independent durations
+    assert bootstrap(fitted, values, 50).values()["mean"].std() > 4 * standard_error
+
+
+def test_a_duration_censored_at_zero_is_not_a_zero() -> None:
+    x = RNG(4).exponential(1, 200)
+    cut = np.append(x > 2, [True] * 100)
+    fitted = fit(np.append(np.minimum(x, 2), np.zeros(100)), "exp", censored=cut, samples=0)
+    assert fitted.distribution.mean() == pytest.approx(np.minimum(x, 2).sum() / (x <= 2).sum())

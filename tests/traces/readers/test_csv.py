@@ -6,6 +6,7 @@ import gzip
 import random
 from pathlib import Path
 
+import numpy as np
 import pytest
 
 from spn.core.errors import DataError
@@ -186,10 +187,9 @@ def test_many_rows_are_read_as_exactly_as_one(
         alone = read(table(tmp_path, "step_s\n" + "\n".join(cells)))
         expected = read(table(tmp_path, "step_s,rank\n" + ",0\n".join(cells) + ",0\n"))
         assert nanoseconds(alone) == nanoseconds(expected)
-        assert (alone.entry.tolist(), alone.problems, alone.zeros) == (
-            expected.entry.tolist(),
-            expected.problems,
-            expected.zeros,
+        np.testing.assert_equal(
+            (alone.entry, alone.problems, alone.zeros),
+            (expected.entry, expected.problems, expected.zeros),
         )
         assert (alone.operations, set(alone.rank.tolist()), set(alone.step.tolist())) == (
             ("step",),

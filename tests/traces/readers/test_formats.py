@@ -66,7 +66,7 @@ def test_xspace(tmp_path: Path) -> None:
     assert trace.mark_duration_ns.tolist() == [900_000, 950_000]
     assert trace.start_ns.tolist() == [107_000, 1_107_000]
     assert trace.duration_ns.tolist() == [400_500, 420_000]
-    assert trace.zeros == {"MatMul:MatMul": 1}
+    assert {name: len(entries) for name, entries in trace.zeros.items()} == {"MatMul:MatMul": 1}
     assert steps(trace).compute.tolist() == [400_500, 420_000]
 
 
@@ -433,7 +433,7 @@ def test_parquet(tmp_path: Path) -> None:
     assert trace.origin.format == "Parquet"
     assert trace.duration_ns.tolist() == [500_000_000, 250_000_000]
     assert trace.bytes.tolist() == [-1, 8]
-    assert trace.zeros == {"fwd": 1}
+    assert {name: len(entries) for name, entries in trace.zeros.items()} == {"fwd": 1}
     assert steps(trace).rank.tolist() == [0, 1]
     path.write_bytes(path.read_bytes()[:-20])
     with pytest.raises(DataError, match="damaged Parquet"):

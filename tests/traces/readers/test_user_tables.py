@@ -260,3 +260,15 @@ def test_dates_and_an_unused_criterion_are_errors() -> None:
         spn.distribution("empirical", dates)
     with pytest.raises(spn.DataError, match="criterion has no effect"):
         spn.fit(S, "gamma", criterion="bic")
+
+
+@pytest.mark.parametrize(
+    ("column", "first", "warning"),
+    [("censored", 0, "read as complete"), ("world_size", 1, "world_size becomes 2")],
+)
+def test_a_label_that_changes_late_in_a_long_table(
+    tmp_path: Path, column: str, first: int, warning: str
+) -> None:
+    text = rows(f"step_ms,{column}", lambda i: f"{MS[i % 40]},{first + (i > 25_000)}", 26_000)
+    (message,) = spn.read_trace(write(tmp_path, text)).warnings()
+    assert warning in message
