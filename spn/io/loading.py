@@ -476,8 +476,10 @@ def serialize_model(
     if to == LANGUAGE or (not to and Path(path).suffix == f".{LANGUAGE}"):
         from spn.lang.netfile import net_text
 
+        size = sum(int(p.value) for p in model.parameters if p.name == RECORDED_STEPS)
         return ExportedModel(
-            files={"": net_text(model.net)}, warnings=tuple(omission_warnings(model, "the text"))
+            files={"": net_text(model.net, size)},
+            warnings=tuple(omission_warnings(model, "the text")),
         )
     target = target_of(to, path)
     if target is None:
@@ -776,7 +778,7 @@ class Files(Resolver, Reader):
 
         keywords: dict[str, Any] = dict(options)
         fitted = fit_file(self._find(file), **keywords)
-        self.sample_sizes.append(fitted.n)
+        self.sample_sizes.append(fitted.distribution.sample_size)
         if self.bootstrap_seed is not None:
             from spn.traces.fitting.resample import refit_resampled
 

@@ -16,11 +16,24 @@ from spn.core.distributions.families import (
     Shifted,
 )
 from spn.core.distributions.joint import SharedDraw
+from spn.core.distributions.leaves import leaves
 from spn.core.expr import nodes
 from spn.core.expr.dimensions import NUMBER
 from spn.core.expr.nodes import ONE, Exact
+from spn.core.model import declare_sample_size
 from spn.core.net.joint import JointDraw, rows
-from spn.core.net.model import Arc, ArcKind, Link, Memory, Net, Place, Servers, Timed, Transition
+from spn.core.net.model import (
+    Arc,
+    ArcKind,
+    Link,
+    Memory,
+    Net,
+    Place,
+    Servers,
+    Timed,
+    Transition,
+    timed_transitions,
+)
 from spn.core.source import Source, Span
 from spn.lang import ast
 from spn.lang.joint import TABLE
@@ -31,17 +44,25 @@ _NOWHERE = Source("net", "")
 _SPAN = Span(_NOWHERE, 0, 0)
 
 
-def net_text(net: Net) -> str:
+def net_text(net: Net, recorded_steps: int = 0) -> str:
     """Format a net as a model file in base units, with ``units none``.
 
-    Loading the text gives an equal net if every transition lists its output arcs last.
+    Loading the text gives an equal net if every transition lists its output arcs last. The size of
+    the smallest sample behind its distributions, or `recorded_steps`, is kept for W0403.
     """
     statements: list[ast.Statement] = [ast.UnitsNone(span=_SPAN)]
     statements += [statement for row in rows(net) for statement in _declare_row(row)]
     statements += [_link(link) for link in net.links]
     statements += [_place(p) for p in net.places]
     statements += [_transition(t) for t in net.transitions]
-    return format_file(ast.File(source=Source(net.name or "net", ""), statements=tuple(statements)))
+    text = format_file(ast.File(source=Source(net.name or "net", ""), statements=tuple(statements)))
+    sizes = (
+        leaf.distribution.sample_size
+        for t in timed_transitions(net)
+        for leaf in leaves(t.distribution)
+    )
+    size = min(filter(None, (recorded_steps, *sizes)), default=0)
+    return f"{text}\n{declare_sample_size(size)}\n" if size else text
 
 
 def _name(text: str) -> ast.Name:

@@ -58,6 +58,9 @@ def apply(file: ast.File, overrides: Mapping[str, Setting]) -> Settings:
             elif isinstance(value, Distribution):
                 message = f"{quoted(s.name.text)} is a parameter, not a distribution"
                 problems.append(_error(message, 'give a number, or text such as "10 Gbit/s"'))
+            elif value is None:
+                message = f"{quoted(s.name.text)} must have a value, got None"
+                problems.append(_error(message, "leave it out to use its default"))
             elif s.index:
                 statements[i] = replace(s, default=_array_values(s, value))
             elif isinstance(value, timedelta | np.timedelta64):

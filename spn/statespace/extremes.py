@@ -42,7 +42,7 @@ def _extremes(
         terms = [d for _, d in getattr(leaf.distribution, "terms", ())] or [leaf.distribution]
         if all(d.family in FULL_SUPPORT for d in terms) and leaf.scale:
             ends = np.append(ends, np.outer(tails, [1, 2]))
-        elif all(d.family == "uniform" for d in terms):
+        elif all(d.family in ("uniform", "triangular", "beta") for d in terms):
             ends = float(leaf.scale) * np.interp(
                 levels, [0, 1], leaf.distribution.quantile(np.array([0.0, 1.0]))
             )

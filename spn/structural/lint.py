@@ -469,15 +469,10 @@ def _check_duplicates(net: Net, hints: SourceHints) -> Iterator[Diagnostic]:
             (arcs, t.guard, t.distribution, t.speed, t.scale, t.servers, t.resets), t
         )
         if first is not t:
-            returned = all(_returns(t, place) for place in _inputs(t))
-            effect = (
-                "each returns it, so both keep running and both fire"
-                if returned
-                else "the first to end takes it"
-            )
             yield _warning(
                 "W0304",
-                f"{first.name} and {t.name} are alike: both start on one token, and {effect}",
+                f"{first.name} and {t.name} are alike: both start on one token, and when one fires, "
+                "the other keeps running unless that disables or resets it",
                 t.span,
                 "for two servers write one transition with `servers 2`; if this is meant, write "
                 f"`servers 1` for {t.name}",

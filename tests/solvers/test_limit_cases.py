@@ -126,6 +126,20 @@ measure median = quantile(0.5, time until #up == 0)
     )
 
 
+def test_stiff_transient_from_an_improbable_start() -> None:
+    """Machines fail independently of 64 fast jobs, which all start idle (1,105 states)."""
+    text = """place idle = 64, busy, up = 16, down
+timed go : idle -> busy ~ exp(mean = 10 ms) servers inf
+timed done : busy -> idle ~ exp(mean = 10 ms) speed #up / 16 servers inf
+timed fail : up -> down ~ exp(mean = 1000 h) servers inf
+timed fix : down -> up ~ exp(mean = 24 h) servers inf
+measure down = E(#down) at 1 d
+measure busy = E(#busy) at 1 d
+"""
+    result = spn.solve(spn.parse(text), method="ctmc")
+    assert result["down"] == pytest.approx(16 * 24 / 1024 * -math.expm1(-1.024), rel=1e-9)
+
+
 def test_state_limit_follows_time_memory_and_size(monkeypatch: pytest.MonkeyPatch) -> None:
     text = (Path(__file__).parents[1] / "cases/nets/kanban4.spn").read_text()
     kanban5, kanban20 = (spn.parse(text.replace("= 4\n", f"= {cards}\n")).net for cards in (5, 20))

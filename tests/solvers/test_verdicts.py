@@ -134,7 +134,22 @@ def test_self_loops_on_one_token_both_fire() -> None:
     )
     assert solve(model).measures["x"].value == 2
     (warning,) = model.warnings
-    assert warning.code == "W0304" and "both fire" in warning.message
+    assert warning.code == "W0304" and "keeps running" in warning.message
+
+
+@pytest.mark.parametrize(
+    "delay",
+    [
+        "beta(alpha = 2, beta = 12, low = 0 s, high = 1 s)",
+        "triangular(low = 0 s, mode = 0.1 s, high = 0.950001 s)",
+    ],
+)
+def test_a_deadlock_at_the_very_end_of_a_range(delay: str) -> None:
+    model = parse(
+        f"place a = 1, b timed work : a -> a ~ {delay} timed late : a -> b ~ det(0.95 s) "
+        "property alive : deadlock_free"
+    )
+    assert solve(model).properties["alive"].holds is False
 
 
 DEEP = """place w = 1, x, n

@@ -34,7 +34,7 @@ TAIL = 1e-100  # Poisson mass truncated on each side; larger probabilities stay 
 SQUARING_TOLERANCE = 1e-14
 STEADY_TOLERANCE = 1e-13  # stop once the remaining products change the distribution less
 DENSE = 200  # states up to which matrices are dense
-SQUARED = 1_000  # states up to which squaring is possible
+SQUARED = 1_000  # states up to which squaring is used; twice as many as a last resort
 # Multiplications up to which plain uniformisation is always used, a few seconds.
 QUICK_WORK = 2e9
 MAX_WORK = 2e11  # limit when it is the last resort, a few minutes
@@ -143,6 +143,8 @@ class Propagator:
         try:
             return self._record("rational Krylov", mean, self._rational(p, time))
         except KrylovError:
+            if work > MAX_WORK and n <= 2 * SQUARED:
+                return self._record("squared uniformisation", mean, self._squares(p, time))
             if work <= MAX_WORK:
                 return self._record("uniformisation", mean, self._products(p, mean))
         raise StiffnessError(mean)
@@ -156,9 +158,15 @@ class Propagator:
     def _rational(self, p: Floats, time: float) -> tuple[Floats, Floats]:
         if self._order is None:
             self._order = elimination_order(self.rates)
-        step = advance(self._order, p, time)
+        try:
+            spent, step = np.zeros_like(p), advance(self._order, p, time)
+        except KrylovError:
+            # A start far from the equilibrium of the fast rates spoils the projection.
+            mean = min(self.q * time / 2, MANY_STEPS)
+            p, spent = self._products(p, mean)
+            step = advance(self._order, p, time - mean / self.q)
         self.error = max(self.error, step.error)
-        return step.after, step.spent
+        return step.after, spent + step.spent
 
     def _products(self, p: Floats, mean: float) -> tuple[Floats, Floats]:
         first, weights = poisson(mean)

@@ -14,18 +14,21 @@ from collections.abc import Callable
 import numpy as np
 
 from spn.core.distributions.base import Distribution, Floats
+from spn.core.distributions.empirical import Empirical
 from spn.core.distributions.erlang import Erlang
 from spn.core.distributions.exponential import Exponential
 from spn.core.distributions.gamma import Gamma
 from spn.core.distributions.hyperexponential import HyperExponential
 from spn.core.distributions.lognormal import Lognormal
 from spn.core.distributions.weibull import Weibull
+from spn.core.expr.nodes import exact
 from spn.traces.fitting.arrays import Flags
 from spn.traces.fitting.density import evaluate_cdf, log_density, log_survival
 from spn.traces.fitting.errors import FitError
 
 Build = Callable[[Floats], Distribution]
 STAGES = 100  # of an Erlang distribution
+TAIL_POINTS = 32
 
 
 def censored_likelihood(distribution: Distribution, x: Floats, censored: Flags) -> float:
@@ -72,6 +75,24 @@ def kaplan_meier(x: Floats, censored: Flags) -> tuple[Floats, Floats]:
     at_risk = len(x) - np.cumsum(total) + total
     survival = np.cumprod(1 - ends / at_risk)
     return values[ends > 0], 1 - survival[ends > 0]
+
+
+def unobserved_share(x: Floats, censored: Flags) -> float:
+    """Return the Kaplan-Meier probability of exceeding the longest complete duration."""
+    return 1 - float(kaplan_meier(x, censored)[1][-1])
+
+
+def complete_kaplan_meier(x: Floats, censored: Flags, model: Distribution) -> Empirical:
+    """Return the Kaplan-Meier distribution, with the tail of `model` where it is undefined."""
+    values, cdf = kaplan_meier(x, censored)
+    weights = np.diff(cdf, prepend=0.0)
+    if cdf[-1] < 1:
+        edges = np.append(np.geomspace(1, 1e-3, TAIL_POINTS), 0.0)
+        beyond = float(model.survival(x.max())) * (edges[:-1] + edges[1:]) / 2
+        tail = model.quantile(1 - beyond)
+        values = np.append(values, np.where(np.isfinite(tail), np.maximum(tail, x.max()), x.max()))
+        weights = np.append(weights, (1 - cdf[-1]) * -np.diff(edges))
+    return Empirical(values=tuple(map(exact, values.tolist())), weights=tuple(weights.tolist()))
 
 
 def censored_distance(distribution: Distribution, x: Floats, censored: Flags) -> float:

@@ -25,7 +25,9 @@ from spn.traces.fitting.censored import (
     CENSORED,
     censored_distance,
     censored_likelihood,
+    complete_kaplan_meier,
     estimate_censored,
+    unobserved_share,
 )
 from spn.traces.fitting.clean import (
     SMALL_SAMPLE,
@@ -66,6 +68,7 @@ CRITERIA = ("aicc", "bic")
 RANKED_FAMILIES = ("auto", "hypoexp", "coxian", "ph", "hyper_erlang", "mix_lognormal")
 METHODS = ("likelihood", "moments")
 LEAST = 5  # minimum sample size for automatic selection
+MAX_ASSUMED_TAIL = 0.05  # probability for which a family that fits poorly may supply the values
 MAX_KS, SIGNIFICANCE = 0.2, 0.01  # thresholds for falling back to the empirical distribution
 KS_CRITICAL = 1.63  # times the root of the sample size, at that significance level
 NEGLIGIBLE_CV = 0.01  # cv below which the shape of a distribution hardly matters
@@ -230,7 +233,15 @@ def fit(  # noqa: PLR0913
     result = (
         _with_zeros(positive_fit, sample) if sample.zeros and sample.keeps_zeros else positive_fit
     )
-    assign(result.distribution, sample_size=result.n)
+    size = result.n
+    if sample.cut is not None and (share := unobserved_share(sample.x, sample.cut)) * size > 1.5:
+        size = round(1 / share)
+        warning = (
+            f"{share:.1%} of the durations exceed the longest complete one, so this tail is assumed: "
+            f"for the maximum of several workers, the sample counts as one of size {size}"
+        )
+        result = replace(result, warnings=(*result.warnings, warning))
+    assign(result.distribution, sample_size=size)
     return result
 
 
@@ -334,19 +345,12 @@ def _choose_matching(
     candidates: Sequence[Alternative], criterion: str, x: Floats
 ) -> tuple[Alternative | None, str]:
     """Select a family that reproduces the mean and maxima of ``x``, and give the reason."""
-    mean, deviation = float(x.mean()), float(x.std())
     remaining = [a for a in candidates if a.distribution is not None]
     skipped: list[str] = []
     while any(math.isfinite(a.cv) for a in remaining):
-        chosen, reason = _select_family(remaining, criterion, deviation / mean)
+        chosen, reason = _select_family(remaining, criterion, float(x.std() / x.mean()))
         assert chosen.distribution is not None
-        if abs(chosen.distribution.mean() - mean) > STANDARD_ERRORS * deviation / math.sqrt(len(x)):
-            mismatch: str | None = (
-                f"its mean is {chosen.distribution.mean():.4g} s, the sample's {mean:.4g} s"
-            )
-        else:
-            mismatch = find_mismatch(match_mean(chosen.distribution, mean), x)
-        if mismatch is None:
+        if (mismatch := _compare_with_sample(chosen.distribution, x)) is None:
             return (
                 chosen,
                 f"skipped {', '.join(skipped)}; of the rest: {reason}" if skipped else reason,
@@ -354,6 +358,14 @@ def _choose_matching(
         skipped.append(chosen.family if skipped else f"{chosen.family} ({mismatch})")
         remaining.remove(chosen)
     return None, "no family reproduces the mean and the expected maxima of the sample"
+
+
+def _compare_with_sample(distribution: Distribution, x: Floats) -> str | None:
+    """Describe how the mean or, once that is matched, an expected maximum differs from ``x``."""
+    mean = float(x.mean())
+    if abs(distribution.mean() - mean) > STANDARD_ERRORS * float(x.std()) / math.sqrt(len(x)):
+        return f"its mean is {distribution.mean():.4g} s, the sample's {mean:.4g} s"
+    return find_mismatch(match_mean(distribution, mean), x)
 
 
 def _refit_full_sample(chosen: Alternative, data: _Data) -> Alternative:
@@ -758,7 +770,7 @@ def _censored_fit(x: Floats, cut: Flags, options: _FitOptions, warnings: list[st
         f"{int(cut.sum())} of {len(x)} durations are censored and count only as lower bounds; no "
         "p-values"
     )
-    return Fit(
+    fitted = Fit(
         distribution=chosen.distribution,
         family=chosen.family,
         parameters=_parameters(chosen.distribution),
@@ -773,10 +785,47 @@ def _censored_fit(x: Floats, cut: Flags, options: _FitOptions, warnings: list[st
         criterion=options.criterion,
         reason=reason,
         alternatives=tuple(candidates) if options.kind == "auto" else (),
-        warnings=(*warnings, share, *_check_censored_fit(chosen, x, cut, options.kind)),
+        warnings=(*warnings, share),
         censored=int(cut.sum()),
         source=options.source,
         seed=options.seed,
+    )
+    # If most are censored, the Kaplan-Meier estimate ends in large jumps and is no standard.
+    if options.kind == "auto" and 2 * cut.sum() < len(x):
+        fitted = _match_kaplan_meier(fitted, x, cut)
+    if fitted.family != chosen.family and unobserved_share(x, cut) <= MAX_ASSUMED_TAIL:
+        return fitted
+    return replace(
+        fitted, warnings=(*fitted.warnings, *_check_censored_fit(chosen, x, cut, options.kind))
+    )
+
+
+def _match_kaplan_meier(fitted: Fit, x: Floats, cut: Flags) -> Fit:
+    """Give a fit the Kaplan-Meier mean, or replace it by that estimate if their maxima differ."""
+    estimate = complete_kaplan_meier(x, cut, fitted.distribution)
+    n = int((~cut).sum())
+    sample = estimate.quantile((np.arange(n) + 0.5) / n)
+    if mismatch := _compare_with_sample(fitted.distribution, sample):
+        reason = f"{fitted.family} does not reproduce the sample: {mismatch}"
+        warning = f"{reason}; the Kaplan-Meier distribution is used"
+        fitted = replace(
+            fitted,
+            distribution=estimate,
+            family="empirical",
+            log_likelihood=math.nan,
+            aicc=math.nan,
+            bic=math.nan,
+            ks=0.0,
+            reason=reason,
+            warnings=(*fitted.warnings, warning),
+        )
+    distribution = estimate if mismatch else match_mean(fitted.distribution, estimate.mean())
+    return replace(
+        fitted,
+        distribution=distribution,
+        parameters=_parameters(distribution),
+        mean=distribution.mean(),
+        cv=distribution.cv(),
     )
 
 

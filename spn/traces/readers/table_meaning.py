@@ -64,7 +64,10 @@ _EPOCH = re.compile(
     rf"(?i)^(?!.*(step|iter|batch)).*(epoch[ _]?{TIME_WORD}|(per[ _]|/)epoch|^epoch)"
 )
 _CUMULATIVE = re.compile(r"(?i)(?<![a-z])(le|upper|cum(ulative)?)(?![a-z])")
-_CENSORED = re.compile(r"(?i)(is|was|right)?[ _-]?(censored|censor|timed[ _]?out)")
+_CENSORED = re.compile(
+    r"(?i)(is|was|right)?[ _-]?(censor\w*|timed?[ _]?out|killed|preempted|truncated|aborted)"
+)
+_TRUE = frozenset({"1", "1.0", "True", "true", "TRUE", "yes"})
 _MISSING = frozenset({"", "NA", "N/A", "#N/A", "[N/A]", "null", "NULL", "None"})
 EXAMINED_ROWS = 20_000  # enough to reach the second part of most concatenated files
 MAX_HISTOGRAM_SIZE = 10**6  # durations
@@ -139,7 +142,7 @@ def _check_later_rows(
         yield line, row
     for column, seen in labels.items():
         if _CENSORED.fullmatch(column.text):
-            if seen - {"0", "False", "false"}:
+            if seen & _TRUE:  # A column such as timeout may also hold the limit itself.
                 report(CENSORING_IGNORED, f"pass {column.text} as the option censored of a fit")
         elif later := seen - set(cells[column]) - _MISSING:
             example = f"{column.text} becomes {min(later)}; give one run per file"

@@ -22,7 +22,9 @@ from spn.core.distributions.families import (
     Mixture,
     Weibull,
 )
+from spn.core.distributions.order_statistics import expected_maximum
 from spn.core.errors import DataError
+from spn.io.loading import serialize_model
 from spn.traces.fitting import bootstrap, durations, fit, fit_file
 from spn.traces.fitting.censored import censored_likelihood, kaplan_meier
 from spn.traces.fitting.cross_validation import cross_validate
@@ -369,7 +371,34 @@ def test_censored_durations_with_a_slow_mode() -> None:
     assert "too light: 86 durations" in str(fit(durations, "lognormal", censored=cut).warnings)
     # For a right family, each of the two warnings has a probability below 0.01.
     times = rng.gamma(3, 0.1, 1000)
-    assert len(fit(np.minimum(times, 0.5), censored=times > 0.5).warnings) == 1
+    count, tail = fit(np.minimum(times, 0.5), censored=times > 0.5).warnings
+    assert "are censored" in count and "this tail is assumed" in tail
+
+
+def test_one_censored_duration_keeps_the_stragglers() -> None:
+    """Recorded durations are lower bounds, so the fit must not have smaller maxima than they."""
+    rng = RNG(100)
+    x = rng.lognormal(np.log(0.2), 0.2, 100) * np.where(np.arange(100) % 20, 1, 2.5)
+    fitted = fit(x, censored=np.arange(100) == 99)
+    assert x.mean() <= fitted.distribution.mean() <= 1.01 * x.mean()
+    recorded = rng.choice(x, (20_000, 16)).max(axis=1).mean()
+    assert expected_maximum([(fitted.distribution, 16)])[0] == pytest.approx(recorded, rel=0.02)
+
+
+@pytest.mark.parametrize(("workers", "is_extrapolated"), [(2, False), (8, True)])
+def test_a_timeout_limits_the_supported_workers(
+    tmp_path: Path, workers: int, is_extrapolated: bool
+) -> None:
+    """A tenth of the durations time out, so the slowest of 8 usually does."""
+    x = np.sort(RNG(5).gamma(4, 0.05, 400))
+    rows = (f"{min(v, x[360])},{int(v >= x[360])}" for v in RNG(6).permutation(x))
+    (tmp_path / "t.csv").write_text("\n".join(["duration_s,killed", *rows]))
+    assert "read as complete" in spn.read_trace(tmp_path / "t.csv").warnings()[0]
+    text = f"""place a = {workers}
+    timed work : a -> a ~ fit("t.csv", censored = "killed") servers inf"""
+    model = spn.parse(text, base=tmp_path)
+    for version in (model, spn.parse(serialize_model(model, "spn").files[""])):
+        assert any(w.code == "W0403" for w in version.warnings) == is_extrapolated
 
 
 def test_timeouts_that_do_not_bound_the_mean() -> None:
