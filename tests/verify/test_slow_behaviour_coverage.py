@@ -13,7 +13,7 @@ import pytest
 from scipy import stats
 
 import spn
-from tests.simulation.estimators.test_convergence import SLOW_NETS, parse
+from tests.simulation.estimators.test_convergence import SLOW_NETS, parse, saturated_links
 
 SEEDS = 60
 CASES = (
@@ -24,6 +24,7 @@ CASES = (
     "draining credit",
     "async_ps",
     "stale_sync",
+    "saturated links",
 )
 
 
@@ -42,6 +43,8 @@ def count_covering_intervals(case: str, seeds: int) -> int:
             settled, seed=seeds, precision=5e-5, precise_for=["steps"], warmup=2000.0
         )["steps"]
         precision = 0.01
+    elif case == "saturated links":
+        (model, expected), precision = saturated_links(48), 0.01
     else:
         text, expected, _ = SLOW_NETS[case]
         model, precision = parse(text, 10_000 if case == "mixture" else 1000), 0.15

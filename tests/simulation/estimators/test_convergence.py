@@ -401,3 +401,25 @@ def test_a_permanent_slowdown_after_failures_in_a_row(failures: int) -> None:
         assert_covers(result, 0.1)
     else:
         assert not result.converged and "mark slow permanently" in " ".join(result.notes)
+
+
+def saturated_links(workers: int) -> tuple[spn.Model, float]:
+    """Return workers that start as one cohort, and their throughput by mean value analysis."""
+    queue = throughput = 0.0
+    for n in range(1, workers + 1):
+        throughput = n / (0.18 + 2 * (1 + queue))
+        queue = throughput * (1 + queue)
+    text = f"""link down(capacity = 1 GB/s) link up(capacity = 1 GB/s)
+    place idle = {workers}, fetched, computed
+    timed pull : idle -> fetched ~ 1 GB over down
+    timed step : fetched -> computed ~ empirical([177 ms, 180 ms, 183 ms]) servers inf
+    timed push : computed -> idle ~ 1 GB over up
+    measure x = throughput(push)"""
+    return spn.parse(text), throughput
+
+
+def test_a_cohort_that_dissolves_slowly() -> None:
+    """Stopping at the precision biases each run by -0.7 %. False-alarm probability below 1e-4."""
+    model, expected = saturated_links(48)
+    values = [spn.simulate(model, seed=seed, n_jobs=1)["x"] for seed in range(4)]
+    assert sum(values) / 4 == pytest.approx(expected, rel=0.003)
