@@ -86,22 +86,22 @@ class FitDurations(TraceCommand):
         data, blocks = fit.to_dict(), list(self._describe(fit))
         if self.bootstrap is not None:
             data["bootstrap"], table = _summarise_bootstrap(
-                bootstrap(fit, self._sample(), self.bootstrap)
+                bootstrap(fit, self._sample(fit), self.bootstrap)
             )
             blocks.append(table)
         if self.plot:
             from spn.viz.diagram.labels import distribution_text
             from spn.viz.plot import Plot, fit_charts
 
-            charts = fit_charts(self._sample(), fit.distribution.cdf, fit.distribution.quantile)
+            charts = fit_charts(self._sample(fit), fit.distribution.cdf, fit.distribution.quantile)
             Plot(charts, f"{self.name}: {distribution_text(fit.distribution)}").save(self.plot)
             print_note(f"wrote {self.plot}")
         print_json(data) if self.json else print_blocks(blocks)
         return Code.OK
 
-    def _sample(self) -> list[float]:
+    def _sample(self, fit: Fit) -> list[float]:
         values, _ = durations(read(Path(self.file), **self.reader_options()), self.name, self.mark)
-        return list(values.tolist())
+        return list(values[(values > 0) | bool(fit.zeros)].tolist())
 
     def _describe(self, fit: Fit) -> Iterator[str | Table]:
         special = ", ".join(

@@ -29,6 +29,7 @@ from spn.traces.fitting.errors import FitError
 Build = Callable[[Floats], Distribution]
 STAGES = 100  # of an Erlang distribution
 TAIL_POINTS = 32
+MAX_WEIGHT = 3.0
 
 
 def censored_likelihood(distribution: Distribution, x: Floats, censored: Flags) -> float:
@@ -77,30 +78,47 @@ def kaplan_meier(x: Floats, censored: Flags) -> tuple[Floats, Floats]:
     return values[ends > 0], 1 - survival[ends > 0]
 
 
+def _redistribute(x: Floats, censored: Flags) -> tuple[Floats, Floats, Floats]:
+    """Return the distinct values, with the probabilities of ending and of being lost at each.
+
+    Kaplan-Meier shares the probability of a censored duration among the longer ones (Efron 1967).
+    That stops before one would count MAX_WEIGHT times: a few durations that outlast a timeout do
+    not represent all those that it ended.
+    """
+    values, index = np.unique(x, return_inverse=True)
+    total, n_censored = np.bincount(index), np.bincount(index, weights=censored)
+    n_longer = len(x) - np.cumsum(total)
+    growth = np.cumprod(1 + n_censored / np.maximum(n_longer, 1 / MAX_WEIGHT))
+    is_shared = growth < MAX_WEIGHT
+    weights = np.maximum.accumulate(np.append(1.0, (growth * is_shared)[:-1])) / len(x)
+    return values, (total - n_censored) * weights, n_censored * weights * ~is_shared
+
+
 def unobserved_share(x: Floats, censored: Flags) -> float:
-    """Return the Kaplan-Meier probability of exceeding the longest complete duration."""
-    return 1 - float(kaplan_meier(x, censored)[1][-1])
+    """Return the probability of the censored durations that no longer ones represent."""
+    return float(_redistribute(x, censored)[2].sum())
 
 
 def complete_kaplan_meier(x: Floats, censored: Flags, model: Distribution) -> Empirical:
-    """Return the Kaplan-Meier distribution, with the tail of `model` where it is undefined."""
-    values, cdf = kaplan_meier(x, censored)
-    weights = np.diff(cdf, prepend=0.0)
-    if cdf[-1] < 1:
+    """Return the Kaplan-Meier distribution, with the tail of `model` for the unobserved share."""
+    values, weights, lost = _redistribute(x, censored)
+    if lost.any():
+        start = np.average(values, weights=lost)
         edges = np.append(np.geomspace(1, 1e-3, TAIL_POINTS), 0.0)
-        beyond = float(model.survival(x.max())) * (edges[:-1] + edges[1:]) / 2
-        tail = model.quantile(1 - beyond)
-        values = np.append(values, np.where(np.isfinite(tail), np.maximum(tail, x.max()), x.max()))
-        weights = np.append(weights, (1 - cdf[-1]) * -np.diff(edges))
+        tail = model.quantile(1 - float(model.survival(start)) * (edges[:-1] + edges[1:]) / 2)
+        values = np.append(values, np.where(np.isfinite(tail), np.maximum(tail, start), start))
+        weights = np.append(weights, lost.sum() * -np.diff(edges))
     return Empirical(values=tuple(map(exact, values.tolist())), weights=tuple(weights.tolist()))
 
 
 def censored_distance(distribution: Distribution, x: Floats, censored: Flags) -> float:
-    """Return the Kolmogorov-Smirnov distance from the Kaplan-Meier estimate."""
+    """Return the Kolmogorov-Smirnov distance from the Kaplan-Meier estimate, before large jumps."""
     values, after = kaplan_meier(x, censored)
     fitted = evaluate_cdf(distribution, values)
     before = np.append(0.0, after[:-1])
-    return float(max(np.abs(after - fitted).max(), np.abs(before - fitted).max()))
+    ties = np.unique(x[~censored], return_counts=True)[1]
+    is_reliable = (after - before) / ties <= MAX_WEIGHT * after[0] / ties[0]
+    return float(np.maximum(abs(after - fitted), abs(before - fitted))[is_reliable].max())
 
 
 def _maximise_likelihood(build: Build, x: Floats, censored: Flags, start: Floats) -> Floats:

@@ -237,8 +237,8 @@ def fit(  # noqa: PLR0913
     if sample.cut is not None and (share := unobserved_share(sample.x, sample.cut)) * size > 1.5:
         size = round(1 / share)
         warning = (
-            f"{share:.1%} of the durations exceed the longest complete one, so this tail is assumed: "
-            f"for the maximum of several workers, the sample counts as one of size {size}"
+            f"{share:.1%} of the durations are censored with too few longer ones, so this tail is "
+            f"assumed; it affects the mean, and supports only as many workers as {size} durations would"
         )
         result = replace(result, warnings=(*result.warnings, warning))
     assign(result.distribution, sample_size=size)

@@ -8,7 +8,7 @@ from __future__ import annotations
 import math
 import re
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime
@@ -67,7 +67,7 @@ _CUMULATIVE = re.compile(r"(?i)(?<![a-z])(le|upper|cum(ulative)?)(?![a-z])")
 _CENSORED = re.compile(
     r"(?i)(is|was|right)?[ _-]?(censor\w*|timed?[ _]?out|killed|preempted|truncated|aborted)"
 )
-_TRUE = frozenset({"1", "1.0", "True", "true", "TRUE", "yes"})
+_TRUE = re.compile(r"(?i)1(\.0*)?(e[+-]?0+)?|t|true|y|yes")
 _MISSING = frozenset({"", "NA", "N/A", "#N/A", "[N/A]", "null", "NULL", "None"})
 EXAMINED_ROWS = 20_000  # enough to reach the second part of most concatenated files
 MAX_HISTOGRAM_SIZE = 10**6  # durations
@@ -141,12 +141,18 @@ def _check_later_rows(
             seen.add(get_cell(row, column))
         yield line, row
     for column, seen in labels.items():
-        if _CENSORED.fullmatch(column.text):
-            if seen & _TRUE:  # A column such as timeout may also hold the limit itself.
-                report(CENSORING_IGNORED, f"pass {column.text} as the option censored of a fit")
-        elif later := seen - set(cells[column]) - _MISSING:
+        if _flags_censoring(column, seen):
+            report(CENSORING_IGNORED, f"pass {column.text} as the option censored of a fit")
+        elif column.text.lower() in WORKER_COLUMNS and (
+            later := seen - set(cells[column]) - _MISSING
+        ):
             example = f"{column.text} becomes {min(later)}; give one run per file"
             report("runs of different sizes, all read as the first", example)
+
+
+def _flags_censoring(column: Column, texts: Iterable[str]) -> bool:
+    """Check the cells too, since a column such as timeout may also hold the limit itself."""
+    return bool(_CENSORED.fullmatch(column.text)) and any(map(_TRUE.fullmatch, texts))
 
 
 def _find_unit_of_start(cells: Mapping[Column, list[str]], layout: Layout, path: str) -> Layout:
@@ -257,7 +263,7 @@ def _check_series(
         example = f"{duration.text}; if it is a running total, name it elapsed and sort it upwards"
         report("sorted column, read as durations", example)
     elif _has_one_operation(cells, layout):
-        others = {c: texts for c, texts in cells.items() if not _CENSORED.fullmatch(c.text)}
+        others = {c: texts for c, texts in cells.items() if not _flags_censoring(c, texts)}
         del others[duration]
         report_groups(others, values, layout.rank, report)
     _check_spacing(cells, layout, report)

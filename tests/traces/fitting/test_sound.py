@@ -375,6 +375,14 @@ def test_censored_durations_with_a_slow_mode() -> None:
     assert "are censored" in count and "this tail is assumed" in tail
 
 
+def test_one_duration_that_outlasts_a_timeout() -> None:
+    """It does not stand for all that timed out. The tolerance is four standard errors."""
+    x = RNG(7).exponential(1, 2000)
+    fitted = fit(np.append(np.minimum(x, 1.5), 1.502), censored=np.append(x > 1.5, False))
+    assert fitted.mean == pytest.approx(1, rel=0.1)
+    assert fitted.distribution.sample_size == pytest.approx(math.exp(1.5), abs=1)
+
+
 def test_one_censored_duration_keeps_the_stragglers() -> None:
     """Recorded durations are lower bounds, so the fit must not have smaller maxima than they."""
     rng = RNG(100)

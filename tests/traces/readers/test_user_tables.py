@@ -42,6 +42,8 @@ READABLE: dict[str, tuple[str, dict[str, str], Any, str]] = {
     "trailing comma": (rows("duration_ms", lambda i: f"{MS[i]},"), {}, S, ""),
     "decimals in an empty column": ("ms,note\n12,5,\n13,\n", {}, [0.012, 0.013], "decimal comma"),
     "censored": ("ms,censored\n1,0\n2,1\n", {}, [0.001, 0.002], "read as complete"),
+    "censored in words": ("ms,Killed\n1,No\n2,Yes\n", {}, [0.001, 0.002], "read as complete"),
+    "limit of a timeout": ("ms,timeout\n1,30\n2,30\n", {}, [0.001, 0.002], ""),
     "none censored": ("ms,censored\n1,0\n2,0\n", {}, [0.001, 0.002], ""),
     "bins": ("bucket_ms,samples\n5,3\n9,0\n", {}, [0.005] * 3, ""),
     "gradient buckets": ("rank,bucket_ms\n0,10\n3,20\n", {}, [0.01, 0.02], ""),
