@@ -77,7 +77,6 @@ PRECISION = 0.01  # default relative half-width
 NEAR_ZERO = 0.001
 SCENARIOS_PER_EVENT = 3  # A firing, its enabling and a condition can all describe one event.
 MAX_REPORTED = 3  # convergence problems listed in a result
-MAX_WARM_UP = 0.1  # of the observed time; a little more than the resolution of MSER-5
 MAX_BATCH_CORRELATION = 0.3  # lag-1 autocorrelation above which batches are too short
 MAX_STEPS = 16  # rounding to finer steps within an interval counts as continuous
 SHORT_TRAJECTORY = 50  # firings below which setting up a replication costs more than running it
@@ -330,29 +329,18 @@ class Estimation:
             for name, i in self._relevant().items()
         )
         steady = independent and sample.warmed
+        is_worth_extending = sample.forgets_slowly and self.effort < PATIENCE
         if self.until is not None:
             self.settled = steady and self.until(self._values())
-            return [1.0 if self.settled and not self._forgets_slowly(sample) else 1.6]
+            return [1.0 if self.settled and not is_worth_extending else 1.6]
         enough = (
             not self._unobserved_measures() & set(self._relevant()) or self.effort >= MIN_EFFORT
         )
         self.settled = self._worst() <= 1 and steady and enough
         if self.settled:
-            return [2.0 if self._forgets_slowly(sample) else 1.0]
+            return [2.0 if is_worth_extending else 1.0]
         min_growth = 1.2 if steady and enough else 2.0
         return self._needs(min_growth)
-
-    def _forgets_slowly(self, sample: Outcome) -> bool:
-        """Return whether the warm-up is too long for the run, and extending that is still cheap.
-
-        The warm-up shows how long the net remembers its state. If that exceeds a group of batches,
-        the groups are dependent and biased, although both may be too weak to detect.
-        """
-        return (
-            self.options.warmup is None
-            and self.effort < PATIENCE
-            and 0 < MAX_WARM_UP * sample.exposure < sample.warm_up * sample.streams
-        )
 
     def _check_ergodicity(self, sample: Outcome) -> None:
         """Raise NotErgodicError if runs may end in different recurrent classes, which a few long runs

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Protocol
 
 import numpy as np
@@ -63,6 +63,10 @@ SETTLE = 10_000
 SETTLE_LEAST = 1000
 SETTLE_PER_MARKING = 20
 NEVER_SETTLES = 100  # attempts of that length to reach a closed class
+MAX_WARM_UP = 0.1  # of the rest of a run; a little more than the resolution of MSER-5
+# After a warm-up of a quarter, a transient that decays as slowly as 1 / sqrt(t) leaves a bias of this
+# many times the difference between the two halves of the rest.
+BIAS_PER_DRIFT = 3.0
 CONSTANT = 1e-12  # relative difference attributed to rounding
 DISAGREE = 1e-6  # significance level for different means of the runs
 
@@ -91,6 +95,9 @@ class Sample:
         Weight and reward totals, with the rows of the ``streams`` runs one after another.
     warmed : bool
         Whether the warm-up was a minor part and the two ``halves`` of the rest agree.
+    forgets_slowly : bool
+        Whether the warm-up was longer than a group of batches, which may then be dependent and
+        biased too weakly for a test to show it.
     later : ndarray or None
         For long runs, the totals for slightly later starting points.
     ends, each
@@ -107,6 +114,7 @@ class Sample:
     batches: int = 0
     warm_up: float = 0.0
     warmed: bool = True
+    forgets_slowly: bool = False
     halves: float = 0.0
     ends: tuple[FinalState, ...] = ()
     each: Floats = field(default_factory=lambda: np.zeros((0, 1)))
@@ -127,8 +135,17 @@ class Sample:
     ) -> Interval:
         """Estimate a function of the averages. ``magnitude`` gives the size of its terms."""
         size = magnitude(self.averages()) if magnitude is not None else 0.0
-        return interval(
+        result = interval(
             self.rows, function, confidence, streams=self.streams, magnitude=size, later=self.later
+        )
+        if not (self.forgets_slowly and result.half_width > 0):
+            return result
+        totals = self.rows.reshape(self.streams, 2, -1, self.rows.shape[1]).sum(axis=(0, 2))
+        early, late = (function(row[1:] / row[0]) for row in totals)
+        # MSER favours truncations after which the halves happen to agree, hence the lower limit.
+        bias = max(BIAS_PER_DRIFT * abs(late - early), result.half_width)
+        return replace(
+            result, half_width=result.half_width + (math.inf if math.isnan(bias) else bias)
         )
 
     def constant(self, column: int) -> float | None:
@@ -168,6 +185,8 @@ class Outcome(Protocol):
     def warm_up(self) -> float: ...
     @property
     def warmed(self) -> bool: ...
+    @property
+    def forgets_slowly(self) -> bool: ...
     @property
     def halves(self) -> float: ...
     def averages(self) -> Floats: ...
@@ -312,6 +331,7 @@ class Batches:
             batches=n - cut,
             warm_up=time,
             warmed=cut <= 0.4 * n and drift <= UNLIKE,
+            forgets_slowly=self.warmup is None and cut > MAX_WARM_UP * (n - cut),
             halves=drift,
             activity=(self.summarise(cut),),
             disagree=self._disagreed >= 4,

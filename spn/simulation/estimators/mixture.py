@@ -69,6 +69,7 @@ class ClassMixture:
     batches: int = 0
     warm_up: float = 0.0
     warmed: bool = True
+    forgets_slowly: bool = False
     halves: float = 0.0
     absorbed: frozenset[int] = field(default_factory=frozenset)
     exposure: float = 0.0  # unknown, because it differs between classes
@@ -235,6 +236,7 @@ class MixtureCollector:
             warm_up=max((s.warm_up for s in live.values()), default=0.0),
             halves=max((s.halves for s in live.values()), default=0.0),
             warmed=all(s.warmed for s in live.values()),
+            forgets_slowly=any(s.forgets_slowly for s in live.values()),
             activity=tuple(runs for s in live.values() for runs in s.activity),
             disagree=any(s.disagree for s in live.values()),
             absorbed=frozenset(self.absorbing),

@@ -423,3 +423,17 @@ def test_a_cohort_that_dissolves_slowly() -> None:
     model, expected = saturated_links(48)
     values = [spn.simulate(model, seed=seed, n_jobs=1)["x"] for seed in range(4)]
     assert sum(values) / 4 == pytest.approx(expected, rel=0.003)
+
+
+@pytest.mark.parametrize(
+    ("measure", "expected"), [("quantile(0.95, #sending)", 62), ("E(#sending)", 51.2)]
+)
+def test_independent_workers_that_start_together(measure: str, expected: float) -> None:
+    """The number of senders is binomial(256, 0.2) in the long run, but 0 or 256 for a long time."""
+    text = f"""place computing = 256, sending
+    timed compute : computing -> sending ~ empirical([799 ms, 800 ms, 801 ms]) servers inf
+    timed send : sending -> computing ~ det(200 ms) servers inf
+    measure x = {measure}"""
+    result = spn.simulate(spn.parse(text), seed=1, n_jobs=1, max_firings=3_000_000)
+    assert result.converged == measure.startswith("E")
+    assert abs(result["x"] - expected) <= 2 * result.measures["x"].half_width + 1e-9

@@ -75,6 +75,7 @@ class ConvergenceChecker:
                 problems += self._beats.check(runs, max_growth)
                 problems += self._regimes.check_lockstep(runs, counters, max_growth, estimates)
                 problems += self.phases.check(runs, counters, max_growth)
+                problems += self.phases.check_cohort(runs, counters)
                 problems += self._disturbances.check(
                     runs, counters, scramble=TOO_MANY in self.search.notes
                 )

@@ -6,19 +6,24 @@ of them. A pilot in which a few constant delays are made random shows whether th
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 
 import numpy as np
 
+from spn.core.compiled import compile_net
+from spn.core.distributions.joint import columns_of
 from spn.core.distributions.mixture import Mixture
 from spn.core.distributions.uniform import Uniform
 from spn.core.errors import SpnError
 from spn.core.formatting import join_names
 from spn.core.net.model import Net, initial_marking
+from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.activity import Activity
+from spn.simulation.estimators.convergence.disturbances import DEVIATIONS, PARTS
 from spn.simulation.estimators.convergence.facts import (
     INDICES,
     MIN_RARE_EVENTS,
@@ -29,9 +34,13 @@ from spn.simulation.estimators.convergence.facts import (
     Severity,
 )
 from spn.simulation.estimators.convergence.probes import Probe
-from spn.simulation.estimators.pilots import average_rewards
+from spn.simulation.estimators.pilots import average_parts, average_rewards, find_barrier
 
 SHIFTS = (1e-3, 1e-2)  # probabilities with which the two pilots shift a delay
+MIN_COHORT = 16  # concurrent clocks; the pilots with shifts are long enough to mix fewer
+MAX_COHORT_CV = 0.1  # A more variable delay disperses a cohort visibly within the shortest run.
+PILOT_CYCLES = 16
+MAX_CYCLES = 8000  # of all runs together, after which a lasting cohort is reported
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,12 +59,13 @@ class PhaseCheck:
     def __init__(self, facts: NetFacts) -> None:
         self.facts, self._probe = facts, Probe(facts)
         self._sensitive: frozenset[str] | None = None
+        self._length, self._lasting = 0, frozenset[str]()  # of the latest pilots for a cohort
 
     def check(
         self, runs: Sequence[Activity], counters: Floats, max_growth: float
     ) -> Iterator[Problem]:
         """Report the measures that depend on phases which have not yet mixed."""
-        phases = self._find_persistent(runs, counters)
+        phases = self._find_persistent(runs, counters, self.facts.rigid)
         if phases is None or not phases.shifting:
             return
         if self._sensitive is None:
@@ -68,16 +78,70 @@ class PhaseCheck:
             self._sensitive,
         )
 
+    def check_cohort(self, runs: Sequence[Activity], counters: Floats) -> Iterator[Problem]:
+        """Report the measures that differ between many clocks that start together or apart.
+
+        The comparison is repeated as the runs grow, since a shared link disperses a cohort much
+        faster than its random delays alone would.
+        """
+        facts, firings = self.facts, counters[Counter.FIRINGS]
+        if self._length and not self._lasting:
+            return
+        is_narrow = [variance < (MAX_COHORT_CV * mean) ** 2 for mean, variance in facts.moments]
+        narrow = [i for i in facts.timed if is_narrow[facts.distribution_index[i]]]
+        clocks = counters[Counter.CLOCK_TIME] / sum(run.duration for run in runs)
+        if clocks[narrow].sum() < MIN_COHORT or find_barrier(facts.net) is not None:
+            return
+        if (phases := self._find_persistent(runs, counters, narrow)) is None or not phases.shifting:
+            return
+        busiest = max(phases.rigid, key=lambda i: clocks[i] * facts.replicas[i])
+        cycles = firings[busiest] * facts.replicas[busiest] / clocks.sum()
+        cycle = min(firings.sum() / cycles, PATIENCE / PILOT_CYCLES)  # in firings
+        length = int(cycle * PILOT_CYCLES * max(1, firings.sum() / cycle / PILOT_CYCLES // 16))
+        if length >= 1.5 * self._length:
+            self._length, self._lasting = length, self._compare_with_dispersed(phases.rigid, length)
+        limit = max(2 * PATIENCE, MAX_CYCLES * cycle)
+        yield Problem(
+            Severity.UNSAMPLED if firings.sum() < limit else Severity.HOPELESS,
+            f"the clocks of {INDICES.sub('', facts.timed[busiest].name)} start together and disperse "
+            "very slowly; set a horizon, or give the delays more variance",
+            self._lasting,
+        )
+
+    def _compare_with_dispersed(self, periodic: Sequence[int], length: int) -> frozenset[str]:
+        """Return the measures that are still different `length` firings after random shifts."""
+        plain_delays = [i for i in periodic if not columns_of(self.facts.timed[i].distribution)]
+        rng, check = np.random.default_rng(0), self.facts.check_time
+        variants = self.facts.net, self._shift(plain_delays, 0.5)
+        nets = [compile_net(net, self._probe.rewards) for net in variants]
+        assert nets[0].ticks == nets[1].ticks  # so they can exchange running clocks
+        plain, shifted = (CompiledTrajectory(net, rng, check=check) for net in nets)
+
+        def measure() -> Floats:
+            plain.run(length, math.inf)
+            return self._probe.evaluate(average_parts(plain, length, PARTS, check))
+
+        try:
+            usual = measure()
+            shifted.run(length, math.inf)
+            plain.restore(shifted.snapshot(), draws=False)
+            return self._probe.select(self._probe.has_changed(usual, measure(), DEVIATIONS))
+        except SpnError:  # With other phases, the net may reach markings that are not defined.
+            return frozenset()
+
     def are_drawn_once(self, runs: Sequence[Activity]) -> bool:
         """Return whether a random delay that cannot occur again has set phases that persist."""
-        phases = self._find_persistent(runs, np.sum([run.counters for run in runs], axis=0))
+        counters = np.sum([run.counters for run in runs], axis=0)
+        phases = self._find_persistent(runs, counters, self.facts.rigid)
         return phases is not None and bool(phases.initial)
 
-    def _find_persistent(self, runs: Sequence[Activity], counters: Floats) -> Phases | None:
+    def _find_persistent(
+        self, runs: Sequence[Activity], counters: Floats, periodic: Sequence[int]
+    ) -> Phases | None:
         """Return the periodic transitions, unless there is only one clock or they have mixed."""
         facts, firings = self.facts, counters[Counter.FIRINGS]
         moments = {i: facts.moments[facts.distribution_index[i]] for i in facts.timed}
-        rigid = [i for i in facts.rigid if firings[i] >= MIN_RARE_EVENTS]
+        rigid = [i for i in periodic if firings[i] >= MIN_RARE_EVENTS]
         clocks = counters[Counter.CLOCK_TIME, rigid].sum() / sum(run.duration for run in runs)
         if clocks <= 1 + RARE:
             return None
