@@ -221,7 +221,7 @@ class ModelCommand(Command):
             print_note(f"no model uses {', '.join(unused)} from {source}")
         return {n: v for n, v in available.items() if n in declared | optional} | explicit
 
-    def load(self, file: str | Path, *, warn: bool = True) -> Model:
+    def load(self, file: str | Path, *, warn: bool = True, is_tested: bool = False) -> Model:
         """Load a model with its overrides, and print its warnings."""
         from spn.core.model import check_overrides
         from spn.io.loading import load
@@ -231,7 +231,7 @@ class ModelCommand(Command):
             model = load(
                 path, params=self.overrides(path), lossy=self.values("lossy").get("lossy") or None
             )
-            model = model if self.sweeps(model) else check_overrides(model)
+            model = model if self.sweeps(model) else check_overrides(model, is_tested=is_tested)
         if warn:
             print_diagnostics(*model.warnings)
             self._printed |= {w.headline() for w in model.warnings}

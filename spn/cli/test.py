@@ -168,7 +168,7 @@ class Test(ModelCommand):
     def _test(self, report: _FileReport) -> None:
         try:
             with budget.limit(self.max_seconds), status.stage(str(report.path)):
-                model = self.load(report.path)
+                model = self.load(report.path, is_tested=True)
                 if model.sweeps:
                     print_note(f"sweeps are evaluated by `spn solve {report.path}`, and not tested")
                 if unused := _find_replaced(model):

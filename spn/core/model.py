@@ -35,6 +35,7 @@ from spn.core.measure import (
 from spn.core.net.model import INPUT, Net, cached_by_net, timed_transitions
 from spn.core.source import Source, Span
 
+_SCALED_UNIT = re.compile(r"\b([nuµm]s|min|h|d|[kKMGT]i?B|[kMGT]?bit)\b|%")
 RECORDED_STEPS = "recorded_steps"  # the parameter in which generated files state their sample size
 LARGE_NET = 1000  # transitions from which overrides are first tested on a net of the default size
 RELOAD_SECONDS = 5.0  # for the tests of all overrides
@@ -265,6 +266,7 @@ class Override:
     settings: Mapping[str, Any]
     build: Callable[[Mapping[str, Any]], Model]
     model: Model
+    is_tested: bool = False  # whether a change of the expectations alone counts as an effect
 
     @cached_property
     def has_effect(self) -> bool | None:
@@ -276,7 +278,11 @@ class Override:
             if len(self.model.net.transitions) > LARGE_NET and self._affects_default_size():
                 return True
             for other in [self.build(others)] if own else self._build_probes(others):
-                if replace(other, parameters=self.model.parameters) != self.model:
+                expected = (other if self.is_tested else self.model).expectations
+                if (
+                    replace(other, parameters=self.model.parameters, expectations=expected)
+                    != self.model
+                ):
                     return True
             return None if own & {(p.name, p.value) for p in other.parameters} else False
         return True
@@ -332,9 +338,9 @@ def override_warnings(groups: Iterable[Iterable[Override]]) -> list[Diagnostic]:
     ]
 
 
-def check_overrides(model: Model) -> Model:
+def check_overrides(model: Model, *, is_tested: bool = False) -> Model:
     """Return the model with a warning if some of its overrides have no effect."""
-    unused = override_warnings([o] for o in model.overrides)
+    unused = override_warnings([replace(o, is_tested=is_tested)] for o in model.overrides)
     return replace(model, warnings=(*model.warnings, *unused), overrides=())
 
 
@@ -367,6 +373,11 @@ def validate_model(model: object) -> Model:
     problems = check_measures(model.measures, model.net)
     if problems:
         raise ModelError(*problems)
+    for m in model.measures:
+        if m.span is None and m.unit_factor == 1 and _SCALED_UNIT.search(m.unit):
+            message = f"the measure {m.name} has the unit {m.unit}, but its unit_factor is 1"
+            help = "set unit_factor to the size of that unit in seconds and bytes"
+            raise make_error(ModelError, "E0201", message, help=help)
     return model
 
 

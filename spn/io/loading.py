@@ -66,6 +66,13 @@ __all__ = [
     "unroll_model",
 ]
 
+STEP_NOT_USED = Diagnostic(
+    code="W0202",
+    severity=Severity.WARNING,
+    message="step does not set the last pass, whose times come from the table of operations",
+    help="use a model without cv, variants and fine, as from spn predict --detail coarse",
+)
+
 
 def _merge_overrides(
     params: Mapping[str, Setting] | None, overrides: Mapping[str, Setting]
@@ -376,6 +383,21 @@ def _warn_not_applied(model: Model, settings: Mapping[str, Setting]) -> Iterator
             )
 
 
+def _get_value(model: Model, name: str) -> Exact:
+    """Return the value of a parameter, or 0 if the model lacks it."""
+    return next((p.value for p in model.parameters if p.name == name), Fraction(0))
+
+
+def _table_hides_step(model: Model, settings: Mapping[str, Setting]) -> bool:
+    """Return whether a library model takes its times from an older table than the given `step`."""
+    return (
+        "step" in settings
+        and "duration" not in settings
+        and bool(_get_value(model, "fine") and not _get_value(model, "correlated"))
+        and any(p.span and _is_bundled(p.span.source) for p in model.parameters)
+    )
+
+
 def _build_model(
     file: File,
     name: str,
@@ -386,6 +408,14 @@ def _build_model(
     requested, settings = settings, _apply_fallbacks(file, base, settings)
     files = Files(base, bootstrap_seed, settings)
     model = elaborate(file, name=name, given=settings, resolver=files, reader=files)
+    if _table_hides_step(model, settings):
+        if not {"fine", "cv"} & settings.keys() and _get_value(model, "variants") == 1:
+            coarse = {"fine": FileSetting("false"), "cv": FileSetting("0")}
+            model = elaborate(
+                file, name=name, given={**settings, **coarse}, resolver=files, reader=files
+            )
+        else:
+            model = replace(model, warnings=(*model.warnings, STEP_NOT_USED))
     model = replace(model, warnings=(*model.warnings, *_warn_not_applied(model, requested)))
     if "accumulation" in settings and (
         isinstance(step := settings.get("step"), FileSetting)
@@ -476,7 +506,7 @@ def serialize_model(
     if to == LANGUAGE or (not to and Path(path).suffix == f".{LANGUAGE}"):
         from spn.lang.netfile import net_text
 
-        size = sum(int(p.value) for p in model.parameters if p.name == RECORDED_STEPS)
+        size = int(_get_value(model, RECORDED_STEPS))
         return ExportedModel(
             files={"": net_text(model.net, size)},
             warnings=tuple(omission_warnings(model, "the text")),

@@ -127,8 +127,8 @@ class Configuration:
         if self.values.get("fine"):
             lines += [
                 "",
-                "// Editing step has its full effect only with fine = false; otherwise the",
-                "// table of operations gives the durations of the last pass.",
+                "// The table of operations gives the durations of the last pass, so editing step",
+                "// here does not change them. To replace both, use -p step=... or --trace.",
             ]
         tables = dict(self.tables)
         for name, value in others.items():

@@ -3,15 +3,20 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from spn.core.distributions.arithmetic import Combination
 from spn.core.distributions.base import SAMPLES_PER_MEMBER, Distribution, largest_supported_group
+from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.empirical import Empirical
 from spn.core.distributions.joint import Column
 from spn.core.distributions.leaves import leaves
 from spn.core.errors import Diagnostic, Severity
+from spn.core.expr.evaluate import fold
+from spn.core.expr.nodes import constant as constant_value
+from spn.core.measure import Delay, Passage, atoms
 from spn.core.model import Model
 from spn.core.net.model import INFINITE, ArcKind, Net, Timed, place_index, timed_transitions
 from spn.structural.incidence import constant, incidence
@@ -31,7 +36,7 @@ def flag_extrapolation(
     has_literals: bool = False,
     uses_library: bool = False,
 ) -> Model:
-    """Add W0403 if the model has more workers than its smallest sample supports."""
+    """Add W0403 if workers, timeouts or quantiles reach beyond the model's smallest sample."""
     used = {id(t.distribution): t.distribution for t in timed_transitions(model.net)}
     used |= {id(part): part for _, parts, _ in maxima.values() for part in parts}
     listed = (x.distribution.sample_size for d in used.values() for x in leaves(d))
@@ -41,16 +46,62 @@ def flag_extrapolation(
     is_trusted = uses_library and declared > 0 and len(model.net.transitions) > MAX_CHECKED
     k = max(declared, _count_workers(model.net, maxima, has_literals, is_trusted))
     limit = largest_supported_group(n)
-    if k <= limit:
-        return model
-    warning = Diagnostic(
-        code="W0403",
-        severity=Severity.WARNING,
-        message=f"predictions for more than {limit} worker{'s' * (limit > 1)} extrapolate the "
-        f"tail beyond the sample of size {n}",
-        help=f"record at least {SAMPLES_PER_MEMBER * k} durations for {k} workers",
+    causes = list(_find_far_tails(model, n, has_literals)) if k else []
+    if k > limit:
+        subject = f"predictions for more than {limit} worker{'s' * (limit > 1)} extrapolate"
+        causes.append(
+            (subject, f"record at least {SAMPLES_PER_MEMBER * k} durations for {k} workers")
+        )
+    warnings = (
+        Diagnostic(
+            code="W0403",
+            severity=Severity.WARNING,
+            message=f"{subject} the tail beyond the sample of size {n}",
+            help=help,
+        )
+        for subject, help in causes
     )
-    return replace(model, warnings=tuple(dict.fromkeys((*model.warnings, warning))))
+    return (
+        replace(model, warnings=tuple(dict.fromkeys((*model.warnings, *warnings))))
+        if causes
+        else model
+    )
+
+
+def _find_far_tails(model: Model, n: int, has_literals: bool) -> Iterator[tuple[str, str]]:
+    """Yield a subject and advice for quantiles and timeouts that fewer than 1 of n durations reach."""
+    for m in model.measures:
+        levels = (a.quantile or 0 for a in atoms(m.body) if isinstance(a, Passage | Delay))
+        if (level := max(levels, default=0)) > 1 - 1 / max(n, 2):
+            yield (
+                f"the quantile {m.name} extrapolates",
+                f"record at least {math.ceil(1 / (1 - level)):,} durations",
+            )
+    timed = list(timed_transitions(model.net))
+    timers: defaultdict[str, list[Timed]] = defaultdict(list)  # by the place that they compete for
+    for t in timed:
+        if isinstance(t.distribution, Deterministic) and not t.transfer:
+            for arc in (a for a in t.arcs if a.kind is ArcKind.INPUT):
+                timers[arc.place].append(t)
+    for t in timed:
+        rivals = [r for a in t.arcs if a.kind is ArcKind.INPUT for r in timers.get(a.place, ())]
+        if t.transfer or not (timer := min(rivals, key=_mean_delay, default=None)):
+            continue
+        is_measured = any(x.distribution.sample_size for x in leaves(t.distribution))
+        if (is_measured or (has_literals and t.distribution.variance())) and _mean_delay(t):
+            limit = _mean_delay(timer) / _mean_delay(t) * t.distribution.mean()
+            if t.distribution.survival(limit) < 1 / (n + 1):
+                yield (
+                    f"the race of {t.name} with {timer.name} extrapolates",
+                    "record durations until some exceed the timeout",
+                )
+                return
+
+
+def _mean_delay(t: Timed) -> float:
+    """Return the mean seconds of a transition, taking a variable scale or speed as 1."""
+    scale, speed = (float(constant_value(fold(x)) or 1) for x in (t.scale, t.speed))
+    return t.distribution.mean() * scale / speed
 
 
 def _count_workers(net: Net, maxima: Maxima, has_literals: bool, only_maxima: bool) -> int:

@@ -267,3 +267,41 @@ def test_files_that_differ(table: str) -> None:
         spn.calibrate([table, "train.log"])
     trace = Path(__file__).parents[2] / "examples" / "plain_trace.json.gz"
     assert "train.log is not used" in str(spn.calibrate([trace, "train.log"]))
+
+
+def test_a_new_step_replaces_an_exported_table(table: str) -> None:
+    trace = Path(__file__).parents[2] / "examples/plain_trace.json.gz"
+    spn.predict(trace, workers=4, bandwidth="1000 Gbit/s", **QUICK).focus.export("job.spn")
+    model = spn.load("job.spn", step="uniform(0 s, 1 s)", accumulation=1, update="0 s")
+    # The maximum of 4 has the mean 0.8 s. The tolerance is 8 standard errors.
+    assert spn.simulate(model, seed=1, precision=0.005)["step_time"] == pytest.approx(0.8, rel=0.02)
+    warnings = spn.load("sgd/all_reduce.spn", cv=0.1, step="det(1 s)").warnings
+    assert any("step does not set the last pass" in w.message for w in warnings)
+
+
+def test_a_parameter_that_only_an_expectation_uses() -> None:
+    model = spn.load("sgd/async_ps.spn", apply="det(12 ms)", update="500 ms")
+    assert "update has no effect" in check_overrides(model).warnings[-1].message
+    assert not check_overrides(model, is_tested=True).warnings
+
+
+@pytest.mark.parametrize(
+    ("statement", "warns"),
+    [
+        ("timed timeout : a -> b ~ det(0.3 s)", False),
+        ("timed timeout : a -> b ~ det(2 s)", True),
+        ("measure q = quantile(0.95, time until #b > 0)", False),
+        ("measure q = quantile(0.999, time until #b > 0)", True),
+    ],
+)
+def test_timeouts_and_quantiles_beyond_the_sample(table: str, statement: str, warns: bool) -> None:
+    text = f'place a = 1, b  timed work : a -> b ~ fit("{table}")  {statement}'
+    assert extrapolates(spn.parse(text, base=".")) == warns
+
+
+def test_a_unit_needs_its_factor() -> None:
+    net = spn.load("basics/mm1k.spn").net
+    body = spn.Throughput(net.transitions[0].name)
+    model = spn.Model(name="m", net=net, measures=(spn.Measure(name="x", body=body, unit="1/min"),))
+    with pytest.raises(spn.SpnError, match="unit_factor is 1"):
+        spn.solve(model)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass
+from typing import Any
 
 import numpy as np
 
@@ -162,6 +163,10 @@ def _validate_censoring(
         raise make_error(
             DataError, "E0813", f"censored must hold true or false for each of the {n} durations"
         )
+    series: list[Any] = [x for x in (censored, durations) if hasattr(x, "iloc")]  # of pandas
+    if len(series) == 2 and not series[0].index.equals(series[1].index):
+        message = "durations and censored have different indexes"
+        raise make_error(DataError, "E0813", message, help="take both from the same sorted table")
     cut = np.ma.array(cut, dtype=bool, mask=np.ma.getmask(durations)).compressed()
     return cut if cut.any() else None
 

@@ -233,7 +233,7 @@ def fit(  # noqa: PLR0913
     result = (
         _with_zeros(positive_fit, sample) if sample.zeros and sample.keeps_zeros else positive_fit
     )
-    size = result.n
+    size = result.n - result.censored
     if sample.cut is not None and (share := unobserved_share(sample.x, sample.cut)) * size > 1.5:
         size = round(1 / share)
         warning = (
@@ -790,8 +790,8 @@ def _censored_fit(x: Floats, cut: Flags, options: _FitOptions, warnings: list[st
         source=options.source,
         seed=options.seed,
     )
-    # If most are censored, the Kaplan-Meier estimate ends in large jumps and is no standard.
-    if options.kind == "auto" and 2 * cut.sum() < len(x):
+    # If most of it comes from the fit itself, the Kaplan-Meier distribution is no standard.
+    if options.kind == "auto" and unobserved_share(x, cut) < 0.5:
         fitted = _match_kaplan_meier(fitted, x, cut)
     if fitted.family != chosen.family and unobserved_share(x, cut) <= MAX_ASSUMED_TAIL:
         return fitted

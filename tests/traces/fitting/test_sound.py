@@ -463,3 +463,9 @@ def test_a_duration_censored_at_zero_is_not_a_zero() -> None:
     cut = np.append(x > 2, [True] * 100)
     fitted = fit(np.append(np.minimum(x, 2), np.zeros(100)), "exp", censored=cut, samples=0)
     assert fitted.distribution.mean() == pytest.approx(np.minimum(x, 2).sum() / (x <= 2).sum())
+
+
+def test_censoring_flags_must_have_the_index_of_the_durations() -> None:
+    series = pytest.importorskip("pandas").Series(RNG(8).gamma(4, 1, 50))
+    with pytest.raises(DataError, match="different indexes"):
+        fit(series.sort_values(), "gamma", censored=series > 6)
