@@ -7,6 +7,7 @@ floats. Operations such as division by zero raise :class:`UndefinedError`.
 from __future__ import annotations
 
 import math
+import operator
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from fractions import Fraction
@@ -193,21 +194,22 @@ def fold(node: Node) -> Node:
         case Unary(operand=x):
             folded: Node = replace(node, operand=fold(x))
         case Binary(left=a, right=b):
-            folded = replace(node, left=fold(a), right=fold(b))
+            left, right = fold(a), fold(b)
+            folded = node if left is a and right is b else replace(node, left=left, right=right)
         case Conditional(test=c, then=a, otherwise=b):
             test = fold(c)
             if isinstance(test, Number):
                 return fold(a if test.value != 0 else b)
             folded = replace(node, test=test, then=fold(a), otherwise=fold(b))
         case Call(arguments=args):
-            folded = replace(node, arguments=tuple(fold(a) for a in args))
+            own = tuple(map(fold, args))
+            folded = node if all(map(operator.is_, own, args)) else replace(node, arguments=own)
         case _:
             return node
     return _fold_node(folded)
 
 
 def _fold_node(node: Node) -> Node:
-
     if not all(isinstance(c, Number) for c in children(node)):
         return node
     try:
