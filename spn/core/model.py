@@ -35,7 +35,6 @@ from spn.core.measure import (
 from spn.core.net.model import INPUT, Net, cached_by_net, timed_transitions
 from spn.core.source import Source, Span
 
-_SCALED_UNIT = re.compile(r"\b([nuµm]s|min|h|d|[kKMGT]i?B|[kMGT]?bit)\b|%")
 RECORDED_STEPS = "recorded_steps"  # the parameter in which generated files state their sample size
 LARGE_NET = 1000  # transitions from which overrides are first tested on a net of the default size
 RELOAD_SECONDS = 5.0  # for the tests of all overrides
@@ -373,11 +372,6 @@ def validate_model(model: object) -> Model:
     problems = check_measures(model.measures, model.net)
     if problems:
         raise ModelError(*problems)
-    for m in model.measures:
-        if m.span is None and m.unit_factor == 1 and _SCALED_UNIT.search(m.unit):
-            message = f"the measure {m.name} has the unit {m.unit}, but its unit_factor is 1"
-            help = "set unit_factor to the size of that unit in seconds and bytes"
-            raise make_error(ModelError, "E0201", message, help=help)
     return model
 
 

@@ -38,7 +38,7 @@ from spn.core.source import Source
 from spn.io import TARGETS, Format, as_bytes, format_of, target_of
 from spn.io.importer import Choice
 from spn.io.plain import ExportedModel, export_warning, omission_warnings
-from spn.lang.ast import File, Include, Param, Text
+from spn.lang.ast import Dist, File, Include, Param, Text
 from spn.lang.distributions import Fitted, Resolver
 from spn.lang.elaborate import elaborate
 from spn.lang.include import Reader, resolve_includes
@@ -319,6 +319,7 @@ def unroll_model(
     file = parse_text(source)
     settings = _apply_fallbacks(file, base, params or {})
     files = Files(base, overrides=settings)
+    _, settings = _elaborate(file, name, settings, files)
     return source, flat(file, name=name, given=settings, resolver=files, reader=files)
 
 
@@ -388,14 +389,34 @@ def _get_value(model: Model, name: str) -> Exact:
     return next((p.value for p in model.parameters if p.name == name), Fraction(0))
 
 
-def _table_hides_step(model: Model, settings: Mapping[str, Setting]) -> bool:
-    """Return whether a library model takes its times from an older table than the given `step`."""
-    return (
-        "step" in settings
-        and "duration" not in settings
-        and bool(_get_value(model, "fine") and not _get_value(model, "correlated"))
-        and any(p.span and _is_bundled(p.span.source) for p in model.parameters)
-    )
+def _elaborate(
+    file: File, name: str, settings: Mapping[str, Setting], files: Files
+) -> tuple[Model, Mapping[str, Setting]]:
+    """Build a model, and return it with the settings in effect.
+
+    In the mechanism library a table of operations takes precedence over `step`. If the user has set
+    `step`, the table's variation is switched off where possible, and W0202 is added otherwise.
+    """
+    model = elaborate(file, name=name, given=settings, resolver=files, reader=files)
+    if "duration" in settings or not _get_value(model, "fine") or _get_value(model, "correlated"):
+        return model, settings
+    sources = {
+        s.name.text: s.span.source
+        for s in resolve_includes(file, files).statements
+        if isinstance(s, Param | Dist)
+    }
+    if "step" not in sources or not any(map(_is_bundled, sources.values())):
+        return model, settings
+    if "step" in settings:
+        is_deliberate = False
+    elif _is_bundled(sources["step"]):
+        return model, settings
+    else:
+        is_deliberate = sources["step"] in (sources.get("fine"), sources.get("cv"))
+    if is_deliberate or {"fine", "cv"} & settings.keys() or _get_value(model, "variants") != 1:
+        return replace(model, warnings=(*model.warnings, STEP_NOT_USED)), settings
+    settings = {**settings, "fine": FileSetting("false"), "cv": FileSetting("0")}
+    return elaborate(file, name=name, given=settings, resolver=files, reader=files), settings
 
 
 def _build_model(
@@ -407,15 +428,7 @@ def _build_model(
 ) -> Model:
     requested, settings = settings, _apply_fallbacks(file, base, settings)
     files = Files(base, bootstrap_seed, settings)
-    model = elaborate(file, name=name, given=settings, resolver=files, reader=files)
-    if _table_hides_step(model, settings):
-        if not {"fine", "cv"} & settings.keys() and _get_value(model, "variants") == 1:
-            coarse = {"fine": FileSetting("false"), "cv": FileSetting("0")}
-            model = elaborate(
-                file, name=name, given={**settings, **coarse}, resolver=files, reader=files
-            )
-        else:
-            model = replace(model, warnings=(*model.warnings, STEP_NOT_USED))
+    model, effective = _elaborate(file, name, settings, files)
     model = replace(model, warnings=(*model.warnings, *_warn_not_applied(model, requested)))
     if "accumulation" in settings and (
         isinstance(step := settings.get("step"), FileSetting)
@@ -426,7 +439,8 @@ def _build_model(
     sizes = {n: getattr(value, "sample_size", 0) for n, value in settings.items()}
     if "step" in settings:  # It takes the place of this parameter of a calibration.
         sizes.pop("spread", None)
-    sizes |= {p.name: int(p.value) for p in model.parameters if p.name == RECORDED_STEPS}
+    if effective is settings or "step" not in settings:  # Otherwise that sample was replaced.
+        sizes[RECORDED_STEPS] = int(_get_value(model, RECORDED_STEPS))
     model = replace(model, fixed_fits=tuple(n for n in sizes if sizes[n]))
     has_literals = any(not isinstance(settings.get(n), Distribution) for n in model.fixed_fits)
     model = flag_extrapolation(
@@ -445,9 +459,9 @@ def _build_model(
             *_list_redeclarations(file, base, settings, model),
         ),
         variant=partial(_variant, file, name, base, settings),
-        overridable=names(file),
+        overridable=names(resolve_includes(file, files)),
         resample=partial(_build_model, file, name, base, settings) if files.sample_sizes else None,
-        reader=partial(_parse_query, file, name, base, settings),
+        reader=partial(_parse_query, file, name, base, effective),
     )
 
 

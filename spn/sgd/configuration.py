@@ -125,11 +125,7 @@ class Configuration:
         if any(sizes):
             lines.append(declare_sample_size(min(filter(None, sizes))))
         if self.values.get("fine"):
-            lines += [
-                "",
-                "// The table of operations gives the durations of the last pass, so editing step",
-                "// here does not change them. To replace both, use -p step=... or --trace.",
-            ]
+            others.pop("step", None)  # The library derives it from the table of operations.
         tables = dict(self.tables)
         for name, value in others.items():
             text = value.literal("s") if isinstance(value, Distribution) else str(value)

@@ -9,7 +9,6 @@ from dataclasses import replace
 
 from spn.core.distributions.arithmetic import Combination
 from spn.core.distributions.base import SAMPLES_PER_MEMBER, Distribution, largest_supported_group
-from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.empirical import Empirical
 from spn.core.distributions.joint import Column
 from spn.core.distributions.leaves import leaves
@@ -18,10 +17,20 @@ from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import constant as constant_value
 from spn.core.measure import Delay, Passage, atoms
 from spn.core.model import Model
-from spn.core.net.model import INFINITE, ArcKind, Net, Timed, place_index, timed_transitions
+from spn.core.net.model import (
+    INFINITE,
+    NEEDS,
+    ArcKind,
+    Memory,
+    Net,
+    Timed,
+    place_index,
+    timed_transitions,
+)
 from spn.structural.incidence import constant, incidence
 from spn.structural.lp import minimum
 
+MAX_TIMER_CV = 0.2  # A more variable rival is a random event rather than a timeout.
 MAX_CHECKED = 50  # transitions of a library model whose declared number of workers is checked
 
 # (result, parts, n) by the identity of a maximum or total: a table has forgotten its parts.
@@ -77,25 +86,32 @@ def _find_far_tails(model: Model, n: int, has_literals: bool) -> Iterator[tuple[
                 f"the quantile {m.name} extrapolates",
                 f"record at least {math.ceil(1 / (1 - level)):,} durations",
             )
-    timed = list(timed_transitions(model.net))
-    timers: defaultdict[str, list[Timed]] = defaultdict(list)  # by the place that they compete for
-    for t in timed:
-        if isinstance(t.distribution, Deterministic) and not t.transfer:
-            for arc in (a for a in t.arcs if a.kind is ArcKind.INPUT):
-                timers[arc.place].append(t)
-    for t in timed:
-        rivals = [r for a in t.arcs if a.kind is ArcKind.INPUT for r in timers.get(a.place, ())]
-        if t.transfer or not (timer := min(rivals, key=_mean_delay, default=None)):
+    for work, timer in _find_timeouts(model.net):
+        d = work.distribution
+        is_measured = any(x.distribution.sample_size for x in leaves(d))
+        if not (is_measured or (has_literals and d.variance())) or not _mean_delay(work):
             continue
-        is_measured = any(x.distribution.sample_size for x in leaves(t.distribution))
-        if (is_measured or (has_literals and t.distribution.variance())) and _mean_delay(t):
-            limit = _mean_delay(timer) / _mean_delay(t) * t.distribution.mean()
-            if t.distribution.survival(limit) < 1 / (n + 1):
-                yield (
-                    f"the race of {t.name} with {timer.name} extrapolates",
-                    "record durations until some exceed the timeout",
-                )
-                return
+        if d.survival(_mean_delay(timer) / _mean_delay(work) * d.mean()) < 1 / (n + 1):
+            subject = f"the race of {work.name} with {timer.name} extrapolates"
+            yield subject, "record durations until some exceed the timeout"
+            return
+
+
+def _find_timeouts(net: Net) -> Iterator[tuple[Timed, Timed]]:
+    """Yield delays with the almost constant, unconditional timers that their firing cancels."""
+    timed = [t for t in timed_transitions(net) if not t.transfer]
+    timers: defaultdict[str, list[Timed]] = defaultdict(list)  # by the place that they need
+    for t in timed:
+        needed = [arc.place for arc in t.arcs if arc.kind in NEEDS]
+        is_plain = len(needed) == 1 and t.guard is None and t.memory is Memory.RESTART
+        if is_plain and t.distribution.variance() < (MAX_TIMER_CV * t.distribution.mean()) ** 2:
+            timers[needed[0]].append(t)
+    for t in timed:
+        returned = {arc.place for arc in t.arcs if arc.kind is ArcKind.OUTPUT}
+        for arc in (a for a in t.arcs if a.kind in (*NEEDS, ArcKind.FLUSH)):
+            is_taken = arc.kind is not ArcKind.TEST and arc.place not in returned
+            rivals = (r for r in timers.get(arc.place, ()) if r is not t)
+            yield from ((t, r) for r in rivals if is_taken or r.name in t.resets)
 
 
 def _mean_delay(t: Timed) -> float:

@@ -20,6 +20,7 @@ from spn.core.model import Model
 from spn.core.net import semantics
 from spn.core.net.joint import correlated_rows
 from spn.core.net.model import (
+    NEEDS,
     ArcKind,
     Immediate,
     Net,
@@ -41,7 +42,6 @@ from spn.structural.marked_graph import (
     precedence_graph,
 )
 
-NEEDS = (ArcKind.INPUT, ArcKind.TEST)
 MAX_STEPS = 20_000  # transitions examined per search
 
 

@@ -275,6 +275,12 @@ def test_a_new_step_replaces_an_exported_table(table: str) -> None:
     model = spn.load("job.spn", step="uniform(0 s, 1 s)", accumulation=1, update="0 s")
     # The maximum of 4 has the mean 0.8 s. The tolerance is 8 standard errors.
     assert spn.simulate(model, seed=1, precision=0.005)["step_time"] == pytest.approx(0.8, rel=0.02)
+    redeclared = spn.parse('import "job.spn"  dist step = uniform(0 s, 1 s)', base=".")
+    unrolled = spn.parse(unroll_model("job.spn", params={"step": "uniform(0 s, 1 s)"})[1])
+    for other in (redeclared, unrolled):
+        result = spn.simulate(other, seed=1, precision=0.005, precise_for=["step_time"])
+        assert result["step_time"] == pytest.approx(0.8, rel=0.02)
+    assert "step" in spn.load("sgd/all_reduce.spn").overridable
     warnings = spn.load("sgd/all_reduce.spn", cv=0.1, step="det(1 s)").warnings
     assert any("step does not set the last pass" in w.message for w in warnings)
 
@@ -290,6 +296,9 @@ def test_a_parameter_that_only_an_expectation_uses() -> None:
     [
         ("timed timeout : a -> b ~ det(0.3 s)", False),
         ("timed timeout : a -> b ~ det(2 s)", True),
+        ("timed checkpoint : a -> b ~ det(2 s) memory resume", False),
+        ("timed evaluate : a, 100*b -> a ~ det(2 s)", False),
+        ("timed timeout : a -> b ~ uniform(2 s, 3 s)", True),
         ("measure q = quantile(0.95, time until #b > 0)", False),
         ("measure q = quantile(0.999, time until #b > 0)", True),
     ],
@@ -297,11 +306,3 @@ def test_a_parameter_that_only_an_expectation_uses() -> None:
 def test_timeouts_and_quantiles_beyond_the_sample(table: str, statement: str, warns: bool) -> None:
     text = f'place a = 1, b  timed work : a -> b ~ fit("{table}")  {statement}'
     assert extrapolates(spn.parse(text, base=".")) == warns
-
-
-def test_a_unit_needs_its_factor() -> None:
-    net = spn.load("basics/mm1k.spn").net
-    body = spn.Throughput(net.transitions[0].name)
-    model = spn.Model(name="m", net=net, measures=(spn.Measure(name="x", body=body, unit="1/min"),))
-    with pytest.raises(spn.SpnError, match="unit_factor is 1"):
-        spn.solve(model)

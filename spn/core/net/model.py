@@ -36,6 +36,9 @@ class ArcKind(StrEnum):
     FLUSH = "flush"
 
 
+NEEDS = (ArcKind.INPUT, ArcKind.TEST)  # arcs that require tokens
+
+
 # For loops over all arcs: Python 3.11 takes as long for ``ArcKind.INPUT`` as for three calls.
 INPUT, OUTPUT, FLUSH = ArcKind.INPUT, ArcKind.OUTPUT, ArcKind.FLUSH
 

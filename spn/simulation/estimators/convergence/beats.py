@@ -14,6 +14,7 @@ from itertools import combinations
 
 import numpy as np
 
+from spn.core.net.model import NEEDS
 from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.convergence.facts import (
@@ -25,7 +26,7 @@ from spn.simulation.estimators.convergence.facts import (
     Problem,
     Severity,
 )
-from spn.simulation.estimators.convergence.influence import NEEDS, measured_elements
+from spn.simulation.estimators.convergence.influence import measured_elements
 from spn.simulation.estimators.intervals import ROUNDING
 from spn.simulation.estimators.pilots import MAX_LOG, WARM_UP, start_pilot
 from spn.structural.bounds import bounds

@@ -27,6 +27,7 @@ from spn.core.measure import (
 from spn.core.net.model import (
     INFINITE,
     INPUT,
+    NEEDS,
     OUTPUT,
     ArcKind,
     Net,
@@ -39,7 +40,6 @@ from spn.structural.marked_graph import precedence_graph
 from spn.structural.token_path import find_token_path
 
 Element = tuple[Literal["place", "transition", "link"], str]
-NEEDS = (INPUT, ArcKind.TEST)
 REFINEMENTS = 8  # distance in the net up to which differences separate replicas
 
 

@@ -37,6 +37,7 @@ from spn.core.expr.text import to_text
 from spn.core.measure import FiringRate, Reward
 from spn.core.net.enabling import unopposed_condition
 from spn.core.net.model import (
+    NEEDS,
     Marking,
     Net,
     Transition,
@@ -58,7 +59,6 @@ from spn.simulation.estimators.convergence.facts import (
     RARE,
     NetFacts,
 )
-from spn.simulation.estimators.convergence.influence import NEEDS
 from spn.simulation.estimators.convergence.observations import (
     SELDOM,
     Observation,

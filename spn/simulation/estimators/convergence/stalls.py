@@ -18,10 +18,19 @@ from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import Binary, BinaryOp, Node, Tokens, Unary, UnaryOp, balanced_tree
 from spn.core.formatting import join_names
 from spn.core.model import Property
-from spn.core.net.model import Arc, ArcKind, Immediate, Marking, Net, Place, Transition, place_index
+from spn.core.net.model import (
+    NEEDS,
+    Arc,
+    ArcKind,
+    Immediate,
+    Marking,
+    Net,
+    Place,
+    Transition,
+    place_index,
+)
 from spn.simulation.estimators.convergence.collapses import solve_state_equation
 from spn.simulation.estimators.convergence.facts import INDICES, MAX_PILOTED, NetFacts
-from spn.simulation.estimators.convergence.influence import NEEDS
 from spn.statespace import space
 from spn.statespace.properties import decide
 from spn.structural.incidence import constant, incidence
