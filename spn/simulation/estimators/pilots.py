@@ -17,7 +17,7 @@ from spn.core.distributions.uniform import Uniform
 from spn.core.errors import SpnError
 from spn.core.expr.nodes import Binary, BinaryOp, Node, as_node
 from spn.core.measure import Reward, TimeAverage
-from spn.core.net.model import ArcKind, Marking, Net, Timed, with_marking
+from spn.core.net.model import ArcKind, Marking, Net, Timed, Transition, with_marking
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.protocol import Floats
 from spn.structural.bounds import bounds
@@ -203,11 +203,14 @@ def find_spikes(net: Net, factors: Sequence[Node], firings: int) -> list[tuple[f
     return [(float(p), float(share)) if high else (1.0, 0.0) for p, share, high in spikes]
 
 
+def count_inputs(t: Transition) -> int:
+    """Return the tokens that a firing takes through arcs with constant multiplicities."""
+    return sum(constant(a) or 0 for a in t.arcs if a.kind is ArcKind.INPUT)
+
+
 def find_barrier(net: Net) -> int | None:
     """Return the transition that takes the most tokens, if they are many."""
-    taken = [
-        sum(constant(a) or 0 for a in t.arcs if a.kind is ArcKind.INPUT) for t in net.transitions
-    ]
+    taken = [count_inputs(t) for t in net.transitions]
     return taken.index(max(taken)) if max(taken, default=0) >= MIN_BARRIER else None
 
 

@@ -355,23 +355,22 @@ class _ClassBuilder:
         """Return the outcomes of stopping and starting clocks, with their probabilities."""
         outcomes = [(1.0, active)]
         for k in range(len(self.general)):
-            outcomes = [
-                (p * q, after)
-                for p, now in outcomes
-                for q, after in self._adjust(now, k, int(self.running[k, j]))
-            ]
+            running = sum(n for key, n in active.items() if key[0] == k and not key[2])
+            missing = int(self.running[k, j]) - running
+            for _ in range(abs(missing)):
+                outcomes = [
+                    (p * q, after)
+                    for p, now in outcomes
+                    for q, after in self._adjust(now, k, missing)
+                ]
         return outcomes
 
     def _adjust(
-        self, now: _ClockCounts, k: int, requested: int
+        self, now: _ClockCounts, k: int, missing: int
     ) -> Iterator[tuple[float, _ClockCounts]]:
-        """Stop or start random clocks of transition `k` until `requested` are running."""
+        """Start a random clock of transition `k` if `missing` is positive, or else stop one."""
         running = {key: n for key, n in now.items() if key[0] == k and not key[2]}
         suspended = {key: n for key, n in now.items() if key[0] == k and key[2]}
-        missing = requested - sum(running.values())
-        if not missing:
-            yield 1.0, now
-            return
         memory = self.general[k].memory
         choices = running if missing < 0 else suspended or {(k, NOTHING, False): 1}
         total = sum(choices.values())
@@ -384,8 +383,7 @@ class _ClassBuilder:
             other = (key[0], key[1], missing < 0)
             if missing > 0 or memory is Memory.RESUME:
                 after[other] = after.get(other, 0) + 1
-            for probability, then in self._adjust(after, k, requested):
-                yield probability * n / total, then
+            yield n / total, after
 
 
 def _line(t: Timed) -> str:

@@ -437,3 +437,21 @@ def test_independent_workers_that_start_together(measure: str, expected: float) 
     result = spn.simulate(spn.parse(text), seed=1, n_jobs=1, max_firings=3_000_000)
     assert result.converged == measure.startswith("E")
     assert abs(result["x"] - expected) <= 2 * result.measures["x"].half_width + 1e-9
+
+
+@pytest.mark.parametrize(
+    "compute",
+    [
+        "lognormal(mean = 800 ms, cv = 0.012) servers inf  immediate log : 100*done ->",
+        "mix(0.98: det(800 ms), 0.02: det(1.8 s)) servers inf  immediate log : done ->",
+    ],
+    ids=["counter of steps", "retry of a whole cycle"],
+)
+def test_a_hidden_cohort(compute: str) -> None:
+    """The binomial 0.95 quantile is 61 or 62; that of the starting cohort is above 250."""
+    text = f"""place computing = 256, sending, done
+    timed send : sending -> computing, done ~ normal(mean = 200 ms, sd = 0.5 ms) servers inf
+    timed compute : computing -> sending ~ {compute}
+    measure x = quantile(0.95, #sending)"""
+    result = spn.simulate(spn.parse(text), seed=2, n_jobs=1, max_firings=2_000_000)
+    assert not result.converged or result["x"] < 70

@@ -7,13 +7,14 @@ of them. A pilot in which a few constant delays are made random shows whether th
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Sequence, Set
 from dataclasses import dataclass, replace
 from functools import partial
 
 import numpy as np
 
 from spn.core.compiled import compile_net
+from spn.core.distributions.base import Distribution
 from spn.core.distributions.joint import columns_of
 from spn.core.distributions.mixture import Mixture
 from spn.core.distributions.uniform import Uniform
@@ -34,11 +35,12 @@ from spn.simulation.estimators.convergence.facts import (
     Severity,
 )
 from spn.simulation.estimators.convergence.probes import Probe
-from spn.simulation.estimators.pilots import average_parts, average_rewards, find_barrier
+from spn.simulation.estimators.pilots import average_parts, average_rewards, count_inputs
 
 SHIFTS = (1e-3, 1e-2)  # probabilities with which the two pilots shift a delay
-MIN_COHORT = 16  # concurrent clocks; the pilots with shifts are long enough to mix fewer
+MIN_COHORT = 8  # concurrent clocks; fewer often meet by chance, so their start is not unusual
 MAX_COHORT_CV = 0.1  # A more variable delay disperses a cohort visibly within the shortest run.
+MAX_GROWTH = 16  # of the runs, worth waiting for if it mixes the phases
 PILOT_CYCLES = 16
 MAX_CYCLES = 8000  # of all runs together, after which a lasting cohort is reported
 
@@ -51,6 +53,12 @@ class Phases:
     shifting: set[int]  # can still fire
     initial: set[int]  # cannot fire again
     growth: float  # of the runs, after which the phases would have mixed
+
+
+def _is_mostly_constant(distribution: Distribution) -> bool:
+    """Return whether the middle half of a distribution is almost one value."""
+    low, high = distribution.quantile(np.array([0.25, 0.75]))
+    return bool(high - low < RARE * high)
 
 
 class PhaseCheck:
@@ -88,11 +96,18 @@ class PhaseCheck:
         if self._length and not self._lasting:
             return
         is_narrow = [variance < (MAX_COHORT_CV * mean) ** 2 for mean, variance in facts.moments]
-        narrow = [i for i in facts.timed if is_narrow[facts.distribution_index[i]]]
+        # The other values of a mostly constant delay may be whole cycles, which disperse nothing.
+        jumps = [
+            not x and _is_mostly_constant(d)
+            for x, d in zip(is_narrow, facts.distributions, strict=True)
+        ]
+        jumping = {i for i in facts.timed if jumps[facts.distribution_index[i]]}
+        narrow = [i for i in facts.timed if is_narrow[facts.distribution_index[i]] or i in jumping]
         clocks = counters[Counter.CLOCK_TIME] / sum(run.duration for run in runs)
-        if clocks[narrow].sum() < MIN_COHORT or find_barrier(facts.net) is not None:
+        if (size := clocks[narrow].sum()) < MIN_COHORT or self._has_barrier(narrow, size):
             return
-        if (phases := self._find_persistent(runs, counters, narrow)) is None or not phases.shifting:
+        phases = self._find_persistent(runs, counters, narrow, jumping)
+        if phases is None or not phases.shifting:
             return
         busiest = max(phases.rigid, key=lambda i: clocks[i] * facts.replicas[i])
         cycles = firings[busiest] * facts.replicas[busiest] / clocks.sum()
@@ -100,12 +115,22 @@ class PhaseCheck:
         length = int(cycle * PILOT_CYCLES * max(1, firings.sum() / cycle / PILOT_CYCLES // 16))
         if length >= 1.5 * self._length:
             self._length, self._lasting = length, self._compare_with_dispersed(phases.rigid, length)
-        limit = max(2 * PATIENCE, MAX_CYCLES * cycle)
+        is_early = firings.sum() < max(2 * PATIENCE, MAX_CYCLES * cycle)
         yield Problem(
-            Severity.UNSAMPLED if firings.sum() < limit else Severity.HOPELESS,
+            Severity.UNSAMPLED if is_early or phases.growth < MAX_GROWTH else Severity.HOPELESS,
             f"the clocks of {INDICES.sub('', facts.timed[busiest].name)} start together and disperse "
             "very slowly; set a horizon, or give the delays more variance",
             self._lasting,
+        )
+
+    def _has_barrier(self, periodic: Sequence[int], clocks: float) -> bool:
+        """Return whether a transition gathers most of these clocks, so that they stay together."""
+        facts = self.facts
+        cone = facts.graph.cone(("transition", facts.timed[i].name) for i in periodic)
+        return any(
+            2 * count_inputs(t) > clocks
+            for t in facts.net.transitions
+            if ("transition", t.name) in cone
         )
 
     def _compare_with_dispersed(self, periodic: Sequence[int], length: int) -> frozenset[str]:
@@ -136,9 +161,16 @@ class PhaseCheck:
         return phases is not None and bool(phases.initial)
 
     def _find_persistent(
-        self, runs: Sequence[Activity], counters: Floats, periodic: Sequence[int]
+        self,
+        runs: Sequence[Activity],
+        counters: Floats,
+        periodic: Sequence[int],
+        ignored: Set[int] = frozenset(),
     ) -> Phases | None:
-        """Return the periodic transitions, unless there is only one clock or they have mixed."""
+        """Return the periodic transitions, unless there is only one clock or they have mixed.
+
+        The variance of the `ignored` transitions does not count.
+        """
         facts, firings = self.facts, counters[Counter.FIRINGS]
         moments = {i: facts.moments[facts.distribution_index[i]] for i in facts.timed}
         rigid = [i for i in periodic if firings[i] >= MIN_RARE_EVENTS]
@@ -149,7 +181,7 @@ class PhaseCheck:
         firable = facts.graph.potentially_firable(runs[0].marking).intersection(facts.timed)
         random = {
             i for i, t in facts.timed.items() if moments[i][1] and ("transition", t.name) in cone
-        }
+        } - ignored
         period = max(map(facts.mean_delay, rigid))
         # The variance of a phase grows by that of each delay, in units of the period.
         mixing = sum(
