@@ -439,7 +439,8 @@ def _build_model(
     sizes = {n: getattr(value, "sample_size", 0) for n, value in settings.items()}
     if "step" in settings:  # It takes the place of this parameter of a calibration.
         sizes.pop("spread", None)
-    if effective is settings or "step" not in settings:  # Otherwise that sample was replaced.
+    replaces_table = "step" in settings and effective is not settings
+    if not replaces_table:
         sizes[RECORDED_STEPS] = int(_get_value(model, RECORDED_STEPS))
     model = replace(model, fixed_fits=tuple(n for n in sizes if sizes[n]))
     has_literals = any(not isinstance(settings.get(n), Distribution) for n in model.fixed_fits)
