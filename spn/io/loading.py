@@ -70,7 +70,7 @@ STEP_NOT_USED = Diagnostic(
     code="W0202",
     severity=Severity.WARNING,
     message="step does not set the last pass, whose times come from the table of operations",
-    help="use a model without cv, variants and fine, as from spn predict --detail coarse",
+    help="use a model that does not set cv, variants or fine, such as that of a coarse prediction",
 )
 
 

@@ -124,7 +124,7 @@ class Configuration:
         sizes = [self.recorded_steps, *(getattr(v, "sample_size", 0) for v in others.values())]
         if any(sizes):
             lines.append(declare_sample_size(min(filter(None, sizes))))
-        if self.values.get("fine") and "step" not in list_own_names(self.file):
+        if "operations" in self.tables and "step" not in list_own_names(self.file):
             others.pop("step", None)  # The library derives it from the table of operations.
             if "spread" not in self.values:
                 lines.append("param spread : number = 0  // the table gives the variation")

@@ -18,13 +18,15 @@ import numpy as np
 from numpy.typing import NDArray
 from scipy import special
 
-from spn.core.distributions.base import Floats
+from spn.core.distributions.base import Floats, largest_supported_group
 from spn.core.distributions.factory import distribution
 from spn.core.distributions.mixture import Mixture
+from spn.core.distributions.order_statistics import expected_maximum
 from spn.traces.fitting.maxima import find_mismatch
 from spn.traces.records import Ints
 
 USUAL_VARIANTS, MAX_VARIANTS = 3, 8
+MIN_TESTED_STEPS = 32  # of a variant whose own maxima are compared with its gamma distribution
 SIGNIFICANCE = 0.01  # of each test that adds structure to the model
 # Operations often compensate each other, because a host catches up while its device is blocked.
 COMPENSATION = 0.1  # significance of the test for this
@@ -82,10 +84,9 @@ def fit_variation(times: Floats) -> Variation:
         return Variation(np.ones(1), mean, variance * (ratio if below < COMPENSATION else 1.0))
     labels = _cluster(totals, min(USUAL_VARIANTS, max(2, n // 4)))
     for _ in range(USUAL_VARIANTS, min(MAX_VARIANTS, n // 4)):
-        slowest = labels == labels.max()  # the variant that decides the maxima
-        if not np.ptp(totals[slowest]) or _keeps_maxima(totals, labels):
+        if (label := _choose_split(totals, labels)) is None:
             break
-        labels[slowest] += _cluster(totals[slowest], 2)
+        labels = _split(totals, labels, label)
     groups = [times[labels == label] for label in np.unique(labels)]
     frequency = np.array([len(group) / n for group in groups])
     shifts = np.array([group.mean(axis=0) for group in groups]).T - mean
@@ -94,6 +95,40 @@ def fit_variation(times: Floats) -> Variation:
     own = np.array([group.sum(axis=1).var() for group in groups])
     within *= own / np.maximum(within.sum(axis=0), 1e-300)
     return Variation(frequency, mean + shifts, within * n / (n - 1))
+
+
+def _choose_split(totals: Floats, labels: Ints) -> int | None:
+    """Return the label of the variant to split, or None if the variants suffice.
+
+    A few stalls make the maxima of a sample so uncertain that they excuse any misfit of the usual
+    steps. Large variants are therefore tested alone, and split if that changes the maxima.
+    """
+    groups = {int(label): totals[labels == label] for label in np.unique(labels)}
+    for label, group in reversed(groups.items()):
+        if len(group) < MIN_TESTED_STEPS or _keeps_maxima(group, np.zeros(len(group), int)):
+            continue
+        before, after = (
+            _compute_maxima(_mix_gammas(totals, x), len(totals))
+            for x in (labels, _split(totals, labels, label))
+        )
+        if not np.allclose(before, after, rtol=MAXIMA_MISFIT, atol=0):
+            return label
+    slowest = max(groups)  # the variant that decides the maxima
+    return slowest if np.ptp(groups[slowest]) and not _keeps_maxima(totals, labels) else None
+
+
+def _split(totals: Floats, labels: Ints, label: int) -> Ints:
+    """Return labels in which one variant is divided in two, still in the order of their times."""
+    refined = labels + (labels > label)
+    refined[labels == label] += _cluster(totals[labels == label], 2)
+    return np.asarray(refined)
+
+
+@lru_cache(maxsize=16 * MAX_VARIANTS)
+def _compute_maxima(mixture: Mixture, n: int) -> tuple[float, ...]:
+    """Return the expected maxima of 2, 8, 32, … draws, as far as `n` steps support them."""
+    sizes = (2**i for i in range(1, largest_supported_group(n).bit_length(), 2))
+    return tuple(expected_maximum([(mixture, k)])[0] for k in sizes)
 
 
 def _gamma_fits(totals: Floats) -> bool:
@@ -106,14 +141,18 @@ def _gamma_fits(totals: Floats) -> bool:
 
 def _keeps_maxima(totals: Floats, labels: Ints) -> bool:
     """Return whether one gamma distribution per label gives the expected maxima of step times."""
+    return _agrees(_mix_gammas(totals, labels), totals.tobytes())
+
+
+def _mix_gammas(totals: Floats, labels: Ints) -> Mixture:
     parts = []
     for group in (totals[labels == label] for label in np.unique(labels)):
         cv = round(group.std() / (group.mean() or 1.0), 6)  # 0 for equal times, despite rounding
         parts.append((len(group) / len(totals), distribution("gamma", mean=group.mean(), cv=cv)))
-    return _agrees(Mixture(parts=tuple(parts)), totals.tobytes())
+    return Mixture(parts=tuple(parts))
 
 
-@lru_cache(maxsize=4 * MAX_VARIANTS)  # Every configuration of a prediction fits the same steps.
+@lru_cache(maxsize=16 * MAX_VARIANTS)  # Every configuration of a prediction fits the same steps.
 def _agrees(mixture: Mixture, totals: bytes) -> bool:
     return find_mismatch(mixture, np.frombuffer(totals), MAXIMA_MISFIT) is None
 

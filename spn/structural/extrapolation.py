@@ -98,19 +98,21 @@ def _find_far_tails(model: Model, n: int, has_literals: bool) -> Iterator[tuple[
 
 
 def _find_timeouts(net: Net) -> Iterator[tuple[Timed, Timed]]:
-    """Yield delays with the almost constant, unconditional timers that their firing cancels."""
+    """Yield delays with the almost constant timers that their firing cancels."""
     timed = [t for t in timed_transitions(net) if not t.transfer]
     timers: defaultdict[str, list[Timed]] = defaultdict(list)  # by the place that they need
     for t in timed:
-        needed = [arc.place for arc in t.arcs if arc.kind in NEEDS]
-        is_plain = len(needed) == 1 and t.guard is None and t.memory is Memory.RESTART
-        if is_plain and t.distribution.variance() < (MAX_TIMER_CV * t.distribution.mean()) ** 2:
-            timers[needed[0]].append(t)
+        is_regular = t.distribution.variance() < (MAX_TIMER_CV * t.distribution.mean()) ** 2
+        for arc in t.arcs if is_regular and t.memory is Memory.RESTART else ():
+            if arc.kind in NEEDS:
+                timers[arc.place].append(t)
     for t in timed:
         returned = {arc.place for arc in t.arcs if arc.kind is ArcKind.OUTPUT}
         for arc in (a for a in t.arcs if a.kind in (*NEEDS, ArcKind.FLUSH)):
             is_taken = arc.kind is not ArcKind.TEST and arc.place not in returned
-            rivals = (r for r in timers.get(arc.place, ()) if r is not t)
+            rivals = (
+                r for r in timers.get(arc.place, ()) if r is not t and t.guard in (None, r.guard)
+            )
             yield from ((t, r) for r in rivals if is_taken or r.name in t.resets)
 
 

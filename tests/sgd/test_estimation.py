@@ -94,6 +94,16 @@ def test_variants_keep_the_expected_maximum_of_bounded_steps(shape):
     assert slowest == pytest.approx(rng.choice(steps, (500, 200)).max(axis=1).mean(), rel=0.025)
 
 
+def test_stalls_do_not_hide_two_usual_step_times():
+    """The slowest of 8 takes 0.3 s unless one stalls, which a gamma of all usual steps would exceed."""
+    steps = np.repeat([0.1, 0.3, 2.0], [200, 796, 4]) * np.random.default_rng(0).normal(
+        1, 1e-3, 1000
+    )
+    fit = fit_variation(steps[:, None])
+    assert fit.frequency == pytest.approx([0.2, 0.796, 0.004])
+    assert fit.mean[0] == pytest.approx([0.1, 0.3, 2.0], rel=0.002)
+
+
 def test_calibration_agrees_with_prediction():
     trace = ROOT / "examples/training_trace.json.gz"
     parameters = spn.calibrate(trace).parameters

@@ -297,7 +297,7 @@ def test_a_parameter_that_only_an_expectation_uses() -> None:
         ("timed timeout : a -> b ~ det(0.3 s)", False),
         ("timed timeout : a -> b ~ det(2 s)", True),
         ("timed checkpoint : a -> b ~ det(2 s) memory resume", False),
-        ("timed evaluate : a, 100*b -> a ~ det(2 s)", False),
+        ("place retry = 3  timed timeout : a, retry -> a ~ det(2 s) when #b == 0", True),
         ("timed timeout : a -> b ~ uniform(2 s, 3 s)", True),
         ("measure q = quantile(0.95, time until #b > 0)", False),
         ("measure q = quantile(0.999, time until #b > 0)", True),
@@ -306,3 +306,17 @@ def test_a_parameter_that_only_an_expectation_uses() -> None:
 def test_timeouts_and_quantiles_beyond_the_sample(table: str, statement: str, warns: bool) -> None:
     text = f'place a = 1, b  timed work : a -> b ~ fit("{table}")  {statement}'
     assert extrapolates(spn.parse(text, base=".")) == warns
+
+
+@pytest.mark.parametrize(
+    ("mechanism", "params"), [("own.spn", {}), ("all-reduce", {"fine": "false"})]
+)
+def test_export_keeps_the_recorded_step(table: str, mechanism: str, params: dict[str, str]) -> None:
+    Path("own.spn").write_text('import "sgd/all_reduce.spn"  dist step = exp(mean = compute)')
+    trace = Path(__file__).parents[2] / "examples/plain_trace.json.gz"
+    source, detail = (table, "coarse") if params else (trace, "fine")
+    options = {"workers": 8, "params": JOB | params, "detail": detail, **QUICK}
+    prediction = spn.predict(source, mechanism=mechanism, **options)
+    prediction.focus.export("job.spn")
+    result = spn.simulate(spn.load("job.spn"), seed=1, precise_for=["steps"])
+    assert result["steps"] == pytest.approx(prediction["steps"][0], rel=0.1)

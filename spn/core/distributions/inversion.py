@@ -27,7 +27,8 @@ def invert(
         middle = below + (above - below) // 2
         # All levels share the first midpoints, which are huge and can be costly to evaluate.
         points, index = np.unique(middle, return_inverse=True)
-        enough = cdf(points.view(np.float64))[index] >= levels
+        with np.errstate(over="ignore"):  # The first points are close to the largest float.
+            enough = cdf(points.view(np.float64))[index] >= levels
         above = np.where(enough, middle, above)
         below = np.where(enough, below, middle)
     return above.view(np.float64).reshape(np.shape(p))
