@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 from dataclasses import replace
-from functools import lru_cache, partial
+from functools import cache
 
 import numpy as np
 
@@ -22,11 +22,12 @@ FAR = 30  # ratio of a delay in a far tail to the shortest or longest mean delay
 
 
 def _extremes(
-    distribution: Distribution, *, atoms_only: bool, tails: Sequence[float]
+    distribution: Distribution, *, level: float, tails: Sequence[float]
 ) -> list[Distribution]:
     """Return the shortest and longest delays of each mixture component, in increasing order.
 
-    A component that can take any positive value also takes those in ``tails``, however unlikely.
+    Those of a continuous component lie about the probability ``level`` from its ends. One that can
+    take any positive value also takes those in ``tails``, however unlikely.
     """
     parts: list[Distribution] = []
     for leaf in leaves(distribution):
@@ -36,11 +37,13 @@ def _extremes(
             values = [leaf.shift + leaf.scale * value for value, p in atoms if p > 0]
             parts += [Deterministic(value=x) for x in sorted({min(values), max(values)})]
             continue
-        levels = np.array([] if atoms_only else [1e-9, 2e-9, 1 - 2e-9, 1 - 1e-9])
+        levels = np.array([level, 2 * level, 1 - 2 * level, 1 - level])
         ends = float(leaf.scale) * leaf.distribution.quantile(levels)
         # The table of a sum or maximum ends long before its range does.
         terms = [d for _, d in getattr(leaf.distribution, "terms", ())] or [leaf.distribution]
         if all(d.family in FULL_SUPPORT for d in terms) and leaf.scale:
+            # Where the density is infinite at 0, low quantiles would vanish beside other delays.
+            ends[:2] = np.maximum(ends[:2], levels[:2] * ends[-1] / FAR)
             ends = np.append(ends, np.outer(tails, [1, 2]))
         elif all(d.family in ("uniform", "triangular", "beta") for d in terms):
             ends = float(leaf.scale) * np.interp(
@@ -63,17 +66,29 @@ def favour_extremes(net: Net, corner: int) -> Net:
     delays are extreme compared to all others in the net.
     """
     # The simulator rounds the lifetime of a clock of variable speed to a nearby tick. With a delay
-    # at the very end of its range, that could create a tie which the net excludes.
+    # at the very end of its range, that could create a tie which the net excludes. Such nets
+    # therefore get only quantiles that an ordinary run also draws, but not many times in a row.
     rounds = any(t.transfer or constant(fold(t.speed)) is None for t in timed_transitions(net))
-    delays = {t.distribution for t in timed_transitions(net) if not t.transfer}
-    means = [mean for d in delays if 0 < (mean := float(d.mean())) < math.inf]
+    capacities = {link.name: link.capacity for link in net.links}
+
+    def work_per_second(t: Timed) -> float:
+        x = t.transfer
+        return float(min(x.cap or math.inf, *(capacities[k] for k in x.links))) if x else 1.0
+
+    delays = {(t.distribution, work_per_second(t)) for t in timed_transitions(net)}
+    means = [mean for d, speed in delays if 0 < (mean := float(d.mean()) / speed) < math.inf]
     tails = (min(means) / FAR, max(means) * FAR) if means and corner and corner % 2 == 0 else ()
-    extremes = lru_cache(maxsize=None)(partial(_extremes, atoms_only=rounds, tails=tails))
+
+    @cache
+    def extremes(distribution: Distribution, speed: float) -> list[Distribution]:
+        level = 1e-3 if rounds else 1e-9
+        return _extremes(distribution, level=level, tails=[x * speed for x in tails])
+
     rng = np.random.default_rng(corner)
     transitions = []
     for original in net.transitions:
         t = replace(original, weight=fold(conditional(original.weight > 0, 1, original.weight)))
-        if isinstance(t, Timed) and len(parts := extremes(t.distribution)) > 1:
+        if isinstance(t, Timed) and len(parts := extremes(t.distribution, work_per_second(t))) > 1:
             parts = [parts[-rng.integers(2)]] if corner else [t.distribution, *parts]
             t = replace(t, distribution=Mixture(parts=tuple((1 / len(parts), d) for d in parts)))
         transitions.append(t)

@@ -643,8 +643,8 @@ def _check_ties(net: Net) -> Iterator[Diagnostic]:
                 reported.add(pair)
                 yield _warning(
                     "W0306",
-                    f"{other.name} and {t.name} race for {place} and end at the same instant: "
-                    "each wins with probability 1/2",
+                    f"{other.name} and {t.name} race for {place} with equal delays: if they start "
+                    "together, each wins with probability 1/2",
                     t.span,
                     "break the tie with a `priority`, or a `weight` for each",
                 )

@@ -11,8 +11,10 @@ import spn
 from spn.core.errors import AnalysisError, ModelError, SemanticsError
 from spn.core.model import Model
 from spn.solvers.deterministic.steps import Steps
+from spn.solvers.properties import check_properties
 from spn.solvers.state_limit import state_limit
 from spn.statespace import space
+from spn.statespace.space import Limits
 
 
 def cycle(delay: str, arc: str = "b") -> Model:
@@ -412,3 +414,44 @@ def test_nested_joins_that_take_no_time():
         immediate barrier : 2*done -> idle
         measure steps = throughput(barrier)""")
     assert spn.solve(model, "fork-join")["steps"] == pytest.approx(5)
+
+
+@pytest.mark.parametrize(
+    "gap",
+    ["gamma(mean = 1, cv = 2)", "gamma(mean = 1, cv = 10)", "weibull(shape = 0.2, scale = 1)"],
+)
+def test_tiny_draw_keeps_two_messages_in_order(gap: str) -> None:
+    model = spn.parse(f"""units none  place go = 1, a, x, y, first, second
+        timed start : go -> a, x ~ det(1)  timed wait : x -> y ~ {gap}
+        timed early : a -> first ~ det(0.01)  timed late : y -> second ~ det(0.01)
+        immediate next : first, second -> go
+        measure overtaken = E(#second | early)  property ordered : always #second <= #first""")
+    assert spn.simulate(model, seed=1, horizon=1e4, replications=8)["overtaken"] == 0
+    (verdict,) = check_properties(model.net, model.properties, Limits(states=10_000))
+    assert verdict.holds is not False
+
+
+@pytest.mark.parametrize("delay", ["gamma(mean = 1, cv = 30)", "shift(gamma(mean = 1, cv = 4), 1)"])
+def test_priority_does_not_decide_a_continuous_race(delay: str) -> None:
+    """Each wins half of the races, which rounding prevents all methods from computing."""
+    model = spn.parse(f"""units none  place a = 1, b  timed back : b -> a ~ exp(mean = 1)
+        timed t : a -> b ~ {delay} priority 2  timed u : a -> b ~ {delay}
+        measure x = throughput(u) / throughput(back)""")
+    result = spn.solve(model, seed=1)
+    assert not result.converged and "rounding decides their race" in str(result)
+
+
+@pytest.mark.parametrize(
+    "net",
+    [
+        """timed arrive : -> n ~ det(1 s)
+        timed send : n -> ~ uniform(0.1 MB, 1.1 MB) over l servers 1  property p : always #n <= 3""",
+        """timed send : a, flush n -> a ~ uniform(1 MB, 2 MB) over l when #n < 10 resets retry
+        timed retry : a -> a, n ~ det(1.9 s) resets send when #n < 10  property p : deadlock_free""",
+        """timed send : a -> a ~ exp(mean = 1 kB) over l latency 1 ms resets timeout
+        timed timeout : a -> n ~ det(30 s)  property p : deadlock_free""",
+    ],
+)
+def test_counterexample_needs_improbable_transfers(net: str) -> None:
+    model = spn.parse(f"link l(capacity = 1 MB/s)  place a = 1, n  {net}")
+    assert spn.solve(model).properties["p"].holds is False

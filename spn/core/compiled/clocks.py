@@ -20,6 +20,9 @@ from spn.core.expr.nodes import ONE, Exact, Node, Number, constant, exact, place
 from spn.core.net.model import ArcKind, Net, Timed, timed_transitions
 
 MARGIN = 2.0**-40  # relative; above the tolerance with which the kernels round to ticks
+# A draw of this fraction of the mean still advances a 106-bit clock after 2**40 mean delays.
+MIN_DRAW = 2.0**-64
+PEAKED = ("gamma", "weibull", "beta")  # families whose density can be infinite at their minimum
 _BOUNDED = ("beta", "total", "maximum")  # families whose density can be infinite at an end above 0
 MAX_TICKS = 2**40  # ticks per second; a finer common tick is not kept exact
 MAX_REFINED_TICKS = 2**30  # optional refinements stop here, so that delays of weeks stay exact
@@ -341,9 +344,14 @@ def _find_limits(leaf: Leaf) -> tuple[float, float]:
     """Return values just inside the range of a continuous leaf.
 
     Where a density is infinite, many draws round to the end, and would tie with a constant delay.
+    At 0, they would vanish beside the current time.
     """
     d = leaf.distribution.marginal if isinstance(leaf.distribution, Column) else leaf.distribution
     ends = d.quantile(np.array([0.0, 1.0])) if d.family in _BOUNDED else (0.0, math.inf)
     low, high = (float(leaf.shift) + float(leaf.scale) * float(x) for x in ends)
     least, most = low * (1 + MARGIN), high * (1 - MARGIN)
+    if d.family in (*PEAKED, *_BOUNDED):
+        # The mean of a Weibull distribution can be far above its usual values.
+        typical = min(d.mean(), getattr(d, "scale", math.inf))
+        least = max(least, low + MIN_DRAW * float(leaf.scale) * typical)
     return (least, most) if least < most else (0.0, math.inf)

@@ -50,6 +50,10 @@ class Runner:
                 )
         return atoms
 
+    def has_atoms(self) -> bool:
+        """Return whether any component is discrete."""
+        return len(self.smooth()) < len(leaves(self.distribution))
+
     def kinks(self) -> list[float]:
         """Return the finite endpoints of the continuous components."""
         endpoints = [
@@ -86,12 +90,17 @@ class Race:
             seen[r.priority] |= own
         return False
 
-    def survival(self, t: Floats, but: int | None = None) -> Floats:
-        """Return the probability that no clock has expired by `t`, or precedes `but` at `t`."""
+    def survival(self, t: Floats, but: int | None = None, *, is_atom: bool = False) -> Floats:
+        """Return the probability that no clock other than `but` has expired by `t`.
+
+        Priorities decide ties only if `t` is an atom of `but`, since continuous delays never tie.
+        """
         probability = np.exp(-self.rate * t)
         for k, r in enumerate(self.runners):
             if k != but:
-                side = 0 if but is None else np.sign(r.priority - self.runners[but].priority)
+                side = 0
+                if but is not None and is_atom and r.has_atoms():
+                    side = np.sign(r.priority - self.runners[but].priority)
                 probability = probability * r.survival(t + side * (TIE * t + 1e-300))
         return np.asarray(probability)
 
@@ -149,7 +158,11 @@ class Race:
         runner = self.runners[k]
         atoms = runner.atoms()
         times = np.array([t for t, _ in atoms])
-        total = float(np.array([p for _, p in atoms]) @ self.survival(times, k)) if atoms else 0.0
+        total = (
+            float(np.array([p for _, p in atoms]) @ self.survival(times, k, is_atom=True))
+            if atoms
+            else 0.0
+        )
         error = 0.0
         for leaf in runner.smooth():
             levels = np.unique(
@@ -173,7 +186,7 @@ class Race:
             r.support()[1] > shortest[0] * (1 + 1e3 * TIE)
             or (
                 shortest[0] in dict(own.atoms())
-                and Race(runners=(own, r)).survival(shortest, but=0)[0] > 0
+                and Race(runners=(own, r)).survival(shortest, but=0, is_atom=True)[0] > 0
             )
             for r in self.runners[:k] + self.runners[k + 1 :]
         )
@@ -193,7 +206,7 @@ class Race:
             for t, p in runner.atoms():
                 if t <= grid[-1] * (1 + 1e-12):
                     jumps[k, int(np.argmin(np.abs(grid - t)))] += p * float(
-                        self.survival(np.array([t]), k)[0]
+                        self.survival(np.array([t]), k, is_atom=True)[0]
                     )
             for leaf in runner.smooth():
                 a, b = (

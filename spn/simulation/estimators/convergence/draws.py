@@ -12,7 +12,7 @@ from itertools import islice, product
 
 import numpy as np
 
-from spn.core.compiled.clocks import MARGIN, LeafRow
+from spn.core.compiled.clocks import PEAKED, LeafRow
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.joint import Column
 from spn.core.distributions.leaves import leaves
@@ -87,13 +87,12 @@ def _find_degrees(expression: Node) -> Iterator[tuple[str, int]]:
 def _find_crowded_ends(row: LeafRow) -> Iterator[float]:
     """Yield the ends of a continuous range to which a noticeable share of the draws is rounded."""
     leaf, distribution = row.leaf, row.leaf.distribution
-    if distribution.family in ("gamma", "weibull", "beta") and leaf.scale:
+    if distribution.family in PEAKED and leaf.scale:
         low, high = ((x - float(leaf.shift)) / float(leaf.scale) for x in row.limits)
-        shares = (
-            distribution.cdf(max(low, MARGIN**2 * distribution.mean())),
-            distribution.survival(high),
-        )
-        yield from (end for end, p in zip(row.limits, shares, strict=True) if p > MAX_CROWDED)
+        if distribution.cdf(low) > MAX_CROWDED:
+            yield float(leaf.shift + leaf.scale * float(distribution.quantile(0.0)))
+        if distribution.survival(high) > MAX_CROWDED:
+            yield row.limits[1]
 
 
 class DrawChecks:
@@ -154,15 +153,16 @@ class DrawChecks:
                 yield Problem(Severity.HOPELESS, message, self.facts.measuring([i]))
 
     def check_races(self) -> Iterator[Problem]:
-        """Report rivals with different continuous delays that are often rounded to one value."""
-        facts, rivals = self.facts, dict[tuple[str, float], dict[int, int]]()
+        """Report unequal rivals whose continuous delays are often rounded to one value."""
+        facts, rivals = self.facts, dict[tuple[str, float], dict[object, int]]()
         work, ends = facts.compiled.clockwork, dict[int, list[float]]()
         for i, t in facts.timed.items():
             if (kind := facts.distribution_index[i]) not in ends:
                 ends[kind] = [x for row in work.rows[i] for x in _find_crowded_ends(row)]
             for end, arc in product(ends[kind], t.arcs):
                 if arc.kind is ArcKind.INPUT:
-                    rivals.setdefault((arc.place, end * work.factors[i]), {})[kind] = i
+                    role = kind, work.factors[i], t.priority, t.weight  # Equals share ties fairly.
+                    rivals.setdefault((arc.place, end * work.factors[i]), {})[role] = i
         for first, second, *_ in (x.values() for x in rivals.values() if len(x) > 1):
             message = (
                 f"the delays of {facts.timed[first].name} and {facts.timed[second].name} are often so "
