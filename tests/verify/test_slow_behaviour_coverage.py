@@ -13,7 +13,7 @@ import pytest
 from scipy import stats
 
 import spn
-from tests.simulation.estimators.test_convergence import SLOW_NETS, parse, saturated_links
+from tests.simulation.estimators.test_convergence import QUEUE, SLOW_NETS, parse, saturated_links
 
 SEEDS = 60
 CASES = (
@@ -25,6 +25,7 @@ CASES = (
     "async_ps",
     "stale_sync",
     "saturated links",
+    "service level",
 )
 
 
@@ -45,6 +46,8 @@ def count_covering_intervals(case: str, seeds: int) -> int:
         precision = 0.01
     elif case == "saturated links":
         (model, expected), precision = saturated_links(48), 0.01
+    elif case == "service level":
+        model, expected, precision = parse(f"{QUEUE}  measure x = P(#q < 25)"), 1 - 0.8**25, 0.01
     else:
         text, expected, _ = SLOW_NETS[case]
         model, precision = parse(text, 10_000 if case == "mixture" else 1000), 0.15

@@ -29,6 +29,7 @@ from spn.core.measure import (
     Utilisation,
     atoms,
     measure_rewards,
+    ratio,
 )
 from spn.core.model import Model
 from spn.core.provenance import provenance
@@ -75,6 +76,7 @@ from spn.simulation.streams import EngineChoice, Simulator
 PRECISION = 0.01  # default relative half-width
 # default absolute half-width of probabilities, utilisations and mean token counts
 NEAR_ZERO = 0.001
+MAX_SKEWNESS = MIN_RARE_EVENTS**-0.5  # of an estimate, by Cochran's rule
 SCENARIOS_PER_EVENT = 3  # A firing, its enabling and a condition can all describe one event.
 MAX_REPORTED = 3  # convergence problems listed in a result
 MAX_BATCH_CORRELATION = 0.3  # lag-1 autocorrelation above which batches are too short
@@ -112,6 +114,11 @@ def _is_fraction(atom: Node) -> bool:
     return isinstance(atom, Average | Utilisation) or (
         isinstance(atom, Passage | Delay) and atom.within is not None
     )
+
+
+def _count_own_firings(sample: Outcome) -> float:
+    """Return the firings of the long runs in a sample, without pilots and abandoned runs."""
+    return sum(run.total_firings for runs in sample.activity for run in runs)
 
 
 class Estimation:
@@ -376,6 +383,7 @@ class Estimation:
             *self._diagnose_denominators(sample),
             *self._diagnose_tails(sample),
             *self.checker.rounded_races,
+            *self._diagnose_episodes(sample),
         ]
         # Behaviour that a long run has not sampled can move its averages by any amount.
         for name in {
@@ -384,6 +392,31 @@ class Estimation:
             self.intervals[name] = self.intervals[name].with_width(math.inf)
         self.problems += self._diagnose_replications(sample)
         self.problems += self._diagnose_scenarios(sample)
+
+    def _diagnose_episodes(self, sample: Outcome) -> Iterator[Problem]:
+        """Report and widen the intervals of time averages that vary in only a few episodes.
+
+        Such a sample usually lacks the long episodes, and its variance can be far too small. The
+        skewness approaches 1 if there is a single one, which says nothing about their size.
+        """
+        has_window = any(isinstance(p, Horizon) and p.start is not None for p in self.rewards)
+        if not (sample.random and (sample.exposure or has_window)):
+            return
+        effort = _count_own_firings(sample) or self.effort
+        for name, interval in self.intervals.items():
+            # The margin keeps a widened interval within its target.
+            skewness, excess = min(1.0, abs(interval.skewness)), MARGIN * self._excess(name)
+            if skewness > MAX_SKEWNESS and 0 < excess < math.inf:
+                reliability = ((1 - skewness) / (1 - MAX_SKEWNESS)) ** 2
+                width = interval.half_width / min(1.0, max(reliability, excess))
+                self.intervals[name] = replace(interval, half_width=width)
+                is_enough = effort >= MIN_EFFORT and excess < reliability
+                yield Problem(
+                    Severity.NOTE if is_enough else Severity.SUSPICION,
+                    f"{name} varied in only a few episodes, so its interval is rough; set a "
+                    "smaller precision to simulate more of them",
+                    frozenset([name]),
+                )
 
     def _diagnose_jumps(self, sample: Outcome) -> Iterator[Problem]:
         """Report rounding and comparisons that may go either way; the jackknife cannot see them."""
@@ -431,8 +464,7 @@ class Estimation:
         return ()
 
     def _diagnose_long_runs(self, sample: Outcome) -> list[Problem]:
-        # Pilots and abandoned runs have used firings too.
-        own = sum(run.total_firings for runs in sample.activity for run in runs)
+        own = _count_own_firings(sample)
         max_growth = 1 + max(0, self.control.max_firings - self.control.firings) / max(1, own)
         # With several recurrent classes, no single run should agree with the estimates.
         estimates = {k: i.value for k, i in self.intervals.items() if len(sample.activity) == 1}
@@ -639,6 +671,7 @@ class Estimation:
                     for p in measure_rewards(m.body, self.model.net)
                     if (
                         self._may_vary(p, constants[p])
+                        or (i.half_width == 0 and constants[p] and self._may_pause(p))
                         if p in constants
                         else i.half_width == 0 and self.proofs.varies_at_firings(p)
                     )
@@ -694,6 +727,14 @@ class Estimation:
     def _may_vary(self, p: Reward, value: float) -> bool:
         """Return whether a reward that was constant in the sample can take other values."""
         return self.proofs.unseen(p, value)
+
+    def _may_pause(self, p: Reward) -> bool:
+        """Return whether a transition that fired like a clock may have to wait for a random event."""
+        counted = ratio(p.measure, self.model.net).numerators if isinstance(p, Horizon) else (p,)
+        return any(
+            isinstance(x, FiringRate) and self.checker.facts.depends_on_draws(x.transition)
+            for x in counted
+        )
 
     def _unseen_rate(self, sample: Outcome, p: Reward) -> float:
         """Bound the error of a reward that was constant in the sample."""

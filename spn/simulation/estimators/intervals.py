@@ -66,6 +66,14 @@ class Interval:
         return max((p.correlation for p in self.parts if p.variance > 0), default=0.0)
 
     @property
+    def skewness(self) -> float:
+        """The skewness of the estimate, which is 1 / sqrt(n) for a count of n rare events."""
+        cubed_error = math.fsum(p.variance for p in self.parts) ** 1.5
+        # An episode that spans several rows must count as one.
+        third = math.fsum(p.third / _effective_fraction(p.correlation) ** 2 for p in self.parts)
+        return third / cubed_error if cubed_error > 0 else 0.0
+
+    @property
     def near_zero(self) -> bool:
         """Whether this is a sum or difference that cannot be distinguished from 0.
 

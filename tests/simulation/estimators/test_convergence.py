@@ -455,3 +455,33 @@ def test_a_hidden_cohort(compute: str) -> None:
     measure x = quantile(0.95, #sending)"""
     result = spn.simulate(spn.parse(text), seed=2, n_jobs=1, max_firings=2_000_000)
     assert not result.converged or result["x"] < 70
+
+
+QUEUE = "place q  timed arrive : -> q ~ exp(rate = 0.8)  timed serve : q -> ~ exp(rate = 1)"
+
+
+@pytest.mark.parametrize(
+    ("measure", "expected"), [("P(#q < 25)", 1 - 0.8**25), ("9 + P(#q >= 25)", 9 + 0.8**25)]
+)
+def test_average_that_varies_in_few_episodes(measure: str, expected: float) -> None:
+    """The length of an M/M/1 queue is geometric."""
+    model = parse(f"{QUEUE}  measure x = {measure}")
+    for seed in range(8):
+        assert_covers(spn.simulate(model, seed=seed, n_jobs=1), expected)
+
+
+def test_transient_average_that_varies_in_few_replications() -> None:
+    model = parse(
+        f"{QUEUE.replace('0.8)', '0.8) when #q < 60')}  measure x = P(#q < 30) over 0..500"
+    )
+    expected = spn.solve(model, "ctmc")["x"]
+    for seed in range(6):
+        assert_covers(spn.simulate(model, seed=seed, n_jobs=1), expected)
+
+
+def test_constant_server_that_rarely_waits() -> None:
+    model = parse("""place q, free = 22  timed arrive : free -> q ~ exp(rate = 1.15) servers 1
+        timed serve : q -> free ~ det(1) servers 1  measure x = throughput(serve)""")
+    expected = spn.solve(model, "mrp")["x"]
+    for seed in range(3):
+        assert_covers(spn.simulate(model, seed=seed, n_jobs=1), expected)

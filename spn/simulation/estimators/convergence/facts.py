@@ -206,6 +206,16 @@ class NetFacts:
         """Return the measures in whose cone of influence an element lies."""
         return frozenset(name for name, cone in self.cones.items() if element in cone)
 
+    def depends_on_draws(self, transition: str) -> bool:
+        """Return whether a random delay or a conflict can affect when a transition fires."""
+        cone = self.graph.cone([("transition", transition)])
+        indices = [self.index[name] for kind, name in cone if kind == "transition"]
+        arcs = (arc for i in indices for arc in self.net.transitions[i].arcs)
+        inputs = [arc.place for arc in arcs if arc.kind is ArcKind.INPUT]
+        return len(set(inputs)) < len(inputs) or any(
+            self.moments[self.distribution_index[i]][1] for i in indices if i in self.timed
+        )
+
     def active_time(self, counters: Floats) -> Floats:
         """Return the seconds for which each transition's clocks ran at a positive speed (an upper
         bound).
