@@ -383,6 +383,15 @@ def test_one_duration_that_outlasts_a_timeout() -> None:
     assert fitted.distribution.sample_size == pytest.approx(math.exp(1.5), abs=1)
 
 
+def test_early_censoring_says_nothing_about_the_tail() -> None:
+    """If all censored durations are the shortest, Kaplan-Meier gives the complete ones."""
+    rng = RNG(7)
+    x = rng.gamma(100, 0.01, 600) * np.where(rng.random(600) < 0.1, 10, 1)
+    fitted = fit(np.append(x, [0.05] * 1400), censored=np.arange(2000) >= 600)
+    assert fitted.mean == pytest.approx(x.mean(), rel=1e-6)
+    assert fitted.distribution.sample_size == 600
+
+
 def test_one_censored_duration_keeps_the_stragglers() -> None:
     """Recorded durations are lower bounds, so the fit must not have smaller maxima than they."""
     rng = RNG(100)
