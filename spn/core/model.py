@@ -45,7 +45,8 @@ class Parameter:
     """A model parameter with its value in base units.
 
     ``kind`` is the declared type (count, time, ...), and ``low`` and ``high`` are the declared
-    bounds. ``given`` is true if the user overrode the default.
+    bounds. ``given`` is true if the user overrode the default, and ``fixed`` if that also keeps
+    it out of sweeps, which a value from a calibration does not.
     """
 
     name: str
@@ -55,6 +56,7 @@ class Parameter:
     low: Exact | None = None
     high: Exact | None = None
     given: bool = False
+    fixed: bool = field(default=False, compare=False)
     text: str = field(default="", compare=False)
     doc: str = field(default="", compare=False)
     span: Span | None = field(default=None, compare=False, repr=False)
@@ -167,7 +169,7 @@ class Model(NotebookDisplay):
     @property
     def has_free_sweep(self) -> bool:
         """Whether a ``sweep`` statement varies a parameter that was not overridden."""
-        fixed = {p.name for p in self.parameters if p.given}
+        fixed = {p.name for p in self.parameters if p.fixed}
         return any(set(s.names) - fixed for s in self.sweeps)
 
     def with_params(self, /, **params: Any) -> Model:
@@ -273,14 +275,15 @@ class Override:
         budget.check()
         own = {(p.name, p.value) for p in self.model.parameters if p.name == self.name}
         others = {n: v for n, v in self.settings.items() if n != self.name}
+        is_swept = any(self.name in s.names for s in self.model.sweeps)
         with suppress(ModelError):
             if len(self.model.net.transitions) > LARGE_NET and self._affects_default_size():
                 return True
             for other in [self.build(others)] if own else self._build_probes(others):
                 expected = (other if self.is_tested else self.model).expectations
-                if (
-                    replace(other, parameters=self.model.parameters, expectations=expected)
-                    != self.model
+                sweeps = (self.model if is_swept else other).sweeps
+                if self.model != replace(
+                    other, parameters=self.model.parameters, expectations=expected, sweeps=sweeps
                 ):
                     return True
             return None if own & {(p.name, p.value) for p in other.parameters} else False

@@ -38,7 +38,7 @@ from spn.core.version import __version__
 from spn.experiments.journal import Journal
 from spn.experiments.paired import PairedSimulation
 from spn.experiments.pool import LocalPool, can_fork
-from spn.io.loading import Setting, load
+from spn.io.loading import Setting, find, list_own_declarations, load
 from spn.simulation.control import available_cores
 from spn.simulation.executors import WorkUnit, make_backend, run_units
 from spn.simulation.options import check_types, require
@@ -224,16 +224,26 @@ def run(
     )
 
 
+def _list_own_values(model: ModelSource | Callable[..., Model]) -> Iterable[str]:
+    """Return the names of the values that were given to a model, or that a user's file declares."""
+    if isinstance(model, str | os.PathLike) and os.fspath(model).endswith(".spn"):
+        with suppress(SpnError):  # The table reports an invalid point.
+            return list_own_declarations(find(model))
+    return [o.name for o in getattr(model, "overrides", ())]
+
+
 def describe_unused(points: Sequence[Point], nearby: Iterable[tuple[str, Point]] = ()) -> list[str]:
     """Return a note on the given or varied parameters that have no effect at any point.
 
     The points in `nearby` count only for the parameter that is named with them.
     """
     users: dict[str, list[Point]] = {}
+    models = {id(p.model): p.model for p in points}
+    own = {key: _list_own_values(model) for key, model in models.items()}
     given = (
         (name, p)
         for p in points
-        for name in (*p.params, *(o.name for o in getattr(p.model, "overrides", ())))
+        for name in (*p.params, *own[id(p.model)])
         if not isinstance(p.params.get(name), FileSetting)
     )
     for name, point in (*given, *nearby):

@@ -168,7 +168,7 @@ def _freeze(value: Any) -> Any:
 
 def declared_sweeps(model: Model) -> Iterator[list[dict[str, Setting]]]:
     """Yield the points of each ``sweep`` statement. Overridden parameters are not swept."""
-    fixed = {p.name for p in model.parameters if p.given}
+    fixed = {p.name for p in model.parameters if p.fixed}
     for statement in model.sweeps:
         points = (zip(statement.names, values, strict=True) for values in statement.points)
         free = [tuple((n, v) for n, v in point if n not in fixed) for point in points]

@@ -279,11 +279,17 @@ def overridable_names(path: str | os.PathLike[str] | Source, /) -> tuple[str, ..
     return names(resolve_includes(parse_text(_read(file)), Files(file.parent)))
 
 
-def list_own_names(path: Path) -> tuple[str, ...]:
-    """Return the names that can be overridden and are not declared by the bundled models."""
+def list_own_declarations(path: Path) -> dict[str, str]:
+    """Return the text of each overridable declaration outside the bundled models, by name."""
     file = resolve_includes(parse_text(_read(path)), Files(path.parent))
-    own = (s for s in file.statements if not _is_bundled(s.span.source))
-    return names(replace(file, statements=tuple(own)))
+    overridable = set(names(file))
+    return {
+        s.name.text: " ".join(s.span.text.split())
+        for s in file.statements
+        if isinstance(s, Param | Dist)
+        and s.name.text in overridable
+        and not _is_bundled(s.span.source)
+    }
 
 
 def _is_bundled(source: Source) -> bool:
@@ -469,11 +475,15 @@ def _build_model(
 def _list_redeclarations(
     file: File, base: Path, settings: Mapping[str, Setting], model: Model
 ) -> Iterator[Override]:
-    """Yield the values with which a hand-written file may replace those that it imports."""
-    if _is_bundled(file.source) or RECORDED_STEPS in names(file):
+    """Yield the values with which a user's file may replace those that it imports."""
+    if _is_bundled(file.source) or not any(isinstance(s, Include) for s in file.statements):
         return
-    for s in file.statements if any(isinstance(s, Include) for s in file.statements) else ():
-        if isinstance(s, Param) and not s.derived and s.name.text not in settings:
+    declared = [s for s in file.statements if isinstance(s, Param) and not s.derived]
+    # An export lists all recorded values before their sample size, and then switches `spread` off.
+    exported = next((k for k, s in enumerate(declared, 1) if s.name.text == RECORDED_STEPS), 0)
+    for s in declared[exported:]:
+        is_exported = exported and s.name.text == "spread" and not _get_value(model, "spread")
+        if not is_exported and s.name.text not in settings:
             without = replace(file, statements=tuple(x for x in file.statements if x is not s))
             build = partial(_build_model, without, model.name, base)
             yield Override(s.name.text, settings, build, model)

@@ -12,7 +12,9 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
+from difflib import get_close_matches
 from fractions import Fraction
+from pathlib import Path
 from typing import Self
 
 from spn.core.distributions.base import Distribution
@@ -48,6 +50,7 @@ from spn.core.net.model import (
     Transfer,
     Transition,
 )
+from spn.core.resources import folder
 from spn.core.source import Span
 from spn.lang import ast, parameters
 from spn.lang.check import Checker, display_unit, kind_of
@@ -767,21 +770,33 @@ def warnings(file: ast.File, scope: Scope, net: Net) -> Iterator[Diagnostic]:
     words = {
         w.text for s in file.statements if isinstance(s, ast.Param) for w in ast.choices(s.type)
     }
-    values = () if replaced else ((Kind.PARAM, scope.values), (Kind.DIST, scope.values))
+    values = (Kind.PARAM, scope.values), (Kind.DIST, scope.values)
     for kind, space in (*values, (Kind.LINK, scope.links)):
+        own_source = file.source if kind is Kind.LINK or not replaced else None
         for symbol in space.values():
             if (
                 symbol.kind is kind
                 and (kind, symbol.name.text) not in scope.used
                 and symbol.name.text != RECORDED_STEPS
-                and symbol.name.span.source is file.source
                 and symbol.name.text not in words
+                and (symbol.name.span.source is own_source or _is_misspelt(symbol.name, scope))
             ):
                 yield _warning(
                     "W0202", f"{kind} {quoted(symbol.name.text)} is not used", symbol.name.span
                 )
     yield from _unused_parts(file, scope)
     yield from _find_divisions_in_comments(file.statements, scope)
+
+
+def _is_misspelt(name: ast.Name, scope: Scope) -> bool:
+    """Return whether a user's declaration nearly has the name of one in another file.
+
+    It is then reported even in an imported file, whose other declarations may serve other models.
+    """
+    if Path(name.span.source.name).is_relative_to(folder("models")):
+        return False
+    others = (x.name for x in scope.values.values() if x.name.span.source is not name.span.source)
+    return bool(get_close_matches(name.text, [other.text for other in others], cutoff=0.8))
 
 
 def _find_divisions_in_comments(

@@ -10,7 +10,7 @@ from numbers import Integral, Real
 from spn.core.errors import ModelError
 from spn.core.expr.dimensions import NUMBER, Dimension
 from spn.core.expr.nodes import Exact, exact
-from spn.core.model import Parameter
+from spn.core.model import FileSetting, Parameter
 from spn.core.source import Source, Span
 from spn.lang import ast
 from spn.lang.check import Checker, kind_of
@@ -86,6 +86,7 @@ def bind_value(
         low=d.low,
         high=d.high,
         given=override is not None,
+        fixed=override is not None and not isinstance(override, FileSetting),
         text=text,
         doc=d.doc,
         span=p.span,

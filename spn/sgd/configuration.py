@@ -20,7 +20,7 @@ from spn.core.net.model import timed_transitions
 from spn.core.resources import folder
 from spn.core.source import Source
 from spn.experiments.runner import Point
-from spn.io.loading import Setting, find, list_own_names, load, overridable_names, parse
+from spn.io.loading import Setting, find, list_own_declarations, load, overridable_names, parse
 from spn.lang.format import format_source
 from spn.sgd.inputs import Inputs, evaluate
 from spn.sgd.job import DEFAULT_BUCKET, Job, reduces_every_pass, select_typical
@@ -73,6 +73,11 @@ class Configuration:
             n: f"[{', '.join(np.ravel(c, order='F'))}]" for n, c in arrays.items()
         } | self.values
 
+    @property
+    def replaced_names(self) -> set[str]:
+        """The names whose declared values do not apply."""
+        return {*self.params, *["spread"] * ("step" in self.values)}
+
     def load(self) -> Model:
         """Build the model."""
         return load(self.file, params=self.params)
@@ -115,6 +120,8 @@ class Configuration:
             "",
         ]
         others = dict(self.values)
+        if any(o.name == "layers" and not o.has_effect for o in model.overrides) and self.tables:
+            del others["layers"]
         for p in model.parameters:
             if others.pop(p.name, None) is not None:
                 text = p.word or (
@@ -124,7 +131,7 @@ class Configuration:
         sizes = [self.recorded_steps, *(getattr(v, "sample_size", 0) for v in others.values())]
         if any(sizes):
             lines.append(declare_sample_size(min(filter(None, sizes))))
-        if "operations" in self.tables and "step" not in list_own_names(self.file):
+        if "operations" in self.tables and "step" not in list_own_declarations(self.file):
             others.pop("step", None)  # The library derives it from the table of operations.
             if "spread" not in self.values:
                 lines.append("param spread : number = 0  // the table gives the variation")
@@ -166,7 +173,7 @@ def align_means(inputs: Inputs, mechanism: str, workers: int) -> Inputs:
 
 def find_own_means(inputs: Inputs, mechanism: str, workers: int) -> dict[str, float]:
     """Return ``compute`` and ``update`` in seconds if a user's model does not follow its own."""
-    own: tuple[str, ...] = () if inputs.job else list_own_names(mechanism_file(mechanism))
+    own = () if inputs.job else tuple(list_own_declarations(mechanism_file(mechanism)))
     # Such a distribution was aligned for only one number of workers.
     own += tuple(name for name, value in inputs.params.items() if "workers" in str(value))
     return {p: d.mean() for _, p, d in _find_misaligned(inputs, mechanism, workers, own)}
@@ -187,6 +194,22 @@ def _find_misaligned(
         (declared_mean,) = (float(p.value) for p in model.parameters if p.name == parameter)
         if math.isfinite(mean) and not math.isclose(mean, declared_mean, rel_tol=1e-3):
             yield name, parameter, timed.distribution
+
+
+def find_unequal_inputs(inputs: Inputs, pair: tuple[str, str], workers: int) -> list[str]:
+    """Return the values of the workload and the network that users' files set differently."""
+    first, second = (list_own_declarations(mechanism_file(m)) for m in pair)
+    if first == second:
+        return []
+    library = (folder("models") / "library" / file for file in ("workers.spn", "network.spn"))
+    names = {name for file in library for name in overridable_names(file)} - {"unfold", "batch"}
+    for mechanism in pair:
+        names &= parameter_names(mechanism)
+    replaced = [configure(inputs, mechanism, workers).replaced_names for mechanism in pair]
+    names -= replaced[0] & replaced[1]
+    return [
+        name for name in first | second if name in names and first.get(name) != second.get(name)
+    ]
 
 
 def keep_throughput(model: Model) -> Model:

@@ -22,6 +22,7 @@ from spn.sgd.configuration import (
     Configuration,
     configure,
     find_own_means,
+    find_unequal_inputs,
     parameter_names,
 )
 from spn.sgd.inputs import Inputs
@@ -217,7 +218,8 @@ def suggest_changes(
         dict(throughputs) | dict(zip(others, results[len(candidates) :], strict=True))
     ).items():
         # A pipeline's step covers one batch in all, not one per worker.
-        if ("stages" in parameter_names(other)) == ("stages" in values):
+        same_steps = ("stages" in parameter_names(other)) == ("stages" in values)
+        if same_steps and not find_unequal_inputs(inputs, (mechanism, other), workers):
             best[other] = Change(
                 f"use {other}", result / throughputs[mechanism] - 1, _drawback(inputs, focus, other)
             )

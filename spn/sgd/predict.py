@@ -28,7 +28,7 @@ from spn.core.model import (
 from spn.core.result import Estimate
 from spn.core.result_table import ResultTable, Row
 from spn.experiments.runner import Context, run
-from spn.io.loading import Setting, list_own_names
+from spn.io.loading import Setting, list_own_declarations
 from spn.sgd import accuracy
 from spn.sgd.configuration import (
     DEFAULT_BANDWIDTH,
@@ -39,6 +39,7 @@ from spn.sgd.configuration import (
     canonical_name,
     configure,
     find_own_means,
+    find_unequal_inputs,
     keep_throughput,
     mechanism_file,
     parameter_names,
@@ -161,6 +162,7 @@ def predict(  # noqa: PLR0913
         counts = work.resolve_workers(workers, "size" in params)
         work.warn_unused(counts)
         work.warn_replaced(counts[-1])
+        work.warn_unequal(counts[-1])
         work.inputs = align_means(work.inputs, mechanisms[0], counts[0])
         replay = work.replay()
         if logged:
@@ -297,19 +299,35 @@ class _Predictor:
                         yield Override(name, params, partial(build, m, n), build(m, n, params))
 
         self.warnings += [w.headline() for w in override_warnings(map(overrides, names))]
+        for m in (m for m in self.mechanisms if m.endswith(".spn")):
+            with suppress(ModelError):
+                self.warnings += _describe_unused_declarations(
+                    configure(self.inputs, m, counts[-1])
+                )
 
     def warn_replaced(self, workers: int) -> None:
         """Warn about the declarations in a user's model that measurements take the place of."""
         for mechanism in self.mechanisms:
-            if own := list_own_names(mechanism_file(mechanism)):
-                measured = {*configure(self.inputs, mechanism, workers).params}
-                measured |= {"spread"} if "step" in measured else set()
+            if own := list_own_declarations(mechanism_file(mechanism)):
+                measured = configure(self.inputs, mechanism, workers).replaced_names
                 measured -= {"workers", *self.inputs.params}
+                if "step" in self.inputs.params:
+                    measured.discard("spread")
                 if names := [name for name in own if name in measured]:
                     self.warnings.append(
                         f"the recorded values replace {join_names(names)} of {mechanism}: "
                         "to keep a value, give it with -p"
                     )
+
+    def warn_unequal(self, workers: int) -> None:
+        """Warn if mechanisms are compared on different workloads or networks."""
+        first, *others = self.mechanisms
+        for other in others:
+            if names := find_unequal_inputs(self.inputs, (first, other), workers):
+                self.warnings.append(
+                    f"{first} and {other} each use their own {join_names(names)}, so they are not "
+                    "comparable: give common values with -p"
+                )
 
     def warn_own_nodes(self) -> None:
         """Warn if a model groups its workers into nodes, of which the measurements know nothing."""
@@ -600,6 +618,16 @@ class _Predictor:
             return replace(
                 prediction, notes=(*prediction.notes, "no time was left to look for improvements")
             )
+
+
+def _describe_unused_declarations(configuration: Configuration) -> list[str]:
+    """Return the warnings about declarations without effect in a user's model."""
+    model, replaced = configuration.load(), configuration.replaced_names
+    unused = [w for w in model.warnings if w.code == "W0202"]
+    unused = [w for w in unused if w.span and w.span.text not in replaced]
+    reported = replaced | {w.span.text for w in unused if w.span}
+    unused += override_warnings([o] for o in model.overrides if o.name not in reported)
+    return [w.headline() for w in unused]
 
 
 def _search_range(name: str, p: Parameter | None, step_time: float) -> tuple[float, float, float]:

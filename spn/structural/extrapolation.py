@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 
 from spn.core.distributions.arithmetic import Combination
 from spn.core.distributions.base import SAMPLES_PER_MEMBER, Distribution, largest_supported_group
@@ -35,6 +36,7 @@ MAX_CHECKED = 50  # transitions of a library model whose declared number of work
 
 # (result, parts, n) by the identity of a maximum or total: a table has forgotten its parts.
 Maxima = Mapping[int, tuple[Distribution, Sequence[Distribution], int]]
+DrawCount = Callable[[Distribution], int]
 
 
 def flag_extrapolation(
@@ -53,9 +55,10 @@ def flag_extrapolation(
         return model
     declared = sum(int(p.value) for p in model.parameters if p.name == "workers")
     is_trusted = uses_library and declared > 0 and len(model.net.transitions) > MAX_CHECKED
-    k = max(declared, _count_workers(model.net, maxima, has_literals, is_trusted))
+    count_draws = partial(_count_draws, maxima=maxima, has_literals=has_literals)
+    k = max(declared, _count_workers(model.net, maxima, count_draws, is_trusted))
     limit = largest_supported_group(n)
-    causes = list(_find_far_tails(model, n, has_literals)) if k else []
+    causes = list(_find_far_tails(model, n, count_draws)) if k else []
     if k > limit:
         subject = f"predictions for more than {limit} worker{'s' * (limit > 1)} extrapolate"
         causes.append(
@@ -77,7 +80,7 @@ def flag_extrapolation(
     )
 
 
-def _find_far_tails(model: Model, n: int, has_literals: bool) -> Iterator[tuple[str, str]]:
+def _find_far_tails(model: Model, n: int, count_draws: DrawCount) -> Iterator[tuple[str, str]]:
     """Yield a subject and advice for quantiles and timeouts that fewer than 1 of n durations reach."""
     for m in model.measures:
         levels = (a.quantile or 0 for a in atoms(m.body) if isinstance(a, Passage | Delay))
@@ -88,10 +91,9 @@ def _find_far_tails(model: Model, n: int, has_literals: bool) -> Iterator[tuple[
             )
     for work, timer in _find_timeouts(model.net):
         d = work.distribution
-        is_measured = any(x.distribution.sample_size for x in leaves(d))
-        if not (is_measured or (has_literals and d.variance())) or not _mean_delay(work):
+        if not (k := count_draws(d)) or not _mean_delay(work):
             continue
-        if d.survival(_mean_delay(timer) / _mean_delay(work) * d.mean()) < 1 / (n + 1):
+        if d.survival(_mean_delay(timer) / _mean_delay(work) * d.mean()) < k / (n + k):
             subject = f"the race of {work.name} with {timer.name} extrapolates"
             yield subject, "record durations until some exceed the timeout"
             return
@@ -110,8 +112,10 @@ def _find_timeouts(net: Net) -> Iterator[tuple[Timed, Timed]]:
         returned = {arc.place for arc in t.arcs if arc.kind is ArcKind.OUTPUT}
         for arc in (a for a in t.arcs if a.kind in (*NEEDS, ArcKind.FLUSH)):
             is_taken = arc.kind is not ArcKind.TEST and arc.place not in returned
-            rivals = (
-                r for r in timers.get(arc.place, ()) if r is not t and t.guard in (None, r.guard)
+            rivals = (  # Two different guards usually exclude each other.
+                r
+                for r in timers.get(arc.place, ())
+                if r is not t and (r.guard is None or t.guard in (None, r.guard))
             )
             yield from ((t, r) for r in rivals if is_taken or r.name in t.resets)
 
@@ -122,26 +126,27 @@ def _mean_delay(t: Timed) -> float:
     return t.distribution.mean() * scale / speed
 
 
-def _count_workers(net: Net, maxima: Maxima, has_literals: bool, only_maxima: bool) -> int:
-    """Count the measured durations that can be drawn at once.
+def _count_draws(distribution: Distribution, maxima: Maxima, has_literals: bool) -> int:
+    """Count the measured durations that one clock draws at once: n for ``maximum(work, n)``.
 
-    A clock with ``maximum(work, n)`` counts n times. If the model `has_literals` in place of its
-    fits, every random duration counts as measured.
+    If the model `has_literals` in place of its fits, every random duration counts as measured.
     """
+    count = partial(_count_draws, maxima=maxima, has_literals=has_literals)
+    if id(distribution) in maxima:
+        _, parts, n = maxima[id(distribution)]
+        return n * max(map(count, parts), default=0)
+    if isinstance(distribution, Column):
+        return count(distribution.marginal)
+    if isinstance(distribution, Combination):
+        return max(count(part) for _, part in distribution.terms)
+    if distribution.sample_size > 0 or isinstance(distribution, Empirical):
+        return 1
+    draws = [count(part) for *_, part in distribution.components() or ()]
+    return max(draws or [int(has_literals and distribution.variance() > 0)])
 
-    def count_draws(distribution: Distribution) -> int:
-        if id(distribution) in maxima:
-            _, parts, n = maxima[id(distribution)]
-            return n * max(map(count_draws, parts), default=0)
-        if isinstance(distribution, Column):
-            return count_draws(distribution.marginal)
-        if isinstance(distribution, Combination):
-            return max(count_draws(part) for _, part in distribution.terms)
-        if distribution.sample_size > 0 or isinstance(distribution, Empirical):
-            return 1
-        draws = [count_draws(part) for *_, part in distribution.components() or ()]
-        return max(draws or [int(has_literals and distribution.variance() > 0)])
 
+def _count_workers(net: Net, maxima: Maxima, count_draws: DrawCount, only_maxima: bool) -> int:
+    """Count the measured durations that can be drawn at once."""
     if only_maxima:
         return max((count_draws(largest) for largest, *_ in maxima.values()), default=0)
     measured = [(t, k) for t in timed_transitions(net) if (k := count_draws(t.distribution))]
@@ -155,7 +160,7 @@ def _bound_draws(net: Net, measured: Sequence[tuple[Timed, int]]) -> int:
     rows = [{j: -change for j, change in row.items()} for row in matrix.by_place()]
     # An open net has no bound, but only the tokens of one job wait for each other.
     largest = max((constant(a) or 1 for t in net.transitions for a in t.arcs), default=1)
-    job = max(1, sum(matrix.initial)) * largest
+    job = max(sum(matrix.initial), largest)
     for j, (t, _) in enumerate(measured, first):
         for arc in (a for a in t.arcs if a.kind is ArcKind.INPUT):
             rows[index[arc.place]][j] = constant(arc) or 0

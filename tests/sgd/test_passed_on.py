@@ -320,3 +320,56 @@ def test_export_keeps_the_recorded_step(table: str, mechanism: str, params: dict
     prediction.focus.export("job.spn")
     result = spn.simulate(spn.load("job.spn"), seed=1, precise_for=["steps"])
     assert result["steps"] == pytest.approx(prediction["steps"][0], rel=0.1)
+
+
+@pytest.mark.parametrize(
+    ("work", "timeout", "warns"),
+    [
+        ("maximum({}, 4)", 2, True),
+        ("maximum({}, 4)", 0.3, False),
+        ("total(2: {})", 2, True),
+        ("{} when #b == 0", 2, True),
+    ],
+)
+def test_timeout_of_combined_work(table: str, work: str, timeout: float, warns: bool) -> None:
+    delay = work.format(f'empirical("{table}")')
+    text = f"place a = 1, b  timed t : a -> b ~ {delay}  timed u : a -> b ~ det({timeout} s)"
+    assert extrapolates(spn.parse(text, base=".")) == warns
+
+
+@pytest.mark.parametrize("is_given", [False, True])
+def test_mechanisms_on_different_networks(table: str, is_given: bool) -> None:
+    Path("own.spn").write_text('import "sgd/all_reduce.spn"  param bandwidth : bytes/s = 1 Gbit/s')
+    params = {"size": "100 MB"} | ({"bandwidth": "1 Gbit/s"} if is_given else {})
+    options = QUICK | {"explain": True, "params": params}
+    report = str(spn.predict(table, mechanism="own.spn,local-sgd", workers=4, **options))
+    assert ("each use their own bandwidth" in report) != is_given
+    assert ("use local-sgd" in report) == is_given
+
+
+def test_sweep_of_a_calibrated_value(table: str) -> None:
+    text = 'import "sgd/ring.spn"  sweep compute in [100 ms, 1 s]'
+    model = spn.parse(text, params=spn.calibrate(table).settings(), workers=1)
+    assert list(spn.sweep(model)["steps"]) == pytest.approx([10, 1], rel=1e-4)
+    assert "W0202" not in str(spn.sweep(model))
+    assert "compute has no effect" in str(spn.sweep(spn.parse(text, step="det(1 s)")))
+
+
+def test_declarations_without_effect_in_every_analysis(table: str) -> None:
+    Path("typo.spn").write_text('import "sgd/ring.spn"  param bandwith : bytes/s = 1 Gbit/s')
+    Path("own.spn").write_text('import "typo.spn"  param slow_factor : number = 5')
+    for result in (
+        spn.solve(spn.load("own.spn")),
+        spn.compare(["own.spn", "sgd/ring.spn"], guarantees=False, n_jobs=1),
+        spn.predict(table, mechanism="own.spn", workers=4, params=JOB, **QUICK),
+    ):
+        assert "bandwith is not used" in str(result)
+        assert "slow_factor has no effect" in str(result)
+
+
+@pytest.mark.parametrize("mechanism", ["all-reduce", "fsdp"])
+def test_edit_without_effect_in_an_export(table: str, mechanism: str) -> None:
+    spn.predict(table, mechanism=mechanism, workers=4, params=JOB, **QUICK).focus.export("job.spn")
+    assert not check_overrides(spn.load("job.spn")).warnings
+    edited = spn.parse(Path("job.spn").read_text() + "param slow_factor : number = 5", base=".")
+    assert "slow_factor has no effect" in check_overrides(edited).warnings[0].message
