@@ -20,7 +20,7 @@ from cython import (
     pointer,
     void,
 )
-from cython.cimports.libc.math import isnan, rint
+from cython.cimports.libc.math import isnan, log, rint
 from cython.cimports.libc.stdint import int64_t
 from cython.cimports.spn.kernels.common import Index, Status, prefetch
 from cython.cimports.spn.kernels.state import TIED, Clock, Instant, Simulation
@@ -59,6 +59,8 @@ from spn.kernels.speed_groups import (
     update_group_rates,
 )
 
+RESOLVABLE = declare(double, 2.0**-72)
+
 
 @cfunc
 @inline
@@ -88,11 +90,23 @@ def draw_work(sim: pointer[Simulation], t: Index) -> double:
     work = min(max(leaf.shift + leaf.scale * value, leaf.least), leaf.most)
     ticks = work * transition.factor * sim.net.ticks
     if transition.scale.program < 0:
-        return rint(ticks) if leaf.discrete else ticks
+        return rint(ticks) if leaf.discrete else keep_resolvable(sim, leaf, ticks)
     scale = evaluate_quantity(address(sim.context), transition.scale)
     if isnan(scale):
         sim.status = Status.UNDEFINED
-    return snap(rint(ticks) * scale) if leaf.discrete else ticks * scale
+    return snap(rint(ticks) * scale) if leaf.discrete else keep_resolvable(sim, leaf, ticks * scale)
+
+
+@cfunc
+@inline
+@nogil
+@exceptval(check=False)
+def keep_resolvable(sim: pointer[Simulation], leaf: pointer[Leaf], ticks: double) -> double:
+    """Apply :func:`spn.simulation.engines.instants.keep_resolvable` if a leaf must be positive."""
+    threshold: double = sim.state.now.high * RESOLVABLE
+    if leaf.least > 0 and 0 < ticks < threshold:
+        return threshold / (1 + log(threshold) - log(ticks))
+    return ticks
 
 
 @cfunc

@@ -20,7 +20,12 @@ import numpy as np
 
 from spn.core import budget
 from spn.core.compiled import CompiledNet, compile_net
-from spn.core.compiled.clocks import clockwork, find_rounded_races, is_positive_constant
+from spn.core.compiled.clocks import (
+    clockwork,
+    find_rounded_races,
+    find_rounded_transfers,
+    is_positive_constant,
+)
 from spn.core.distributions.arithmetic import is_truncated
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.families import Uniform
@@ -309,7 +314,8 @@ def _check_runs(
     }
     if not monitors:
         return
-    inexact, rivals = frozenset(clockwork(net).inexact), _find_ordered_rivals(net)
+    inexact = frozenset(clockwork(net).inexact)
+    rivals = _find_ordered_rivals(net) | find_rounded_transfers(net)
     variants = lru_cache(lambda k: net if k == UNCHANGED else favour_extremes(net, k))
     build = lru_cache(maxsize=MAX_COMPILED)(
         lambda variant, sign, marking: compile_net(

@@ -6,6 +6,7 @@ import math
 from pathlib import Path
 
 import pytest
+from scipy.special import betainc
 
 import spn
 from spn.core.errors import AnalysisError, ModelError, SemanticsError
@@ -455,3 +456,22 @@ def test_priority_does_not_decide_a_continuous_race(delay: str) -> None:
 def test_counterexample_needs_improbable_transfers(net: str) -> None:
     model = spn.parse(f"link l(capacity = 1 MB/s)  place a = 1, n  {net}")
     assert spn.solve(model).properties["p"].holds is False
+
+
+@pytest.mark.parametrize("engine", ["compiled", "python"])
+def test_tiny_draws_keep_their_order(engine: str) -> None:
+    """X / (X + Y) has a beta distribution. False-alarm probability 1e-4."""
+    model = spn.parse("""units none  place a = 1, b = 1, c, d  timed back : c, d -> a, b ~ exp(mean = 1e9)
+        timed t : a -> c ~ gamma(mean = 1, cv = 8)  timed u : b -> d ~ gamma(mean = 2, cv = 8) priority 2
+        measure x = E(#c | u)""")
+    x = spn.simulate(model, seed=1, horizon=1e11, replications=32, engine=engine).measures["x"]
+    assert abs(x.value - betainc(1 / 64, 1 / 64, 2 / 3)) < 2.3 * x.half_width < 0.1
+
+
+def test_tiny_transfer_delays_a_large_one() -> None:
+    model = spn.parse("""link l(capacity = 1 GB/s)  place a = 1, b = 1, c = 1, x, y, z
+        timed large : a -> x ~ 1 GB over l  timed small : b -> y ~ gamma(mean = 1 MB, cv = 2) over l
+        timed timer : c -> z ~ det(1 s)  immediate next : x, y, z -> a, b, c
+        property p : always #x <= #z""")
+    (verdict,) = check_properties(model.net, model.properties, Limits(states=10_000))
+    assert verdict.holds is not False

@@ -20,8 +20,9 @@ from spn.core.expr.nodes import ONE, Exact, Node, Number, constant, exact, place
 from spn.core.net.model import ArcKind, Net, Timed, timed_transitions
 
 MARGIN = 2.0**-40  # relative; above the tolerance with which the kernels round to ticks
-# A draw of this fraction of the mean still advances a 106-bit clock after 2**40 mean delays.
-MIN_DRAW = 2.0**-64
+# A draw of this fraction of the mean still advances a 106-bit clock after 2**25 mean delays.
+MIN_DRAW = 2.0**-80
+TINY = 1e-280  # stands for a positive draw that underflows
 PEAKED = ("gamma", "weibull", "beta")  # families whose density can be infinite at their minimum
 _BOUNDED = ("beta", "total", "maximum")  # families whose density can be infinite at an end above 0
 MAX_TICKS = 2**40  # ticks per second; a finer common tick is not kept exact
@@ -74,6 +75,17 @@ def find_rounded_races(net: Net) -> list[str]:
     return list(
         dict.fromkeys(name for x in rivals.values() if len({*x.values()}) > 1 for name in x)
     )
+
+
+def find_rounded_transfers(net: Net) -> set[str]:
+    """Return the transfers of discrete size that share a link with one of continuous size.
+
+    If that one is tiny, their duration is rounded to what it would be without it.
+    """
+    discrete = {t.name for t in _with_discrete_work(net)}
+    routes = {t.name: t.transfer.links for t in timed_transitions(net) if t.transfer}
+    links = {link for name in routes.keys() - discrete for link in routes[name]}
+    return {name for name in routes.keys() & discrete if not links.isdisjoint(routes[name])}
 
 
 def _redundant_links(net: Net) -> set[str]:
@@ -177,7 +189,7 @@ def clockwork(net: Net) -> Clockwork:
     ticks, exact_ones = common_tick(needs)
     ticks = _refine_tick(net, ticks)
     mixtures = {
-        key: tuple(_rows(timed[i].distribution, timed[i].transfer is None and i in exact_ones))
+        key: tuple(_rows(timed[i], timed[i].transfer is None and i in exact_ones))
         for key, i in example.items()
     }
     rows = {i: mixtures[key] for i, key in keys.items()}
@@ -332,19 +344,21 @@ def _rational(value: Exact) -> Exact:
     return exact(value) if isinstance(value, float) else value
 
 
-def _rows(distribution: Distribution, exact_delays: bool) -> Iterator[LeafRow]:
-    alternatives = leaves(distribution)
+def _rows(t: Timed, exact_delays: bool) -> Iterator[LeafRow]:
+    alternatives = leaves(t.distribution)
     for leaf, upto in zip(alternatives, cumulative([a.prob for a in alternatives]), strict=True):
         has_atoms = leaf.distribution.atoms() is not None
-        limits = (0.0, math.inf) if has_atoms else _find_limits(leaf)
+        limits = (
+            (0.0, math.inf) if has_atoms else _find_limits(leaf, is_size=t.transfer is not None)
+        )
         yield LeafRow(upto=upto, leaf=leaf, discrete=exact_delays and has_atoms, limits=limits)
 
 
-def _find_limits(leaf: Leaf) -> tuple[float, float]:
+def _find_limits(leaf: Leaf, *, is_size: bool) -> tuple[float, float]:
     """Return values just inside the range of a continuous leaf.
 
     Where a density is infinite, many draws round to the end, and would tie with a constant delay.
-    At 0, they would vanish beside the current time.
+    The engines keep a positive time from vanishing, but not a size or the excess over a minimum.
     """
     d = leaf.distribution.marginal if isinstance(leaf.distribution, Column) else leaf.distribution
     ends = d.quantile(np.array([0.0, 1.0])) if d.family in _BOUNDED else (0.0, math.inf)
@@ -353,5 +367,6 @@ def _find_limits(leaf: Leaf) -> tuple[float, float]:
     if d.family in (*PEAKED, *_BOUNDED):
         # The mean of a Weibull distribution can be far above its usual values.
         typical = min(d.mean(), getattr(d, "scale", math.inf))
-        least = max(least, low + MIN_DRAW * float(leaf.scale) * typical)
+        gap = MIN_DRAW * typical if low or is_size else TINY
+        least = max(least, low + float(leaf.scale) * gap)
     return (least, most) if least < most else (0.0, math.inf)

@@ -19,6 +19,7 @@ import math
 Instant = tuple[float, float]
 ZERO: Instant = (0.0, 0.0)
 ROUNDING = 2.0**-44  # relative error of a few hundred floating-point operations
+RESOLVABLE = 2.0**-72  # fraction of the current time to which an instant gives 34 bits
 
 
 def add(instant: Instant, ticks: float) -> Instant:
@@ -36,6 +37,18 @@ def add(instant: Instant, ticks: float) -> Instant:
 def elapsed(start: Instant, end: Instant) -> float:
     """Return the ticks from ``start`` to ``end``, rounded to a double."""
     return (end[0] - start[0]) + (end[1] - start[1])
+
+
+def keep_resolvable(now: Instant, ticks: float) -> float:
+    """Return a delay that does not vanish when it is added to ``now``.
+
+    A gamma distribution with a large variance often gives values such as 1e-50 of its mean. These are
+    raised on a logarithmic scale, so that they keep their order and races between them stay fair.
+    """
+    threshold = now[0] * RESOLVABLE
+    if 0 < ticks < threshold:
+        return threshold / (1 + math.log(threshold) - math.log(ticks))
+    return ticks
 
 
 def snap(ticks: float) -> float:

@@ -39,7 +39,7 @@ from spn.core.net import semantics
 from spn.core.net.model import Marking, Memory, Timed, initial_marking
 from spn.core.net.zero_time import zero_time_loop
 from spn.simulation.engines.errors import check_token_counts, explain
-from spn.simulation.engines.instants import ZERO, Instant, add, elapsed, snap
+from spn.simulation.engines.instants import ZERO, Instant, add, elapsed, keep_resolvable, snap
 from spn.simulation.engines.memory import max_clocks, too_many_clocks_error
 from spn.simulation.engines.protocol import FIRING, Floats, StopReason, zero_time_limit
 from spn.simulation.engines.rewards import RewardAccumulator
@@ -557,7 +557,9 @@ class Trajectory:
     def _to_ticks(self, s: TransitionClocks, work: float, row: LeafRow) -> float:
         ticks = min(max(work, row.limits[0]), row.limits[1]) * s.factor * self.ticks
         scale = float(semantics.scale(self.rules, s.index, self.marking)) if s.scaled else 1.0
-        return snap(round(ticks, 0) * scale) if row.discrete else ticks * scale
+        if row.discrete:
+            return snap(round(ticks, 0) * scale)
+        return keep_resolvable(self.now, ticks * scale) if row.limits[0] else ticks * scale
 
     def _draw_column(
         self, column: Column, leaf: LeafRow, leaves: Sequence[LeafRow]
