@@ -58,6 +58,11 @@ class Status:
             if not text:
                 self._erase()
 
+    @property
+    def is_visible(self) -> bool:
+        """Whether there is a text to draw."""
+        return bool(self._text)
+
     @contextmanager
     def stage(self, text: str) -> Iterator[None]:
         """Show a text for the duration of a block."""
@@ -178,7 +183,7 @@ def supervise(max_seconds: float | None) -> Iterator[None]:
             (FIRST_UPDATE, 0.0) if sys.stderr.isatty() else (min(1.0, LOG_INTERVAL), LOG_INTERVAL)
         )
         while not done.wait(REFRESH):
-            if (elapsed := time.monotonic() - started) >= due:
+            if (elapsed := time.monotonic() - started) >= due and status.is_visible:
                 status.draw(elapsed)
                 due = elapsed + interval
             if time.monotonic() > deadline and not status.finishing:

@@ -7,6 +7,7 @@ import stat
 import sys
 import unicodedata
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from fractions import Fraction
 from functools import lru_cache, partial
@@ -481,12 +482,23 @@ def _list_redeclarations(
     declared = [s for s in file.statements if isinstance(s, Param) and not s.derived]
     # An export lists all recorded values before their sample size, and then switches `spread` off.
     exported = next((k for k, s in enumerate(declared, 1) if s.name.text == RECORDED_STEPS), 0)
+    constants = _list_imported_constants(file, base) if declared[exported:] else set()
     for s in declared[exported:]:
         is_exported = exported and s.name.text == "spread" and not _get_value(model, "spread")
-        if not is_exported and s.name.text not in settings:
+        if not is_exported and s.name.text not in {*settings, *constants}:
             without = replace(file, statements=tuple(x for x in file.statements if x is not s))
             build = partial(_build_model, without, model.name, base)
             yield Override(s.name.text, settings, build, model)
+
+
+def _list_imported_constants(file: File, base: Path) -> set[str]:
+    """Return the imported ``let`` names, which a file can turn into parameters of the same value."""
+    imports = (s for s in file.statements if isinstance(s, Include))
+    statements = tuple(s for s in imports if not s.file.value.endswith(".csv"))
+    with suppress(ModelError):
+        imported = resolve_includes(replace(file, statements=statements), Files(base))
+        return {s.name.text for s in imported.statements if isinstance(s, Param) and s.derived}
+    return set()
 
 
 def _parse_query(

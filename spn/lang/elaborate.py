@@ -796,7 +796,9 @@ def _is_misspelt(name: ast.Name, scope: Scope) -> bool:
     if Path(name.span.source.name).is_relative_to(folder("models")):
         return False
     others = (x.name for x in scope.values.values() if x.name.span.source is not name.span.source)
-    return bool(get_close_matches(name.text, [other.text for other in others], cutoff=0.8))
+    # Names such as rate_a and rate_b belong to a series.
+    candidates = [other.text for other in others if other.text[:-1] != name.text[:-1]]
+    return bool(get_close_matches(name.text, candidates, cutoff=0.8))
 
 
 def _find_divisions_in_comments(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import os
 from collections.abc import Container, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from pathlib import Path
@@ -37,6 +38,8 @@ DEFAULT_BANDWIDTH = 1.25e9  # bytes/s, as in the library
 NEGLIGIBLE = 0.01  # of a step's time or bytes
 # Parameters that change a step itself, so that its recorded schedule no longer applies.
 _STEP_PARAMETERS = frozenset({"accumulation", "apply"})
+# Parameters of the workload in which mechanisms can differ without running another job.
+_MECHANISM_CHOICES = frozenset({"batch", "compression", "unfold"})
 LINK_LOADS = ("network", "downlink")  # measures of the library that are proportional to steps
 _TRACED = "sgd/traced.spn"
 _FILES = {"async-ps": "async_server", "sync-ps": "sync_server"}
@@ -198,18 +201,20 @@ def _find_misaligned(
 
 def find_unequal_inputs(inputs: Inputs, pair: tuple[str, str], workers: int) -> list[str]:
     """Return the values of the workload and the network that users' files set differently."""
-    first, second = (list_own_declarations(mechanism_file(m)) for m in pair)
-    if first == second:
+    declarations = [list_own_declarations(mechanism_file(m)) for m in pair]
+    if pair[0] == pair[1] or not any(declarations):
         return []
     library = (folder("models") / "library" / file for file in ("workers.spn", "network.spn"))
-    names = {name for file in library for name in overridable_names(file)} - {"unfold", "batch"}
-    for mechanism in pair:
-        names &= parameter_names(mechanism)
-    replaced = [configure(inputs, mechanism, workers).replaced_names for mechanism in pair]
-    names -= replaced[0] & replaced[1]
-    return [
-        name for name in first | second if name in names and first.get(name) != second.get(name)
-    ]
+    names = {name for file in library for name in overridable_names(file)} - _MECHANISM_CHOICES
+    names &= parameter_names(pair[0]) & parameter_names(pair[1])
+    first, second = (configure(inputs, mechanism, workers) for mechanism in pair)
+    names &= {*declarations[0], *declarations[1]} - (first.replaced_names & second.replaced_names)
+    # Distributions and arrays are compared by their text.
+    values: list[dict[str, object]] = [{**own} for own in declarations]
+    for own, configuration in zip(values, (first, second), strict=True) if names else ():
+        with suppress(ModelError):  # The table reports an invalid configuration.
+            own.update({p.name: p.value for p in configuration.load().parameters})
+    return sorted(name for name in names if values[0].get(name) != values[1].get(name))
 
 
 def keep_throughput(model: Model) -> Model:

@@ -159,8 +159,11 @@ def _bound_draws(net: Net, measured: Sequence[tuple[Timed, int]]) -> int:
     first = len(matrix.columns)  # The variables are firing counts, and then numbers of clocks.
     rows = [{j: -change for j, change in row.items()} for row in matrix.by_place()]
     # An open net has no bound, but only the tokens of one job wait for each other.
-    largest = max((constant(a) or 1 for t in net.transitions for a in t.arcs), default=1)
-    job = max(sum(matrix.initial), largest)
+    job = tokens = max(1, sum(matrix.initial))
+    for arcs in (t.arcs for t in net.transitions):
+        # A flush takes all tokens at once, so its outputs do not multiply them.
+        firings = 1 if any(a.kind is ArcKind.FLUSH for a in arcs) else tokens
+        job = max([job, *(firings * (constant(a) or 1) for a in arcs)])
     for j, (t, _) in enumerate(measured, first):
         for arc in (a for a in t.arcs if a.kind is ArcKind.INPUT):
             rows[index[arc.place]][j] = constant(arc) or 0

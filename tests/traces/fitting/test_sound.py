@@ -383,6 +383,12 @@ def test_one_duration_that_outlasts_a_timeout() -> None:
     assert fitted.distribution.sample_size == pytest.approx(math.exp(1.5), abs=1)
 
 
+def test_timeout_that_is_enforced_late() -> None:
+    """The tolerance is four standard errors."""
+    x = RNG(1).exponential(1, 10_000)
+    assert fit(np.where(x > 1.02, 1, x), censored=x > 1.02).mean == pytest.approx(1, rel=0.06)
+
+
 def test_early_censoring_says_nothing_about_the_tail() -> None:
     """If all censored durations are the shortest, Kaplan-Meier gives the complete ones."""
     rng = RNG(7)
