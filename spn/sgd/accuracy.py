@@ -17,6 +17,7 @@ from spn.sgd.inputs import Inputs
 from spn.sgd.job import PIPELINES, Job
 from spn.sgd.prediction import Assumption, format_quantity, format_time
 from spn.sgd.workload import has_other_traffic, other_communication
+from spn.traces.fitting.maxima import estimate_maximum
 
 CONFIDENCE = 0.9
 Z = 1.645
@@ -49,17 +50,38 @@ def sampling_error(job: Job, attribute: str) -> float:
     return float(quantile * times.std(ddof=1) / math.sqrt(len(times)) / times.mean())
 
 
+def barrier_error(job: Job, workers: int, efficiency: float) -> float:
+    """Return the sampling error of the wait for the slowest worker.
+
+    It is the half-width of a 90 % interval, relative to a step with the given efficiency.
+    """
+    runs = [np.array([step.local for step in run]) for run in job.runs]
+    if min(workers, len(job.steps)) < 2 or not all(run.any() for run in runs):
+        return 0.0
+    times = np.sort(np.concatenate([run / run.mean() for run in runs]))
+    group = min(workers, max(2, largest_supported_group(len(times))))
+    maximum, error = estimate_maximum(times, group)
+    if not maximum > 1:
+        return 0.0
+    wait = estimate_maximum(times, min(workers, len(times)))[0] - 1
+    # The estimate rests on about one duration in each group.
+    quantile = special.stdtrit(max(2, len(times) / group - 1), (1 + CONFIDENCE) / 2)
+    return float(quantile * error / (maximum - 1) * min(1 - efficiency, wait * efficiency))
+
+
 def relative_half_width(
     job: Job | None,
     efficiency: float,
     doublings: float,
     observed_error: float,
     contended_load: float,
+    synchronised: int,
 ) -> float:
     """Combine the finite trace and the model error into a half-width on a logarithmic scale.
 
     ``observed_error`` is the relative misfit of the model to the trace or the measured runs.
     ``contended_load`` is the load of a link that unsynchronised workers use in both directions.
+    ``synchronised`` is the number of workers that wait for each other.
     """
     local = 0.0 if math.isnan(efficiency) else min(efficiency, 1.0)
     sampling = sampling_error(job, "local") if job else 0.0
@@ -72,7 +94,10 @@ def relative_half_width(
         observed_error,
     )
     # A barrier magnifies errors in the local time, so its weight falls more slowly than its share.
-    return math.hypot(Z * math.hypot(*errors), sampling * math.sqrt(local))
+    sampling *= math.sqrt(local)
+    # The same slow steps raise the mean and the wait, so their errors add up.
+    sampling += barrier_error(job, synchronised, local) if job else 0.0
+    return math.hypot(Z * math.hypot(*errors), sampling)
 
 
 def hidden_host_time(job: Job, step_time: float, busy: float) -> float:

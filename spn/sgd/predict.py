@@ -667,6 +667,7 @@ def _add_interval(row: Row, inputs: Inputs, observed: int, error: float, ambigui
         max(0.0, math.log2(workers / observed)),
         error,
         contended.value if contended else 0.0,
+        1 if _key(row)[0] == "async-ps" else workers,
     )
     below, above = np.hypot(math.hypot(width, (simulated.half_width or 0.0) / value), ambiguity)
     load = next((row.measures[name] for name in LINK_LOADS if name in row.measures), None)

@@ -373,3 +373,34 @@ def test_edit_without_effect_in_an_export(table: str, mechanism: str) -> None:
     assert not check_overrides(spn.load("job.spn")).warnings
     edited = spn.parse(Path("job.spn").read_text() + "param slow_factor : number = 5", base=".")
     assert "slow_factor has no effect" in check_overrides(edited).warnings[0].message
+
+
+def test_constant_that_becomes_a_parameter() -> None:
+    assert not check_overrides(
+        spn.parse('import "sgd/async_server.spn"  param needed : count = 1')
+    ).warnings
+
+
+@pytest.mark.parametrize(
+    "rest",
+    [
+        "place a = 64  immediate j : flush b -> 64*a when #a == 0",
+        "place s = 8, a  timed f : s -> 8*a ~ det(1 s)  timed g : -> 8*s ~ exp(mean = 9 s)",
+    ],
+)
+def test_workers_of_a_net_without_invariants(table: str, rest: str) -> None:
+    model = spn.parse(f'place b  {rest}  timed w : a -> b ~ fit("{table}") servers inf', base=".")
+    assert any("for 64 workers" in w.help for w in model.warnings)
+
+
+@pytest.mark.slow
+def test_interval_allows_for_the_sampled_maximum(tmp_path: Path) -> None:
+    """The maximum of 16 exponentials has the mean H(16). False-alarm probability 2e-3."""
+    expected, covering = 16 / (1 + sum(1 / k for k in range(1, 17))), 0
+    for seed in range(40):
+        path, times = tmp_path / f"{seed}.csv", 1 + np.random.default_rng(seed).exponential(1, 64)
+        np.savetxt(path, times, header="step_time_s", comments="")
+        prediction = spn.predict(path, workers=16, params=JOB, detail="coarse", **QUICK)
+        steps = prediction.rows[0].measures["steps"]
+        covering += steps.low <= expected <= steps.high
+    assert covering >= 30
