@@ -30,6 +30,7 @@ Build = Callable[[Floats], Distribution]
 STAGES = 100  # of an Erlang distribution
 TAIL_POINTS = 32
 MAX_WEIGHT = 3.0
+FAR_LONGER = 1.25  # ratio to a timeout that its late enforcement does not explain
 MIN_LONGER = 30  # complete durations that can represent any number of shorter censored ones
 
 
@@ -83,16 +84,15 @@ def _redistribute(x: Floats, censored: Flags) -> tuple[Floats, Floats, Floats]:
     """Return the distinct values, with the probabilities of ending and of being lost at each.
 
     Kaplan-Meier shares the probability of a censored duration among the longer ones (Efron 1967).
-    That stops before one would count MAX_WEIGHT times, unless most complete durations are longer:
-    the few that outlast a timeout do not represent all those that it ended.
+    That stops before one would count MAX_WEIGHT times, unless many complete ones are far longer:
+    the few that just outlast a timeout do not represent all those that it ended.
     """
     values, index = np.unique(x, return_inverse=True)
     total, n_censored = np.bincount(index), np.bincount(index, weights=censored)
     n_longer = len(x) - np.cumsum(total)
     growth = np.cumprod(1 + n_censored / np.maximum(n_longer, 1 / MAX_WEIGHT))
-    n_complete = (~censored).sum()
-    n_complete_longer = n_complete - np.cumsum(total - n_censored)
-    is_shared = (growth < MAX_WEIGHT) | (n_complete_longer >= max(MIN_LONGER, n_complete / 2))
+    n_far_longer = (~censored).sum() - np.searchsorted(np.sort(x[~censored]), FAR_LONGER * values)
+    is_shared = (growth < MAX_WEIGHT) | (n_far_longer >= MIN_LONGER)
     weights = np.maximum.accumulate(np.append(1.0, (growth * is_shared)[:-1])) / len(x)
     return values, (total - n_censored) * weights, n_censored * weights * ~is_shared
 

@@ -389,6 +389,15 @@ def test_timeout_that_is_enforced_late() -> None:
     assert fit(np.where(x > 1.02, 1, x), censored=x > 1.02).mean == pytest.approx(1, rel=0.06)
 
 
+def test_timeout_that_applies_to_most_durations() -> None:
+    """The stragglers without a timeout stand for those with one."""
+    rng = RNG(1)
+    x = rng.gamma(100, 0.01, 2000) * np.where(rng.random(2000) < 0.1, 10, 1)
+    cut = (x > 2) & (rng.random(2000) < 0.75)
+    expected = np.where(cut, x[(x > 2) & ~cut].mean(), x).mean()
+    assert fit(np.where(cut, 2, x), censored=cut).mean == pytest.approx(expected, rel=1e-6)
+
+
 def test_early_censoring_says_nothing_about_the_tail() -> None:
     """If all censored durations are the shortest, Kaplan-Meier gives the complete ones."""
     rng = RNG(7)
