@@ -414,7 +414,7 @@ class Estimation:
                 yield Problem(
                     Severity.NOTE if is_enough else Severity.SUSPICION,
                     f"{name} varied in only a few episodes, so its interval is rough; set a "
-                    "smaller precision to simulate more of them",
+                    "smaller precision or more replications",
                     frozenset([name]),
                 )
 
