@@ -23,7 +23,6 @@ from spn.core.compiled import CompiledNet, compile_net
 from spn.core.compiled.clocks import (
     clockwork,
     find_rounded_races,
-    find_rounded_transfers,
     is_positive_constant,
 )
 from spn.core.distributions.arithmetic import is_truncated
@@ -54,7 +53,7 @@ from spn.core.provenance import provenance
 from spn.core.result import PropertyResult, Result
 from spn.solvers.deterministic.steps import SETTLING, TANGIBLE, State, Steps
 from spn.solvers.deterministic.unboundedness import repeatable_from
-from spn.statespace.extremes import favour_extremes
+from spn.statespace.extremes import avoid_tiny_transfers, favour_extremes
 from spn.statespace.packing import pack_markings
 from spn.statespace.properties import FULL_SUPPORT, SAFETY, GraphChecker, Monitor, Verdict, decide
 from spn.statespace.space import TINY_SPEED, Graph, Ints, Limits
@@ -314,8 +313,8 @@ def _check_runs(
     }
     if not monitors:
         return
-    inexact = frozenset(clockwork(net).inexact)
-    rivals = _find_ordered_rivals(net) | find_rounded_transfers(net)
+    net = avoid_tiny_transfers(net)
+    inexact, rivals = frozenset(clockwork(net).inexact), _find_ordered_rivals(net)
     variants = lru_cache(lambda k: net if k == UNCHANGED else favour_extremes(net, k))
     build = lru_cache(maxsize=MAX_COMPILED)(
         lambda variant, sign, marking: compile_net(

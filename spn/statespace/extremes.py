@@ -10,14 +10,15 @@ from functools import cache
 import numpy as np
 
 from spn.core.distributions.base import Distribution
-from spn.core.distributions.families import Deterministic, Mixture, Uniform
+from spn.core.distributions.families import Deterministic, Mixture, Scaled, Shifted, Uniform
 from spn.core.distributions.joint import Column
-from spn.core.distributions.leaves import leaves
+from spn.core.distributions.leaves import Leaf, leaves
 from spn.core.expr.evaluate import fold
-from spn.core.expr.nodes import conditional, constant
+from spn.core.expr.nodes import conditional, constant, exact
 from spn.core.net.model import Net, Timed, timed_transitions
 from spn.statespace.properties import FULL_SUPPORT
 
+MIN_SIZE = 1e-11  # relative to the largest mean size; well above the rounding of transfer times
 FAR = 30  # ratio of a delay in a far tail to the shortest or longest mean delay of the net
 
 
@@ -93,3 +94,34 @@ def favour_extremes(net: Net, corner: int) -> Net:
             t = replace(t, distribution=Mixture(parts=tuple((1 / len(parts), d) for d in parts)))
         transitions.append(t)
     return replace(net, transitions=tuple(transitions))
+
+
+def avoid_tiny_transfers(net: Net) -> Net:
+    """Return a net whose runs are feasible in ``net``, but have no tiny continuous sizes.
+
+    The time that such a transfer adds to a large one is rounded away, which can create a false tie.
+    """
+    sizes = {t.distribution for t in timed_transitions(net) if t.transfer}
+    least = MIN_SIZE * max((d.mean() for d in sizes if d.mean() < math.inf), default=0.0)
+
+    def narrow(leaf: Leaf) -> Distribution:
+        """Map the range of a component linearly onto its part above the least size."""
+        d, scale, shift = leaf.distribution, leaf.scale, leaf.shift
+        low, high = (float(scale) * d.quantile(np.array([0.0, 1.0]))).tolist()
+        if d.atoms() is None and shift + low < least < high:
+            scale, shift = scale * exact(1 - least / high), shift + exact(least)
+        return Shifted(distribution=Scaled(distribution=d, by=scale), by=shift)
+
+    narrowed = {
+        d: Mixture(parts=tuple((leaf.prob, narrow(leaf)) for leaf in leaves(d)))
+        for d in sizes
+        if d.atoms() is None
+        and all(leaf.scale and not isinstance(leaf.distribution, Column) for leaf in leaves(d))
+    }
+    transitions = (
+        replace(t, distribution=narrowed[t.distribution])
+        if isinstance(t, Timed) and t.transfer and t.distribution in narrowed
+        else t
+        for t in net.transitions
+    )
+    return replace(net, transitions=tuple(transitions)) if narrowed else net

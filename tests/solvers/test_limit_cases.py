@@ -475,3 +475,18 @@ def test_tiny_transfer_delays_a_large_one() -> None:
         property p : always #x <= #z""")
     (verdict,) = check_properties(model.net, model.properties, Limits(states=10_000))
     assert verdict.holds is not False
+
+
+@pytest.mark.parametrize("size", ["uniform(0 MB, 2 MB)", "mix(0.5: 0 B, 0.5: exp(mean = 1 MB))"])
+def test_tie_of_a_transfer_beside_one_of_continuous_size(size: str) -> None:
+    model = spn.parse(f"""link l(capacity = 1 GB/s)  place a = 1, b  property p : deadlock_free
+        timed push : a -> b ~ 100 MB over l  timed timeout : a -> ~ det(100 ms)
+        timed reply : b -> a ~ {size} over l""")
+    assert spn.solve(model).properties["p"].holds is False
+
+
+def test_race_of_a_tiny_transfer_with_a_tiny_delay() -> None:
+    model = spn.parse("""units none  link l(capacity = 1)  place a = 1, b  measure x = throughput(t)
+        timed t : a -> b ~ gamma(mean = 1, cv = 10) over l  timed u : a -> b ~ gamma(mean = 1, cv = 10)
+        timed back : b -> a ~ exp(mean = 1)""")
+    assert not spn.simulate(model, seed=1).converged

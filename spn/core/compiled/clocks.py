@@ -77,17 +77,6 @@ def find_rounded_races(net: Net) -> list[str]:
     )
 
 
-def find_rounded_transfers(net: Net) -> set[str]:
-    """Return the transfers of discrete size that share a link with one of continuous size.
-
-    If that one is tiny, their duration is rounded to what it would be without it.
-    """
-    discrete = {t.name for t in _with_discrete_work(net)}
-    routes = {t.name: t.transfer.links for t in timed_transitions(net) if t.transfer}
-    links = {link for name in routes.keys() - discrete for link in routes[name]}
-    return {name for name in routes.keys() & discrete if not links.isdisjoint(routes[name])}
-
-
 def _redundant_links(net: Net) -> set[str]:
     """Return the links whose transfers all cross a busier link that is no faster."""
     capacities = {link.name: link.capacity for link in net.links}

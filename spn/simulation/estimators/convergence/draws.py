@@ -12,7 +12,7 @@ from itertools import islice, product
 
 import numpy as np
 
-from spn.core.compiled.clocks import PEAKED, LeafRow
+from spn.core.compiled.clocks import MIN_DRAW, PEAKED, LeafRow
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.joint import Column
 from spn.core.distributions.leaves import leaves
@@ -89,7 +89,7 @@ def _find_crowded_ends(row: LeafRow) -> Iterator[float]:
     leaf, distribution = row.leaf, row.leaf.distribution
     if distribution.family in PEAKED and leaf.scale:
         low, high = ((x - float(leaf.shift)) / float(leaf.scale) for x in row.limits)
-        if distribution.cdf(low) > MAX_CROWDED:
+        if distribution.cdf(max(low, MIN_DRAW * distribution.mean())) > MAX_CROWDED:
             yield float(leaf.shift + leaf.scale * float(distribution.quantile(0.0)))
         if distribution.survival(high) > MAX_CROWDED:
             yield row.limits[1]
@@ -161,7 +161,8 @@ class DrawChecks:
                 ends[kind] = [x for row in work.rows[i] for x in _find_crowded_ends(row)]
             for end, arc in product(ends[kind], t.arcs):
                 if arc.kind is ArcKind.INPUT:
-                    role = kind, work.factors[i], t.priority, t.weight  # Equals share ties fairly.
+                    # Equal rivals share their ties fairly.
+                    role = kind, work.factors[i], t.transfer, t.priority, t.weight
                     rivals.setdefault((arc.place, end * work.factors[i]), {})[role] = i
         for first, second, *_ in (x.values() for x in rivals.values() if len(x) > 1):
             message = (
