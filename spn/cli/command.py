@@ -27,12 +27,7 @@ from spn.cli.inputs import (
 from spn.cli.terminal import print_blocks, print_diagnostics, print_json, print_note, status
 from spn.core import budget
 from spn.core.display import format_json
-from spn.core.errors import (
-    DataError,
-    ModelError,
-    make_error,
-    suggest,
-)
+from spn.core.errors import DataError, ModelError, make_error, suggest
 from spn.core.files import writable, write
 
 if TYPE_CHECKING:

@@ -13,6 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from spn.core.errors import DataError, make_error
+from spn.core.source import Source
 
 _PACKAGE = Path(__file__).resolve().parents[1]
 
@@ -30,6 +31,11 @@ def folder(name: str) -> Path:
         f"the folder {name}/ of this installation is missing",
         help="reinstall the package",
     )
+
+
+def is_bundled(source: Source) -> bool:
+    """Return whether a file belongs to the models of this installation."""
+    return Path(source.name).is_relative_to(folder("models"))
 
 
 def cache_folder(name: str) -> Path | None:

@@ -13,10 +13,7 @@ from spn.core.distributions.base import Floats
 from spn.core.errors import Diagnostic
 from spn.core.model import Model
 from spn.core.result import Estimate, Result
-from spn.simulation.common_random_numbers import (
-    PairedEstimation,
-    check_time_averages,
-)
+from spn.simulation.common_random_numbers import PairedEstimation, check_time_averages
 from spn.simulation.control import Control
 from spn.simulation.estimators.base import PRECISION
 from spn.simulation.estimators.convergence.facts import MIN_RARE_EVENTS, RULE_OF_THREE

@@ -28,10 +28,7 @@ from spn.core.distributions.mixture import Mixture
 from spn.core.distributions.pareto import Pareto
 from spn.core.distributions.triangular import Triangular
 from spn.core.distributions.uniform import Uniform
-from spn.core.errors import (
-    ModelError,
-    make_error,
-)
+from spn.core.errors import ModelError, make_error
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import (
     ONE,

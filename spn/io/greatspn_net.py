@@ -25,12 +25,7 @@ from spn.core.net.model import INFINITE, Arc, ArcKind, Immediate, Place, Timed, 
 from spn.core.source import Source, Span
 from spn.io.arithmetic import parse
 from spn.io.greatspn import distribution, local_rate
-from spn.io.importer import (
-    Choice,
-    Importer,
-    exponential,
-    require_integer,
-)
+from spn.io.importer import Choice, Importer, exponential, require_integer
 
 MAX_INTEGER = 2**63 - 1
 MAX_NODES = 100_000  # per kind of node

@@ -22,12 +22,7 @@ from itertools import accumulate, combinations, product, zip_longest
 from operator import or_
 from typing import Any
 
-from spn.core.errors import (
-    DataError,
-    ModelError,
-    SpnError,
-    make_error,
-)
+from spn.core.errors import DataError, ModelError, SpnError, make_error
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import (
     ONE,
@@ -46,12 +41,7 @@ from spn.core.model import Model, Parameter
 from spn.core.net.model import Arc, ArcKind, Immediate, Net, Place, Timed, Transition
 from spn.core.source import Source, Span
 from spn.io.arithmetic import LARGEST_EXPONENT, ZERO, number, total
-from spn.io.importer import (
-    Choice,
-    Importer,
-    enabling_condition,
-    exponential,
-)
+from spn.io.importer import Choice, Importer, enabling_condition, exponential
 from spn.io.jani_expressions import Scope, Variable, entries
 from spn.io.nondeterminism import (
     MAX_MARKINGS,

@@ -289,12 +289,8 @@ def list_own_declarations(path: Path) -> dict[str, str]:
         for s in file.statements
         if isinstance(s, Param | Dist)
         and s.name.text in overridable
-        and not _is_bundled(s.span.source)
+        and not resources.is_bundled(s.span.source)
     }
-
-
-def _is_bundled(source: Source) -> bool:
-    return Path(source.name).is_relative_to(resources.folder("models"))
 
 
 def source(data: bytes, name: str) -> Source:
@@ -412,11 +408,11 @@ def _elaborate(
         for s in resolve_includes(file, files).statements
         if isinstance(s, Param | Dist)
     }
-    if "step" not in sources or not any(map(_is_bundled, sources.values())):
+    if "step" not in sources or not any(map(resources.is_bundled, sources.values())):
         return model, settings
     if "step" in settings:
         is_deliberate = False
-    elif _is_bundled(sources["step"]):
+    elif resources.is_bundled(sources["step"]):
         return model, settings
     else:
         is_deliberate = sources["step"] in (sources.get("fine"), sources.get("cv"))
@@ -456,7 +452,7 @@ def _build_model(
         [*files.sample_sizes, *sizes.values()],
         files.maxima,
         has_literals=has_literals,
-        uses_library=any(p.span and _is_bundled(p.span.source) for p in model.parameters),
+        uses_library=any(p.span and resources.is_bundled(p.span.source) for p in model.parameters),
     )
     build = partial(_build_model, file, name, base)
     given = (n for n, value in settings.items() if not isinstance(value, FileSetting))
@@ -477,7 +473,9 @@ def _list_redeclarations(
     file: File, base: Path, settings: Mapping[str, Setting], model: Model
 ) -> Iterator[Override]:
     """Yield the values with which a user's file may replace those that it imports."""
-    if _is_bundled(file.source) or not any(isinstance(s, Include) for s in file.statements):
+    if resources.is_bundled(file.source) or not any(
+        isinstance(s, Include) for s in file.statements
+    ):
         return
     declared = [s for s in file.statements if isinstance(s, Param) and not s.derived]
     # An export lists all recorded values before their sample size, and then switches `spread` off.

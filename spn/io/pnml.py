@@ -19,24 +19,11 @@ from collections.abc import Iterator
 from typing import Any
 
 from spn.core.distributions.factory import distribution
-from spn.core.errors import (
-    DataError,
-    closest_match,
-    make_error,
-)
+from spn.core.errors import DataError, closest_match, make_error
 from spn.core.expr.nodes import ONE, Node, Tokens, call, constant
 from spn.core.formatting import count
 from spn.core.model import Model
-from spn.core.net.model import (
-    INFINITE,
-    Arc,
-    ArcKind,
-    Immediate,
-    Memory,
-    Place,
-    Timed,
-    Transition,
-)
+from spn.core.net.model import INFINITE, Arc, ArcKind, Immediate, Memory, Place, Timed, Transition
 from spn.io.arithmetic import ZERO, number, parse, total
 from spn.io.importer import (
     Choice,

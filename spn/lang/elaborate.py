@@ -14,7 +14,6 @@ from contextlib import suppress
 from dataclasses import replace
 from difflib import get_close_matches
 from fractions import Fraction
-from pathlib import Path
 from typing import Self
 
 from spn.core.distributions.base import Distribution
@@ -50,7 +49,7 @@ from spn.core.net.model import (
     Transfer,
     Transition,
 )
-from spn.core.resources import folder
+from spn.core.resources import is_bundled
 from spn.core.source import Span
 from spn.lang import ast, parameters
 from spn.lang.check import Checker, display_unit, kind_of
@@ -793,7 +792,7 @@ def _is_misspelt(name: ast.Name, scope: Scope) -> bool:
 
     It is then reported even in an imported file, whose other declarations may serve other models.
     """
-    if Path(name.span.source.name).is_relative_to(folder("models")):
+    if is_bundled(name.span.source):
         return False
     others = (x.name for x in scope.values.values() if x.name.span.source is not name.span.source)
     # Names such as rate_a and rate_b belong to a series.

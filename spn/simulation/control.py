@@ -57,6 +57,10 @@ class Control:
         """Return the elapsed seconds."""
         return time.monotonic() - self.started
 
+    def max_growth(self, firings: float) -> float:
+        """Return the factor by which the limit on firings lets a sample of `firings` grow."""
+        return 1 + max(0, self.max_firings - self.firings) / max(1, firings)
+
     def exhausted(self) -> str:
         """Describe the limit that was reached, or return "" if none was."""
         if self.interrupted:

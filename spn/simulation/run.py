@@ -13,13 +13,7 @@ from spn.core import budget
 from spn.core.errors import AnalysisError, SpnError, closest_match, make_error
 from spn.core.formatting import join_names
 from spn.core.keywords import strict_keywords
-from spn.core.measure import (
-    Delay,
-    Quantile,
-    Reward,
-    Sojourn,
-    atoms,
-)
+from spn.core.measure import Delay, Quantile, Reward, Sojourn, atoms
 from spn.core.model import Model, check_overrides, shadowing_notes, tabulation_notes, validate_model
 from spn.core.provenance import provenance
 from spn.core.result import Estimate, Result
@@ -35,12 +29,8 @@ from spn.simulation.estimators.base import (
     no_estimate_error,
 )
 from spn.simulation.estimators.delays import TokenDelayEstimation
-from spn.simulation.estimators.intervals import (
-    measure_function,
-)
-from spn.simulation.estimators.regenerative import (
-    Estimator,
-)
+from spn.simulation.estimators.intervals import measure_function
+from spn.simulation.estimators.regenerative import Estimator
 from spn.simulation.estimators.steady_quantiles import SteadyStateQuantiles
 from spn.simulation.estimators.terminating import PassageEstimation, TransientEstimation
 from spn.simulation.estimators.transient import (

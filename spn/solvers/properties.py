@@ -20,11 +20,7 @@ import numpy as np
 
 from spn.core import budget
 from spn.core.compiled import CompiledNet, compile_net
-from spn.core.compiled.clocks import (
-    clockwork,
-    find_rounded_races,
-    is_positive_constant,
-)
+from spn.core.compiled.clocks import clockwork, find_rounded_races, is_positive_constant
 from spn.core.distributions.arithmetic import is_truncated
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.families import Uniform

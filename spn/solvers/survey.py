@@ -7,11 +7,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from spn.core import budget
-from spn.core.errors import (
-    AnalysisError,
-    Diagnostic,
-    LimitExceededError,
-)
+from spn.core.errors import AnalysisError, Diagnostic, LimitExceededError
 from spn.core.keywords import strict_keywords
 from spn.core.model import Model, validate_model
 from spn.core.result import Result, record_to_json

@@ -4,11 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from spn.core.errors import (
-    LimitExceededError,
-    SpnError,
-    make_error,
-)
+from spn.core.errors import LimitExceededError, SpnError, make_error
 from spn.core.net.semantics import Rules
 from spn.statespace.space import Limits
 from spn.statespace.unboundedness import History, find_growth

@@ -24,12 +24,7 @@ from spn.core.compiled import CompiledNet, compile_net
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.exponential import Exponential
 from spn.core.distributions.leaves import leaves
-from spn.core.errors import (
-    AnalysisError,
-    Diagnostic,
-    NotApplicableError,
-    SpnError,
-)
+from spn.core.errors import AnalysisError, Diagnostic, NotApplicableError, SpnError
 from spn.core.expr.evaluate import UndefinedError, fold
 from spn.core.expr.linear import add_forms, linear_form, scale_form
 from spn.core.expr.nodes import Binary, BinaryOp, Node, Number, as_node, constant

@@ -19,12 +19,7 @@ from typing import Protocol
 import numpy as np
 
 from spn.core import budget
-from spn.core.errors import (
-    NotApplicableError,
-    SemanticsError,
-    SpnError,
-    make_error,
-)
+from spn.core.errors import NotApplicableError, SemanticsError, SpnError, make_error
 from spn.core.expr.nodes import Node, Number, places_of
 from spn.core.net import semantics
 from spn.core.net.model import Marking, Timed, Transition

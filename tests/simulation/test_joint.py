@@ -24,10 +24,7 @@ from spn.core.result import Estimate
 from spn.io.loading import parse
 from spn.lang.netfile import net_text
 from spn.simulation import simulate
-from spn.simulation.common_random_numbers import (
-    choice_words,
-    synchronised_trajectory,
-)
+from spn.simulation.common_random_numbers import choice_words, synchronised_trajectory
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.reference import Trajectory
 from spn.solvers import solve

@@ -9,10 +9,7 @@ from functools import cached_property, partial
 
 import numpy as np
 
-from spn.core.measure import (
-    Reward,
-    measure_rewards,
-)
+from spn.core.measure import Reward, measure_rewards
 from spn.core.net import semantics
 from spn.core.net.model import Marking
 from spn.core.result import RecurrentClass

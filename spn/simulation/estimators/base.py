@@ -56,15 +56,9 @@ from spn.simulation.estimators.convergence.facts import (
 )
 from spn.simulation.estimators.convergence.observations import count_observations
 from spn.simulation.estimators.convergence.scenarios import Scenario
-from spn.simulation.estimators.intervals import (
-    Interval,
-    measure_function,
-    unobserved_rate_bound,
-)
+from spn.simulation.estimators.intervals import Interval, measure_function, unobserved_rate_bound
 from spn.simulation.estimators.magnitude import count_candidates, find_jumps, magnitude
-from spn.simulation.estimators.mixture import (
-    ClassMixture,
-)
+from spn.simulation.estimators.mixture import ClassMixture
 from spn.simulation.estimators.quantiles import QuantileInterval
 from spn.simulation.estimators.recurrent_classes import marking_graph
 from spn.simulation.estimators.transient import is_quantile
@@ -464,8 +458,7 @@ class Estimation:
         return ()
 
     def _diagnose_long_runs(self, sample: Outcome) -> list[Problem]:
-        own = _count_own_firings(sample)
-        max_growth = 1 + max(0, self.control.max_firings - self.control.firings) / max(1, own)
+        max_growth = self.control.max_growth(_count_own_firings(sample))
         # With several recurrent classes, no single run should agree with the estimates.
         estimates = {k: i.value for k, i in self.intervals.items() if len(sample.activity) == 1}
         # The last sample is assessed again for the result, and the checks visit the whole net.

@@ -44,12 +44,7 @@ from spn.simulation.executors import ControlFlowError
 from spn.simulation.parallel import ReplicationRunner, extend
 from spn.simulation.record import FinalState
 from spn.simulation.remote import Task
-from spn.simulation.streams import (
-    Simulator,
-    Stream,
-    check_distinct_streams,
-    generator,
-)
+from spn.simulation.streams import Simulator, Stream, check_distinct_streams, generator
 from spn.structural.marked_graph import regenerates_at
 
 STREAMS = 4
@@ -63,6 +58,8 @@ SETTLE = 10_000
 SETTLE_LEAST = 1000
 SETTLE_PER_MARKING = 20
 NEVER_SETTLES = 100  # attempts of that length to reach a closed class
+# Also the margin by which a sample stays below the limit on firings, so that it is still judged.
+MIN_GROWTH = 1.02
 MAX_WARM_UP = 0.1  # of the rest of a run; a little more than the resolution of MSER-5
 # After a warm-up of a quarter, a transient that decays as slowly as 1 / sqrt(t) leaves a bias of this
 # many times the difference between the two halves of the rest.
@@ -257,16 +254,13 @@ class Batches:
         check_distinct_streams([generator(simulator.seed, s.number) for s in self.streams])
         self._disagreed = 0
 
-    def planned_firings(self) -> int:
-        """Return the total number of firings after the next extension."""
-        return len(self.streams) * self.count * self.streams[0].batch
-
     def grow(self, factors: Sequence[float]) -> bool:
         """Plan longer runs; return False if the limit on firings does not allow it."""
-        factor = min(factors[0], self.simulator.control.max_firings / self.planned_firings())
-        self.count = int(self.count * factor)
-        if factor < 1.02:
+        firings = sum(s.firings for s in self.streams)
+        factor = min(factors[0], self.simulator.control.max_growth(MIN_GROWTH * firings))
+        if factor < MIN_GROWTH:
             return False
+        self.count = max(self.count + 1, int(self.count * factor))
         if self.count < BATCHES:  # grouping would drop a large part
             self.count += -self.count % GROUPS
         while self.count >= 2 * BATCHES:
@@ -415,14 +409,11 @@ class Replications:
         if fixed is not None:
             simulator.control.reporter.goal = lambda: (len(self.done), fixed)
 
-    def planned_firings(self) -> int:
-        return self.count
-
     def grow(self, factors: Sequence[float]) -> bool:
         """Plan more replications; return False if their number is fixed or the limit is reached."""
         control = self.simulator.control
         factor = min(factors[0], control.max_firings / max(1, control.firings))
-        if self.fixed is not None or factor < 1.02:
+        if self.fixed is not None or factor < MIN_GROWTH:
             return False
         self.count = math.ceil(self.count * factor / REPLICATIONS) * REPLICATIONS
         return True

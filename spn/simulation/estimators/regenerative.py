@@ -348,10 +348,6 @@ class RegenerativeBatches(Batches):
         ]
         super().__init__(simulator, None, self.blocks)
 
-    def planned_firings(self) -> int:
-        """Return the planned firings, including the pilot and the completion of cycles."""
-        return max(super().planned_firings(), int(1.02 * self.simulator.control.firings))
-
     def sample(self) -> Sample | None:
         """Return the current sample, or None if there are too few blocks."""
         n = min(len(s.rows) for s in self.blocks)

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from fractions import Fraction
 
@@ -27,6 +28,7 @@ from spn.core.measure import (
 )
 from spn.core.model import Model
 from spn.core.net.model import Net, transition_index
+from spn.simulation.control import SimulationStoppedError
 from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.averages import AverageEstimation
 from spn.simulation.estimators.base import PRECISION, collect_rewards
@@ -151,12 +153,20 @@ class SteadyStateQuantiles(AverageEstimation):
     # --- the run ----------------------------------------------------------------------------------
 
     def _sample(self) -> Outcome | None:
+        self.begun = self.control.firings
+        outcome = super()._sample()
         for _ in range(ROUNDS):
-            self.begun = self.control.firings
-            outcome = super()._sample()
             if outcome is None or not self.finer or self.control.exhausted():
                 break
-            self.simulator = self._with_cuts(sorted(self.finer))
+            cuts, begun, reason = list(self.cuts.at), self.begun, self.reason
+            self.simulator, self.begun = self._with_cuts(sorted(self.finer)), self.control.firings
+            refined = None
+            with suppress(SimulationStoppedError):
+                refined = super()._sample()
+            if refined is None:  # A limit was reached, so the coarser estimate stands.
+                self.simulator, self.begun, self.reason = self._with_cuts(cuts), begun, reason
+                break
+            outcome = refined
         over = "time" if self.given is None else f"the firings of {self.given}"
         self.reason += (
             f"; quantiles from the distribution over {over} at {len(self.cuts.at)} values"

@@ -12,25 +12,14 @@ import numpy as np
 from spn.core.expr.evaluate import evaluate
 from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import Binary, BinaryOp, Node, constant
-from spn.core.measure import (
-    FiringRate,
-    Horizon,
-    Passage,
-    Reward,
-    measure_rewards,
-    ratio,
-)
+from spn.core.measure import FiringRate, Horizon, Passage, Reward, measure_rewards, ratio
 from spn.core.model import Property
 from spn.core.net import semantics
 from spn.core.net.absorbing import make_absorbing
 from spn.core.net.model import Net, with_marking
 from spn.simulation.engines.protocol import Floats, StopReason
 from spn.simulation.estimators.base import SHORT_TRAJECTORY, Estimation
-from spn.simulation.estimators.batch_means import (
-    Outcome,
-    Replications,
-    Sample,
-)
+from spn.simulation.estimators.batch_means import Outcome, Replications, Sample
 from spn.simulation.estimators.convergence.scenarios import Scenario
 from spn.simulation.estimators.convergence.stalls import search_stall
 from spn.simulation.estimators.intervals import (

@@ -12,15 +12,7 @@ from dataclasses import dataclass
 from spn.core.errors import AnalysisError, SpnError, make_error
 from spn.core.expr.deficit import deficit
 from spn.core.expr.evaluate import fold
-from spn.core.expr.nodes import (
-    Call,
-    Function,
-    Node,
-    Operators,
-    Unary,
-    UnaryOp,
-    walk,
-)
+from spn.core.expr.nodes import Call, Function, Node, Operators, Unary, UnaryOp, walk
 from spn.core.expr.text import to_text
 from spn.core.measure import (
     Average,

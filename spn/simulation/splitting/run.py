@@ -41,11 +41,7 @@ from spn.simulation.estimators.convergence.facts import MIN_RARE_EVENTS, Problem
 from spn.simulation.estimators.convergence.scenarios import Scenario
 from spn.simulation.estimators.intervals import unobserved_probability_bound
 from spn.simulation.estimators.terminating import TransientEstimation
-from spn.simulation.estimators.transient import (
-    check_measures_supported,
-    length,
-    transient_rewards,
-)
+from spn.simulation.estimators.transient import check_measures_supported, length, transient_rewards
 from spn.simulation.estimators.value_ranges import ValueRanges
 from spn.simulation.options import SimulationOptions, check_engine, check_options, check_types
 from spn.simulation.record import FinalState

@@ -8,12 +8,7 @@ from dataclasses import dataclass, field
 
 import numpy as np
 
-from spn.core.errors import (
-    Diagnostic,
-    NotApplicableError,
-    SpnError,
-    make_error,
-)
+from spn.core.errors import Diagnostic, NotApplicableError, SpnError, make_error
 from spn.core.expr.nodes import ONE, Exact, Node
 from spn.core.formatting import DIGITS
 from spn.core.measure import (

@@ -9,12 +9,7 @@ from itertools import chain, islice
 
 import numpy as np
 
-from spn.core.errors import (
-    MAX_REASONS,
-    AnalysisError,
-    Diagnostic,
-    make_error,
-)
+from spn.core.errors import MAX_REASONS, AnalysisError, Diagnostic, make_error
 from spn.core.expr.nodes import ONE, Node, Number
 from spn.core.formatting import DIGITS, count
 from spn.core.measure import (

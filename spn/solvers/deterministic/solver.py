@@ -14,12 +14,7 @@ from dataclasses import dataclass
 from fractions import Fraction
 from itertools import chain
 
-from spn.core.errors import (
-    AnalysisError,
-    Diagnostic,
-    NotApplicableError,
-    make_error,
-)
+from spn.core.errors import AnalysisError, Diagnostic, NotApplicableError, make_error
 from spn.core.expr.evaluate import UndefinedError
 from spn.core.expr.nodes import Atom, Exact, Node, exact, places_of
 from spn.core.formatting import count

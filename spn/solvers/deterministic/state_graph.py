@@ -14,11 +14,7 @@ from fractions import Fraction
 import numpy as np
 
 from spn.core import budget
-from spn.core.errors import (
-    LimitExceededError,
-    SpnError,
-    make_error,
-)
+from spn.core.errors import LimitExceededError, SpnError, make_error
 from spn.core.net.model import Net
 from spn.solvers.deterministic.steps import ONE, TANGIBLE, ZERO, State, Step, Steps
 from spn.solvers.deterministic.unboundedness import Growth, growing_places, saturate

@@ -14,11 +14,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from fractions import Fraction
 
-from spn.core.errors import (
-    AnalysisError,
-    Diagnostic,
-    make_error,
-)
+from spn.core.errors import AnalysisError, Diagnostic, make_error
 from spn.core.expr.evaluate import evaluate
 from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import Node, constant, places_of

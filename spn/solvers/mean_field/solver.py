@@ -10,12 +10,7 @@ from itertools import chain
 import numpy as np
 
 from spn.core.distributions.exponential import Exponential
-from spn.core.errors import (
-    AnalysisError,
-    Diagnostic,
-    NotApplicableError,
-    make_error,
-)
+from spn.core.errors import AnalysisError, Diagnostic, NotApplicableError, make_error
 from spn.core.expr.nodes import places_of
 from spn.core.formatting import count, number
 from spn.core.measure import (

@@ -15,11 +15,7 @@ from typing import Any
 
 import numpy as np
 
-from spn.core.errors import (
-    LimitExceededError,
-    SpnError,
-    make_error,
-)
+from spn.core.errors import LimitExceededError, SpnError, make_error
 from spn.solvers.markov.direct import flow_matrix
 from spn.solvers.markov.reduction import plan_elimination
 from spn.solvers.mrp.renewal import Renewal

@@ -27,12 +27,7 @@ import numpy as np
 from spn import kernels
 from spn.core import budget
 from spn.core.distributions.base import Distribution
-from spn.core.errors import (
-    AnalysisError,
-    LimitExceededError,
-    SpnError,
-    make_error,
-)
+from spn.core.errors import AnalysisError, LimitExceededError, SpnError, make_error
 from spn.solvers.markov.jumps import Int32s
 from spn.solvers.markov.transient import TAIL
 from spn.solvers.mrp.jump_counts import JumpCounts, counts

@@ -14,12 +14,7 @@ from itertools import chain
 
 import numpy as np
 
-from spn.core.errors import (
-    AnalysisError,
-    Diagnostic,
-    SpnError,
-    make_error,
-)
+from spn.core.errors import AnalysisError, Diagnostic, SpnError, make_error
 from spn.core.expr.nodes import Node, constant, exact
 from spn.core.formatting import count
 from spn.core.measure import (

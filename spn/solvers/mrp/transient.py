@@ -28,11 +28,7 @@ from itertools import pairwise
 import numpy as np
 
 from spn.core import budget
-from spn.core.errors import (
-    NotApplicableError,
-    SpnError,
-    make_error,
-)
+from spn.core.errors import NotApplicableError, SpnError, make_error
 from spn.core.expr.nodes import exact
 from spn.solvers.markov.collocation import Rule, rule
 from spn.solvers.markov.transient import StiffnessError, poisson

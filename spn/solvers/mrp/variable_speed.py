@@ -23,11 +23,7 @@ from spn.solvers.mrp.firing_time import FiringTime, firing_time
 from spn.solvers.mrp.renewal import Clock
 from spn.solvers.mrp.state_space import NO_CLOCK, Regenerative
 from spn.solvers.mrp.transient import Snapshot, Snapshots, dense, exponential, unsupported_transient
-from spn.solvers.state_classes.semi_markov_transient import (
-    extrapolate,
-    near_fraction,
-    rational_gcd,
-)
+from spn.solvers.state_classes.semi_markov_transient import extrapolate, near_fraction, rational_gcd
 from spn.statespace.space import Bools, Floats, Ints
 
 MIN_STEPS = 64  # steps of the first grid

@@ -13,10 +13,7 @@ from itertools import chain
 
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.leaves import leaves
-from spn.core.errors import (
-    Diagnostic,
-    NotApplicableError,
-)
+from spn.core.errors import Diagnostic, NotApplicableError
 from spn.core.expr.nodes import exact
 from spn.core.formatting import count
 from spn.core.measure import (

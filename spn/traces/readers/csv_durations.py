@@ -14,13 +14,7 @@ import numpy as np
 from spn.core.errors import DataError, make_error
 from spn.traces.classify import by_name, collective
 from spn.traces.files import UTF16, Source
-from spn.traces.readers.csv_rows import (
-    Report,
-    Row,
-    detect_delimiter,
-    is_number,
-    numbered_rows,
-)
+from spn.traces.readers.csv_rows import Report, Row, detect_delimiter, is_number, numbered_rows
 from spn.traces.readers.table_columns import (
     MAX_TIME_NS,
     Column,
@@ -33,16 +27,7 @@ from spn.traces.readers.table_columns import (
 )
 from spn.traces.readers.table_meaning import interpret
 from spn.traces.readers.table_roles import is_known_column
-from spn.traces.records import (
-    NO_TIME,
-    ZERO_DURATION,
-    Collective,
-    Ints,
-    Kind,
-    Layer,
-    Origin,
-    Trace,
-)
+from spn.traces.records import NO_TIME, ZERO_DURATION, Collective, Ints, Kind, Layer, Origin, Trace
 from spn.traces.table import BLOCK, Columns, Marks, Table, finish
 
 # Format detection: lines inspected, and maximum characters and words per column name.

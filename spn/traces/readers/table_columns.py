@@ -13,11 +13,7 @@ import numpy as np
 from spn.core.distributions.base import Floats
 from spn.core.errors import DataError, SpnError, closest_match, make_error
 from spn.traces.labels import UNITS
-from spn.traces.readers.csv_rows import (
-    OPERATION_COLUMNS,
-    THOUSANDS,
-    is_number,
-)
+from spn.traces.readers.csv_rows import OPERATION_COLUMNS, THOUSANDS, is_number
 
 _UNIT = re.compile(
     r"^(?:(?P<base>.*?)(?:[\s_.-]+|\s*(?=[\[(]))|)[\[(]?(?P<unit>[a-zµμ]+)[\])]?$", re.IGNORECASE

@@ -20,10 +20,7 @@ import numpy as np
 from spn.core.distributions.base import Floats
 from spn.core.errors import DataError, make_error
 from spn.traces.labels import UNITS, Role, parse_label
-from spn.traces.readers.csv_rows import (
-    Report,
-    Row,
-)
+from spn.traces.readers.csv_rows import Report, Row
 from spn.traces.readers.table_columns import (
     TIME_WORD,
     Column,
@@ -47,10 +44,7 @@ from spn.traces.readers.table_roles import (
     find_separating_column,
     find_weights,
 )
-from spn.traces.records import (
-    CENSORING_IGNORED,
-    Flags,
-)
+from spn.traces.records import CENSORING_IGNORED, Flags
 from spn.traces.statistics import CLOCK_TOLERANCE, find_usual_gap, is_running_total
 
 _CLOCK = re.compile(

@@ -15,12 +15,7 @@ import numpy as np
 
 from spn.core.errors import DataError, make_error
 from spn.traces.labels import Role, is_step_time, parse_label, rank_counter
-from spn.traces.readers.csv_rows import (
-    METRIC_COLUMNS,
-    OPERATION_COLUMNS,
-    Report,
-    is_number,
-)
+from spn.traces.readers.csv_rows import METRIC_COLUMNS, OPERATION_COLUMNS, Report, is_number
 from spn.traces.readers.table_columns import (
     RATE,
     Column,

@@ -13,12 +13,7 @@ from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.convergence.beats import BeatCheck
 from spn.simulation.estimators.convergence.disturbances import DisturbanceCheck
 from spn.simulation.estimators.convergence.draws import DrawChecks
-from spn.simulation.estimators.convergence.facts import (
-    MIN_RENEWALS,
-    NetFacts,
-    Problem,
-    Severity,
-)
+from spn.simulation.estimators.convergence.facts import MIN_RENEWALS, NetFacts, Problem, Severity
 from spn.simulation.estimators.convergence.firings import FiringChecks
 from spn.simulation.estimators.convergence.phases import PhaseCheck
 from spn.simulation.estimators.convergence.places import PlaceChecks

@@ -20,17 +20,9 @@ from spn.core.distributions.scaled import Scaled
 from spn.core.errors import SpnError
 from spn.core.expr.evaluate import evaluate
 from spn.core.expr.linear import linear_form
-from spn.core.expr.nodes import (
-    Node,
-    places_of,
-)
+from spn.core.expr.nodes import Node, places_of
 from spn.core.measure import FiringRate, TimeAverage
-from spn.core.net.model import (
-    INFINITE,
-    ArcKind,
-    Memory,
-    Timed,
-)
+from spn.core.net.model import INFINITE, ArcKind, Memory, Timed
 from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.convergence.facts import (
     MAX_PILOTED,
@@ -44,9 +36,7 @@ from spn.simulation.estimators.convergence.facts import (
     Severity,
 )
 from spn.simulation.estimators.convergence.tails import Tail
-from spn.simulation.estimators.pilots import (
-    find_spikes,
-)
+from spn.simulation.estimators.pilots import find_spikes
 from spn.structural.bounds import bounds
 
 LONG_QUEUE = 256  # tokens at which the growth of a reward is measured

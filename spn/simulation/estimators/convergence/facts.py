@@ -22,12 +22,7 @@ from spn.core.errors import SpnError
 from spn.core.expr.nodes import ONE, Node, places_of
 from spn.core.measure import Measure, measure_rewards
 from spn.core.net import semantics
-from spn.core.net.model import (
-    ArcKind,
-    Timed,
-    initial_marking,
-    transition_index,
-)
+from spn.core.net.model import ArcKind, Timed, initial_marking, transition_index
 from spn.simulation.control import Control, SimulationStoppedError
 from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.absorption import memoryless_rate

@@ -8,9 +8,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from spn.core.net.model import (
-    Memory,
-)
+from spn.core.net.model import Memory
 from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.convergence.facts import (

@@ -49,22 +49,10 @@ from spn.core.measure import (
     measure_rewards,
 )
 from spn.core.net.enabling import enabling_condition
-from spn.core.net.model import (
-    Arc,
-    ArcKind,
-    Marking,
-    Net,
-    Timed,
-    Transition,
-    place_index,
-)
+from spn.core.net.model import Arc, ArcKind, Marking, Net, Timed, Transition, place_index
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.protocol import Counter, Floats, StopReason
-from spn.simulation.estimators.convergence.facts import (
-    MAX_PILOTED,
-    PATIENCE,
-    NetFacts,
-)
+from spn.simulation.estimators.convergence.facts import MAX_PILOTED, PATIENCE, NetFacts
 from spn.structural.bounds import bounds
 
 SELDOM = 0.05  # firings per replication or scenario below which a transition counts as rare

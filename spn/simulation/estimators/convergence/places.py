@@ -13,10 +13,7 @@ from scipy.sparse.csgraph import connected_components
 from spn.core.compiled.dependency import all_token_changes
 from spn.core.expr.nodes import places_of
 from spn.core.formatting import join_names
-from spn.core.net.model import (
-    ArcKind,
-    place_index,
-)
+from spn.core.net.model import ArcKind, place_index
 from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.convergence.facts import (

@@ -25,12 +25,7 @@ from spn.simulation.estimators.convergence.facts import (
     Problem,
     Severity,
 )
-from spn.simulation.estimators.pilots import (
-    NOISE,
-    Excursion,
-    add_jitter,
-    average_rewards,
-)
+from spn.simulation.estimators.pilots import NOISE, Excursion, add_jitter, average_rewards
 from spn.structural.bounds import bounds
 
 SENSITIVE = 0.05  # relative change of a measure that jitter alone does not explain

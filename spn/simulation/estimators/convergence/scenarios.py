@@ -24,15 +24,7 @@ from spn.core.distributions.base import Distribution
 from spn.core.distributions.mixture import Mixture
 from spn.core.errors import SpnError
 from spn.core.expr.evaluate import evaluate, fold
-from spn.core.expr.nodes import (
-    ONE,
-    Node,
-    Unary,
-    UnaryOp,
-    as_node,
-    constant,
-    places_of,
-)
+from spn.core.expr.nodes import ONE, Node, Unary, UnaryOp, as_node, constant, places_of
 from spn.core.expr.text import to_text
 from spn.core.measure import FiringRate, Reward
 from spn.core.net.enabling import unopposed_condition
