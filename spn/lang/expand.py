@@ -174,6 +174,7 @@ class Expander:
         # After one error, further invalid constants are usually its consequences.
         report = Report() if p.derived and self.report.errors else self.report
         for name, node, frame in self._definitions(p, p.default, Frame(scope=home.scope)):
+            budget.check()
             value = self._number(node, frame, name.text)
             low = self._number(p.low, frame, name.text) if p.low else None
             high = self._number(p.high, frame, name.text) if p.high else None
@@ -853,6 +854,7 @@ class Expander:
         return ast.Call(node.function, tuple(ast.Argument(t, t.span) for t in terms), span)
 
     def _reduction_frames(self, node: ast.Reduction, frame: Frame) -> list[Frame]:
+        budget.check()
         frames = [frame]
         for r in node.ranges:
             what, grown = f"the range of {quoted(r.variable.text)}", []

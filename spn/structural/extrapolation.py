@@ -5,17 +5,22 @@ from __future__ import annotations
 import math
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
+from itertools import islice, product
 
+from spn.core.compiled.dependency import token_changes
 from spn.core.distributions.arithmetic import Combination
 from spn.core.distributions.base import SAMPLES_PER_MEMBER, Distribution, largest_supported_group
 from spn.core.distributions.empirical import Empirical
 from spn.core.distributions.joint import Column
 from spn.core.distributions.leaves import leaves
 from spn.core.errors import Diagnostic, Severity
-from spn.core.expr.evaluate import fold
+from spn.core.expr.evaluate import UndefinedError, evaluate, fold
+from spn.core.expr.nodes import Node, places_of
 from spn.core.expr.nodes import constant as constant_value
+from spn.core.formatting import join_names
 from spn.core.measure import Delay, Passage, atoms
 from spn.core.model import Model
 from spn.core.net.model import (
@@ -25,6 +30,7 @@ from spn.core.net.model import (
     Memory,
     Net,
     Timed,
+    Transition,
     place_index,
     timed_transitions,
 )
@@ -32,10 +38,12 @@ from spn.structural.incidence import constant, incidence
 from spn.structural.lp import minimum
 
 MAX_TIMER_CV = 0.2  # A more variable rival is a random event rather than a timeout.
+MAX_FOLLOWED = 8  # immediate firings after a delay, and places of a guard
 MAX_CHECKED = 50  # transitions of a library model whose declared number of workers is checked
 
 # (result, parts, n) by the identity of a maximum or total: a table has forgotten its parts.
 Maxima = Mapping[int, tuple[Distribution, Sequence[Distribution], int]]
+Change = tuple[str, int]  # a place, and 1 if it gains tokens or -1 if it loses some
 DrawCount = Callable[[Distribution], int]
 
 
@@ -47,7 +55,7 @@ def flag_extrapolation(
     has_literals: bool = False,
     uses_library: bool = False,
 ) -> Model:
-    """Add W0403 if workers, timeouts or quantiles reach beyond the model's smallest sample."""
+    """Add W0403 if workers, timeouts, deadlines or quantiles reach beyond the smallest sample."""
     used = {id(t.distribution): t.distribution for t in timed_transitions(model.net)}
     used |= {id(part): part for _, parts, _ in maxima.values() for part in parts}
     listed = (x.distribution.sample_size for d in used.values() for x in leaves(d))
@@ -81,43 +89,85 @@ def flag_extrapolation(
 
 
 def _find_far_tails(model: Model, n: int, count_draws: DrawCount) -> Iterator[tuple[str, str]]:
-    """Yield a subject and advice for quantiles and timeouts that fewer than 1 of n durations reach."""
-    for m in model.measures:
-        levels = (a.quantile or 0 for a in atoms(m.body) if isinstance(a, Passage | Delay))
-        if (level := max(levels, default=0)) > 1 - 1 / max(n, 2):
-            yield (
-                f"the quantile {m.name} extrapolates",
-                f"record at least {math.ceil(1 / (1 - level)):,} durations",
-            )
-    for work, timer in _find_timeouts(model.net):
-        d = work.distribution
-        if not (k := count_draws(d)) or not _mean_delay(work):
+    """Yield a subject and advice for what fewer than 1 of n durations reach."""
+
+    def is_beyond(work: Timed, seconds: float) -> bool:
+        d, k, mean = work.distribution, count_draws(work.distribution), _mean_delay(work)
+        return bool(k and mean and d.survival(seconds / mean * d.mean()) < k / (n + k))
+
+    subjects: dict[Node, str] = {}
+    bodies = [(m.name, m.body) for m in model.measures]
+    bodies += [("an expectation", side) for e in model.expectations for side in (e.left, e.right)]
+    for name, body in bodies:
+        subjects |= {atom: name for atom in atoms(body) if atom not in subjects}
+    late = []
+    for atom, name in subjects.items():
+        if not isinstance(atom, Passage | Delay):
             continue
-        if d.survival(_mean_delay(timer) / _mean_delay(work) * d.mean()) < k / (n + k):
+        if atom.quantile and atom.quantile > 1 - 1 / max(n, 2):
+            required = math.ceil(1 / (1 - atom.quantile))
+            yield f"the quantile in {name} extrapolates", f"record at least {required:,} durations"
+        # The duration of a transfer is not known in advance.
+        if atom.within and any(
+            count_draws(t.distribution) if t.transfer else is_beyond(t, float(atom.within))
+            for t in timed_transitions(model.net)
+        ):
+            late.append(name)
+    if late:
+        yield (
+            f"a small probability of missing the deadline in {join_names(sorted({*late}))} extrapolates",
+            f"do not trust one below {1 / n:.2g} times the number of measured delays involved",
+        )
+    for work, timer in _find_timeouts(model.net, count_draws):
+        if is_beyond(work, _mean_delay(timer)):
             subject = f"the race of {work.name} with {timer.name} extrapolates"
             yield subject, "record durations until some exceed the timeout"
             return
 
 
-def _find_timeouts(net: Net) -> Iterator[tuple[Timed, Timed]]:
-    """Yield delays with the almost constant timers that their firing cancels."""
-    timed = [t for t in timed_transitions(net) if not t.transfer]
-    timers: defaultdict[str, list[Timed]] = defaultdict(list)  # by the place that they need
-    for t in timed:
-        is_regular = t.distribution.variance() < (MAX_TIMER_CV * t.distribution.mean()) ** 2
-        for arc in t.arcs if is_regular and t.memory is Memory.RESTART else ():
-            if arc.kind in NEEDS:
-                timers[arc.place].append(t)
-    for t in timed:
-        returned = {arc.place for arc in t.arcs if arc.kind is ArcKind.OUTPUT}
-        for arc in (a for a in t.arcs if a.kind in (*NEEDS, ArcKind.FLUSH)):
-            is_taken = arc.kind is not ArcKind.TEST and arc.place not in returned
-            rivals = (  # Two different guards usually exclude each other.
-                r
-                for r in timers.get(arc.place, ())
-                if r is not t and (r.guard is None or t.guard in (None, r.guard))
-            )
-            yield from ((t, r) for r in rivals if is_taken or r.name in t.resets)
+def _find_timeouts(net: Net, count_draws: DrawCount) -> Iterator[tuple[Timed, Timed]]:
+    """Yield measured delays with the almost constant timers that their firing cancels.
+
+    It may do so through immediate transitions, as in a watchdog.
+    """
+    timers: defaultdict[object, list[Timed]] = defaultdict(list)  # by name and disabling change
+    immediates: defaultdict[Change, list[Transition]] = defaultdict(list)
+    for t in net.transitions:
+        if not isinstance(t, Timed):
+            for place, sign in _list_disabling_changes(t):
+                immediates[place, -sign].append(t)
+        elif _is_timer(t):
+            for key in (t.name, *_list_disabling_changes(t)):
+                timers[key].append(t)
+    for work in timed_transitions(net):
+        fired: list[Transition] = (
+            [work] if not work.transfer and count_draws(work.distribution) else []
+        )
+        for t in islice(fired, MAX_FOLLOWED):  # grows during the loop
+            changes = [(p, 1 if k and k > 0 else -1) for p, k in token_changes(t).items()]
+            fired += (x for change in changes for x in immediates[change][:MAX_FOLLOWED])
+            for timer in (x for key in (*changes, *t.resets) for x in timers[key]):
+                # Two different guards usually exclude each other.
+                if timer is not work and (timer.guard is None or t.guard in (None, timer.guard)):
+                    yield work, timer
+
+
+def _is_timer(t: Timed) -> bool:
+    is_regular = t.distribution.variance() < (MAX_TIMER_CV * t.distribution.mean()) ** 2
+    return is_regular and t.memory is Memory.RESTART and not t.transfer
+
+
+def _list_disabling_changes(t: Transition) -> Iterator[Change]:
+    """Yield the changes of token counts that can disable a transition."""
+    yield from ((arc.place, -1) for arc in t.arcs if arc.kind in NEEDS)
+    yield from ((arc.place, 1) for arc in t.arcs if arc.kind is ArcKind.INHIBITOR)
+    if t.guard is not None and len(read := sorted(places_of(t.guard))) <= MAX_FOLLOWED:
+        for place, others in product(read, (0, 1)):
+            markings = (dict.fromkeys(read, others) | {place: k} for k in (0, 1))
+            with suppress(UndefinedError):
+                empty, marked = (bool(evaluate(t.guard, marking)) for marking in markings)
+                if empty != marked:
+                    yield place, empty - marked
 
 
 def _mean_delay(t: Timed) -> float:

@@ -299,8 +299,17 @@ def test_a_parameter_that_only_an_expectation_uses() -> None:
         ("timed checkpoint : a -> b ~ det(2 s) memory resume", False),
         ("place retry = 3  timed timeout : a, retry -> a ~ det(2 s) when #b == 0", True),
         ("timed timeout : a -> b ~ uniform(2 s, 3 s)", True),
+        ("place c = 1  timed alarm : c -> ~ det(2 s)  immediate stop : b, c ->", True),
+        ("place c = 1  timed alarm : c, !b -> ~ det(2 s)", True),
+        ("place c = 1  timed alarm : c -> ~ det(2 s) when #a > 0", True),
+        ("place c = 1  timed next : c -> ~ det(2 s) when #a == 0", False),
+        ("place c  immediate start : b -> c  timed next : c -> a ~ det(2 s)", False),
         ("measure q = quantile(0.95, time until #b > 0)", False),
         ("measure q = quantile(0.999, time until #b > 0)", True),
+        ("expect quantile(0.999, time until #b > 0) < 2 s", True),
+        ("measure late = P(time until #b > 0 > 0.3 s)", False),
+        ("measure late = P(time until #b > 0 > 2 s)", True),
+        ("expect P(time until #b > 0 <= 2 s) > 0.9999", True),
     ],
 )
 def test_timeouts_and_quantiles_beyond_the_sample(table: str, statement: str, warns: bool) -> None:

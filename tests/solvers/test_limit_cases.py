@@ -490,3 +490,10 @@ def test_race_of_a_tiny_transfer_with_a_tiny_delay() -> None:
         timed t : a -> b ~ gamma(mean = 1, cv = 10) over l  timed u : a -> b ~ gamma(mean = 1, cv = 10)
         timed back : b -> a ~ exp(mean = 1)""")
     assert not spn.simulate(model, seed=1).converged
+
+
+def test_a_stiff_phase_type_distribution_is_solved_but_not_simulated() -> None:
+    model = cycle("ph([1, 0], [[-1e12/s, 1e12/s], [1e12/s, -(1e12 + 2)/s]])")
+    assert spn.solve(model)["x"] == pytest.approx(0.5)
+    with pytest.raises(AnalysisError, match="changes its phase"):
+        spn.simulate(model)

@@ -5,6 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import ClassVar
 
+import numpy as np
+
 from spn.core.distributions.base import PhaseType, Style
 from spn.core.distributions.family import (
     Arguments,
@@ -22,7 +24,10 @@ from spn.core.distributions.family import (
 )
 from spn.core.distributions.markovian import EXIT_ROUNDING, Markovian, Walk, reaches_end, walk
 from spn.core.distributions.random import Source
+from spn.core.errors import AnalysisError, make_error
 from spn.kernels import Sampler
+
+MAX_JUMPS = 1e6  # mean per draw, which a time limit cannot interrupt
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -61,6 +66,14 @@ class PhaseTypeDistribution(Markovian):
         return PhaseType(alpha=self.alpha, generator=self.generator)
 
     def encoded(self) -> tuple[int, tuple[float, ...]]:
+        times = np.linalg.solve(-np.array(self.generator).T, self.alpha)  # in each phase
+        if (jumps := float(times @ self.walk.totals)) > MAX_JUMPS:
+            raise make_error(
+                AnalysisError,
+                "E0703",
+                f"cannot simulate a ph distribution that changes its phase {jumps:.2g} times per draw",
+                help="merge the phases that alternate quickly, or use an exact method",
+            )
         rows = (value for row in self.walk.jumps for value in row)
         return Sampler.PHASE_TYPE, (
             float(len(self.alpha)),

@@ -283,7 +283,7 @@ def _cut(places: Sequence[float], step: float, bulk: float, a: AgeClasses) -> Fl
     ends = [places[0]]
     for end in places[1:]:
         while end - ends[-1] > AGE_TOLERANCE * max(1.0, end):
-            if len(ends) > MAX_PANELS:
+            if len(ends) > MAX_PANELS or not step:
                 raise _unsupported_error("concurrent delays differ too much in time scale", a)
             longest = max(step, 0.5 * (ends[-1] - bulk))
             left = end - ends[-1]

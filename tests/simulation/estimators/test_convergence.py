@@ -485,3 +485,16 @@ def test_constant_server_that_rarely_waits() -> None:
     expected = spn.solve(model, "mrp")["x"]
     for seed in range(3):
         assert_covers(spn.simulate(model, seed=seed, n_jobs=1), expected)
+
+
+def test_the_high_digits_of_a_counter_are_no_replicas_of_the_low_ones() -> None:
+    """The throughput is 1 for the first 2^24 steps, but 0.5 in the long run."""
+    text = """place bit[i in 0..24], carry[i in 0..25]
+    timed step : -> carry[0] ~ gamma(mean = 1 s, cv = 0.1) scaled 1 + 2 * #bit[24]
+    immediate set[i in 0..24] : carry[i], !bit[i] -> bit[i]
+    immediate clear[i in 0..24] : carry[i], bit[i] -> carry[i + 1]
+    immediate wrap : carry[25] ->
+    measure x = throughput(step)"""
+    result = spn.simulate(spn.parse(text), seed=1, n_jobs=1, max_firings=1e6)
+    assert not result.converged
+    assert any("still drifts" in note for note in result.notes)

@@ -19,6 +19,7 @@ from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.convergence.facts import (
     MIN_FIRINGS,
     PATIENCE,
+    RARE,
     NetFacts,
     Problem,
     Severity,
@@ -95,7 +96,9 @@ class PlaceChecks:
         # Growth may end when another place runs empty or reaches a threshold.
         may_end = (shrinking | (growing & ~saturated)).any()
         long_enough = sum(run.total_firings for run in runs) >= PATIENCE
-        suspects = np.flatnonzero(drifting & (growing | shrinking | self._exploring(runs)))
+        suspects = np.flatnonzero(
+            drifting & (growing | shrinking | self._exploring(runs, drifting))
+        )
         regenerating = self._regenerating_places(runs) if suspects.size else set()
         yield from self._check_populations(runs, drifting)
         for p in suspects:
@@ -202,6 +205,12 @@ class PlaceChecks:
             *(rest for f in flows if len(rest := f.weights.keys() - places) == 1 < len(f.weights))
         )
 
+    def _count_changes(self, p: int, runs: Sequence[Activity]) -> float:
+        """Return the firings that change the token count of a place."""
+        names = self.facts.graph.writers(self.facts.net.places[p].name)
+        writers = [self.facts.index[name] for name in names]
+        return float(sum(run.counters[Counter.FIRINGS, writers].sum() for run in runs))
+
     def _is_balanced(self, p: int, runs: Sequence[Activity]) -> bool:
         """Return whether a place is a plain buffer whose inflow and outflow agree within the
         precision.
@@ -209,22 +218,27 @@ class PlaceChecks:
         If such a buffer runs empty, it slows its consumers by no more than that difference.
         """
         name = self.facts.net.places[p].name
-        writers = [self.facts.index[writer] for writer in self.facts.graph.writers(name)]
-        flow = sum(run.counters[Counter.FIRINGS, writers].sum() for run in runs) / 2
+        flow = self._count_changes(p, runs) / 2
         return self.facts.graph.saturation[name] <= 1 and bool(
             sum(np.ptp(run.tokens[:, p]) for run in runs) < self.facts.precision * flow / 2
         )
 
-    def _exploring(self, runs: Sequence[Activity]) -> NDArray[np.bool_]:
+    def _exploring(
+        self, runs: Sequence[Activity], drifting: NDArray[np.bool_]
+    ) -> NDArray[np.bool_]:
         """Return which places, together with their replicas, still reach new token counts.
 
         A count that wanders within a range that it has covered reveals no new behaviour, so the
         autocorrelation of the measures shows whether it matters.
         """
-        extremes = np.full((len(self.facts.net.places), 2, 2), -np.inf)
-        np.maximum.at(
-            extremes,
-            self.facts.place_families,
-            np.max([run.extremes for run in runs], axis=0).transpose(2, 0, 1),
-        )
-        return np.asarray((extremes[:, 1] > extremes[:, 0]).any(axis=1))[self.facts.place_families]
+        families = self.facts.place_families
+        own = np.max([run.extremes for run in runs], axis=0).transpose(2, 0, 1)
+        shared = np.full_like(own, -np.inf)
+        np.maximum.at(shared, families, own)
+        alone, exploring = ((x[:, 1] > x[:, 0]).any(axis=1) for x in (own, shared[families]))
+        # A place is no replica of much busier ones, such as the lower digits of a counter.
+        for family in np.unique(families[drifting & alone & ~exploring]):
+            places = np.flatnonzero(families == family)
+            changes = np.array([self._count_changes(p, runs) for p in places.tolist()])
+            exploring[places] = alone[places] & (changes < RARE * changes.max())
+        return np.asarray(exploring)
