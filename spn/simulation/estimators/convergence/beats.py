@@ -27,6 +27,7 @@ from spn.simulation.estimators.convergence.facts import (
     Severity,
 )
 from spn.simulation.estimators.convergence.influence import measured_elements
+from spn.simulation.estimators.convergence.lattices import fill_skipped
 from spn.simulation.estimators.intervals import ROUNDING
 from spn.simulation.estimators.pilots import MAX_LOG, WARM_UP, start_pilot
 from spn.structural.bounds import bounds
@@ -89,6 +90,15 @@ class BeatCheck:
             if (i in constants or slow[i] or self._is_counter(i))
             and facts.affected(("transition", t.name))
         ]
+        # These may skip periods at random. A pilot that shows it is short beside the runs.
+        frequent = set(np.flatnonzero(firings.sum(axis=0) > 10 * MIN_CYCLES).tolist())
+        rigid = set(facts.rigid)
+        periodic += [
+            i
+            for i in sorted(frequent.intersection(facts.timed).difference(periodic))
+            if (i in rigid or facts.lattice_variance(i) is not None)
+            and facts.affected(("transition", facts.timed[i].name))
+        ]
         length = int(min(10 * total, PATIENCE // 2))
         cycles = firings.sum(axis=0) * length / total
         observable = [i for i in periodic if cycles[i] >= MIN_CYCLES][:MAX_PILOTED]
@@ -132,7 +142,8 @@ class BeatCheck:
             for i, earlier in clocks.items():
                 (at,) = np.nonzero(log["transition"] == i)
                 clocks[i] = np.hstack([earlier, [log["time"][at], done + at]])
-            clocks = {i: x for i, x in clocks.items() if any(map(_is_regular, x))}
+            series = {i: (_regularise(times), counts) for i, (times, counts) in clocks.items()}
+            clocks = {i: x for i, x in clocks.items() if any(map(_is_regular, series[i]))}
             done += firings
         units = 1.0, engine.time / (WARM_UP + done)  # seconds
         for i, j in combinations(clocks, 2):
@@ -140,10 +151,14 @@ class BeatCheck:
                 continue
             beats = (
                 unit * _beat_period(first, second)
-                for unit, first, second in zip(units, clocks[i], clocks[j], strict=True)
+                for unit, first, second in zip(units, series[i], series[j], strict=True)
                 if _is_regular(first) and _is_regular(second)
             )
             yield i, j, max(beats, default=0.0)
+
+
+def _regularise(times: Floats) -> Floats:
+    return times if _is_regular(times) else fill_skipped(times)
 
 
 def _is_regular(times: Floats) -> bool:

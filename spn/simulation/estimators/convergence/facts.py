@@ -32,6 +32,7 @@ from spn.simulation.estimators.convergence.influence import (
     find_coefficients,
     measured_elements,
 )
+from spn.simulation.estimators.convergence.lattices import residual_variance
 
 MIN_FIRINGS = 200  # of a slow transition and its replicas together: its rate is then known to 7 %
 MIN_RENEWALS = 4  # per run, of each replica and each running clock
@@ -114,6 +115,7 @@ class NetFacts:
         self.distributions = list(distinct)
         self.moments = [(d.mean(), d.variance()) for d in distinct]
         self.memoryless = {i for i, t in self.timed.items() if memoryless_rate(t)}
+        self._residuals: dict[int, float | None] = {}
         self._time_scales: dict[int, float] = {}
         self.families = family_labels(t.name for t in net.transitions)
         self.replicas = np.bincount(self.families)[self.families]
@@ -240,6 +242,13 @@ class NetFacts:
         """The timed transitions whose distribution is constant, or almost so."""
         is_rigid = [math.sqrt(variance) < RARE * mean for mean, variance in self.moments]
         return [i for i in self.timed if is_rigid[self.distribution_index[i]]]
+
+    def lattice_variance(self, i: int) -> float | None:
+        """Return the variance of a random delay around the multiples of a step; None without one."""
+        if (k := self.distribution_index[i]) not in self._residuals:
+            is_random = self.moments[k][1] > 0
+            self._residuals[k] = residual_variance(self.distributions[k]) if is_random else None
+        return self._residuals[k]
 
     @cached_property
     def factors(self) -> list[tuple[int, Node]]:

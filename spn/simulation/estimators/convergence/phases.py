@@ -7,7 +7,7 @@ of them. A pilot in which a few constant delays are made random shows whether th
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Sequence, Set
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 
@@ -73,8 +73,8 @@ class PhaseCheck:
         self, runs: Sequence[Activity], counters: Floats, max_growth: float
     ) -> Iterator[Problem]:
         """Report the measures that depend on phases which have not yet mixed."""
-        phases = self._find_persistent(runs, counters, self.facts.rigid)
-        if phases is None or not phases.shifting:
+        phases = next((x for x in self._list_persistent(runs, counters) if x.shifting), None)
+        if phases is None:
             return
         if self._sensitive is None:
             self._sensitive = self._find_sensitive(phases.rigid, int(runs[0].total_firings))
@@ -106,7 +106,7 @@ class PhaseCheck:
         clocks = counters[Counter.CLOCK_TIME] / sum(run.duration for run in runs)
         if (size := clocks[narrow].sum()) < MIN_COHORT or self._has_barrier(narrow, size):
             return
-        phases = self._find_persistent(runs, counters, narrow, jumping)
+        phases = self._find_persistent(runs, counters, narrow, dict.fromkeys(jumping, 0.0))
         if phases is None or not phases.shifting:
             return
         busiest = max(phases.rigid, key=lambda i: clocks[i] * facts.replicas[i])
@@ -157,22 +157,39 @@ class PhaseCheck:
     def are_drawn_once(self, runs: Sequence[Activity]) -> bool:
         """Return whether a random delay that cannot occur again has set phases that persist."""
         counters = np.sum([run.counters for run in runs], axis=0)
-        phases = self._find_persistent(runs, counters, self.facts.rigid)
-        return phases is not None and bool(phases.initial)
+        return any(phases.initial for phases in self._list_persistent(runs, counters))
+
+    def _list_persistent(self, runs: Sequence[Activity], counters: Floats) -> Iterator[Phases]:
+        """Yield the phases of the constant delays, and then also of those that skip periods."""
+        facts = self.facts
+        skipping = {
+            i: variance
+            for i, t in facts.timed.items()
+            if counters[Counter.FIRINGS, i] >= MIN_RARE_EVENTS
+            and not columns_of(t.distribution)  # which a pilot cannot replace
+            and (variance := facts.lattice_variance(i)) is not None
+        }
+        for residuals in [{}, skipping] if skipping else [{}]:
+            if phases := self._find_persistent(
+                runs, counters, sorted({*facts.rigid, *residuals}), residuals
+            ):
+                yield phases
 
     def _find_persistent(
         self,
         runs: Sequence[Activity],
         counters: Floats,
         periodic: Sequence[int],
-        ignored: Set[int] = frozenset(),
+        residuals: Mapping[int, float],
     ) -> Phases | None:
         """Return the periodic transitions, unless there is only one clock or they have mixed.
 
-        The variance of the `ignored` transitions does not count.
+        `residuals` replace the variances of delays that can last whole cycles longer.
         """
         facts, firings = self.facts, counters[Counter.FIRINGS]
-        moments = {i: facts.moments[facts.distribution_index[i]] for i in facts.timed}
+        variances = {
+            i: residuals.get(i, facts.moments[k][1]) for i, k in facts.distribution_index.items()
+        }
         rigid = [i for i in periodic if firings[i] >= MIN_RARE_EVENTS]
         clocks = counters[Counter.CLOCK_TIME, rigid].sum() / sum(run.duration for run in runs)
         if clocks <= 1 + RARE:
@@ -180,12 +197,12 @@ class PhaseCheck:
         cone = facts.graph.cone(("transition", facts.timed[i].name) for i in rigid)
         firable = facts.graph.potentially_firable(runs[0].marking).intersection(facts.timed)
         random = {
-            i for i, t in facts.timed.items() if moments[i][1] and ("transition", t.name) in cone
-        } - ignored
+            i for i, t in facts.timed.items() if variances[i] and ("transition", t.name) in cone
+        }
         period = max(map(facts.mean_delay, rigid))
         # The variance of a phase grows by that of each delay, in units of the period.
         mixing = sum(
-            firings[i] * min(1.0, moments[i][1] * (facts.time_scale(i) / period) ** 2)
+            firings[i] * min(1.0, variances[i] * (facts.time_scale(i) / period) ** 2)
             for i in random & firable
         )
         if mixing > (required := MIN_RARE_EVENTS * clocks):
