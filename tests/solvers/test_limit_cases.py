@@ -11,6 +11,7 @@ from scipy.special import betainc
 import spn
 from spn.core.errors import AnalysisError, ModelError, SemanticsError
 from spn.core.model import Model
+from spn.simulation.run import trajectory
 from spn.solvers.deterministic.steps import Steps
 from spn.solvers.properties import check_properties
 from spn.solvers.state_limit import state_limit
@@ -497,3 +498,9 @@ def test_a_stiff_phase_type_distribution_is_solved_but_not_simulated() -> None:
     assert spn.solve(model)["x"] == pytest.approx(0.5)
     with pytest.raises(AnalysisError, match="changes its phase"):
         spn.simulate(model)
+
+
+@pytest.mark.parametrize("drain", ["immediate u : b ->", "timed u : b -> ~ det(1 s) servers inf"])
+def test_a_large_burst_is_no_zero_time_loop(drain: str) -> None:
+    text = f"place b  timed t : -> 200000 * b ~ det(2 s)  {drain}  measure x = throughput(u)"
+    assert trajectory(spn.parse(text), 3.5, seed=1).measures["x"] == pytest.approx(200_000 / 3.5)

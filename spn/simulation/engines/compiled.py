@@ -54,10 +54,7 @@ class CompiledTrajectory:
     ) -> None:
         self.compiled, self.check = compiled, check
         self.kernel = kernels.Trajectory(compiled.tables, clock_rates, max_clocks())
-        net = compiled.net
-        self._limit = min(
-            zero_time_limit(len(net.places), len(net.transitions), compiled.tokens), MAX_FIRINGS
-        )
+        self._limit = min(zero_time_limit(compiled.net, compiled.tokens), MAX_FIRINGS)
         self.kernel.limit_firings_at_instant(self._limit)
         self.reseed(rng)
 

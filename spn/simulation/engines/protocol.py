@@ -8,12 +8,16 @@ from typing import Protocol
 import numpy as np
 from numpy.typing import NDArray
 
-from spn.core.net.model import Marking
+from spn.core.compiled.dependency import all_token_changes
+from spn.core.expr.nodes import constant
+from spn.core.net.model import Marking, Net, Timed, cached_by_net
 from spn.simulation.engines.snapshot import Snapshot
 
 Floats = NDArray[np.float64]
 UNLIKELY = 0.1  # a branch is unlikely if its weight is below this fraction of the largest weight
 MIN_LOOP_FIRINGS = 100_000  # fewer firings at one instant never count as a zero-time loop
+BURST = 1000  # times as many are allowed if only the rounding of delays could cause a loop
+MAX_STAGES = 8  # of a burst that is recognised as finite
 # The struct Firing of spn/kernels/state.pxd. Differences of instants, which are sums of two
 # numbers of ticks, stay accurate however long the run is.
 FIRING = np.dtype(
@@ -105,9 +109,25 @@ class Engine(Protocol):
         ...
 
 
-def zero_time_limit(places: int, transitions: int, tokens: int) -> int:
+@cached_by_net
+def _may_loop(net: Net) -> bool:
+    """Return False if transitions without a delay must eventually use up their input tokens."""
+    changes = [
+        own
+        for t, own in zip(net.transitions, all_token_changes(net), strict=True)
+        if not isinstance(t, Timed)
+        or not (constant(t.scale) and constant(t.speed) and t.distribution.mean())
+    ]
+    for _ in range(MAX_STAGES):
+        refilled = {p for own in changes for p, k in own.items() if k is None or k > 0}
+        changes = [own for own in changes if own.keys() <= refilled]
+    return bool(changes)
+
+
+def zero_time_limit(net: Net, tokens: int) -> int:
     """Return the number of firings at one instant that counts as a zero-time loop.
 
-    It is far more than is needed to move every token through every transition.
+    It is far more than is needed to move the initial `tokens` through every transition.
     """
-    return MIN_LOOP_FIRINGS + 10 * tokens * max(1, transitions) + 10 * places
+    least = MIN_LOOP_FIRINGS * (1 if _may_loop(net) else BURST)
+    return least + 10 * tokens * max(1, len(net.transitions)) + 10 * len(net.places)

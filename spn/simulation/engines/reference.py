@@ -300,9 +300,7 @@ class Trajectory:
 
     def _start(self) -> None:
         self._started = True
-        self._limit = zero_time_limit(
-            len(self.marking), len(self.rules.transitions), sum(self.marking)
-        )
+        self._limit = zero_time_limit(self.rules.net, sum(self.marking))
         self._settle(set(), counted=False)
 
     def _hold(self, horizon: float) -> None:

@@ -43,6 +43,7 @@ BLOCKS = 256  # parts of a plain pilot run
 TRIALS = 100  # per stage of splitting
 MAX_TRIALS = 20 * TRIALS  # before improbable firings are forced
 NEGLIGIBLE = 1e-30  # probability at which splitting stops
+MAX_MARKINGS = 3  # that represent an event
 RESTART_COST = 50  # firings that take as long as one call of the kernel
 FORCED = 0.25  # expected forced firings per trial
 MAX_SPREAD = 0.5  # levels by which the peaks of an equivalent net may be higher
@@ -143,28 +144,28 @@ class RareEventPilot:
             TimeAverage(conditional(occurred, EVENT, x)) for x in _list_levels(net, goal)
         ]
 
-    def reach(self) -> tuple[float, Marking | None]:
-        """Return the events per firing of the net, and a marking just after one.
+    def reach(self) -> tuple[float, list[Marking]]:
+        """Return the events per firing of the net, and a few markings just after one.
 
-        If the event was not reached, the marking is None and the rate is an upper bound. That is 0
+        If the event was not reached, there are no markings and the rate is an upper bound. That is 0
         if the pilot got no closer than a plain run often does.
         """
         bounds = []
         for reward in self._rewards:
             self._reward, net = reward, self._net
             ends, peaks = self._observe_blocks()
-            rate, marking = self._climb(ends, peaks)
+            rate, markings = self._climb(ends, peaks)
             bounds.append(rate)
-            if marking is None and rate and (variant := self._forget_ages()) != net:
+            if not markings and rate and (variant := self._forget_ages()) != net:
                 self._net = variant
                 ends, others = self._observe_blocks()
                 # Clocks that run in step, as before a barrier, spread much less than exponential ones.
                 if np.mean(others) <= np.mean(peaks) + MAX_SPREAD:
-                    rate, marking = self._climb(ends, others)
+                    rate, markings = self._climb(ends, others)
                 self._net = net
-            if marking is not None:
-                return rate, marking
-        return bounds[0], None
+            if markings:
+                return rate, markings
+        return bounds[0], []
 
     def _forget_ages(self) -> Net:
         """Return the net in which pools and replicas with random delays are exponential.
@@ -185,7 +186,7 @@ class RareEventPilot:
                 transitions[i] = replace(t, distribution=Exponential(rate=rate))
         return replace(self._net, transitions=tuple(transitions))
 
-    def _climb(self, ends: list[float], peaks: list[float]) -> tuple[float, Marking | None]:
+    def _climb(self, ends: list[float], peaks: list[float]) -> tuple[float, list[Marking]]:
         usual, typical, largest = float(np.median(ends)), float(np.median(peaks)), max(peaks)
         # If the highest level is common, the event still depends on the time spent there.
         usual = max((x for x in ends if x < typical), default=usual) if usual == typical else usual
@@ -204,9 +205,12 @@ class RareEventPilot:
             rate = max(rate, extrapolate_tail(*np.log(heights) if heavy else heights) / firings)
         if not hits:
             at_ceiling = largest == typical and probability * MAX_TRIALS > 1
-            return 0.0 if at_ceiling else rate, None
-        self._load(hits[0])
-        return rate, self._engine.marking[:-1]
+            return 0.0 if at_ceiling else rate, []
+        markings = []
+        for state in hits:
+            self._load(state)
+            markings.append(self._engine.marking[:-1])
+        return rate, list(dict.fromkeys(markings))[:MAX_MARKINGS]
 
     def _start(self, net: Net) -> None:
         compiled = compile_net(net, [self._reward])

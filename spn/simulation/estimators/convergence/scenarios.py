@@ -38,6 +38,7 @@ from spn.core.net.model import (
     with_marking,
 )
 from spn.simulation.engines.protocol import Counter, Floats
+from spn.simulation.estimators.convergence.aftermath import has_lasting_effect
 from spn.simulation.estimators.convergence.collapses import (
     Queue,
     can_recur,
@@ -449,23 +450,23 @@ class ScenarioSearch:
             if rate <= max(NEGLIGIBLE, 2 * self.scenarios.get(scenario.key, scenario).rate):
                 return replace(scenario, reached=rate <= NEGLIGIBLE and parent.rate == 1)
             often = boost(facts, parent.net, [event], counters / 64)
-            marking = RareEventPilot(facts, often, event, counters, length).reach()[1]
+            markings = RareEventPilot(facts, often, event, counters, length).reach()[1]
         else:
-            rate, marking = RareEventPilot(facts, parent.net, event, counters, length).reach()
+            rate, markings = RareEventPilot(facts, parent.net, event, counters, length).reach()
             rate *= factor * firings
             is_stall = scenario.key[0] == STALLS and not parent.repeats
-            if marking is None and is_stall and not isinstance(event, int):
-                marking = search_stall(parent.net, event)
-                rate = rate if marking is None else max(rate, NEGLIGIBLE)
+            if not markings and is_stall and not isinstance(event, int):
+                markings = list(filter(None, [search_stall(parent.net, event)]))
+                rate = max(rate, NEGLIGIBLE) if markings else rate
         self._pilots += 1
         scenario = replace(scenario, rate=min(rate, parent.rate) if parent.repeats else rate)
         i = scenario.transition
         followers = set() if i is None else facts.graph.followers(i, parent.rare)
-        if marking is None:
+        if not markings:
             delays = [facts.mean_delay(j) for j in followers if j in facts.timed]
             is_final = i is not None and not self._observer.end and not can_recur(parent.net, i)
             return replace(scenario, seconds=math.inf if is_final else max(delays, default=0.0))
-        if isinstance(event, int) and not parent.repeats and self._is_ratchet(event, marking):
+        if isinstance(event, int) and not parent.repeats and self._is_ratchet(event, markings[0]):
             return replace(scenario, reached=True, seconds=math.inf)
         watched = parent.watched.union(
             () if isinstance(event, int) else places_of(event),
@@ -478,7 +479,7 @@ class ScenarioSearch:
             if parent.returned is None
             else parent.returned,
         )
-        net = repeat_net(with_marking(facts.net, marking), horizon, end, self._observer.pause)
+        net = repeat_net(with_marking(facts.net, markings[0]), horizon, end, self._observer.pause)
         writers = {facts.index[name] for place in watched for name in facts.graph.writers(place)}
         # Within a scenario or a replication, a rare transition with a clock may be the repair.
         waiting = set[int]() if parent.repeats else parent.rare - parent.idle
@@ -495,7 +496,15 @@ class ScenarioSearch:
             self._add_long_delays(scenario, outcome, parent.rare, causes)
         if not isinstance(event, int):
             self._add_spikes(scenario, event, outcome)
-        return self._add_effect(scenario, event, outcome)
+        scenario = self._add_effect(scenario, event, outcome)
+        if (
+            isinstance(event, int)
+            and not parent.repeats
+            and 0 < scenario.rate < 1 / max(scenario.seconds, NEGLIGIBLE)
+            and has_lasting_effect(facts, parent, event, markings, scenario.seconds)
+        ):
+            return replace(scenario, seconds=1 / scenario.rate)  # until the next such event
+        return scenario
 
     def _is_ratchet(self, i: int, marking: Marking) -> bool:
         """Return whether a firing raises a count that never falls and still changes the behaviour."""

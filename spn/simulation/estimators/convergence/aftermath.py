@@ -1,0 +1,61 @@
+"""Effects of a rare firing that outlast the recovery of every single token count.
+
+A restart that resets the counter of one worker changes its offset from the others for good.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+
+import numpy as np
+
+from spn.core.compiled import compile_net
+from spn.core.distributions.joint import columns_of
+from spn.core.errors import SpnError
+from spn.core.expr.nodes import as_node
+from spn.core.net.model import Marking, initial_marking, with_marking
+from spn.simulation.engines.protocol import Counter, Floats
+from spn.simulation.estimators.convergence.facts import PATIENCE, NetFacts
+from spn.simulation.estimators.convergence.observations import Observation
+from spn.simulation.estimators.convergence.probes import Probe
+from spn.simulation.estimators.pilots import add_jitter, average_parts, start_pilot
+
+LENGTHS = (PATIENCE // 64, PATIENCE // 8)  # firings of a pilot, and of one that confirms it
+PARTS = 8
+DEVIATIONS = 1.5  # With independent parts, each pilot has a false-alarm probability of 0.0014.
+RECOVERIES = 10  # mean recovery times before a pilot measures
+
+
+def has_lasting_effect(
+    facts: NetFacts, usual: Observation, i: int, markings: Sequence[Marking], recovery: float
+) -> bool:
+    """Return whether the measures stay unusual after a rare firing in a long run.
+
+    Transition `i` has led to `markings`, whose token counts recover in `recovery` seconds.
+    """
+    settling = RECOVERIES * recovery * usual.counters[Counter.FIRINGS].sum() / usual.duration
+    # A pilot restarts all clocks, and constant ones would keep the phases that this gives them.
+    rigid = [k for k in facts.rigid if not columns_of(facts.timed[k].distribution)]
+    transitions, probe = list(add_jitter(facts.net, rigid).transitions), Probe(facts)
+    # Further events would hide the effect. Those that the net waits for must remain.
+    if usual.counters[Counter.EXPECTED, i] or i not in usual.idle:
+        for k in np.flatnonzero(facts.classes == facts.classes[i]):
+            transitions[k] = replace(transitions[k], guard=as_node(0))
+    net = replace(facts.net, transitions=tuple(transitions))
+
+    def measure(marking: Marking, length: int) -> Floats:
+        engine = start_pilot(compile_net(with_marking(net, marking), probe.rewards), 0, length)
+        average_parts(engine, int(max(length / 2, settling)), PARTS, facts.check_time)
+        return probe.evaluate(average_parts(engine, length, PARTS, facts.check_time))
+
+    with suppress(SpnError):  # The changed net may reach markings that are not defined.
+        for length in LENGTHS:
+            if not markings or settling > LENGTHS[-1]:
+                return False
+            differs = partial(probe.has_changed, measure(initial_marking(usual.net), length))
+            markings = [m for m in markings if differs(measure(m, length), DEVIATIONS).any()]
+        return bool(markings)
+    return False

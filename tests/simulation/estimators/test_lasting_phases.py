@@ -1,0 +1,58 @@
+"""Phases of sources that skip periods, and offsets of counters, which change very slowly."""
+
+from __future__ import annotations
+
+import pytest
+
+import spn
+
+FRAMES = "empirical([100 ms, 200 ms])"
+SOURCES = """place q
+timed a : -> q ~ {}
+timed b : -> q ~ {}
+timed serve : q -> ~ det(20 ms) servers 1
+measure x = sojourn(q)"""
+COUNTERS = """place a, b
+timed step : -> a, b ~ exp(rate = if({}, 0.1, 1) / s)
+immediate wrap_a : 10 * a ->
+immediate wrap_b : 10 * b ->
+timed restart : flush a -> ~ exp(mean = {})
+measure x = throughput(step)"""
+
+
+@pytest.mark.parametrize(
+    "other",
+    [
+        "det(100.0001 ms)",
+        "normal(mean = 100 ms, sd = 10 us)",
+        "empirical([99.99 ms, 100 ms, 100.01 ms, 200 ms])",
+        f"mix(0.999999 : {FRAMES}, 0.000001 : uniform(100 ms, 200 ms))",
+    ],
+)
+def test_a_slow_phase_is_reported(other: str) -> None:
+    result = spn.simulate(spn.parse(SOURCES.format(FRAMES, other)), seed=1, max_firings=5e5)
+    assert not result.converged
+    assert any("more variance" in note for note in result.notes)
+
+
+def test_a_fixed_phase_converges() -> None:
+    """Two of three frames meet another, and half of those wait. False-alarm probability 1e-4."""
+    result = spn.simulate(spn.parse(SOURCES.format(FRAMES, FRAMES)), seed=1, max_firings=5e5)
+    assert result.converged
+    assert result["x"] == pytest.approx(0.02 * 4 / 3, abs=2 * result.measures["x"].error)
+
+
+@pytest.mark.parametrize(
+    ("slow", "interval", "converges"),
+    [
+        ("#a == 0 or #b == 0", "100 d", False),
+        ("#a == 0 or #b == 0", "5 h", True),
+        ("#a == 0", "100 d", True),
+    ],
+)
+def test_a_restart_that_shifts_a_counter(slow: str, interval: str, converges: bool) -> None:
+    """False-alarm probability 1e-4 per case."""
+    model = spn.parse(COUNTERS.format(slow, interval))
+    result = spn.simulate(model, seed=1, precision=0.03, max_firings=8e6)
+    assert result.converged == converges
+    assert abs(result["x"] - spn.solve(model, "ctmc")["x"]) <= 2 * result.measures["x"].error
