@@ -56,3 +56,16 @@ def test_a_restart_that_shifts_a_counter(slow: str, interval: str, converges: bo
     result = spn.simulate(model, seed=1, precision=0.03, max_firings=8e6)
     assert result.converged == converges
     assert abs(result["x"] - spn.solve(model, "ctmc")["x"]) <= 2 * result.measures["x"].error
+
+
+def test_a_long_delay_when_three_counters_coincide() -> None:
+    """It occurs once in 97 * 101 * 103 steps, and halves the throughput."""
+    text = """place a, b, c
+    timed step : -> a, b, c ~ gamma(mean = 1 s, cv = 0.1) scaled if(#a + #b + #c == 298, 1e6, 1)
+    immediate wrap_a : 97 * a ->
+    immediate wrap_b : 101 * b ->
+    immediate wrap_c : 103 * c ->
+    measure x = throughput(step)"""
+    result = spn.simulate(spn.parse(text), seed=1, max_firings=1e6)
+    assert not result.converged
+    assert any("the effect lasts about 1e+06 s" in note for note in result.notes)

@@ -24,9 +24,19 @@ from spn.core.distributions.base import Distribution
 from spn.core.distributions.mixture import Mixture
 from spn.core.errors import SpnError
 from spn.core.expr.evaluate import evaluate, fold
-from spn.core.expr.nodes import ONE, Node, Unary, UnaryOp, as_node, constant, places_of
+from spn.core.expr.nodes import (
+    ONE,
+    Conditional,
+    Node,
+    Unary,
+    UnaryOp,
+    as_node,
+    constant,
+    places_of,
+    walk,
+)
 from spn.core.expr.text import to_text
-from spn.core.measure import FiringRate, Reward
+from spn.core.measure import FiringRate, Reward, TimeAverage
 from spn.core.net.enabling import unopposed_condition
 from spn.core.net.model import (
     NEEDS,
@@ -121,6 +131,19 @@ class Scenario:
 def _count_missing_tokens(transition: Transition, marking: Mapping[str, int]) -> float:
     needs = (arc for arc in transition.arcs if arc.kind in NEEDS)
     return sum(max(0, float(constant(a.multiplicity) or 0) - marking[a.place]) for a in needs)
+
+
+def _list_delays_if(facts: NetFacts, event: Event) -> Iterator[float]:
+    """Yield the mean seconds of the delays that an `if` changes under a condition."""
+    tokens = {p.name: k for p, k in zip(facts.net.places, facts.typical_marking, strict=True)}
+    for i, t in facts.timed.items():
+        for factor, sign in ((t.scale, 1), (t.speed, -1)):
+            for node in (x for x in walk(factor) if isinstance(x, Conditional)):
+                if event in (node.test, Unary(UnaryOp.NOT, node.test)):
+                    sizes = [evaluate_size(x, tokens) for x in (node.then, node.otherwise)]
+                    rare, usual = sizes[:: sign if event == node.test else -sign]
+                    if usual and rare < math.inf:
+                        yield facts.mean_delay(i) * rare / usual
 
 
 class ScenarioSearch:
@@ -464,6 +487,7 @@ class ScenarioSearch:
         followers = set() if i is None else facts.graph.followers(i, parent.rare)
         if not markings:
             delays = [facts.mean_delay(j) for j in followers if j in facts.timed]
+            delays += _list_delays_if(facts, event) if i is None else ()
             is_final = i is not None and not self._observer.end and not can_recur(parent.net, i)
             return replace(scenario, seconds=math.inf if is_final else max(delays, default=0.0))
         if isinstance(event, int) and not parent.repeats and self._is_ratchet(event, markings[0]):
@@ -611,7 +635,9 @@ class ScenarioSearch:
             members = exposed or [i for i in group if missing[i] == fewest]
             i = max(members, key=lambda i: exposure[i])
             t = facts.net.transitions[i]
-            if not (measures := facts.affected(("transition", t.name))) or self._is_dead(t.name):
+            if not (measures := facts.affected(("transition", t.name))) or self._is_impossible(
+                FiringRate(t.name)
+            ):
                 continue
             opportunities = counters[[Counter.STARTS, Counter.OFFERS], i].sum()
             if not (
@@ -639,6 +665,8 @@ class ScenarioSearch:
         ):
             if min(share, 1 - share) < RARE:
                 event = condition if share < RARE else Unary(UnaryOp.NOT, condition)
+                if self._is_impossible(TimeAverage(event)):
+                    continue
                 description = f"the condition {shorten(to_text(event), 60, placeholder=' …')} in {owner} holds"
                 yield (
                     event,
@@ -646,8 +674,8 @@ class ScenarioSearch:
                     replicas,
                 )
 
-    def _is_dead(self, name: str) -> bool:
-        return self._proofs.range(FiringRate(name)) == (0, 0)
+    def _is_impossible(self, event: Reward) -> bool:
+        return self._proofs.range(event) == (0, 0)
 
     @cached_property
     def _proofs(self) -> ValueRanges:
