@@ -877,6 +877,7 @@ class Expander:
     # --- statements, when all names are known
 
     def _expand_deferred(self, later: Deferred) -> ast.Statement:
+        budget.check()
         s, frame = later.statement, later.frame
         if isinstance(s, ast.Transition) and later.name is not None:
             return self._transition(s, later.name, frame)
