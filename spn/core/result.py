@@ -338,6 +338,8 @@ class Result(Tabular):
         yield from map(label_note, self.warnings())
         model = f"{self.provenance.model}: " if self.provenance else ""
         accuracy = describe_accuracy(self.measures.values(), self.seed) or self.method
+        if self.provenance and (horizon := self.provenance.options.get("horizon")):
+            accuracy += f"; averages up to {float(horizon):g} s"
         yield f"{model}{accuracy}; {duration(self.seconds)}"
         if verbose:
             yield f"method: {self.method}: {self.reason}"

@@ -504,3 +504,14 @@ def test_a_stiff_phase_type_distribution_is_solved_but_not_simulated() -> None:
 def test_a_large_burst_is_no_zero_time_loop(drain: str) -> None:
     text = f"place b  timed t : -> 200000 * b ~ det(2 s)  {drain}  measure x = throughput(u)"
     assert trajectory(spn.parse(text), 3.5, seed=1).measures["x"] == pytest.approx(200_000 / 3.5)
+
+
+@pytest.mark.parametrize("replicas", [4, 7, 12])
+def test_tiny_transient_probabilities_with_a_constant_repair(replicas: int) -> None:
+    """No repair ends within 10 h, so the replicas are independent."""
+    model = spn.parse(f"""place up = {replicas}, down
+    timed fail : up -> down ~ exp(mean = 1e6 h) servers inf
+    timed repair : down -> up ~ det(24 h) servers 1
+    measure lost[t in 1..10] = P(#up == 0) at (t * 1 h)""")
+    expected = (-math.expm1(-1e-5)) ** replicas
+    assert spn.solve(model, "mrp")["lost[10]"] == pytest.approx(expected, rel=1e-6, abs=0)

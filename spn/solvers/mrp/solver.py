@@ -53,7 +53,7 @@ from spn.solvers.mrp.quadrature import nodes, tail_decay_rate
 from spn.solvers.mrp.renewal import Clock, Renewal
 from spn.solvers.mrp.state_space import Regenerative, build_process
 from spn.solvers.mrp.steady_state import RegenerativeClass, SteadyState, solve_steady_state
-from spn.solvers.mrp.transient import Snapshot, Snapshots, solve_transient
+from spn.solvers.mrp.transient import SETTLED, Snapshot, Snapshots, solve_transient
 from spn.statespace.graph import explore_graph
 from spn.statespace.space import Floats, Limits
 from spn.structural.token_delay import is_mean
@@ -229,6 +229,12 @@ def absolute_difference(a: float, b: float) -> float:
     return 0.0 if a == b or (math.isnan(a) and math.isnan(b)) else abs(a - b)
 
 
+def _estimate_error(fine: float, coarse: float) -> float:
+    """Return the difference of two solutions. Without a common digit, both may be far too small."""
+    error = absolute_difference(fine, coarse)
+    return max(error, SETTLED) if 2 * error > abs(fine) else error
+
+
 def clock_of(t: Timed) -> Clock:
     """Describe the work of a transition, including its constant scale."""
     scale = float(constant(t.scale) or 1)
@@ -319,7 +325,7 @@ class _Solution:
         for q in group:
             (reward,) = ratio(q.measure, self.model.net).numerators
             self.others.values[q] = _horizon(process, reward, q, times, solution.fine)
-            self.errors[q] = absolute_difference(
+            self.errors[q] = _estimate_error(
                 self.others.values[q], _horizon(process, reward, q, times, solution.coarse)
             )
 
@@ -361,7 +367,7 @@ class _Solution:
                 results.values[q], coarse = (
                     float(x[k].at[target].sum()) for x in (solution.fine, solution.coarse)
                 )
-                self.errors[q] = abs(results.values[q] - coarse)
+                self.errors[q] = _estimate_error(results.values[q], coarse)
         steady_state = None
         if len(within) < len(group):
             mean = mean_passage(

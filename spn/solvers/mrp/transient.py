@@ -46,6 +46,7 @@ PANEL_WORK = 1e7  # charged per panel however few the states, for the interprete
 ITERATIONS = 30.0  # of a panel, about
 STEP = 1.0  # largest rate times the length of a panel
 SETTLED = 1e-16
+RISING = 1e-6  # relative growth of a probability that calls for more iterations
 GOAL = 1e-10
 MAX_REFINEMENTS = 3  # times the panels are halved at most,
 MAX_PANELS = 1_000  # and panels up to which they are
@@ -351,7 +352,9 @@ class _Integrator:
         at = np.repeat(now.y[None, :], len(history), axis=0)
         expiries = np.matmul(history[:, None, :], inside)[:, 0, :]
         slope = np.zeros_like(at)
-        for _ in range(PICARD):
+        # Each iteration adds one jump, so tiny probabilities appear after the large ones have settled.
+        peak, enough = np.abs(now.y), 0
+        for k in range(PICARD):
             starts = at @ self.events_into + expiries @ self.expired_into
             early = np.matmul(starts[:, None, :], outside)[:, 0, :]
             due = history.copy()
@@ -362,7 +365,10 @@ class _Integrator:
             slope = at @ self.generator + expiries @ self.expired - expiries
             at = now.y + h * self.rule.integrals @ slope
             change = max(float(np.abs(slope - before).max()), float(np.abs(expiries - flow).max()))
-            if change <= SETTLED * max(
+            if (np.abs(at[-1]) > (1 + RISING) * peak).any():
+                # The two rules stop at different terms, so their difference shows the truncation.
+                peak, enough = np.maximum(peak, np.abs(at[-1])), k + len(at) // 4
+            if k >= enough and change <= SETTLED * max(
                 1 / h, float(np.abs(slope).max()), float(np.abs(expiries).max())
             ):
                 break
