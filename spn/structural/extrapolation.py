@@ -39,6 +39,7 @@ from spn.structural.lp import minimum
 
 MAX_TIMER_CV = 0.2  # A more variable rival is a random event rather than a timeout.
 MAX_FOLLOWED = 8  # immediate firings after a delay, and places of a guard
+MANY_TOKENS = 10**6  # beyond the threshold of a guard
 MAX_CHECKED = 50  # transitions of a library model whose declared number of workers is checked
 
 # (result, parts, n) by the identity of a maximum or total: a table has forgotten its parts.
@@ -162,8 +163,8 @@ def _list_disabling_changes(t: Transition) -> Iterator[Change]:
     yield from ((arc.place, -1) for arc in t.arcs if arc.kind in NEEDS)
     yield from ((arc.place, 1) for arc in t.arcs if arc.kind is ArcKind.INHIBITOR)
     if t.guard is not None and len(read := sorted(places_of(t.guard))) <= MAX_FOLLOWED:
-        for place, others in product(read, (0, 1)):
-            markings = (dict.fromkeys(read, others) | {place: k} for k in (0, 1))
+        for place, others, full in product(read, (0, 1), (1, MANY_TOKENS)):
+            markings = (dict.fromkeys(read, others) | {place: k} for k in (0, full))
             with suppress(UndefinedError):
                 empty, marked = (bool(evaluate(t.guard, marking)) for marking in markings)
                 if empty != marked:

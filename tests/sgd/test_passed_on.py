@@ -302,6 +302,7 @@ def test_a_parameter_that_only_an_expectation_uses() -> None:
         ("place c = 1  timed alarm : c -> ~ det(2 s)  immediate stop : b, c ->", True),
         ("place c = 1  timed alarm : c, !b -> ~ det(2 s)", True),
         ("place c = 1  timed alarm : c -> ~ det(2 s) when #a > 0", True),
+        ("place c = 1  timed alarm : c -> ~ det(2 s) when #b < 4", True),
         ("place c = 1  timed next : c -> ~ det(2 s) when #a == 0", False),
         ("place c  immediate start : b -> c  timed next : c -> a ~ det(2 s)", False),
         ("measure q = quantile(0.95, time until #b > 0)", False),

@@ -502,7 +502,7 @@ def test_a_stiff_phase_type_distribution_is_solved_but_not_simulated() -> None:
 
 @pytest.mark.parametrize("drain", ["immediate u : b ->", "timed u : b -> ~ det(1 s) servers inf"])
 def test_a_large_burst_is_no_zero_time_loop(drain: str) -> None:
-    text = f"place b  timed t : -> 200000 * b ~ det(2 s)  {drain}  measure x = throughput(u)"
+    text = f"place b  timed t : -> 200000 * b ~ det(2 s) scaled 1 + #b  {drain}  measure x = throughput(u)"
     assert trajectory(spn.parse(text), 3.5, seed=1).measures["x"] == pytest.approx(200_000 / 3.5)
 
 

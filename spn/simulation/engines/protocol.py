@@ -9,7 +9,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from spn.core.compiled.dependency import all_token_changes
-from spn.core.expr.nodes import constant
+from spn.core.expr.nodes import Binary, BinaryOp, Conditional, Node, constant
 from spn.core.net.model import Marking, Net, Timed, cached_by_net
 from spn.simulation.engines.snapshot import Snapshot
 
@@ -109,14 +109,23 @@ class Engine(Protocol):
         ...
 
 
+def _is_positive(factor: Node) -> bool:
+    """Return whether the form of a non-negative expression suggests that it is never 0."""
+    match factor:
+        case Binary(op=BinaryOp.ADD, left=a, right=b):
+            return _is_positive(a) or _is_positive(b)
+        case Binary(op=BinaryOp.MUL, left=a, right=b) | Conditional(then=a, otherwise=b):
+            return _is_positive(a) and _is_positive(b)
+    return (constant(factor) or 0) > 0
+
+
 @cached_by_net
 def _may_loop(net: Net) -> bool:
     """Return False if transitions without a delay must eventually use up their input tokens."""
     changes = [
         own
         for t, own in zip(net.transitions, all_token_changes(net), strict=True)
-        if not isinstance(t, Timed)
-        or not (constant(t.scale) and constant(t.speed) and t.distribution.mean())
+        if not (isinstance(t, Timed) and t.distribution.mean() and _is_positive(t.scale))
     ]
     for _ in range(MAX_STAGES):
         refilled = {p for own in changes for p, k in own.items() if k is None or k > 0}

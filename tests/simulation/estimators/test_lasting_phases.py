@@ -61,7 +61,7 @@ def test_a_restart_that_shifts_a_counter(slow: str, interval: str, converges: bo
 def test_a_long_delay_when_three_counters_coincide() -> None:
     """It occurs once in 97 * 101 * 103 steps, and halves the throughput."""
     text = """place a, b, c
-    timed step : -> a, b, c ~ gamma(mean = 1 s, cv = 0.1) scaled if(#a + #b + #c == 298, 1e6, 1)
+    timed step : -> a, b, c ~ gamma(mean = 1 s, cv = 0.1) scaled 1 + if(#a + #b + #c == 298, 1e6, 0)
     immediate wrap_a : 97 * a ->
     immediate wrap_b : 101 * b ->
     immediate wrap_c : 103 * c ->
@@ -69,3 +69,27 @@ def test_a_long_delay_when_three_counters_coincide() -> None:
     result = spn.simulate(spn.parse(text), seed=1, max_firings=1e6)
     assert not result.converged
     assert any("the effect lasts about 1e+06 s" in note for note in result.notes)
+
+
+FAILING = """place q, up = 1, down
+timed a : -> q ~ det(100 ms) {}
+timed b : -> q ~ det(100 ms)
+timed serve : ?up, q -> ~ {} servers 1
+timed fail : up -> down ~ exp(mean = 30 d)
+timed repair : down -> up ~ det(1 s)
+measure x = sojourn(q)"""
+
+
+@pytest.mark.parametrize("service", ["det(20 ms)", "empirical([10 ms, 20 ms, 30 ms])"])
+def test_a_failing_server_does_not_shift_its_sources(service: str) -> None:
+    """Every second request waits for one service. False-alarm probability 1e-4."""
+    result = spn.simulate(spn.parse(FAILING.format("", service)), seed=1)
+    assert result.converged
+    assert result["x"] == pytest.approx(0.03, rel=0.02)
+
+
+def test_random_load_does_not_hide_a_failing_source() -> None:
+    text = FAILING.format("when #up > 0", "det(20 ms)") + " timed load : -> q ~ exp(rate = 2/s)"
+    result = spn.simulate(spn.parse(text), seed=1, max_firings=1e6)
+    assert not result.converged
+    assert any("keep their initial phases" in note for note in result.notes)

@@ -90,8 +90,8 @@ class BeatCheck:
             if (i in constants or slow[i] or self._is_counter(i))
             and facts.affected(("transition", t.name))
         ]
-        # These may skip periods at random. A pilot that shows it is short beside the runs.
-        frequent = set(np.flatnonzero(firings.sum(axis=0) > 10 * MIN_CYCLES).tolist())
+        # These may skip periods at random. A pilot that shows it is shorter than the runs.
+        frequent = set(np.flatnonzero(firings.sum(axis=0) > 2 * MIN_CYCLES).tolist())
         rigid = set(facts.rigid)
         periodic += [
             i

@@ -7,6 +7,7 @@ from __future__ import annotations
 import math
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Set
+from functools import cached_property
 from typing import Literal
 
 from spn.core.compiled.dependency import all_token_changes, changed_places, enabling_reads, reads
@@ -97,6 +98,18 @@ def _find_deadlines(net: Net) -> set[str]:
     return queues & timers
 
 
+def _close(elements: Iterable[Element], edges: Mapping[Element, Iterable[Element]]) -> set[Element]:
+    """Return the elements that can be reached from the given ones."""
+    reached = set(elements)
+    pending = list(reached)
+    while pending:
+        for other in edges[pending.pop()]:
+            if other not in reached:
+                reached.add(other)
+                pending.append(other)
+    return reached
+
+
 class InfluenceGraph:
     """Dependencies between the elements of a net.
 
@@ -175,14 +188,21 @@ class InfluenceGraph:
 
     def cone(self, elements: Iterable[Element]) -> set[Element]:
         """Return the cone of influence: the given elements and all that can affect them."""
-        cone = set(elements)
-        pending = list(cone)
-        while pending:
-            for source in self._sources[pending.pop()]:
-                if source not in cone:
-                    cone.add(source)
-                    pending.append(source)
-        return cone
+        return _close(elements, self._sources)
+
+    def influenced(self, indices: Iterable[int]) -> set[int]:
+        """Return the indices of these transitions and of all that they can affect."""
+        transitions = self._net.transitions
+        reached = _close((("transition", transitions[i].name) for i in indices), self._targets)
+        return {i for i, t in enumerate(transitions) if ("transition", t.name) in reached}
+
+    @cached_property
+    def _targets(self) -> Mapping[Element, list[Element]]:
+        targets = defaultdict(list)
+        for target, sources in self._sources.items():
+            for source in sources:
+                targets[source].append(target)
+        return targets
 
     def classify(self, labels: Mapping[Element, Hashable]) -> dict[Element, int]:
         """Return a number per element that is equal if their labels and surroundings are.

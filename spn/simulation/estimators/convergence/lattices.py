@@ -14,7 +14,8 @@ from spn.core.distributions.leaves import leaves
 from spn.simulation.engines.protocol import Floats
 
 TOLERANCE = 0.01  # root mean square of the distances from a lattice, in steps
-MAX_DIVISOR = 8  # steps in the shortest duration; the phase of a finer step has little effect
+MAX_PERIODS = 250_000  # of a filled series, which limits its memory
+MAX_DIVISOR = 32  # steps in the shortest duration; the phase of a finer step has little effect
 LEVELS = (np.arange(256) + 0.5) / 256
 
 
@@ -35,7 +36,7 @@ def fill_skipped(times: Floats) -> Floats:
     if not (gaps.size and (step := find_step(gaps))):
         return times
     cycles = np.append(0, np.cumsum(np.rint(gaps / step)))
-    return np.asarray(np.interp(np.arange(cycles[-1] + 1), cycles, times))
+    return np.asarray(np.interp(np.arange(min(cycles[-1] + 1, MAX_PERIODS)), cycles, times))
 
 
 def residual_variance(distribution: Distribution) -> float | None:

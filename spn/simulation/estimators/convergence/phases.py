@@ -77,7 +77,8 @@ class PhaseCheck:
         if phases is None:
             return
         if self._sensitive is None:
-            self._sensitive = self._find_sensitive(phases.rigid, int(runs[0].total_firings))
+            movable = sorted(self.facts.graph.influenced(phases.shifting) & {*phases.rigid})
+            self._sensitive = self._find_sensitive(movable, int(runs[0].total_firings))
         names = dict.fromkeys(INDICES.sub("", self.facts.timed[i].name) for i in phases.rigid)
         yield Problem(
             Severity.UNSAMPLED if phases.growth < max_growth else Severity.HOPELESS,
@@ -201,12 +202,16 @@ class PhaseCheck:
         }
         period = max(map(facts.mean_delay, rigid))
         # The variance of a phase grows by that of each delay, in units of the period.
-        mixing = sum(
-            firings[i] * min(1.0, variances[i] * (facts.time_scale(i) / period) ** 2)
+        shifts = {
+            i: firings[i] * min(1.0, variances[i] * (facts.time_scale(i) / period) ** 2)
             for i in random & firable
-        )
-        if mixing > (required := MIN_RARE_EVENTS * clocks):
-            return None
+        }
+        if (mixing := sum(shifts.values())) > (required := MIN_RARE_EVENTS * clocks):
+            # Sources keep their phases however random the server is that they feed.
+            mixed = facts.graph.influenced(
+                i for i, x in shifts.items() if 2 * x * len(shifts) > mixing
+            )
+            return self._find_persistent(runs, counters, sorted({*rigid} - mixed), residuals)
         initial = (random - firable) & facts.graph.potentially_firable(initial_marking(facts.net))
         return Phases(rigid, random & firable, initial, required / max(mixing, RARE))
 

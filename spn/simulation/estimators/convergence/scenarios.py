@@ -24,17 +24,7 @@ from spn.core.distributions.base import Distribution
 from spn.core.distributions.mixture import Mixture
 from spn.core.errors import SpnError
 from spn.core.expr.evaluate import evaluate, fold
-from spn.core.expr.nodes import (
-    ONE,
-    Conditional,
-    Node,
-    Unary,
-    UnaryOp,
-    as_node,
-    constant,
-    places_of,
-    walk,
-)
+from spn.core.expr.nodes import ONE, Node, Unary, UnaryOp, as_node, constant, places_of
 from spn.core.expr.text import to_text
 from spn.core.measure import FiringRate, Reward, TimeAverage
 from spn.core.net.enabling import unopposed_condition
@@ -76,6 +66,7 @@ from spn.simulation.estimators.convergence.timeouts import expiry_probability
 from spn.simulation.estimators.recurrent_classes import marking_graph
 from spn.simulation.estimators.value_ranges import ValueRanges
 from spn.simulation.remote import OBSERVED
+from spn.structural.symmetry.trees import rebuild_expression
 
 MAX_EVENTS = 2 * MAX_PILOTED
 
@@ -133,17 +124,20 @@ def _count_missing_tokens(transition: Transition, marking: Mapping[str, int]) ->
     return sum(max(0, float(constant(a.multiplicity) or 0) - marking[a.place]) for a in needs)
 
 
-def _list_delays_if(facts: NetFacts, event: Event) -> Iterator[float]:
-    """Yield the mean seconds of the delays that an `if` changes under a condition."""
+def _list_delays_if(facts: NetFacts, event: Node) -> Iterator[float]:
+    """Yield the mean seconds that the delays which depend on a condition take if it holds."""
+
+    def assume(node: Node) -> Node:
+        if event in (node, Unary(UnaryOp.NOT, node)):
+            return as_node(int(node == event))
+        return rebuild_expression(node, assume)
+
     tokens = {p.name: k for p, k in zip(facts.net.places, facts.typical_marking, strict=True)}
     for i, t in facts.timed.items():
-        for factor, sign in ((t.scale, 1), (t.speed, -1)):
-            for node in (x for x in walk(factor) if isinstance(x, Conditional)):
-                if event in (node.test, Unary(UnaryOp.NOT, node.test)):
-                    sizes = [evaluate_size(x, tokens) for x in (node.then, node.otherwise)]
-                    rare, usual = sizes[:: sign if event == node.test else -sign]
-                    if usual and rare < math.inf:
-                        yield facts.mean_delay(i) * rare / usual
+        if places_of(factor := t.scale / t.speed) and assume(factor) != factor:
+            usual, rare = (evaluate_size(x, tokens) for x in (factor, assume(factor)))
+            if rare < math.inf:
+                yield facts.mean_delay(i) * rare / (usual or 1.0)
 
 
 class ScenarioSearch:
@@ -487,7 +481,7 @@ class ScenarioSearch:
         followers = set() if i is None else facts.graph.followers(i, parent.rare)
         if not markings:
             delays = [facts.mean_delay(j) for j in followers if j in facts.timed]
-            delays += _list_delays_if(facts, event) if i is None else ()
+            delays += () if isinstance(event, int) else _list_delays_if(facts, event)
             is_final = i is not None and not self._observer.end and not can_recur(parent.net, i)
             return replace(scenario, seconds=math.inf if is_final else max(delays, default=0.0))
         if isinstance(event, int) and not parent.repeats and self._is_ratchet(event, markings[0]):
