@@ -16,7 +16,7 @@ from spn.sgd.configuration import NEGLIGIBLE, Configuration, follows_schedule
 from spn.sgd.inputs import Inputs
 from spn.sgd.job import PIPELINES, Job
 from spn.sgd.prediction import Assumption, format_quantity, format_time
-from spn.sgd.workload import has_other_traffic, other_communication
+from spn.sgd.workload import has_other_traffic, other_communication, warn_correlation
 from spn.traces.fitting.maxima import estimate_maximum
 
 CONFIDENCE = 0.9
@@ -271,6 +271,7 @@ def find_caveats(
             yield f"without a trace, the model's default is used for {' and '.join(unknown)}"
         return
     yield from job.warnings
+    yield from warn_correlation(job)
     # Waiting in a collective is taken either for its overhead or for a lower bandwidth.
     blocked = np.mean([step.duration - step.local for step in job.steps])
     is_measured = (

@@ -21,7 +21,12 @@ from spn.sgd.configuration import NEGLIGIBLE
 from spn.sgd.inputs import Files, Inputs, read_inputs
 from spn.sgd.job import PIPELINES, Job, reduces_every_pass, spread_periodic
 from spn.sgd.prediction import format_time
-from spn.sgd.workload import build_workload, has_other_traffic, other_communication
+from spn.sgd.workload import (
+    build_workload,
+    has_other_traffic,
+    other_communication,
+    warn_correlation,
+)
 from spn.traces.fitting import Fit, fit
 from spn.traces.fitting.clean import equal
 from spn.traces.fitting.files import RESOLUTION
@@ -89,7 +94,7 @@ class Calibration:
         missing = [name for name in ("compute", "size", "bandwidth") if name not in known]
         defaults = [f"not measured, so models keep their defaults: {', '.join(missing)}"]
         job, link = self.inputs.job, self.inputs.links().get("")
-        warnings = [*job.warnings, *self._check_summary(job)] if job else []
+        warnings = [*job.warnings, *warn_correlation(job), *self._check_summary(job)] if job else []
         warnings += [
             warning for benchmark in self.inputs.benchmarks for warning in benchmark.warnings
         ]

@@ -28,7 +28,7 @@ from spn.sgd.configuration import (
 from spn.sgd.inputs import Inputs
 from spn.sgd.job import PIPELINES
 from spn.sgd.prediction import Breakdown, Change, format_quantity
-from spn.sgd.workload import has_other_traffic, spread_extra_work
+from spn.sgd.workload import has_other_traffic, removes_variation
 from spn.simulation.timeline import record_activities, step_transitions
 
 Solve = Callable[[Sequence[Configuration]], Floats]  # returns worker steps per second
@@ -129,8 +129,7 @@ def _split_step(
         update = (parameter_values(result) | means)["update"]
         if mechanism != "sync-ps" and workers * update > coordinated / 2:
             names["waiting"] = "server update"
-    recorded = np.array([step.local for step in job.steps] if job else [])
-    if job and (spread_extra_work(recorded, job.steps) != recorded).any():
+    if job and removes_variation(job):
         times = times[:0]  # The model has spread the slow steps over all others.
     return Breakdown(
         mechanism=mechanism,

@@ -20,12 +20,14 @@ from spn.sgd.job import (
 from spn.sgd.schedule import is_gradient, rebucket
 from spn.sgd.timeline import NS, Step, Transfer
 from spn.sgd.variation import Variation, fit_variation, group_effects, spread_steps
+from spn.traces.fitting.independence import independence
 from spn.traces.records import Collective, Ints
 
 MAX_CUTS = 100  # operations of a workload that follows a recorded schedule
 MIN_OPERATION = 2e-3  # of a step
 OTHER_TRAFFIC = 0.1  # of the gradients' bytes or, without sizes, of the step
 SLOW_LINK = 125e6  # bytes/s; traffic that is small even for this link never matters
+MAX_SHARED, MAX_LASTING = 0.05, 0.02  # of a step: variation that the models may omit unreported
 MIN_LAYER = 0.15  # of the mean time between gradients; closer ones, such as a bias, share a layer
 MAX_USUAL_OPERATORS = 1.02  # relative to the step with the fewest
 Table = dict[str, list[str]]  # columns of cells in the model language
@@ -250,6 +252,35 @@ def _separate_workers(times: Floats, steps: Sequence[Step]) -> tuple[Floats, Flo
         centred = rows - (sums / counts[:, None])[index]
         return (centred + rows.mean(axis=0)).reshape(times.shape), slowdown
     return times / np.repeat(lasting, len(times) // len(steps))[:, None], slowdown
+
+
+def removes_variation(job: Job) -> bool:
+    """Return whether the models lack slow steps that all workers share, and so their percentiles."""
+    recorded = np.array([step.local for step in job.steps])
+    own, slowdown = _separate_workers(recorded[:, None], job.steps)
+    workers = np.unique([step.worker for step in job.steps], return_inverse=True)[1]
+    modelled = own[:, 0] * (slowdown[workers] if slowdown[1:].size else 1.0)
+    return bool(np.abs(modelled - recorded).max() > MAX_SHARED * recorded.mean())
+
+
+def warn_correlation(job: Job) -> list[str]:
+    """Warn if a worker's slow steps come in runs, since the models draw them independently."""
+    recorded = np.array([[step.local] for step in job.steps])
+    own, workers = (
+        _separate_workers(recorded, job.steps)[0],
+        np.array([s.worker for s in job.steps]),
+    )
+    for times in (own[workers == worker, 0] for worker in np.unique(workers)):
+        if (test := independence(times)) and test.doubtful:
+            # This much of the deviation of a step remains, unmodelled, in the mean of a few.
+            lasting = times.std() * (1 - np.sqrt(test.effective / test.n))
+            if lasting > MAX_LASTING * times.mean():
+                return [
+                    f"slow steps come in runs (autocorrelation {test.correlations[0]:.2f}), but are "
+                    "drawn independently: intervals are too narrow, and the throughput is too high "
+                    "if workers wait only after several steps, as in local-sgd, ssp or gossip"
+                ]
+    return []
 
 
 def spread_extra_work(rows: Floats, steps: Sequence[Step]) -> Floats:

@@ -414,3 +414,24 @@ def test_interval_allows_for_the_sampled_maximum(tmp_path: Path) -> None:
         steps = prediction.rows[0].measures["steps"]
         covering += steps.low <= expected <= steps.high
     assert covering >= 30
+
+
+@pytest.mark.parametrize("run_length", [1, 4])
+def test_slow_steps_that_come_in_runs(table: str, run_length: int) -> None:
+    """False-alarm probability 1e-3."""
+    rng = np.random.default_rng(1)
+    times = rng.gamma(10, 0.02, 400).repeat(run_length)[:400] * rng.gamma(30, 1 / 30, 400)
+    np.savetxt(table, times, header="step_time_s", comments="")
+    prediction = spn.predict(table, mechanism="local-sgd", workers=4, params=JOB, **QUICK)
+    assert ("come in runs" in " ".join(prediction.notes)) == (run_length > 1)
+
+
+@pytest.mark.parametrize("shared", [0.0, 0.4])
+def test_percentiles_need_the_variation_that_ranks_share(table: str, shared: float) -> None:
+    rng = np.random.default_rng(1)
+    times = rng.lognormal(-1.5, shared, (60, 1)) * rng.lognormal(0, 0.03, (60, 4))
+    rows = (f"{step},{rank},{time:.6f}" for (step, rank), time in np.ndenumerate(times))
+    Path(table).write_text("\n".join(["step,rank,compute_s", *rows, ""]))
+    (breakdown,) = spn.predict(table, workers=4, params=JOB, **QUICK | {"explain": True}).breakdowns
+    expected = np.nan if shared else np.quantile(times.max(axis=1), 0.99)
+    assert breakdown.p99 == pytest.approx(expected, rel=0.05, nan_ok=True)
