@@ -498,3 +498,17 @@ def test_the_high_digits_of_a_counter_are_no_replicas_of_the_low_ones() -> None:
     result = spn.simulate(spn.parse(text), seed=1, n_jobs=1, max_firings=1e6)
     assert not result.converged
     assert any("still drifts" in note for note in result.notes)
+
+
+@pytest.mark.parametrize("hold", ["uniform(8 s, 10 s)", "det(9 s)"])
+def test_two_groups_that_lock_each_other_out(hold: str) -> None:
+    """The mean is 9 by symmetry, but 18 as long as the first group keeps the lock."""
+    text = f"""place idle_a = 2, idle_b = 20, a = 18, b
+    timed enter_a : idle_a, !b -> a ~ exp(mean = 1 s) servers inf
+    timed enter_b : idle_b, !a -> b ~ exp(mean = 1 s) servers inf
+    timed leave_a : a -> idle_a ~ {hold} servers inf
+    timed leave_b : b -> idle_b ~ {hold} servers inf
+    measure x = E(#a)"""
+    result = spn.simulate(spn.parse(text), seed=1, n_jobs=1, max_firings=1e6)
+    assert not result.converged
+    assert any("may be permanent" in note for note in result.notes)

@@ -36,7 +36,7 @@ from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.direct import clock_rates, obstacle
 from spn.simulation.engines.protocol import Counter, Floats, StopReason
 from spn.simulation.estimators.absorption import memoryless_rate
-from spn.simulation.estimators.convergence.facts import NetFacts
+from spn.simulation.estimators.convergence.facts import RARE, NetFacts
 from spn.structural.symmetry.trees import map_expression
 
 BLOCKS = 256  # parts of a plain pilot run
@@ -168,14 +168,19 @@ class RareEventPilot:
         return bounds[0], []
 
     def _forget_ages(self) -> Net:
-        """Return the net in which pools and replicas with random delays are exponential.
+        """Return the net in which pools and replicas with random phases are exponential.
 
         Splitting cannot shorten their clocks, which were drawn long ago. If their phases are
         independent, they coincide about as often as exponential ones with the same rates.
         """
         facts, transitions = self._facts, list(self._net.transitions)
         firings, active = self._counters[Counter.FIRINGS], facts.active_time(self._counters)
-        for i in facts.timed.keys() - facts.memoryless - {*facts.rigid}:
+        # Constant delays have independent phases too if frequent exponential ones start them.
+        dispersed = facts.graph.influenced(
+            i for i in facts.memoryless if firings[i] > RARE * firings.max()
+        )
+        periodic = {i for i in facts.rigid if i not in dispersed or facts.timed[i].servers == 1}
+        for i in facts.timed.keys() - facts.memoryless - periodic:
             t = cast(Timed, transitions[i])
             if (
                 (t.servers != 1 or facts.replicas[i] > 1)
@@ -365,13 +370,9 @@ class RareEventPilot:
         return float(sum(weights) / count), self._renew(markings[int(np.argmax(weights))])
 
     def _renew(self, marking: Marking) -> list[bytes]:
-        """Return states with this marking whose clocks have started again."""
+        """Return the state with this marking, whose clocks start again in every trial."""
         self._start(with_marking(self._net, marking))
-        states = []
-        for _ in range(TRIALS):
-            self._load(self._initial)
-            states.append(self._engine.kernel.save())
-        return states
+        return [self._initial]
 
     def _has_waiting_clocks(self) -> bool:
         """Return whether the level depends on many exponential clocks, drawn long before they end."""
