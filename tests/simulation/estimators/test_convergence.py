@@ -512,3 +512,27 @@ def test_two_groups_that_lock_each_other_out(hold: str) -> None:
     result = spn.simulate(spn.parse(text), seed=1, n_jobs=1, max_firings=1e6)
     assert not result.converged
     assert any("may be permanent" in note for note in result.notes)
+
+
+def test_a_lock_that_the_first_group_to_arrive_keeps() -> None:
+    """With this seed, the same group wins in all runs."""
+    text = """place ia = 32, ib = 32, a, b
+    timed ea : ia, !b -> a ~ exp(mean = 1 s) servers inf
+    timed eb : ib, !a -> b ~ exp(mean = 1 s) servers inf
+    timed la : a -> ia ~ lognormal(mean = 9 s, cv = 0.5) servers inf
+    timed lb : b -> ib ~ lognormal(mean = 9 s, cv = 0.5) servers inf
+    measure x = E(#b)"""
+    result = spn.simulate(spn.parse(text), seed=1, n_jobs=1, max_firings=2e6)
+    assert not result.converged
+    assert any("may be permanent" in note for note in result.notes)
+
+
+@pytest.mark.parametrize("steps", [100, 50_000])
+def test_a_counter_beyond_its_last_threshold(steps: int) -> None:
+    """False-alarm probability 1e-4 per case."""
+    text = f"""place n
+    timed step : -> n ~ gamma(mean = 100 ms, cv = 0.2) scaled if(#n < {steps}, 3, 1)
+    measure x = throughput(step)"""
+    result = spn.simulate(spn.parse(text), seed=1, n_jobs=1)
+    assert result.converged
+    assert result["x"] == pytest.approx(10, abs=2 * result.measures["x"].error)

@@ -15,7 +15,6 @@ import numpy as np
 from numpy.typing import NDArray
 
 from spn.core.compiled import CompiledNet
-from spn.core.compiled.dependency import all_token_changes
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.joint import Column
 from spn.core.errors import SpnError
@@ -263,12 +262,6 @@ class NetFacts:
                     own = {arc.place for arc in t.arcs if arc.kind is not ArcKind.OUTPUT}
                     factors += [(i, factor)] * own.isdisjoint(read)
         return factors
-
-    @cached_property
-    def consumed(self) -> set[str]:
-        """The places that can lose a token."""
-        changes = (item for x in all_token_changes(self.net) for item in x.items())
-        return {place for place, change in changes if change is None or change < 0}
 
     def mean_delay(self, i: int) -> float:
         """Return the typical seconds from the enabling to the firing of a timed transition."""

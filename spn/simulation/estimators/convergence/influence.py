@@ -12,7 +12,17 @@ from typing import Literal
 
 from spn.core.compiled.dependency import all_token_changes, changed_places, enabling_reads, reads
 from spn.core.distributions.exponential import Exponential
-from spn.core.expr.nodes import ONE, Binary, Node, constant, walk
+from spn.core.expr.nodes import (
+    COMPARISONS,
+    ONE,
+    Binary,
+    Node,
+    Number,
+    Tokens,
+    children,
+    constant,
+    walk,
+)
 from spn.core.measure import (
     Delay,
     FiringRate,
@@ -98,6 +108,19 @@ def _find_deadlines(net: Net) -> set[str]:
     return queues & timers
 
 
+def _is_only_compared(node: Node, place: str) -> bool:
+    """Return whether an expression reads a place only to compare it with constants."""
+    match node:
+        case (
+            Binary(op=op, left=Tokens(), right=Number())
+            | Binary(op=op, left=Number(), right=Tokens())
+        ) if op in COMPARISONS:
+            return True
+        case Tokens():
+            return node.place != place
+    return all(_is_only_compared(child, place) for child in children(node))
+
+
 def _close(elements: Iterable[Element], edges: Mapping[Element, Iterable[Element]]) -> set[Element]:
     """Return the elements that can be reached from the given ones."""
     reached = set(elements)
@@ -118,6 +141,8 @@ class InfluenceGraph:
     saturation : dict of str to float
         For each place, the token count above which further tokens change no transition's
         behaviour; infinite if there is no such count.
+    consumed : set of str
+        The places that can lose a token.
     thresholds : dict of str to float
         For each place that an expression or a multiple test or inhibitor arc reads, the largest
         constant that appears there. It is 0 for a queue in which each token has a deadline.
@@ -134,6 +159,7 @@ class InfluenceGraph:
         self._needs: list[int] = []
         self._outputs: list[list[str]] = []
         changes = all_token_changes(net)
+        self.consumed = {p for own in changes for p, k in own.items() if k is None or k < 0}
         for index, transition in enumerate(net.transitions):
             self._add_arcs(index, transition)
             self._add_sources(transition, changes[index], capped)
@@ -179,7 +205,10 @@ class InfluenceGraph:
                 largest = max(abs(float(constant(x) or 0)) for x in walk(expression))
                 for name in places:
                     sources.append(("place", name))
-                    self.saturation[name] = math.inf
+                    is_counter = name not in self.consumed and _is_only_compared(expression, name)
+                    self.saturation[name] = max(
+                        self.saturation[name], largest + 1 if is_counter else math.inf
+                    )
                     self.thresholds[name] = max(self.thresholds.get(name, 0), largest)
 
     def writers(self, place: str) -> set[str]:

@@ -406,6 +406,8 @@ class Observer:
             state = engine.firings, engine.time, engine.counters(), engine.totals()
             if (restarts := state[2][Counter.FIRINGS, size:].sum()) > cycles or not repeats:
                 cycles, last = restarts, state
+            if last is state or len(markings) == 1:
+                early = state[2]  # What was enabled only until now cannot end the repetition.
             is_stuck = repeats and (is_dead or 2 * last[0] < engine.firings)
             if is_dead or (not is_stuck and (len(markings) >= MIN_BLOCKS or cycles >= MAX_CYCLES)):
                 break
@@ -413,7 +415,7 @@ class Observer:
         seconds, count = duration, cycles + is_stuck if repeats else duration or 1.0
         if is_stuck:
             seconds += self._remaining_time(
-                counters - last[2], duration - last[1], causes, is_dead=is_dead
+                counters - early, duration - last[1], causes, is_dead=is_dead
             )
         elif (
             self.end is None

@@ -58,7 +58,7 @@ class PlaceChecks:
         return [
             p
             for p, place in enumerate(self.facts.net.places)
-            if place.name not in self.facts.consumed
+            if place.name not in self.facts.graph.consumed
             and self.facts.graph.saturation[place.name] > 0
             and not place.initial
             and self.facts.affected(("place", place.name))

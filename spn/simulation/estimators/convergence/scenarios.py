@@ -527,7 +527,7 @@ class ScenarioSearch:
     def _is_ratchet(self, i: int, marking: Marking) -> bool:
         """Return whether a firing raises a count that never falls and still changes the behaviour."""
         facts, index = self.facts, place_index(self.facts.net)
-        raised = changed_places(facts.net.transitions[i]) - facts.consumed
+        raised = changed_places(facts.net.transitions[i]) - facts.graph.consumed
         return any(marking[index[p]] < facts.graph.saturation[p] for p in raised)
 
     def _add_spikes(self, scenario: Scenario, event: Node, outcome: Observation) -> None:
