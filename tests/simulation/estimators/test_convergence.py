@@ -514,9 +514,10 @@ def test_two_groups_that_lock_each_other_out(hold: str) -> None:
     assert any("may be permanent" in note for note in result.notes)
 
 
-def test_a_lock_that_the_first_group_to_arrive_keeps() -> None:
+@pytest.mark.parametrize("size", [32, 100])
+def test_a_lock_that_the_first_group_to_arrive_keeps(size: int) -> None:
     """With this seed, the same group wins in all runs."""
-    text = """place ia = 32, ib = 32, a, b
+    text = f"""place ia = {size}, ib = {size}, a, b
     timed ea : ia, !b -> a ~ exp(mean = 1 s) servers inf
     timed eb : ib, !a -> b ~ exp(mean = 1 s) servers inf
     timed la : a -> ia ~ lognormal(mean = 9 s, cv = 0.5) servers inf

@@ -167,6 +167,16 @@ class RareEventPilot:
                 return rate, markings
         return bounds[0], []
 
+    def reach_early(self) -> list[Marking]:
+        """Return the marking after the event if one of many short runs has it, else nothing."""
+        self._reward = self._rewards[0]
+        self._start(self._net)
+        for _ in range(TRIALS):
+            self._load(self._initial)
+            if self._level() == EVENT or self._advance(-math.inf, EVENT, self._firings // BLOCKS):
+                return [self._engine.marking[:-1]]
+        return []
+
     def _forget_ages(self) -> Net:
         """Return the net in which pools and replicas with random phases are exponential.
 

@@ -475,6 +475,9 @@ class ScenarioSearch:
             if not markings and is_stall and not isinstance(event, int):
                 markings = list(filter(None, [search_stall(parent.net, event)]))
                 rate = max(rate, NEGLIGIBLE) if markings else rate
+            elif rate and not markings and not parent.repeats:
+                # What the runs have left behind may have decided their regime at the start.
+                markings = RareEventPilot(facts, facts.net, event, counters, length).reach_early()
         self._pilots += 1
         scenario = replace(scenario, rate=min(rate, parent.rate) if parent.repeats else rate)
         i = scenario.transition
