@@ -19,7 +19,7 @@ from textwrap import shorten
 
 import numpy as np
 
-from spn.core.compiled.dependency import changed_places
+from spn.core.compiled.dependency import all_token_changes, changed_places
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.mixture import Mixture
 from spn.core.errors import SpnError
@@ -66,6 +66,7 @@ from spn.simulation.estimators.convergence.timeouts import expiry_probability
 from spn.simulation.estimators.recurrent_classes import marking_graph
 from spn.simulation.estimators.value_ranges import ValueRanges
 from spn.simulation.remote import OBSERVED
+from spn.structural.bounds import bounds
 from spn.structural.symmetry.trees import rebuild_expression
 
 MAX_EVENTS = 2 * MAX_PILOTED
@@ -475,7 +476,7 @@ class ScenarioSearch:
             if not markings and is_stall and not isinstance(event, int):
                 markings = list(filter(None, [search_stall(parent.net, event)]))
                 rate = max(rate, NEGLIGIBLE) if markings else rate
-            elif rate and not markings and not parent.repeats:
+            elif rate and not markings and not parent.repeats and self._is_reversible(event):
                 # What the runs have left behind may have decided their regime at the start.
                 markings = RareEventPilot(facts, facts.net, event, counters, length).reach_early()
         self._pilots += 1
@@ -526,6 +527,14 @@ class ScenarioSearch:
         ):
             return replace(scenario, seconds=1 / scenario.rate)  # until the next such event
         return scenario
+
+    def _is_reversible(self, event: Event) -> bool:
+        """Return whether an event is a condition on bounded counts that can rise and fall."""
+        if isinstance(event, int):
+            return False
+        net = self.facts.net
+        filled = {p for own in all_token_changes(net) for p, k in own.items() if k is None or k > 0}
+        return places_of(event) <= filled & self.facts.graph.consumed & bounds(net).most.keys()
 
     def _is_ratchet(self, i: int, marking: Marking) -> bool:
         """Return whether a firing raises a count that never falls and still changes the behaviour."""
