@@ -260,27 +260,25 @@ def removes_variation(job: Job) -> bool:
     own, slowdown = _separate_workers(recorded[:, None], job.steps)
     workers = np.unique([step.worker for step in job.steps], return_inverse=True)[1]
     modelled = own[:, 0] * (slowdown[workers] if slowdown[1:].size else 1.0)
-    return bool(np.abs(modelled - recorded).max() > MAX_SHARED * recorded.mean())
+    percentiles = np.quantile([modelled, recorded], [0.5, 0.99], axis=1).T
+    return not np.allclose(percentiles[0], percentiles[1], rtol=MAX_SHARED, atol=0)
 
 
 def warn_correlation(job: Job) -> list[str]:
-    """Warn if a worker's slow steps come in runs, since the models draw them independently."""
-    recorded = np.array([[step.local] for step in job.steps])
-    own, workers = (
-        _separate_workers(recorded, job.steps)[0],
-        np.array([s.worker for s in job.steps]),
-    )
-    for times in (own[workers == worker, 0] for worker in np.unique(workers)):
-        if (test := independence(times)) and test.doubtful:
-            # This much of the deviation of a step remains, unmodelled, in the mean of a few.
-            lasting = times.std() * (1 - np.sqrt(test.effective / test.n))
-            if lasting > MAX_LASTING * times.mean():
-                return [
-                    f"slow steps come in runs (autocorrelation {test.correlations[0]:.2f}), but are "
-                    "drawn independently: intervals are too narrow, and the throughput is too high "
-                    "if workers wait only after several steps, as in local-sgd, ssp or gossip"
-                ]
-    return []
+    """Warn if the workers' slow steps come in runs, since the models draw them independently."""
+    own = _separate_workers(np.array([[step.local] for step in job.steps]), job.steps)[0][:, 0]
+    # One test of all workers in turn keeps the false-alarm probability independent of their number.
+    times = own[np.argsort([step.worker for step in job.steps], kind="stable")]
+    if not ((test := independence(times)) and test.doubtful):
+        return []
+    # This much of the deviation of a step remains, unmodelled, in the mean of a few.
+    if times.std() * (1 - np.sqrt(test.effective / test.n)) < MAX_LASTING * times.mean():
+        return []
+    return [
+        f"slow steps come in runs (autocorrelation {test.correlations[0]:.2f}), but are drawn "
+        "independently: intervals are too narrow, and the throughput is too high if workers wait "
+        "only after several steps, as in local-sgd, ssp or gossip"
+    ]
 
 
 def spread_extra_work(rows: Floats, steps: Sequence[Step]) -> Floats:

@@ -426,12 +426,12 @@ def test_slow_steps_that_come_in_runs(table: str, run_length: int) -> None:
     assert ("come in runs" in " ".join(prediction.notes)) == (run_length > 1)
 
 
-@pytest.mark.parametrize("shared", [0.0, 0.4])
+@pytest.mark.parametrize("shared", [0.0, 0.015, 0.4])
 def test_percentiles_need_the_variation_that_ranks_share(table: str, shared: float) -> None:
     rng = np.random.default_rng(1)
     times = rng.lognormal(-1.5, shared, (60, 1)) * rng.lognormal(0, 0.03, (60, 4))
     rows = (f"{step},{rank},{time:.6f}" for (step, rank), time in np.ndenumerate(times))
     Path(table).write_text("\n".join(["step,rank,compute_s", *rows, ""]))
     (breakdown,) = spn.predict(table, workers=4, params=JOB, **QUICK | {"explain": True}).breakdowns
-    expected = np.nan if shared else np.quantile(times.max(axis=1), 0.99)
+    expected = np.nan if shared > 0.1 else np.quantile(times.max(axis=1), 0.99)
     assert breakdown.p99 == pytest.approx(expected, rel=0.05, nan_ok=True)

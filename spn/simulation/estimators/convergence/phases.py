@@ -78,7 +78,7 @@ class PhaseCheck:
             return
         if self._sensitive is None:
             movable = sorted(self.facts.graph.influenced(phases.shifting) & {*phases.rigid})
-            self._sensitive = self._find_sensitive(movable, int(runs[0].total_firings))
+            self._sensitive = self._find_sensitive(movable)
         names = dict.fromkeys(INDICES.sub("", self.facts.timed[i].name) for i in phases.rigid)
         yield Problem(
             Severity.UNSAMPLED if phases.growth < max_growth else Severity.HOPELESS,
@@ -215,10 +215,10 @@ class PhaseCheck:
         initial = (random - firable) & facts.graph.potentially_firable(initial_marking(facts.net))
         return Phases(rigid, random & firable, initial, required / max(mixing, RARE))
 
-    def _find_sensitive(self, rigid: Sequence[int], firings: int) -> frozenset[str]:
+    def _find_sensitive(self, rigid: Sequence[int]) -> frozenset[str]:
         """Return the measures that shifts change by as much whether they are rare or frequent."""
         try:
-            usual = self._measure(self.facts.net, min(firings, PATIENCE // 16))
+            usual = self._measure(self.facts.net, PATIENCE // 16)
             rare, frequent = (self._measure(self._shift(rigid, p), PATIENCE // 16) for p in SHIFTS)
         except SpnError:  # With other phases, the net may reach markings that are not defined.
             return frozenset()

@@ -185,9 +185,11 @@ class RareEventPilot:
         """
         facts, transitions = self._facts, list(self._net.transitions)
         firings, active = self._counters[Counter.FIRINGS], facts.active_time(self._counters)
-        # Constant delays have independent phases too if frequent exponential ones start them.
+        # Constant delays have independent phases too if frequent, very random ones start them.
+        is_random = [4 * variance > mean * mean for mean, variance in facts.moments]
+        is_frequent = firings > RARE * firings.max()
         dispersed = facts.graph.influenced(
-            i for i in facts.memoryless if firings[i] > RARE * firings.max()
+            i for i, k in facts.distribution_index.items() if is_random[k] and is_frequent[i]
         )
         periodic = {i for i in facts.rigid if i not in dispersed or facts.timed[i].servers == 1}
         for i in facts.timed.keys() - facts.memoryless - periodic:
