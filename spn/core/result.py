@@ -339,7 +339,7 @@ class Result(Tabular):
         model = f"{self.provenance.model}: " if self.provenance else ""
         accuracy = describe_accuracy(self.measures.values(), self.seed) or self.method
         if self.provenance and (horizon := self.provenance.options.get("horizon")):
-            accuracy += f"; averages up to {float(horizon):g} s"
+            accuracy += f"; horizon {float(horizon):g} s"
         yield f"{model}{accuracy}; {duration(self.seconds)}"
         if verbose:
             yield f"method: {self.method}: {self.reason}"

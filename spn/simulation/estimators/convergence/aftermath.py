@@ -47,7 +47,7 @@ def has_lasting_effect(
     net = replace(facts.net, transitions=tuple(transitions))
 
     def measure(marking: Marking, length: int) -> Floats:
-        engine = start_pilot(compile_net(with_marking(net, marking), probe.rewards), 0, length)
+        engine = start_pilot(compile_net(with_marking(net, marking), probe.rewards), 0, seed=length)
         average_parts(engine, int(max(length / 2, settling)), PARTS, facts.check_time)
         return probe.evaluate(average_parts(engine, length, PARTS, facts.check_time))
 
