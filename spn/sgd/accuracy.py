@@ -17,6 +17,7 @@ from spn.sgd.inputs import Inputs
 from spn.sgd.job import PIPELINES, Job
 from spn.sgd.prediction import Assumption, format_quantity, format_time
 from spn.sgd.workload import has_other_traffic, other_communication, warn_correlation
+from spn.traces.fitting.independence import independence
 from spn.traces.fitting.maxima import estimate_maximum
 
 CONFIDENCE = 0.9
@@ -46,8 +47,10 @@ def sampling_error(job: Job, attribute: str) -> float:
     times = times[: steps - steps % period].reshape(-1, period).mean(axis=1)
     if len(times) < 2:
         return math.nan
-    quantile = special.stdtrit(len(times) - 1, (1 + CONFIDENCE) / 2)
-    return float(quantile * times.std(ddof=1) / math.sqrt(len(times)) / times.mean())
+    test = independence(times)
+    size = max(2.0, test.effective) if test and test.doubtful else len(times)
+    quantile = special.stdtrit(size - 1, (1 + CONFIDENCE) / 2)
+    return float(quantile * times.std(ddof=1) / math.sqrt(size) / times.mean())
 
 
 def barrier_error(job: Job, workers: int, efficiency: float) -> float:
@@ -122,7 +125,9 @@ def list_assumptions(
     detected = {name for configuration in configurations for name in configuration.values}
     detected |= set(job.settings if job else ())
     unusual = [
-        n for n in ("accumulation", "compression") if n in parameters and parameters[n].value != 1
+        n
+        for n in ("accumulation", "compression", "run_length")
+        if n in parameters and parameters[n].value != 1
     ]
     if "per_node" in inputs.params:
         unusual.append("local_bandwidth")

@@ -26,7 +26,7 @@ from spn.lang.format import format_source
 from spn.sgd.inputs import Inputs, evaluate
 from spn.sgd.job import DEFAULT_BUCKET, Job, reduces_every_pass, select_typical
 from spn.sgd.variation import Variation, fit_variation
-from spn.sgd.workload import Table, Workload, build_workload, follow_schedule
+from spn.sgd.workload import Table, Workload, build_workload, fit_run_length, follow_schedule
 
 MAX_LAYERS = 32
 MAX_PIPELINE_LAYERS = 128
@@ -296,7 +296,8 @@ def configure(
             workload = replace(workload, updates=workload.updates * share)
         passes = 1 if "accumulation" in declared else job.settings["accumulation"]
         values |= _describe_step(workload, passes, declared) | workload.settings
-        if layers and "fine" in declared and not inputs.coarse:
+        values |= _describe_runs(job, file, declared, values | dict(inputs.params))
+        if layers and "fine" in declared and not inputs.coarse and "run_length" not in values:
             values |= {
                 "fine": True,
                 "operations": len(workload.names),
@@ -429,6 +430,21 @@ def _describe_step(
         "apply": apply,
     }
     return values if "step" in declared else values | {"spread": deviation / mean}
+
+
+def _describe_runs(
+    job: Job, file: Path, declared: frozenset[str], values: Mapping[str, Setting]
+) -> dict[str, Setting]:
+    """Return the run length of local SGD, if it is given or slow steps come in runs."""
+    if not {"run_length", "period"} <= declared:
+        return {}
+    if "run_length" in values:
+        return {"run_length": values["run_length"]}
+    period = values.get("period") or next(
+        int(p.value) for p in load(file).parameters if p.name == "period"
+    )
+    length = fit_run_length(job, round(evaluate(period, "period", "count")))
+    return {"run_length": length} if length > 1 else {}
 
 
 def _format_variants(times: Variation, mean_text: str) -> str:

@@ -137,7 +137,7 @@ def predict(  # noqa: PLR0913
     for name, value in ((n, options.get(n)) for n in ("horizon", "replications")):
         require(value is None, name, "omitted, since predictions are for the long run", value)
     params = dict(params or {})
-    require("workers" not in params, "workers", "set by its own option", "a parameter")
+    require("workers" not in params, "workers", "given as --workers or workers=", params)
     if bandwidth is not None:
         require("bandwidth" not in params, "bandwidth", "given once", "two values")
         params["bandwidth"] = bandwidth

@@ -28,6 +28,7 @@ MIN_OPERATION = 2e-3  # of a step
 OTHER_TRAFFIC = 0.1  # of the gradients' bytes or, without sizes, of the step
 SLOW_LINK = 125e6  # bytes/s; traffic that is small even for this link never matters
 MAX_SHARED, MAX_LASTING = 0.05, 0.02  # of a step: variation that the models may omit unreported
+MIN_WINDOWS = 8  # disjoint sums of steps from which their variance is estimated
 MIN_LAYER = 0.15  # of the mean time between gradients; closer ones, such as a bias, share a layer
 MAX_USUAL_OPERATORS = 1.02  # relative to the step with the fewest
 Table = dict[str, list[str]]  # columns of cells in the model language
@@ -264,21 +265,43 @@ def removes_variation(job: Job) -> bool:
     return not np.allclose(percentiles[0], percentiles[1], rtol=MAX_SHARED, atol=0)
 
 
-def warn_correlation(job: Job) -> list[str]:
-    """Warn if the workers' slow steps come in runs, since the models draw them independently."""
+def _list_own_times(job: Job) -> Floats:
+    """Return the step times of all workers in turn, without the variation that they share."""
     own = _separate_workers(np.array([[step.local] for step in job.steps]), job.steps)[0][:, 0]
-    # One test of all workers in turn keeps the false-alarm probability independent of their number.
-    times = own[np.argsort([step.worker for step in job.steps], kind="stable")]
+    return own[np.argsort([step.worker for step in job.steps], kind="stable")]
+
+
+def warn_correlation(job: Job) -> list[str]:
+    """Warn if the workers' slow steps come in runs, since most models draw them independently."""
+    # One test of all workers keeps the false-alarm probability independent of their number.
+    times = _list_own_times(job)
     if not ((test := independence(times)) and test.doubtful):
         return []
     # This much of the deviation of a step remains, unmodelled, in the mean of a few.
     if times.std() * (1 - np.sqrt(test.effective / test.n)) < MAX_LASTING * times.mean():
         return []
     return [
-        f"slow steps come in runs (autocorrelation {test.correlations[0]:.2f}), but are drawn "
-        "independently: intervals are too narrow, and the throughput is too high if workers wait "
-        "only after several steps, as in local-sgd, ssp or gossip"
+        f"slow steps come in runs (autocorrelation {test.correlations[0]:.2f}), which only a "
+        "prediction for local-sgd allows for: other models overstate the throughput if workers "
+        "wait only after several steps, as in ssp or gossip"
     ]
+
+
+def fit_run_length(job: Job, period: int) -> float:
+    """Return the length of runs of equal steps that gives `period` steps their recorded variance.
+
+    It is 1 unless the steps are clearly correlated.
+    """
+    if period < 2 or not warn_correlation(job):
+        return 1.0
+    times = _list_own_times(job)
+    window = min(period, len(times) // MIN_WINDOWS)
+    sums = np.convolve(times - times.mean(), np.ones(window), "valid")
+    # Subtracting the sample mean has removed a part of their variance.
+    variance = np.mean(sums**2) / (1 - window / len(times)) * period / window / times.var()
+    lengths = np.geomspace(1, period, 1000)
+    runs, rest = np.divmod(period, lengths)
+    return round(float(np.interp(variance, runs * lengths**2 + rest**2, lengths)), 2)
 
 
 def spread_extra_work(rows: Floats, steps: Sequence[Step]) -> Floats:

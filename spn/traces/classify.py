@@ -45,12 +45,12 @@ _COLLECTIVE_KERNEL = re.compile(
 _COLLECTIVE_RANGE = re.compile(r"^(gloo|nccl|rccl|mpi|ucc|xccl|hccl):|^c10d::|^record_param_comms$")
 _WAIT = re.compile(r"wait|barrier|synchronize|idle|^negotiate", re.IGNORECASE)
 _UPDATE = re.compile(
-    r"^\W*(optimi[sz]er|update|apply)(?!.*(zero|(?<![a-z])(ema|lr|metrics?|target)(?![a-z])))",
+    r"^\W*(t_|time[_/])?(optimi[sz]er|opt(im)?(?![a-z])|update|apply)(?!.*(zero|(?<![a-z])(ema|lr|metrics?|target)(?![a-z])))",
     re.IGNORECASE,
 )
 _COMMUNICATION = re.compile(
     r"all[-_ ]?reduce|all[-_ ]?gather|all[-_ ]?to[-_ ]?all|reduce[-_ "
-    r"]?scatter|broadcast|\bcomm(unication)?\b"
+    r"]?scatter|broadcast|\b(t_|time_)?comm(unication)?(_time|_duration)?\b"
     r"|^(pull|push|send|recv|receive|fetch|upload|download)|[-_ .](send|recv)\b",
     re.I,
 )

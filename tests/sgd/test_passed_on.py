@@ -426,6 +426,20 @@ def test_slow_steps_that_come_in_runs(table: str, run_length: int) -> None:
     assert ("come in runs" in " ".join(prediction.notes)) == (run_length > 1)
 
 
+@pytest.mark.parametrize("period", [4, 32])
+def test_local_sgd_waits_for_runs_of_slow_steps(table: str, period: int) -> None:
+    """Each worker replays a random window of the log. Independent steps give over 10 % more."""
+    rng = np.random.default_rng(1)
+    times = 0.2 * np.exp(0.2 * np.convolve(rng.normal(size=3000), np.ones(4), "valid"))
+    np.savetxt(table, times, header="step_time_s", comments="")
+    slowest = rng.choice(np.convolve(times, np.ones(period), "valid"), (20_000, 16)).max(axis=1)
+    prediction = spn.predict(
+        table, mechanism="local-sgd", workers=16, params=JOB | {"period": period}, **QUICK
+    )
+    steps = prediction.rows[0].measures["steps"].value
+    assert steps == pytest.approx(16 * period / slowest.mean(), rel=0.04)
+
+
 @pytest.mark.parametrize("shared", [0.0, 0.015, 0.4])
 def test_percentiles_need_the_variation_that_ranks_share(table: str, shared: float) -> None:
     rng = np.random.default_rng(1)

@@ -13,19 +13,21 @@ from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime
 from decimal import Decimal
-from itertools import chain, count, islice
+from itertools import chain, count, islice, starmap
 
 import numpy as np
 
 from spn.core.distributions.base import Floats
 from spn.core.errors import DataError, make_error
-from spn.traces.labels import UNITS, Role, parse_label
+from spn.traces.labels import UNITS, Role, is_step_time, parse_label, split_words
 from spn.traces.readers.csv_rows import Report, Row
 from spn.traces.readers.table_columns import (
     TIME_WORD,
     Column,
     Layout,
     get_cell,
+    has_operation_column,
+    parse_column,
     parse_floats,
     parse_integer,
     parse_time,
@@ -43,6 +45,7 @@ from spn.traces.readers.table_roles import (
     find_roles,
     find_separating_column,
     find_weights,
+    is_counter,
 )
 from spn.traces.records import CENSORING_IGNORED, Flags
 from spn.traces.statistics import CLOCK_TOLERANCE, find_usual_gap, is_running_total
@@ -60,6 +63,11 @@ _EPOCH = re.compile(
 _CUMULATIVE = re.compile(r"(?i)(?<![a-z])(le|upper|cum(ulative)?)(?![a-z])")
 _CENSORED = re.compile(
     r"(?i)(is|was|right)?[ _-]?(censor\w*|timed?[ _]?out|killed|preempted|truncated|aborted)"
+)
+_PHASE = re.compile(
+    r"((t|time) (per )?)?((?P<forward>forward|fwd)|(?P<backward>backward|bwd)|(?P<compute>compute)|"
+    r"data( ?load(er|ing)?| wait)?|load|loss|opt(im(i[sz]er)?)?( step)?|update|zero grad|"
+    r"comm(unication)?|all ?reduce|checkpoint|ckpt)( pass)?( time| duration)?"
 )
 _TRUE = re.compile(r"(?i)1(\.0*)?(e[+-]?0+)?|t|true|y|yes")
 _MISSING = frozenset({"", "NA", "N/A", "#N/A", "[N/A]", "null", "NULL", "None"})
@@ -80,7 +88,12 @@ def interpret(
     """
     sample = list(islice(rows, EXAMINED_ROWS))
     cells = {c: [get_cell(row, c) for _, row in sample] for c in header}
-    duration, minus = find_duration(cells, path, options)
+    try:
+        duration, minus = find_duration(cells, path, options)
+    except DataError:
+        if "column" in options or not (phases := _find_phase_columns(cells)):
+            raise
+        return _interpret_phases(header, phases, chain(sample, rows), path, options, report)
     units = next(
         (c for c in header if c.text.lower() in ("unit", "units") and UNITS.keys() & cells[c]), None
     )
@@ -119,6 +132,65 @@ def interpret(
             raise make_error(DataError, "E0806", message, help=help)
         report("column of counts or weights, ignored", weights.text)
     return _check_series(cells, layout, rows, path, report) if has_one_unit else (layout, rows)
+
+
+def _find_phase_columns(cells: Mapping[Column, list[str]]) -> list[Column]:
+    """Return the columns of durations if they are clearly the phases of a step, else nothing."""
+    times = [
+        c
+        for c, texts in cells.items()
+        if (c.scale or parse_label(c.text).role is Role.TIME) and not _is_clock(c, texts)
+    ]
+    matches = [_PHASE.fullmatch(" ".join(split_words(c.base))) for c in times]
+    # Any other column, such as gpu_ms or attention_ms, may contain a phase or be a part of one.
+    if not all(m or is_step_time(c.base) for c, m in zip(times, matches, strict=True)):
+        return []
+    passes = sorted(kind for m in matches if m for kind, text in m.groupdict().items() if text)
+    has_passes = passes in (["backward", "forward"], ["compute"])
+    is_labelled = has_operation_column(list(cells)) or any("train" in x for x in cells.values())
+    # Otherwise the rows may be layers, epochs or batch sizes.
+    has_steps = len(times) == len(cells) or any(is_counter(c, x) for c, x in cells.items())
+    return times if has_passes and has_steps and not is_labelled else []
+
+
+def _is_clock(column: Column, texts: Sequence[str]) -> bool:
+    values = parse_floats(texts)
+    is_rising = is_running_total(list(dict.fromkeys(values.tolist()))) or np.isnan(values).all()
+    return bool(_CLOCK.search(column.base) and is_rising)
+
+
+def _interpret_phases(
+    header: Sequence[Column],
+    phases: Sequence[Column],
+    rows: Iterator[Row],
+    path: str,
+    options: Mapping[str, str],
+    report: Report,
+) -> tuple[Layout, Iterator[Row]]:
+    """Convert a table with a column per phase to one with a row per phase.
+
+    The total of each row undergoes the checks of any column of step times.
+    """
+    scales, width = {c: scale_of(c, options, path) for c in phases}, len(header)
+
+    def add_total(line: int, row: list[str]) -> Row:
+        row = [get_cell(row, c) for c in header]
+        for c, scale in scales.items():
+            time = None if row[c.index] in _MISSING else parse_time(row, c, scale, line, path)
+            row[c.index] = "nan" if time is None else str(time)
+        times = {c: float(row[c.index]) for c in phases if row[c.index] != "nan"}
+        whole = max((x for c, x in times.items() if is_step_time(c.base)), default=0.0)
+        total = sum(times.values())
+        return line, [*row, str(whole if 2 * whole > (1 - CLOCK_TOLERANCE) * total else total)]
+
+    step = Column(text="the step time", base="duration", scale=1, index=width)
+    columns = [*(c for c in header if c not in phases), step]
+    layout, steps = interpret(
+        columns, starmap(add_total, rows), path, {"column": step.text}, report
+    )
+    return replace(layout, start=None, operation=parse_column(width + 1, "phase")), (
+        (line, [*row[:width], row[c.index], c.base]) for line, row in steps for c in phases
+    )
 
 
 def _check_later_rows(

@@ -146,7 +146,7 @@ def find_roles(
         and any(map(is_number, cells[c]))  # not dates
         and not any(other.text.lower() in METRIC_COLUMNS for other in header)  # not events
     )
-    counters = [c for c in header if c is not duration and _is_counter(c, cells[c])]
+    counters = [c for c in header if c is not duration and is_counter(c, cells[c])]
     layout = Layout(
         duration=duration,
         scale=scale,
@@ -170,7 +170,7 @@ def _find_phases(cells: Mapping[Column, list[str]], duration: Column) -> Column 
     return next((c for c in columns if {*cells[c]} & {"train", "forward", "fwd"}), None)
 
 
-def _is_counter(column: Column, cells: Sequence[str]) -> bool:
+def is_counter(column: Column, cells: Sequence[str]) -> bool:
     """Tell step numbers from a batch size or a number of steps, which do not keep rising."""
     changes = np.diff(parse_floats(cells))
     return column.text.lower() == "step" or (

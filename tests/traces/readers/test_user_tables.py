@@ -14,6 +14,7 @@ import numpy as np
 import pytest
 
 import spn
+from spn.sgd.job import detect_job
 from spn.traces import read_rows
 from spn.traces.fitting import bootstrap, durations, fit_file
 
@@ -274,3 +275,28 @@ def test_a_label_that_changes_late_in_a_long_table(
     text = rows(f"step_ms,{column}", lambda i: f"{MS[i % 40]},{first + (i > 25_000)}", 26_000)
     (message,) = spn.read_trace(write(tmp_path, text)).warnings()
     assert warning in message
+
+
+@pytest.mark.parametrize(
+    ("header", "others", "extra_ms"),
+    [
+        ("fwd_ms,backward_s,data_ms", lambda i: "7", 7),
+        ("t_fwd_ms,t_bwd_s,step,t_opt_ms,loss", lambda i: f"{i},5,0.3", 5),
+        ("fwd_ms,bwd_s,step,comm_time_ms,total_ms", lambda i: f"{i},9,{3 * MS[i] + 9}", 0),
+        ("fwd_ms,bwd_s,iter,elapsed_s", lambda i: f"{i},{3 * END[i]}", 0),
+        ("fwd_ms,bwd_s,step,ckpt_ms", lambda i: f"{i},{80 * (i % 10 == 9)}", 8),
+    ],
+)
+def test_column_per_phase(
+    tmp_path: Path, header: str, others: Callable[[int], str], extra_ms: float
+) -> None:
+    trace = spn.read_trace(
+        write(tmp_path, rows(header, lambda i: f"{MS[i]},{2 * S[i]},{others(i)}"))
+    )
+    assert 1000 * detect_job(trace).step_time == pytest.approx(3 * MS.mean() + extra_ms)
+
+
+@pytest.mark.parametrize("other", ["layer", "epoch", "batch", "compute_ms", "attention_ms"])
+def test_columns_that_may_not_add_up_to_steps(tmp_path: Path, other: str) -> None:
+    with pytest.raises(spn.DataError, match="which column"):
+        spn.read_trace(write(tmp_path, rows(f"fwd_ms,bwd_ms,{other}", lambda i: f"{MS[i]},9,4")))

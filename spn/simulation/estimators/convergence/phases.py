@@ -19,6 +19,7 @@ from spn.core.distributions.joint import columns_of
 from spn.core.distributions.mixture import Mixture
 from spn.core.distributions.uniform import Uniform
 from spn.core.errors import SpnError
+from spn.core.expr.nodes import places_of
 from spn.core.formatting import join_names
 from spn.core.net.model import Net, initial_marking
 from spn.simulation.engines.compiled import CompiledTrajectory
@@ -208,12 +209,24 @@ class PhaseCheck:
         }
         if (mixing := sum(shifts.values())) > (required := MIN_RARE_EVENTS * clocks):
             # Sources keep their phases however random the server is that they feed.
-            mixed = facts.graph.influenced(
-                i for i, x in shifts.items() if 2 * x * len(shifts) > mixing
+            frequent = [i for i, x in shifts.items() if 2 * x * len(shifts) > mixing]
+            mixed = facts.graph.influenced(frequent)
+            rest = [i for i in rigid if i not in mixed or self._never_waits(i, runs)]
+            return self._find_persistent(
+                runs, counters, rest, {**residuals, **dict.fromkeys(frequent, 0.0)}
             )
-            return self._find_persistent(runs, counters, sorted({*rigid} - mixed), residuals)
         initial = (random - firable) & facts.graph.potentially_firable(initial_marking(facts.net))
         return Phases(rigid, random & firable, initial, required / max(mixing, RARE))
+
+    def _never_waits(self, i: int, runs: Sequence[Activity]) -> bool:
+        """Return whether each delay of a constant source has followed the last without a pause."""
+        facts, t = self.facts, self.facts.timed[i]
+        if i not in facts.rigid or t.transfer or t.servers != 1 or places_of(t.scale / t.speed):
+            return False
+        return all(
+            abs(run.duration / facts.mean_delay(i) - run.counters[Counter.FIRINGS, i]) < 2
+            for run in runs
+        )
 
     def _find_sensitive(self, rigid: Sequence[int]) -> frozenset[str]:
         """Return the measures that shifts change by as much whether they are rare or frequent."""
