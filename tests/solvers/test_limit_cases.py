@@ -515,3 +515,34 @@ def test_tiny_transient_probabilities_with_a_constant_repair(replicas: int) -> N
     measure lost[t in 1..10] = P(#up == 0) at (t * 1 h)""")
     expected = (-math.expm1(-1e-5)) ** replicas
     assert spn.solve(model, "mrp")["lost[10]"] == pytest.approx(expected, rel=1e-6, abs=0)
+
+
+@pytest.mark.parametrize("failures", [0, 12])
+def test_long_timer_beside_a_fast_cycle(failures: int) -> None:
+    """The timer does not depend on the cycle, so the renewal-reward theorem gives its rate."""
+    model = spn.parse(f"""param limit : time = 200 s
+    place idle = 1, busy, up = 1, down
+    timed load : idle, ?up -> busy ~ exp(mean = 1 s)
+    timed step : busy, ?up -> idle ~ det(1 s)
+    timed stop : up -> down ~ det(limit)
+    timed restart : down -> up ~ det(limit)
+    if {failures} > 0 {{ timed fail : up -> down ~ exp(mean = limit / {failures}) }}
+    measure x = throughput(stop) * limit""")
+    expires = math.exp(-failures)
+    expected = expires / (1 + ((1 - expires) / failures if failures else 1))
+    assert spn.solve(model, "state-classes")["x"] == pytest.approx(expected, rel=1e-6)
+    with pytest.raises(AnalysisError, match="E0694"):
+        spn.solve(model.with_params(limit=1e6), "state-classes")
+
+
+def test_long_timer_interrupts_a_short_delay() -> None:
+    """The delay covers the instant of the timer with probability 10 ms / 2000 s."""
+    model = spn.parse("""place idle = 1, busy, done, up = 1, down
+    timed wait : idle, ?up -> busy ~ uniform(0 s, 2000 s)
+    timed write : busy, ?up -> done ~ exp(mean = 10 ms)
+    timed stop : up -> down ~ det(1000 s)
+    timed early : down, idle -> up, idle ~ exp(mean = 1 s)
+    timed torn : down, busy -> up, idle ~ exp(mean = 1 s)
+    timed late : down, done -> up, idle ~ exp(mean = 1 s)
+    measure x = throughput(torn) / throughput(stop)""")
+    assert spn.solve(model, "state-classes")["x"] == pytest.approx(5e-6, rel=1e-6)

@@ -41,6 +41,7 @@ BEYOND = 1e-10  # probability of ages beyond the last panel, where a distributio
 BLOCK = 100_000  # matrix entries computed between checks of the time limit
 TERMS = 25  # of the series of exp(T x) for q x <= 1
 AGE_TOLERANCE = 1e-11
+MAX_EPOCHS = 32  # in a panel, whose last Gauss point lies up to 2 % before its end
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -278,14 +279,56 @@ def _of_class(
             )
 
 
-def _cut(places: Sequence[float], step: float, bulk: float, a: AgeClasses) -> Floats:
+def _typical_epoch(own: AgeClass, firing_times: Sequence[FiringTime | None]) -> float:
+    """Return roughly the median seconds by which an epoch of a class ages its older clocks."""
+    if all(becomes != GROWN for _, becomes, _ in own.branches):
+        return 0.0
+    jumps = (entries for (cause, _, _), entries in own.branches.items() if cause is None)
+    return min(
+        [
+            *(1 / rate for entries in jumps for _, _, rate in entries if rate),
+            *(
+                firing.runner.factor * float(firing.runner.distribution.quantile(0.5 / count))
+                for firing, _, count in _Race(own, 0.0, firing_times).clocks.values()
+            ),
+        ]
+    )
+
+
+def _widest_panels(a: AgeClasses, firing_times: Sequence[FiringTime | None]) -> Floats:
+    """Return the limit on the panels of each class.
+
+    If a cycle of short epochs cannot carry an age from the last point of a panel into the next
+    panel, a long timer never expires.
+    """
+    n, widest = len(a.classes), np.full(len(a.classes), math.inf)
+    epochs = np.array([_typical_epoch(own, firing_times) for own in a.classes])
+    edges = [
+        (c, target, becomes == GROWN)
+        for c, own in enumerate(a.classes)
+        for _, becomes, target in own.branches
+        if becomes in (SAME, GROWN)
+    ]
+    arcs = np.array(edges, dtype=np.int64).reshape(-1, 3)
+    for longest in np.unique(epochs)[::-1]:
+        source, target, grows = arcs[epochs[arcs[:, 0]] <= longest].T
+        graph = compressed(n, source, target, np.ones(len(source)))
+        label = strong_components(graph.indptr, graph.columns)[1]
+        cycles = label[source[(label[source] == label[target]) & (grows > 0)]]
+        widest[np.isin(label, cycles)] = MAX_EPOCHS * longest
+    return widest
+
+
+def _cut(
+    places: Sequence[float], step: float, bulk: float, a: AgeClasses, widest: float = math.inf
+) -> Floats:
     """Split intervals into panels of length `step`, growing geometrically beyond `bulk`."""
     ends = [places[0]]
     for end in places[1:]:
         while end - ends[-1] > AGE_TOLERANCE * max(1.0, end):
-            if len(ends) > MAX_PANELS or not step:
+            if len(ends) > MAX_PANELS or not min(step, widest):
                 raise _unsupported_error("concurrent delays differ too much in time scale", a)
-            longest = max(step, 0.5 * (ends[-1] - bulk))
+            longest = min(widest, max(step, 0.5 * (ends[-1] - bulk)))
             left = end - ends[-1]
             ends.append(
                 end if left <= longest * (1 + 1e-9) else ends[-1] + left / math.ceil(left / longest)
@@ -303,8 +346,9 @@ class _Chain:
         self.a, self.firing_times, self.rule = a, firing_times, rule
         self.max_rates = [max(own.exits, default=0.0) for own in a.classes]
         self.steps = [self._step(c) for c in range(len(a.classes))]
+        widest = _widest_panels(a, firing_times).tolist()
         self.panels = [
-            _cut(self._spread(c, k), self.steps[c], self._bulk(c), a)
+            _cut(self._spread(c, k), self.steps[c], self._bulk(c), a, widest[c])
             for c, k in enumerate(_kinks(a, firing_times))
         ]
         self.points = [max(1, (len(p) - 1) * len(rule.points)) for p in self.panels]
@@ -345,7 +389,7 @@ class _Chain:
         )
 
     def _spread(self, c: int, kinks: Sequence[float]) -> list[float]:
-        """Add graded points around the fractional-power singularities to `kinks`."""
+        """Add graded points to `kinks`, around fractional-power singularities and before atoms."""
         if len(kinks) < 2:
             return list(kinks)
         points = set(kinks)
@@ -353,6 +397,9 @@ class _Chain:
             firing = self.firing_times[clocks.owner]
             if firing is None or not clocks.older:
                 continue
+            # A long timer can interrupt a short epoch only just before it expires.
+            for atom, _ in firing.atoms:
+                points.update((float(atom) - self.steps[c] * 2.0 ** np.arange(60)).tolist())
             for edge in map(float, firing.rough):
                 away = firing.step * 4.0 ** -np.arange(10)
                 points.update([*(edge + away).tolist(), *(edge - away).tolist()])
