@@ -16,7 +16,13 @@ from spn.sgd.configuration import NEGLIGIBLE, Configuration, follows_schedule
 from spn.sgd.inputs import Inputs
 from spn.sgd.job import PIPELINES, Job
 from spn.sgd.prediction import Assumption, format_quantity, format_time
-from spn.sgd.workload import has_other_traffic, other_communication, warn_correlation
+from spn.sgd.workload import (
+    has_confounded_variation,
+    has_dependent_passes,
+    has_other_traffic,
+    other_communication,
+    warn_correlation,
+)
 from spn.traces.fitting.independence import independence
 from spn.traces.fitting.maxima import estimate_maximum
 
@@ -241,6 +247,24 @@ def _structural_assumptions(
             )
 
 
+def _check_variation(job: Job, largest: Sequence[Configuration]) -> Iterator[str]:
+    """Yield warnings about variation between steps that the models represent only roughly."""
+    yield from warn_correlation(job)
+    independent = [
+        c.mechanism for c in largest if not {"run_length", "steps_per_cycle"} & c.values.keys()
+    ]
+    if independent and has_dependent_passes(job):
+        yield (
+            f"the passes of a step are not independent, as {join_names(independent)} assumes here, "
+            "so the wait for the slowest worker is uncertain"
+        )
+    if len(job.runs) == 2 < max(c.workers for c in largest) and has_confounded_variation(job):
+        yield (
+            "two ranks separate their own variation only roughly from what they share, so the "
+            "wait for the slowest worker is uncertain: trace four or more"
+        )
+
+
 def find_caveats(
     inputs: Inputs, assumptions: Sequence[Assumption], largest: Sequence[Configuration]
 ) -> Iterator[str]:
@@ -276,13 +300,10 @@ def find_caveats(
             yield f"without a trace, the model's default is used for {' and '.join(unknown)}"
         return
     yield from job.warnings
-    yield from warn_correlation(job)
+    yield from _check_variation(job, largest)
     # Waiting in a collective is taken either for its overhead or for a lower bandwidth.
     blocked = np.mean([step.duration - step.local for step in job.steps])
-    is_measured = (
-        job.link is not None and not inputs.benchmarks and "bandwidth" not in inputs.params
-    )
-    unclear = max(job.overheads.sum(), blocked * is_measured)
+    unclear = max(job.overheads.sum(), blocked * (job.link is not None))
     if job.schedule and len(job.runs) < job.workers and unclear > 5 * NEGLIGIBLE * job.step_time:
         yield (
             f"with {len(job.runs)} of {job.workers} ranks traced, waiting for peers cannot be "

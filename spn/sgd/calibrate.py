@@ -21,6 +21,7 @@ from spn.sgd.configuration import NEGLIGIBLE
 from spn.sgd.inputs import Files, Inputs, read_inputs
 from spn.sgd.job import PIPELINES, Job, reduces_every_pass, spread_periodic
 from spn.sgd.prediction import format_time
+from spn.sgd.variation import sums_keep_maxima
 from spn.sgd.workload import (
     build_workload,
     has_other_traffic,
@@ -109,6 +110,9 @@ class Calibration:
         """Yield warnings about unusual jobs that the parameters misrepresent."""
         if job.settings["accumulation"] > 1 and job.schedule and reduces_every_pass(job.schedule):
             yield "models reduce once per step, unlike the traced job: use spn predict"
+        (steps, passes), count = _list_times(job), int(job.settings["accumulation"])
+        if min(count, len(steps)) > 1 and not sums_keep_maxima(passes, count, steps):
+            yield "independent passes do not add up to the slowest recorded steps: use spn predict"
         if len(job.runs) > 1:
             (mean, deviation), spread = (
                 build_workload(job, 1).times.total(),
@@ -233,13 +237,7 @@ def calibrate(traces: Files, **options: Any) -> Calibration:
                 "the ranks of a pipeline differ, so one set of parameters cannot describe them"
             )
             raise make_error(DataError, "E0840", message, help="use spn predict")
-        times = np.array([s.local - s.update + other_communication(s, job) for s in job.steps])
-        times = spread_periodic(times, job.steps)[0]
-        # Independent passes that add up to the mean and variance of the recorded steps.
-        passes = job.settings["accumulation"]
-        if passes > 1:
-            varied = np.maximum(times.mean() + (times - times.mean()) * np.sqrt(passes), RESOLUTION)
-            times = varied * times.mean() / varied.mean() / passes
+        times, passes = _list_times(job)[1], job.settings["accumulation"]
         updates = np.array([s.update + s.server_update for s in job.steps])
         distributions = {"step": _fit(times)} | ({"apply": _fit(updates)} if updates.any() else {})
         host = float(np.mean([step.idle for step in job.steps])) / passes
@@ -259,6 +257,14 @@ def calibrate(traces: Files, **options: Any) -> Calibration:
         .items()
     }
     return Calibration(parameters, distributions, inputs)
+
+
+def _list_times(job: Job) -> tuple[Floats, Floats]:
+    """Return the seconds of the steps, and of independent passes with their mean and variance."""
+    times = np.array([s.local - s.update + other_communication(s, job) for s in job.steps])
+    times, passes = spread_periodic(times, job.steps)[0], job.settings["accumulation"]
+    varied = np.maximum(times.mean() + (times - times.mean()) * np.sqrt(passes), RESOLUTION)
+    return times, varied * times.mean() / varied.mean() / passes if passes > 1 else times
 
 
 def _fit(seconds: Floats) -> Fit:

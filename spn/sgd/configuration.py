@@ -26,7 +26,14 @@ from spn.lang.format import format_source
 from spn.sgd.inputs import Inputs, evaluate
 from spn.sgd.job import DEFAULT_BUCKET, Job, reduces_every_pass, select_typical
 from spn.sgd.variation import Variation, fit_variation
-from spn.sgd.workload import Table, Workload, build_workload, fit_run_length, follow_schedule
+from spn.sgd.workload import (
+    Table,
+    Workload,
+    build_workload,
+    fit_run_length,
+    follow_schedule,
+    has_dependent_passes,
+)
 
 MAX_LAYERS = 32
 MAX_PIPELINE_LAYERS = 128
@@ -37,7 +44,7 @@ OVERLAP_PER_LAYER = 0.02  # of a step
 DEFAULT_BANDWIDTH = 1.25e9  # bytes/s, as in the library
 NEGLIGIBLE = 0.01  # of a step's time or bytes
 # Parameters that change a step itself, so that its recorded schedule no longer applies.
-_STEP_PARAMETERS = frozenset({"accumulation", "apply"})
+_STEP_PARAMETERS = frozenset({"accumulation", "apply", "run_length"})
 # Parameters of the workload in which mechanisms can differ without running another job.
 _MECHANISM_CHOICES = frozenset({"batch", "compression", "unfold"})
 LINK_LOADS = ("network", "downlink")  # measures of the library that are proportional to steps
@@ -292,12 +299,14 @@ def configure(
             workload = _follow_schedule(job, size, new_bucket, share)
             inputs = inputs.with_params(_rescale_cycle(job, workload, inputs.params, share))
         else:
-            workload = _build_workload(job, max(1, layers), bucket)
+            values |= _describe_runs(job, file, declared, values | dict(inputs.params))
+            workload = _build_workload(
+                job, max(1, layers), bucket, equal_passes="run_length" in values
+            )
             workload = replace(workload, updates=workload.updates * share)
         passes = 1 if "accumulation" in declared else job.settings["accumulation"]
         values |= _describe_step(workload, passes, declared) | workload.settings
-        values |= _describe_runs(job, file, declared, values | dict(inputs.params))
-        if layers and "fine" in declared and not inputs.coarse and "run_length" not in values:
+        if layers and "fine" in declared and not inputs.coarse:
             values |= {
                 "fine": True,
                 "operations": len(workload.names),
@@ -435,16 +444,17 @@ def _describe_step(
 def _describe_runs(
     job: Job, file: Path, declared: frozenset[str], values: Mapping[str, Setting]
 ) -> dict[str, Setting]:
-    """Return the run length of local SGD, if it is given or slow steps come in runs."""
-    if not {"run_length", "period"} <= declared:
+    """Return a run length if independent passes would misstate the time between two exchanges."""
+    if "run_length" not in declared or "prefetch" in declared or "run_length" in values:
         return {}
-    if "run_length" in values:
-        return {"run_length": values["run_length"]}
-    period = values.get("period") or next(
-        int(p.value) for p in load(file).parameters if p.name == "period"
-    )
-    length = fit_run_length(job, round(evaluate(period, "period", "count")))
-    return {"run_length": length} if length > 1 else {}
+    passes = job.settings["accumulation"]
+    steps = evaluate(values["accumulation"], "accumulation", "count") / passes
+    if "period" in declared and file.is_relative_to(folder("models")):
+        period = values.get("period") or {p.name: p.text for p in load(file).parameters}["period"]
+        steps *= evaluate(period, "period", "count")
+    length = fit_run_length(job, int(steps))
+    is_needed = length > 1 or (steps >= 1 and has_dependent_passes(job))
+    return {"run_length": passes * length} if is_needed else {}
 
 
 def _format_variants(times: Variation, mean_text: str) -> str:

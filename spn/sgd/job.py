@@ -25,14 +25,14 @@ from spn.sgd.timeline import (
     measure_steps,
     merge_gradients,
 )
-from spn.sgd.variation import find_level_change, is_smoothed, spread_periodic_steps
+from spn.sgd.variation import MIN_LEVEL_RATIO, find_level_change, is_smoothed, spread_periodic_steps
 from spn.traces import steps as find_steps
 from spn.traces.classify import GRADIENT
 from spn.traces.fitting import durations
 from spn.traces.fitting.clean import outlier_warnings
 from spn.traces.intervals import union
 from spn.traces.readers.table_roles import GROUP_RATIO
-from spn.traces.records import OVERLAPPING_MARKS, WARMUP_STEP, Collective, Ints, Kind, Trace
+from spn.traces.records import OVERLAPPING_MARKS, WARMUP_STEP, Collective, Flags, Ints, Kind, Trace
 from spn.traces.steps import PERIODIC, members
 from spn.traces.table_steps import Run, TableSteps, read_table_steps
 
@@ -40,6 +40,7 @@ DEFAULT_BUCKET = 25 * 2**20  # bytes, as in DistributedDataParallel
 MIN_WAIT = 1e-3  # seconds; shorter pauses separate any two operators of a Python program
 MAX_UNMARKED = 0.05  # time between steps that may be lost, relative to the time within them
 MAX_TURN_COST = 0.02  # relative delay of a barrier that independent workers may fail to explain
+MAX_USUAL_OPERATORS = 1.02  # relative to the step with the fewest
 SERVER_MECHANISMS = ("async-ps", "sync-ps", "ssp")
 PIPELINES = ("gpipe", "1f1b")
 
@@ -223,6 +224,20 @@ def spread_periodic(rows: Floats, steps: Sequence[Step]) -> tuple[Floats, list[i
     if len({step.worker for step in steps}) > 1:
         return rows, []
     return spread_periodic_steps(rows, np.array([step.number for step in steps]))
+
+
+def find_extra_work(steps: Sequence[Step]) -> Flags:
+    """Return the steps in which all workers run additional operators, as for logging.
+
+    They must recur at a fixed interval and on every traced rank. Others depend on a worker's data.
+    """
+    counts, numbers = np.array([(step.operators, step.number) for step in steps]).T
+    extra = counts > MAX_USUAL_OPERATORS * counts.min()
+    own = np.unique(numbers[extra])
+    if not 0 < extra.mean() <= 0.5:
+        return np.zeros_like(extra)
+    period = np.gcd.reduce(np.diff(own)) or np.ptp(numbers) + 1
+    return np.asarray(extra & np.array_equal(extra, (numbers - own[0]) % period == 0))
 
 
 def _check_level(times: Ints, numbers: Ints) -> list[str]:
@@ -430,8 +445,9 @@ def _check_hidden_behaviour(trace: Trace, job: Job) -> Iterator[str]:
         )
 
 
-def _check_recording(trace: Trace, job: Job, has_timeline: bool) -> list[str]:
-    warnings = trace.warnings()
+def _check_slow_steps(job: Job, has_timeline: bool) -> list[str]:
+    """Say whether all workers are assumed to take the slow steps together."""
+    warnings = []
     durations, periods = spread_periodic(np.array([s.duration for s in job.steps]), job.steps)
     if periods:
         warnings.append(
@@ -439,12 +455,27 @@ def _check_recording(trace: Trace, job: Job, has_timeline: bool) -> list[str]:
             "all workers are assumed to take them together, and their extra time is spread over "
             "all steps"
         )
+    if (
+        (extra := find_extra_work(job.steps)).any()
+        and len(job.runs) == 1
+        and (durations[extra].mean() > MIN_LEVEL_RATIO * durations[~extra].mean())
+    ):
+        warnings.append(
+            f"{extra.sum()} of {len(extra)} steps are slow and run additional operators, as for an "
+            "evaluation: all workers are assumed to take such steps together"
+        )
     if not has_timeline:
         warnings += [
             f"{warning}; they count as independent stragglers, which understates the throughput if "
             "all workers take them together"
             for warning in outlier_warnings(durations)
         ]
+    return warnings
+
+
+def _check_recording(trace: Trace, job: Job, has_timeline: bool) -> list[str]:
+    warnings = trace.warnings()
+    warnings += _check_slow_steps(job, has_timeline)
     timed = {
         *np.unique(trace.part[trace.timed()]).tolist(),
         *trace.mark_part[trace.mark_duration_ns > 0].tolist(),

@@ -22,7 +22,7 @@ from spn.core.distributions.base import Floats, largest_supported_group
 from spn.core.distributions.factory import distribution
 from spn.core.distributions.mixture import Mixture
 from spn.core.distributions.order_statistics import expected_maximum
-from spn.traces.fitting.maxima import find_mismatch
+from spn.traces.fitting.maxima import estimate_maximum, find_mismatch
 from spn.traces.records import Ints
 
 USUAL_VARIANTS, MAX_VARIANTS = 3, 8
@@ -41,6 +41,8 @@ MAX_PERIOD_CANDIDATES = 40  # slow steps whose distances are tried as periods
 MAX_PATTERNS = 16  # combinations of a period and a remainder
 MIN_SMOOTHED_STEPS = 15  # of which independent ones seem smoothed with a probability below 1e-3
 RARE_STEPS = 0.15  # share of all steps
+STRAGGLER_LAG = 5  # median lags behind the fastest worker, at which a worker's weight is halved
+RESAMPLES = 200  # of a recording, for the standard error of its maxima
 
 Mask = NDArray[np.bool_]
 
@@ -231,8 +233,58 @@ def spread_steps(rows: Floats, extra: Mask, usual: Mask) -> Floats:
         levelled[extra] = donors[np.linspace(0, len(donors) - 1, extra.sum()).astype(int)]
     else:
         levelled[extra] += np.median(donors, axis=0) - np.median(rows[extra], axis=0)
-    levelled = np.maximum(levelled + rows.mean(axis=0) - levelled.mean(axis=0), 0.0)
-    return np.asarray(levelled * rows.mean(axis=0) / np.maximum(levelled.mean(axis=0), 1e-300))
+    return restore_means(levelled, rows.mean(axis=0))
+
+
+def restore_means(rows: Floats, means: Floats) -> Floats:
+    """Shift each column to its mean in `means`, keeping all values non-negative."""
+    shifted = np.maximum(rows + means - rows.mean(axis=0), 0.0)
+    return np.asarray(shifted * means / np.maximum(shifted.mean(axis=0), 1e-300))
+
+
+def remove_shared(rows: Floats, numbers: Ints) -> Floats:
+    """Return times, shape (steps, operations), without the variation that equal `numbers` share.
+
+    The result has the same means, and the variance between the workers of a step. The shared part
+    is a mean that discounts stragglers, which would otherwise lose a part of their delay.
+    """
+    totals = rows.sum(axis=1)
+    _, index, counts = np.unique(numbers, return_inverse=True, return_counts=True)
+
+    def average(values: Floats, weights: Floats) -> Floats:
+        return np.asarray(np.bincount(index, values * weights) / np.bincount(index, weights))[index]
+
+    fastest, ones = np.full(len(counts), np.inf), np.ones(len(rows))
+    np.minimum.at(fastest, index, totals)
+    lags = totals - fastest[index]
+    if not (is_late := lags > 0).any():
+        return restore_means(0 * rows, rows.mean(axis=0))
+    # Lags grow with a shared factor, such as the size of a batch, but not with a shared pause.
+    level = np.log(np.maximum(fastest[index], 1e-9))
+    centred = level[is_late] - level[is_late].mean()
+    exponent = centred @ np.log(lags[is_late]) / max(centred @ centred, 1e-9)
+    factor = np.exp(np.clip(exponent, 0, 1) * level)
+    factor /= factor.mean()
+    lags /= factor
+    # One worker of each step has no lag by definition.
+    usual = max(np.median(np.sort(lags)[len(counts) :]), 1e-12)
+    weights = 1 / (1 + (lags / (STRAGGLER_LAG * usual)) ** 2)
+    own = np.column_stack([(x - average(x, weights)) / factor for x in rows.T])
+    variance = np.sum((lags - average(lags, ones)) ** 2) / (len(rows) - len(counts))
+    paired = own[counts[index] > 1]
+    own[counts[index] == 1] = np.resize(paired, ((counts == 1).sum(), rows.shape[1]))
+    return restore_means(own * np.sqrt(variance / own.sum(axis=1).var()), rows.mean(axis=0))
+
+
+def sums_keep_maxima(passes: Floats, count: int, steps: Floats) -> bool:
+    """Return whether sums of `count` independent `passes` have the expected maxima of `steps`."""
+    rng, largest = np.random.default_rng(0), max(2, largest_supported_group(len(steps)))
+    sums = np.sort([rng.choice(passes, (len(steps), count)).sum(axis=1) for _ in range(RESAMPLES)])
+    for k in (2**i for i in range(1, largest.bit_length())):
+        recorded, *waits = (estimate_maximum(x, k)[0] - x.mean() for x in (np.sort(steps), *sums))
+        if abs(recorded - np.mean(waits)) > max(MAXIMA_MISFIT * steps.mean(), np.std(waits)):
+            return False
+    return True
 
 
 def spread_periodic_steps(rows: Floats, numbers: Ints) -> tuple[Floats, list[int]]:

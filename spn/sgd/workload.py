@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from functools import lru_cache
 
 import numpy as np
 
@@ -13,13 +14,22 @@ from spn.sgd.job import (
     PIPELINES,
     SERVER_MECHANISMS,
     Job,
+    find_extra_work,
     select_training,
     select_typical,
     spread_periodic,
 )
 from spn.sgd.schedule import is_gradient, rebucket
 from spn.sgd.timeline import NS, Step, Transfer
-from spn.sgd.variation import Variation, fit_variation, group_effects, spread_steps
+from spn.sgd.variation import (
+    Variation,
+    fit_variation,
+    group_effects,
+    remove_shared,
+    restore_means,
+    spread_steps,
+    sums_keep_maxima,
+)
 from spn.traces.fitting.independence import independence
 from spn.traces.records import Collective, Ints
 
@@ -30,7 +40,6 @@ SLOW_LINK = 125e6  # bytes/s; traffic that is small even for this link never mat
 MAX_SHARED, MAX_LASTING = 0.05, 0.02  # of a step: variation that the models may omit unreported
 MIN_WINDOWS = 8  # disjoint sums of steps from which their variance is estimated
 MIN_LAYER = 0.15  # of the mean time between gradients; closer ones, such as a bias, share a layer
-MAX_USUAL_OPERATORS = 1.02  # relative to the step with the fewest
 Table = dict[str, list[str]]  # columns of cells in the model language
 
 
@@ -66,7 +75,9 @@ class Workload:
     collectives: Table = field(default_factory=dict)
 
 
-def build_workload(job: Job, max_layers: int, bucket: float | None = None) -> Workload:
+def build_workload(
+    job: Job, max_layers: int, bucket: float | None = None, *, equal_passes: bool = False
+) -> Workload:
     """Describe a job's computation independently of its mechanism.
 
     Parameters
@@ -77,6 +88,8 @@ def build_workload(job: Job, max_layers: int, bucket: float | None = None) -> Wo
         Neighbouring layers are merged down to this number.
     bucket : float, optional
         Bucket size as a fraction of all gradients. Merging keeps the bucket boundaries if it can.
+    equal_passes : bool, default False
+        Describe the mean pass of a step, instead of passes that are drawn independently.
 
     Returns
     -------
@@ -92,6 +105,8 @@ def build_workload(job: Job, max_layers: int, bucket: float | None = None) -> Wo
     parts, slowdown = [times for times, _ in measured], np.ones(1)
     if not pipeline:
         parts[0], slowdown = _separate_workers(parts[0], stages[0])
+        if equal_passes:
+            parts[0] = parts[0].reshape(len(stages[0]), -1, parts[0].shape[1]).mean(axis=1)
     times = np.hstack(
         [_vary_passes(x, len(run))[:rows] for x, run in zip(parts, stages, strict=True)]
     )
@@ -212,10 +227,21 @@ def _vary_passes(times: Floats, steps: int) -> Floats:
     is_correlated = np.ptp(group_effects(times[:, 1:].sum(axis=1), np.arange(len(times)) // passes))
     widened, columns = times.copy(), slice(None if is_correlated else 1)
     means = times[:, columns].reshape(steps, passes, -1).mean(axis=1).repeat(passes, axis=0)
-    centre = means.mean(axis=0)
-    varied = np.maximum(centre + (means - centre) * np.sqrt(passes), 0.0)
-    widened[:, columns] = varied * centre / np.maximum(varied.mean(axis=0), 1e-300)
+    widened[:, columns] = restore_means(means * np.sqrt(passes), means.mean(axis=0))
     return widened
+
+
+@lru_cache(maxsize=2)
+def has_dependent_passes(job: Job) -> bool:
+    """Return whether sums of independent passes would miss the expected maxima of the steps."""
+    steps = select_training(job.steps)
+    if job.settings["accumulation"] == 1 or job.mechanism in PIPELINES or len(steps) < 2:
+        return False
+    times = _separate_workers(_measure_layers(steps, job)[0], steps)[0]
+    passes = _vary_passes(times, len(steps)).sum(axis=1)
+    return not sums_keep_maxima(
+        passes, len(passes) // len(steps), times.reshape(len(steps), -1).sum(axis=1)
+    )
 
 
 def _gradients(step: Step) -> tuple[Floats, Floats]:
@@ -248,10 +274,7 @@ def _separate_workers(times: Floats, steps: Sequence[Step]) -> tuple[Floats, Flo
     slowdown = lasting[np.unique(workers, return_index=True)[1]] if np.ptp(lasting) else np.ones(1)
     if np.ptp(common):
         rows = times.reshape(len(steps), -1) / lasting[:, None]
-        _, index, counts = np.unique(numbers, return_inverse=True, return_counts=True)
-        sums = np.column_stack([np.bincount(index, column) for column in rows.T])
-        centred = rows - (sums / counts[:, None])[index]
-        return (centred + rows.mean(axis=0)).reshape(times.shape), slowdown
+        return remove_shared(rows, numbers).reshape(times.shape), slowdown
     return times / np.repeat(lasting, len(times) // len(steps))[:, None], slowdown
 
 
@@ -269,6 +292,12 @@ def _list_own_times(job: Job) -> Floats:
     """Return the step times of all workers in turn, without the variation that they share."""
     own = _separate_workers(np.array([[step.local] for step in job.steps]), job.steps)[0][:, 0]
     return own[np.argsort([step.worker for step in job.steps], kind="stable")]
+
+
+def has_confounded_variation(job: Job) -> bool:
+    """Return whether both the workers' own variation and the one that they share are large."""
+    own = _list_own_times(job)
+    return bool(own.std() > 2 * MAX_SHARED * own.mean() and removes_variation(job))
 
 
 def warn_correlation(job: Job) -> list[str]:
@@ -306,11 +335,8 @@ def fit_run_length(job: Job, period: int) -> float:
 
 def spread_extra_work(rows: Floats, steps: Sequence[Step]) -> Floats:
     """Average out periodic slow steps and those with additional operators: all workers run them."""
-    counts = np.array([step.operators for step in steps])
-    extra = counts > MAX_USUAL_OPERATORS * counts.min()
-    return spread_periodic(
-        spread_steps(rows, extra, ~extra) if 0 < extra.mean() <= 0.5 else rows, steps
-    )[0]
+    extra = find_extra_work(steps)
+    return spread_periodic(spread_steps(rows, extra, ~extra) if extra.any() else rows, steps)[0]
 
 
 def _merge_layers(times: Floats, sizes: Floats, limit: int, bucket: float | None) -> Floats:

@@ -89,8 +89,10 @@ def test_a_failing_server_does_not_shift_its_sources(service: str) -> None:
 
 
 @pytest.mark.parametrize("service", ["det(20 ms)", "exp(mean = 20 ms)"])
-def test_random_load_does_not_hide_a_failing_source(service: str) -> None:
+@pytest.mark.parametrize("buffer", ["q", "q capacity 100"])
+def test_random_load_does_not_hide_a_failing_source(service: str, buffer: str) -> None:
     text = FAILING.format("when #up > 0", service) + " timed load : -> q ~ exp(rate = 2/s)"
+    text = text.replace("place q", f"place {buffer}")
     result = spn.simulate(spn.parse(text), seed=1, max_firings=1e6)
     assert not result.converged
     assert any("keep their initial phases" in note for note in result.notes)

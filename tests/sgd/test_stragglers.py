@@ -1,0 +1,87 @@
+"""Predictions for 32 workers agree with the maxima of the process that generated the trace."""
+
+import json
+from collections.abc import Callable
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+import spn
+from spn.core.distributions.base import Floats
+from tests.sgd.synthetic import BANDWIDTH, write_job
+
+WORKERS, STEPS = 32, 200
+QUICK = {"seed": 1, "explain": False, "n_jobs": 1}
+
+
+def predict_step_time(path: Path, **options: str) -> float:
+    prediction = spn.predict(path, workers=WORKERS, params={"size": 1}, **QUICK, **options)
+    return WORKERS / prediction.rows[0].measures["steps"].value
+
+
+def write_trace(path: Path, times: Floats, operators: Floats | int = 1) -> Path:
+    """Write backward passes of `times` seconds, shape (steps, passes), and short other operators."""
+    events, now = [], 0.0
+
+    def add(name: str, start: float, duration: float, category: str = "cpu_op") -> float:
+        event = {"ph": "X", "cat": category, "name": name, "pid": 1, "tid": 1}
+        shape = {"Input Dims": [[8]], "Input type": ["float"]}
+        events.append(event | {"ts": start, "dur": duration, "args": shape})
+        return start + duration
+
+    for number, count in enumerate(np.broadcast_to(operators, len(times))):
+        start = now
+        for seconds in times[number]:
+            for _ in range(count):
+                now = add("aten::linear", now, 10)
+            now = add("autograd::engine::evaluate_function: MmBackward0", now, round(seconds * 1e6))
+            now = add("torch::autograd::AccumulateGrad", now, 10)
+        now = add("Optimizer.step#SGD.step", now, 10, "user_annotation")
+        add(f"ProfilerStep#{number}", start, now - start, "user_annotation")
+    path.write_text(json.dumps({"schemaVersion": 1, "traceEvents": events}))
+    return path
+
+
+def choose(share: float, *shape: int) -> Floats:
+    """Return ones at exactly this share of random positions."""
+    size = int(np.prod(shape))
+    return np.random.default_rng(0).permutation(np.arange(size) < share * size).reshape(shape) * 1
+
+
+@pytest.mark.parametrize("is_periodic", [False, True])
+def test_additional_operators_are_shared_only_if_periodic(tmp_path: Path, is_periodic: bool):
+    slow = np.arange(STEPS) % 10 == 5 if is_periodic else choose(0.1, STEPS)
+    path = write_trace(tmp_path / "t.json", 1.0 + slow[:, None], 1 + slow)
+    expected = 1.1 if is_periodic else 2 - 0.9**WORKERS
+    assert predict_step_time(path) == pytest.approx(expected, rel=0.02)
+
+
+@pytest.mark.parametrize("detail", ["fine", "coarse"])
+@pytest.mark.parametrize("share", [0.2, 1.0])
+def test_one_long_pass_in_a_step(tmp_path: Path, share: float, detail: str):
+    times = np.full((STEPS, 8), 0.125)
+    times[:, 0] += choose(share, STEPS)
+    path = write_trace(tmp_path / "t.json", times)
+    expected = 2 - (1 - share) ** WORKERS
+    assert predict_step_time(path, detail=detail) == pytest.approx(expected, rel=0.02)
+
+
+@pytest.mark.parametrize("ranks", [2, 4])
+@pytest.mark.parametrize("combine", [np.add, np.multiply])
+def test_stalls_beside_shared_variation(tmp_path: Path, ranks: int, combine: Callable[..., Floats]):
+    shared = np.random.default_rng(1).uniform(0.5, 1.5, (1000, 1))
+
+    def generate(workers: int) -> Floats:
+        noise = np.random.default_rng(2).normal(1, 0.02, (1000, workers))
+        return combine(shared, noise + choose(0.05, 1000, workers))
+
+    rows = (f"{step},{rank},{x:.6f}" for (step, rank), x in np.ndenumerate(generate(ranks)))
+    (tmp_path / "t.csv").write_text("\n".join(["step,rank,compute_s", *rows, ""]))
+    expected = generate(WORKERS).max(axis=1).mean()
+    assert predict_step_time(tmp_path / "t.csv") == pytest.approx(expected, rel=0.05)
+
+
+def test_given_bandwidth_does_not_hide_missing_ranks(tmp_path: Path):
+    first, *_ = write_job(tmp_path, 4, late=60)
+    assert "1 of 4 ranks" in str(spn.predict(first, workers=4, bandwidth=BANDWIDTH, **QUICK))
