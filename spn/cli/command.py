@@ -300,7 +300,7 @@ class AnalysisCommand(ModelCommand):
             return values
         from spn.sgd.calibrate import calibrate
 
-        paths = [existing_file(name) for name in self.trace]
+        paths = [Path(name) if Path(name).is_dir() else existing_file(name) for name in self.trace]
         try:
             calibration = calibrate(paths)
         except DataError as error:

@@ -240,3 +240,12 @@ def join_names(names: Iterable[str]) -> str:
 def label_with_unit(name: str, unit: str) -> str:
     """Format the heading of a column or axis, such as ``steps [1/s]``."""
     return f"{name} [{unit}]" if unit else name
+
+
+def format_fractions(values: Mapping[str, object]) -> dict[str, str]:
+    """Format the exact values, except those with more digits than Python converts to text."""
+    return {
+        name: str(x)
+        for name, x in values.items()
+        if isinstance(x, Fraction) and max(abs(x.numerator), x.denominator) < 10**4000
+    }

@@ -407,7 +407,7 @@ def describe_accuracy(estimates: Iterable[Estimate], seed: int | None) -> str:
     methods: dict[str, dict[str, None]] = {}
     is_random = False
     for e in estimates:
-        kind = f"{percent(e.confidence)} intervals" if e.confidence else e.kind
+        kind = f"{percent(e.confidence, 5)} intervals" if e.confidence else e.kind
         methods.setdefault(kind, {})[e.method] = None
         is_random |= bool(e.confidence)
     text = "; ".join(f"{kind} ({', '.join(names)})" for kind, names in methods.items())

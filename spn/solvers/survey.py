@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 
 from spn.core import budget
 from spn.core.errors import AnalysisError, Diagnostic, LimitExceededError
+from spn.core.formatting import percent
 from spn.core.keywords import strict_keywords
 from spn.core.model import Model, validate_model
 from spn.core.result import Result, record_to_json
@@ -164,7 +165,7 @@ def _tabulate(first: Result, second: Result, passed_over: str, also: str) -> Res
     checks = _compare(first, second)
     verdicts = [c.agrees for c in checks.values()]
     agrees = False if False in verdicts else None if None in verdicts else True
-    gaps = ", ".join(f"{n} by {100 * c.apart:.2g} %" for n, c in checks.items() if not c.agrees)
+    gaps = ", ".join(f"{n} by {percent(c.apart, 2)}" for n, c in checks.items() if not c.agrees)
     sentence = {
         True: f"Verified by {second.method}{also and ' and '}{also}: all values agree within their errors.",
         False: f"NOT VERIFIED: {second.method} differs in {gaps}.",

@@ -12,6 +12,7 @@ import spn
 from spn.core.errors import AnalysisError, ModelError, SemanticsError
 from spn.core.model import Model
 from spn.simulation.run import trajectory
+from spn.solvers import CTMCSolver, ForkJoinSolver
 from spn.solvers.deterministic.steps import Steps
 from spn.solvers.properties import check_properties
 from spn.solvers.state_limit import state_limit
@@ -546,3 +547,69 @@ def test_long_timer_interrupts_a_short_delay() -> None:
     timed late : down, done -> up, idle ~ exp(mean = 1 s)
     measure x = throughput(torn) / throughput(stop)""")
     assert spn.solve(model, "state-classes")["x"] == pytest.approx(5e-6, rel=1e-6)
+
+
+@pytest.mark.parametrize("solver", ["auto", "lu", "idr", "sor", "power"])
+def test_regimes_that_improbable_states_separate(solver: str) -> None:
+    """A thrashing server is a birth-death chain, whatever the queue beside it does."""
+    model = spn.parse("""place jobs capacity 150, side capacity 4
+    timed arrive : -> jobs ~ exp(rate = 2/s)
+    timed serve : jobs -> ~ exp(rate = if(#jobs <= 74, 4/s, 1/s)) servers 1
+    timed enter : ?jobs -> side ~ exp(rate = 1/s)
+    timed leave : side -> ~ exp(rate = 4/s) servers 1
+    measure x = P(#jobs > 74)""")
+    result = CTMCSolver(solver=solver).solve(model)
+    assert result.converged == (solver == "auto")
+    assert not result.converged or result["x"] == pytest.approx(0.8)
+
+
+@pytest.mark.parametrize("method", ["mrp", "state-classes"])
+def test_rare_stalls_race_a_rare_failure(method: str) -> None:
+    """A step completes with the probability that its Laplace transform gives."""
+    model = spn.parse("""place run = 1, down
+    timed step : run -> run ~ shift(hyperexp(probs = [0.9999, 0.0001], rates = [10/s, 0.001/s]), 10 ms)
+    timed fail : run -> down ~ exp(rate = 1e-7/s)
+    timed repair : down -> run ~ exp(mean = 600 s)
+    measure x = throughput(step)""")
+    completes = math.exp(-1e-9) * (0.9999 / (1 + 1e-8) + 0.0001 / (1 + 1e-4))
+    expected = completes / (1 - completes) / (1e7 + 600)
+    assert spn.solve(model, method)["x"] == pytest.approx(expected, rel=1e-6)
+
+
+def test_lattice_reports_the_error_of_a_narrow_mode() -> None:
+    """Quadrature of the distribution function gives 2.02543/s."""
+    model = spn.parse("""place a = 64, b, c
+    timed compute : a -> b ~ mix(0.9999: det(100 ms), 0.0001: exp(mean = 60 s)) servers inf
+    timed send : b -> c ~ uniform(9 ms, 11 ms) servers inf
+    immediate barrier : 64*c -> 64*a
+    measure x = throughput(barrier)""")
+    result = ForkJoinSolver().solve(model)
+    assert not result.converged or result["x"] == pytest.approx(2.02543, rel=1e-5)
+
+
+def test_state_classes_do_not_drop_a_rare_failure() -> None:
+    model = spn.parse("""place a = 1, b = 1, up = 1, down
+    timed work : a, ?up -> a ~ uniform(0 ms, 2 ms)
+    timed tick : b, ?up -> b ~ det(2 ms)
+    timed fail : up -> down ~ exp(rate = 1e-10/s)
+    timed repair : down -> up ~ exp(rate = 1e-5/s)
+    measure x = P(#down > 0)""")
+    with pytest.raises(AnalysisError, match="too small to resolve"):
+        spn.solve(model, "state-classes")
+
+
+@pytest.mark.parametrize("level", [0.98, 0.99, 0.995])
+def test_quantile_in_the_gap_between_two_modes(level: float) -> None:
+    model = spn.parse(f"""place a = 1, b
+    timed t : a -> b ~ mix(0.99: exp(mean = 10 ms), 0.01: erlang(20, mean = 30 s))
+    measure x = quantile({level}, time until #b == 1)""")
+    assert CTMCSolver().solve(model).converged == (level != 0.99)
+
+
+def test_exact_value_with_thousands_of_digits() -> None:
+    model = spn.parse("""place a = 1, b, c
+    timed step : a -> b ~ det(100 ms)
+    immediate ok : b -> a weight 0.9999
+    immediate crash : b -> c weight 0.0001
+    measure x = P(time until #c == 1 <= 2 min)""")
+    assert spn.solve(model, "deterministic")["x"] == pytest.approx(1 - 0.9999**1200)

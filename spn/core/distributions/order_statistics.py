@@ -157,8 +157,18 @@ def breakpoints(distributions: Sequence[Distribution]) -> Floats:
     return np.array(sorted(t for t in points if 0 <= t < math.inf))
 
 
+def _grade(points: Floats) -> Floats:
+    """Divide intervals that are much wider than a neighbour, whose mode has its tail in them."""
+    gaps, factors = np.diff(points[np.isfinite(points)]), 8.0 ** np.arange(1, 17)
+    graded = [points]
+    for point, left, right in zip(points[1:], gaps, gaps[1:], strict=False):
+        steps = factors[factors * (8 * min(left, right)) < max(left, right)]
+        graded.append(point + steps * (left if left < right else -right))
+    return np.unique(np.concatenate(graded))
+
+
 def _levels(distribution: Distribution) -> Floats:
-    low = np.asarray(distribution.quantile(LEVELS))
+    low = _grade(np.unique(distribution.quantile(LEVELS)))
     end = float(distribution.quantile(1.0))
     if math.isfinite(end):
         return np.append(low, end)

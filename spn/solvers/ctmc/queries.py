@@ -250,7 +250,12 @@ def passages(
             raise stiffness_error(q, stiff) from None
         if q.within is not None:
             results.bounds[q] = chain.absolute_error
-    if not chain.converged:
+    if chain.is_flat:
+        results.notes.append(
+            "not converged: the distribution function is flat at the level of a quantile; choose "
+            "another level"
+        )
+    elif not chain.converged:
         results.notes.append(
             f"not converged: {_text(queries[0])} is too rare for an iterative solver; make the "
             "model smaller, or use the splitting method"

@@ -8,6 +8,7 @@ from itertools import chain
 
 from spn.core.errors import Diagnostic
 from spn.core.expr.nodes import ONE
+from spn.core.formatting import format_fractions
 from spn.core.measure import FiringRate, Measure, Reward, RunningClocks, measure_rewards
 from spn.core.model import Model
 from spn.core.net.model import initial_marking
@@ -104,7 +105,7 @@ def _details(
             "cycle_time": float(worst.ratio),
             "critical_cycle": [e.label for e in worst.edges],
         }
-    details["exact"] = {n: str(v) for n, v in values.items() if v is not None}
+    details["exact"] = format_fractions(values)
     return details
 
 

@@ -17,7 +17,7 @@ from itertools import chain
 from spn.core.errors import AnalysisError, Diagnostic, NotApplicableError, make_error
 from spn.core.expr.evaluate import UndefinedError
 from spn.core.expr.nodes import Atom, Exact, Node, exact, places_of
-from spn.core.formatting import count
+from spn.core.formatting import count, format_fractions
 from spn.core.measure import (
     Delay,
     FiringRate,
@@ -434,7 +434,7 @@ class _Solution:
         values = {
             m.name: exact_value(m.body, self.model.net, self.values) for m in self.model.measures
         }
-        details["exact"] = {n: str(v) for n, v in values.items() if isinstance(v, Fraction)}
+        details["exact"] = format_fractions(values)
         return details
 
     def _rational(self) -> bool:

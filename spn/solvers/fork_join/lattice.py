@@ -28,6 +28,7 @@ FIRST, LAST = 13, 18  # binary logarithms of the numbers of points
 TOLERANCE = 1e-10  # relative error at which no more points are taken
 TAIL = 1e-8  # probability beyond the last point
 ROUNDING = 1e-13
+UNRELATED = 1.618  # ratio of two grids that share hardly any points
 # CDF error per point of a Fourier transform.
 TRANSFORM = 1e-18
 NODES, WEIGHTS = np.polynomial.legendre.leggauss(4)
@@ -66,18 +67,21 @@ def mean_of_largest_time(parts: Sequence[tuple[Time, int]]) -> tuple[float, floa
     )
     top, terms = _upper_limit(largest, divisor), _count_terms(largest)
     typical = max(float(d.quantile(1 - 0.1 / terms)) for d in distributions) or math.inf
-    best = math.nan, math.inf
     lattice_mean = cache(lambda step, points: _Lattice(step, points).mean(largest))
-    for bits in range(FIRST, LAST + 1):
-        step, points = _grid(top, 1 << bits, divisor)
+
+    def estimate(size: int) -> tuple[float, float, int]:
+        step, points = _grid(top, size, divisor)
         value, error = _extrapolate([lattice_mean(step * 2**k, points >> k) for k in (3, 2, 1, 0)])
         error += ROUNDING * value + TRANSFORM * points * terms * top
-        if step > typical:  # A heavy tail leaves the body in one cell, whatever the step.
-            error = max(error, value)
-        best = min(best, (value, error), key=lambda estimate: estimate[1])
-        if error <= TOLERANCE * value:
-            break
-    return best
+        # A heavy tail leaves the body in one cell, whatever the step.
+        return max(error, value * (step > typical)), value, size
+
+    error, value, size = estimate(1 << FIRST)
+    for bits in range(FIRST + 1, LAST + 1):
+        if error > TOLERANCE * value:
+            error, value, size = min((error, value, size), estimate(1 << bits))
+    # Nested grids can all round a narrow mode up to the same point.
+    return value, max(error, abs(estimate(round(UNRELATED * size))[1] - value))
 
 
 def _extrapolate(means: Sequence[float]) -> tuple[float, float]:

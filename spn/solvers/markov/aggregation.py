@@ -29,7 +29,11 @@ StationarySolver = Callable[[Rates], Floats]
 
 
 def solve_aggregation(
-    rates: Rates, tolerance: float, label: Ints, solve: StationarySolver
+    rates: Rates,
+    tolerance: float,
+    label: Ints,
+    solve: StationarySolver,
+    start: Floats | None = None,
 ) -> Solution:
     """Compute the stationary distribution, given the group `label` of each state.
 
@@ -37,7 +41,7 @@ def solve_aggregation(
     Raises RuntimeError or MemoryError if the blocks cannot be factorised.
     """
     members = _BlockSystem(rates, label)
-    pi = np.full(rates.n, 1.0 / rates.n)
+    pi = np.full(rates.n, 1.0 / rates.n) if start is None else start
     last, error, rounds = math.inf, math.inf, 0
     while rounds < MAX_ROUNDS:
         budget.check()

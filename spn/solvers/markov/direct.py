@@ -12,6 +12,7 @@ from spn.statespace.space import Floats, Rates
 
 REFINEMENTS = 4
 ROUNDING = 2.3e-16
+MAX_JUMPS = 1e11  # expected until the pinned state; more make the system numerically singular
 
 
 def flow_matrix(rates: Rates, pinned: int) -> Any:
@@ -47,6 +48,14 @@ def solve_lu(rates: Rates, pinned: int = 0) -> Solution:
     return Solution(pi / pi.sum(), error)
 
 
+def is_singular(lu: Any) -> bool:
+    """Return whether, by the factors of a flow matrix, some state hardly ever reaches the pinned one.
+
+    Rounding then drains a regime of the chain, which neither residuals nor corrections show.
+    """
+    return not np.abs(lu.solve(np.ones(lu.shape[0]), trans="T")).max() < MAX_JUMPS
+
+
 def _solve(rates: Rates, pinned: int) -> tuple[Floats, float]:
     """Return the flows and the relative size of the last correction."""
     from scipy.sparse.linalg import splu
@@ -64,6 +73,8 @@ def _solve(rates: Rates, pinned: int) -> tuple[Floats, float]:
     unit[pinned] = 1.0
     flow: Floats = lu.solve(unit)
     error = np.inf
+    if is_singular(lu):
+        return flow, error
     for _ in range(REFINEMENTS):
         correction = lu.solve(unit - matrix @ flow)
         step_size = float(np.abs(correction).sum() / np.abs(flow).sum())

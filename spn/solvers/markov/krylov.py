@@ -75,9 +75,9 @@ def symmetric_sweeps(jumps: JumpChain, flow: Floats, count: int) -> None:
         flow /= flow.sum()
 
 
-def solve_idr(jumps: JumpChain, tolerance: float) -> Solution:
+def solve_idr(jumps: JumpChain, tolerance: float, start: Floats | None = None) -> Solution:
     """Compute the stationary distribution. The error is infinite after a breakdown."""
-    flow = np.ones(jumps.n)
+    flow = np.ones(jumps.n) if start is None else start * jumps.exits
     symmetric_sweeps(jumps, flow, SWEEPS)
     if unbalance(jumps, flow) > FLOOR:
         flow, error, products = refine_with_fallback(

@@ -14,6 +14,8 @@ from spn.solvers.markov.transient import Propagator
 from spn.statespace.space import Bools, Floats, Rates, compressed
 
 ALMOST_ONE = math.nextafter(1.0, 0.0)  # however improbable, a miss makes the mean infinite
+ROUNDING = 1e-15  # relative error of a probability
+QUANTILE_ERROR = 1e-4  # relative error beyond which a quantile has not converged
 MAX_ITERATIONS = 200  # of the search for a quantile
 
 
@@ -38,6 +40,7 @@ class Passage:
         )
         self.initial = np.bincount(number, initial, self.hub + 1).astype(np.float64)
         self.tolerance, self.residual, self.converged = tolerance, 0.0, True
+        self.is_flat = False  # the distribution function, at the level of a quantile
         self.methods: list[str] = []
         self.absolute_error = 0.0  # of the probabilities within a time
         self.probability = self._hitting_probability() if target.any() else 0.0
@@ -103,7 +106,7 @@ class Passage:
         """Return the quantile at `level`, or infinity if that level is never reached."""
         if self.initial[self.hub] >= level:
             return 0.0
-        if self.probability <= level:
+        if (self.probability < 1 and self.probability <= level * (1 + ROUNDING)) or level >= 1:
             return math.inf
         propagator = Propagator(self.rates)
         low, high, p = 0.0, 1.0 / propagator.q, self.initial
@@ -145,4 +148,7 @@ class Passage:
             if abs(time - last) <= 1e-13 * time:
                 break
             at, _ = propagator.advance(p, time - low)
+        noise = propagator.error + ROUNDING * float(min(level, 1 - level))
+        if noise > QUANTILE_ERROR * time * float(at @ into):
+            self.converged, self.is_flat = False, True
         return time

@@ -60,13 +60,13 @@ class ErrorEstimator:
         return self.error
 
 
-def solve_sor(jumps: JumpChain, tolerance: float) -> Solution:
+def solve_sor(jumps: JumpChain, tolerance: float, start: Floats | None = None) -> Solution:
     """Compute the stationary distribution by adaptive successive over-relaxation.
 
     Some rings converge in only one sweep direction. Other directions and relaxation factors are
     tried periodically, and kept if they reduce the residual faster.
     """
-    run = _Relaxation(jumps)
+    run = _Relaxation(jumps, np.ones(jumps.n) if start is None else start * jumps.exits)
     limit = min(MAX_SWEEPS, int(MAX_WORK / max(len(jumps.values), 1)))
     while run.count < limit and run.residual > 0 and run.idle < PATIENCE:
         if run.block() <= GOAL * tolerance:
@@ -83,10 +83,9 @@ def solve_sor(jumps: JumpChain, tolerance: float) -> Solution:
 class _Relaxation:
     """The state of an SOR run: iterate, residual, current setting and contraction rate."""
 
-    def __init__(self, jumps: JumpChain) -> None:
+    def __init__(self, jumps: JumpChain, flow: Floats) -> None:
         self.jumps, self.count, self.estimator, self.idle = jumps, 0, ErrorEstimator(), 0
-        flat = np.full(jumps.n, 1.0 / jumps.n)
-        trials = [(*self.run_sweeps(flat, 1.0, setting), setting) for setting in (False, True)]
+        trials = [(*self.run_sweeps(flow, 1.0, setting), setting) for setting in (False, True)]
         self.residual, self.x, self.backward = min(trials, key=lambda t: t[0])
         self.factor, self.shrink = 1.0, 1.0
         self.trials = 0
@@ -157,21 +156,23 @@ class _Relaxation:
         self.pause += 1
 
 
-def solve_power(rates: Rates, exits: Floats, tolerance: float) -> Solution:
+def solve_power(
+    rates: Rates, exits: Floats, tolerance: float, start: Floats | None = None
+) -> Solution:
     """Apply the power method to I + Q / q, using three vectors and no transposition."""
     fastest = DAMPING * float(exits.max())
     columns, stay = rates.columns.astype(np.int32, copy=False), 1.0 - exits / fastest
-    x, y = np.full(rates.n, 1.0 / rates.n), np.empty(rates.n)
+    x, y = np.full(rates.n, 1.0 / rates.n) if start is None else start.copy(), np.empty(rates.n)
     estimator, before, done = ErrorEstimator(), 1.0, 0
     limit = min(MAX_SWEEPS, int(MAX_WORK / max(len(columns), 1)))
     while done < limit and estimator.error > GOAL * tolerance:
-        start = x.copy()
+        previous = x.copy()
         for _ in range(BLOCK):
             budget.check()
             after = kernels.power_step(rates.starts, columns, rates.values, stay, fastest, x, y)
             x, y = y, x
         done += BLOCK
         x /= x.sum()
-        estimator.update(float(np.abs(x - start).sum()), before, after)
+        estimator.update(float(np.abs(x - previous).sum()), before, after)
         before = after
     return Solution(x, estimator.error, f"{done} steps")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
+from functools import partial
 
 import numpy as np
 
@@ -34,6 +35,7 @@ LONG_WORK = 2e11  # multiplications of a last-resort elimination, a few minutes
 BAND_WORK = 2e9  # multiplications of a banded elimination
 SHARE = 0.8  # of the available memory that a method may take
 ROUNDING = 2.3e-16
+AGREEMENT = 100  # tolerances by which the results from two starting vectors may differ
 
 METHODS = ("gth", "lu", "sparse-gth", "aggregation", "idr", "sor", "power")
 SHORT_ELIMINATION = "short sparse-gth"  # for tiny probabilities; gives up after SHORT_WORK
@@ -239,7 +241,11 @@ def _large_chain_steps(rates: Rates, tolerance: float, jumps: JumpChain | None) 
         j = jumps or build_jump_chain(rates)
         has_memory = fits_in_memory(rates, 0, vectors=12)
         if has_memory:
-            yield Step(IDR, f"{_count(n)}: too many to eliminate", lambda: solve_idr(j, tolerance))
+            yield Step(
+                IDR,
+                f"{_count(n)}: too many to eliminate",
+                lambda: _solve_twice(partial(solve_idr, j, tolerance), tolerance),
+            )
         if work < MEDIUM_WORK and len(rates.values) <= THIN * n:
             yield Step(
                 SPARSE_GTH,
@@ -247,12 +253,16 @@ def _large_chain_steps(rates: Rates, tolerance: float, jumps: JumpChain | None) 
                 lambda: _sparse_gth(rates, MEDIUM_WORK),
             )
         reason = f"{IDR} fell short" if has_memory else f"no memory for the vectors of {IDR}"
-        yield Step(SOR, f"{_count(n)}: {reason}", lambda: solve_sor(j, tolerance))
+        yield Step(
+            SOR,
+            f"{_count(n)}: {reason}",
+            lambda: _solve_twice(partial(solve_sor, j, tolerance), tolerance),
+        )
     else:
         yield Step(
             POWER,
             f"{_count(n)}: no memory for a second copy of the rates",
-            lambda: solve_power(rates, exits, tolerance),
+            lambda: _solve_twice(partial(solve_power, rates, exits, tolerance), tolerance),
         )
     yield Step(
         SPARSE_GTH, f"{_count(n)}, and iteration failed", lambda: _sparse_gth(rates, LONG_WORK)
@@ -270,7 +280,9 @@ def _requested_step(rates: Rates, tolerance: float, solver: str, jumps: JumpChai
         groups = _groups(rates)
         if groups is None:
             raise ZeroDivisionError("no grouping of the states by their rates")
-        return solve_aggregation(rates, tolerance, groups, _solve_aggregated)
+        return _solve_twice(
+            partial(solve_aggregation, rates, tolerance, groups, _solve_aggregated), tolerance
+        )
 
     table: dict[str, tuple[str, Callable[[], Solution]]] = {
         "gth": (GTH, lambda: _with_rounding_bound(rates.n, gth(rates))),
@@ -278,19 +290,50 @@ def _requested_step(rates: Rates, tolerance: float, solver: str, jumps: JumpChai
         "sparse-gth": (SPARSE_GTH, lambda: _sparse_gth(rates, math.inf)),
         SHORT_ELIMINATION: (SPARSE_GTH, lambda: _sparse_gth(rates, SHORT_WORK)),
         "aggregation": (AGGREGATION, solve_by_groups),
-        "idr": (IDR, lambda: solve_idr(jumps or build_jump_chain(rates), tolerance)),
-        "sor": (SOR, lambda: solve_sor(jumps or build_jump_chain(rates), tolerance)),
-        "power": (POWER, lambda: solve_power(rates, rates.exits(), tolerance)),
+        "idr": (
+            IDR,
+            lambda: _solve_twice(
+                partial(solve_idr, jumps or build_jump_chain(rates), tolerance), tolerance
+            ),
+        ),
+        "sor": (
+            SOR,
+            lambda: _solve_twice(
+                partial(solve_sor, jumps or build_jump_chain(rates), tolerance), tolerance
+            ),
+        ),
+        "power": (
+            POWER,
+            lambda: _solve_twice(partial(solve_power, rates, rates.exits(), tolerance), tolerance),
+        ),
     }
     name, run = table[solver]
     return Step(name, "requested", run)
+
+
+def _solve_twice(iterate: Callable[[Floats | None], Solution], tolerance: float) -> Solution:
+    """Run an iteration, and check that it returns to its result after a disturbance.
+
+    If improbable states separate two regimes, as in a server that can thrash, every mixture of them
+    has a negligible residual, and an iteration keeps the weights with which it starts.
+    """
+    first = iterate(None)
+    if not first.error <= tolerance:
+        return first
+    start = first.pi * np.random.default_rng(0).uniform(0.5, 1.5, len(first.pi))
+    distance = float(np.abs(iterate(start / start.sum()).pi - first.pi).sum())
+    return first if distance <= AGREEMENT * tolerance else replace(first, error=math.inf)
 
 
 def _aggregation_step(rates: Rates, tolerance: float, groups: Ints) -> Step:
     count = int(groups.max()) + 1
     reason = f"{_count(rates.n)} in {count:,} weakly coupled groups"
     return Step(
-        AGGREGATION, reason, lambda: solve_aggregation(rates, tolerance, groups, _solve_aggregated)
+        AGGREGATION,
+        reason,
+        lambda: _solve_twice(
+            partial(solve_aggregation, rates, tolerance, groups, _solve_aggregated), tolerance
+        ),
     )
 
 

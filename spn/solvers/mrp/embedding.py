@@ -16,7 +16,7 @@ from typing import Any
 import numpy as np
 
 from spn.core.errors import LimitExceededError, SpnError, make_error
-from spn.solvers.markov.direct import flow_matrix
+from spn.solvers.markov.direct import flow_matrix, is_singular
 from spn.solvers.markov.reduction import plan_elimination
 from spn.solvers.mrp.renewal import Renewal
 from spn.statespace.space import Floats, Ints, Rates, compressed
@@ -84,6 +84,7 @@ class _System:
         if hub is None and flow[best] > UNLIKELY * flow[pinned]:
             pinned = best
             lu, flow = self._factors(pinned)
+        self.is_singular = is_singular(lu)
         if hub is None:
             self.typical = np.maximum(flow, 0.0) / self.exits
             self.typical /= self.typical.sum()
@@ -167,7 +168,7 @@ class _System:
             expiries=expiries[0],
             following=following,
             residual=worst,
-            error=error,
+            error=max(error, float(self.is_singular)),
             products=self.products,
         )
 

@@ -24,6 +24,7 @@ import numpy as np
 from spn.core import budget
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.leaves import Leaf, leaves
+from spn.core.distributions.order_statistics import breakpoints
 from spn.core.distributions.triangular import Triangular
 from spn.solvers.markov.transient import poisson
 from spn.statespace.space import Floats
@@ -111,10 +112,10 @@ def _continuous(leaf: Leaf, q: float) -> tuple[Floats, float]:
     low = shift + unit * float(leaf.distribution.quantile(0.0))
     cutoff = max(MAX_COUNTS, MEANS * (shift + unit * leaf.distribution.mean()))
     high = min(shift + unit * float(leaf.distribution.quantile(1.0 - TAIL)), cutoff)
-    # A narrow distribution could otherwise fall between two nodes.
-    inner = [float(leaf.distribution.quantile(TAIL))]
+    # A narrow mode could otherwise fall between two nodes.
+    inner = [float(leaf.distribution.quantile(TAIL)), *breakpoints([leaf.distribution]).tolist()]
     inner += [float(leaf.distribution.mode)] if isinstance(leaf.distribution, Triangular) else []
-    edges = [low, *(e for x in inner if low < (e := shift + unit * x) < high), high]
+    edges = [low, *(e for x in sorted(inner) if low < (e := shift + unit * x) < high), high]
     before = _poisson_tails(low)
     if high <= low:
         return before, 0.0

@@ -10,8 +10,9 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
-from itertools import pairwise
+from itertools import chain, pairwise
 
 import numpy as np
 
@@ -37,6 +38,7 @@ MAX_PANELS = 100_000  # of one grid of ages or epoch lengths
 MAX_KINKS = 80  # where functions of the age may have a kink, in one class
 SMOOTHINGS = 3  # integrations after which a kink is taken for smooth
 NEGLIGIBLE = 1e-13  # smaller transition probabilities are not edges
+MAX_CONDITION = 1e11  # roughly the number of epochs in which the chain must mix
 BEYOND = 1e-10  # probability of ages beyond the last panel, where a distribution has no end
 BLOCK = 100_000  # matrix entries computed between checks of the time limit
 TERMS = 25  # of the series of exp(T x) for q x <= 1
@@ -564,16 +566,17 @@ class _Chain:
         for c, i, probability in self.a.initial:
             start[self.first[c] + i * self.points[c]] += probability
         linked = np.argwhere(np.abs(self.probabilities) > NEGLIGIBLE)
-        chain = compressed(self.n, linked[:, 0], linked[:, 1], np.ones(len(linked)))
-        reached = _reachable(chain.indptr, chain.columns, start > 0)
-        count, label = strong_components(chain.indptr, chain.columns)
-        is_closed = closed(count, label, chain.sources(), chain.columns)
+        graph = compressed(self.n, linked[:, 0], linked[:, 1], np.ones(len(linked)))
+        reached = _reachable(graph.indptr, graph.columns, start > 0)
+        count, label = strong_components(graph.indptr, graph.columns)
+        is_closed = closed(count, label, graph.sources(), graph.columns)
         final = [
             g
             for g, over in zip(members(count, label), is_closed, strict=True)
             if over and reached[g[0]]
         ]
         self._check_closed(final)
+        self._check_rates()
         absorption = self._absorption(
             start,
             final,
@@ -608,6 +611,15 @@ class _Chain:
                     self.a,
                 )
 
+    def _check_rates(self) -> None:
+        """Raise if an exponential firing is too improbable in an epoch to be an edge."""
+        longest = self.times.max(axis=0)
+        for own in self.a.classes:
+            jumps = (entries for (cause, _, _), entries in own.branches.items() if cause is None)
+            for i, _, rate in chain(own.kept, *jumps):
+                if 0 < rate * longest[own.markings[i]] < 1 / MAX_CONDITION:
+                    raise _unsupported_error(f"a rate of {rate:g} is too small to resolve", self.a)
+
     def _can_expire_first(self, own: AgeClass, at: int) -> bool:
         """Return whether the supports prove that a clock can expire before the others."""
         supports = {
@@ -625,7 +637,7 @@ class _Chain:
         """Return the absorption probability of each class."""
         if len(final) == 1:
             return [1.0]
-        visits = np.linalg.solve(
+        visits = self._solve(
             np.eye(len(transient)) - self.probabilities[np.ix_(transient, transient)].T,
             start[transient],
         )
@@ -635,13 +647,22 @@ class _Chain:
         ]
         return [p / math.fsum(masses) for p in masses]
 
+    def _solve(self, matrix: Floats, right: Floats) -> Floats:
+        """Solve a linear system, and estimate its condition from a random right-hand side."""
+        probe = np.random.default_rng(0).normal(size=len(right))
+        with suppress(np.linalg.LinAlgError):
+            solution, response = np.linalg.solve(matrix, np.column_stack([right, probe])).T
+            if np.abs(response).sum() <= MAX_CONDITION * np.linalg.norm(probe):
+                return np.asarray(solution)
+        raise _unsupported_error("the net changes between its regimes too rarely", self.a)
+
     def _class(self, states: Ints, probability: float) -> tuple[ClassSolution, float]:
         inner = self.probabilities[np.ix_(states, states)]
         matrix = (np.eye(len(states)) - inner).T
         matrix[-1] = 1.0
         right = np.zeros(len(states))
         right[-1] = 1.0
-        entries = np.linalg.solve(matrix, right)
+        entries = self._solve(matrix, right)
         error = float(np.abs(entries @ inner - entries).sum() / np.abs(entries).sum())
         # Include the probability lost by discretisation.
         error = max(error, abs(1.0 - float((entries @ inner).sum())))
