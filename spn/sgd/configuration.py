@@ -41,6 +41,9 @@ COARSE_LAYERS = 12
 # Layers, and layers times workers, in a net that has places for every worker.
 MAX_NAMED_LAYERS, MAX_NAMED_SIZE = 10, 256
 OVERLAP_PER_LAYER = 0.02  # of a step
+SIMILAR_WORKERS = (
+    1.25  # ratio of step times; their mean changes the throughput by about 1 % at most
+)
 DEFAULT_BANDWIDTH = 1.25e9  # bytes/s, as in the library
 NEGLIGIBLE = 0.01  # of a step's time or bytes
 # Parameters that change a step itself, so that its recorded schedule no longer applies.
@@ -48,6 +51,7 @@ _STEP_PARAMETERS = frozenset({"accumulation", "apply", "run_length"})
 # Parameters of the workload in which mechanisms can differ without running another job.
 _MECHANISM_CHOICES = frozenset({"batch", "compression", "unfold"})
 LINK_LOADS = ("network", "downlink")  # measures of the library that are proportional to steps
+_COMMENTS = {"run_length": "  // predict again for another period or accumulation"}
 _TRACED = "sgd/traced.spn"
 _FILES = {"async-ps": "async_server", "sync-ps": "sync_server"}
 _SYNONYMS = {
@@ -137,7 +141,7 @@ class Configuration:
                 text = p.word or (
                     str(p.value) if p.kind == "count" else quantity(p.value, p.dimension, 7)
                 )
-                lines.append(f"param {p.name} : {p.kind} = {text}")
+                lines.append(f"param {p.name} : {p.kind} = {text}{_COMMENTS.get(p.name, '')}")
         sizes = [self.recorded_steps, *(getattr(v, "sample_size", 0) for v in others.values())]
         if any(sizes):
             lines.append(declare_sample_size(min(filter(None, sizes))))
@@ -501,13 +505,13 @@ def _describe_buckets(job: Job, writes: Floats, bucket: float) -> dict[str, Sett
 
 
 def _describe_workers(slowdown: Floats, workers: int) -> Table:
-    """Keep the slowest traced worker apart from the others, in the traced proportion."""
-    slow = max(1, round(workers / len(slowdown)))
-    kinds = (
-        [(workers - slow, np.sort(slowdown)[:-1].mean()), (slow, slowdown.max())]
-        if workers > 1
-        else [(1, 1.0)]
-    )
+    """Group similar workers in the traced proportions. The slowest stays apart, for barriers."""
+    ordered = np.sort(slowdown)
+    levels = np.log(ordered / ordered[0]) // math.log(SIMILAR_WORKERS)
+    starts = np.union1d(np.flatnonzero(np.diff(levels)) + 1, [len(ordered) - 1])
+    faster = np.clip(np.round(starts * workers / len(ordered)), 1, workers - 1).astype(int)
+    groups = zip(np.diff([0, *faster, workers]), np.split(ordered, starts), strict=True)
+    kinds = [(n, group.mean()) for n, group in groups if n] if workers > 1 else [(1, 1.0)]
     return {"members": [str(n) for n, _ in kinds], "slowdown": [f"{s:.4f}" for _, s in kinds]}
 
 

@@ -226,18 +226,20 @@ def spread_periodic(rows: Floats, steps: Sequence[Step]) -> tuple[Floats, list[i
     return spread_periodic_steps(rows, np.array([step.number for step in steps]))
 
 
-def find_extra_work(steps: Sequence[Step]) -> Flags:
-    """Return the steps in which all workers run additional operators, as for logging.
+def find_extra_work(steps: Sequence[Step]) -> tuple[Flags, bool]:
+    """Return the steps with additional operators, and whether they are scheduled, as logging is.
 
-    They must recur at a fixed interval and on every traced rank. Others depend on a worker's data.
+    Scheduled steps are fairly evenly spaced, and the same on all ranks that have any. Others depend
+    on a worker's data.
     """
-    counts, numbers = np.array([(step.operators, step.number) for step in steps]).T
+    counts, numbers, workers = np.array([(s.operators, s.number, s.worker) for s in steps]).T
     extra = counts > MAX_USUAL_OPERATORS * counts.min()
-    own = np.unique(numbers[extra])
     if not 0 < extra.mean() <= 0.5:
-        return np.zeros_like(extra)
-    period = np.gcd.reduce(np.diff(own)) or np.ptp(numbers) + 1
-    return np.asarray(extra & np.array_equal(extra, (numbers - own[0]) % period == 0))
+        return np.zeros_like(extra), False
+    gaps, takes_part = np.diff(np.unique(numbers[extra])), np.isin(workers, workers[extra])
+    # The gaps between independent steps have a standard deviation near their mean.
+    is_even = gaps.std() < gaps.mean() / 2 if len(gaps) > 1 else takes_part.all()
+    return extra, bool(is_even and (extra == takes_part & np.isin(numbers, numbers[extra])).all())
 
 
 def _check_level(times: Ints, numbers: Ints) -> list[str]:
@@ -455,14 +457,13 @@ def _check_slow_steps(job: Job, has_timeline: bool) -> list[str]:
             "all workers are assumed to take them together, and their extra time is spread over "
             "all steps"
         )
-    if (
-        (extra := find_extra_work(job.steps)).any()
-        and len(job.runs) == 1
-        and (durations[extra].mean() > MIN_LEVEL_RATIO * durations[~extra].mean())
-    ):
+    extra, is_scheduled = find_extra_work(job.steps)
+    is_slow = extra.any() and durations[extra].mean() > MIN_LEVEL_RATIO * durations[~extra].mean()
+    if is_slow and len(job.runs) == 1:
         warnings.append(
-            f"{extra.sum()} of {len(extra)} steps are slow and run additional operators, as for an "
-            "evaluation: all workers are assumed to take such steps together"
+            f"{extra.sum()} of {len(extra)} steps are slow and run additional operators: workers are "
+            f"assumed to take such steps {'together' if is_scheduled else 'independently'}, which "
+            "traces of several ranks would show"
         )
     if not has_timeline:
         warnings += [

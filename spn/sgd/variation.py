@@ -257,12 +257,12 @@ def remove_shared(rows: Floats, numbers: Ints) -> Floats:
     fastest, ones = np.full(len(counts), np.inf), np.ones(len(rows))
     np.minimum.at(fastest, index, totals)
     lags = totals - fastest[index]
-    if not (is_late := lags > 0).any():
+    if not lags.any():
         return restore_means(0 * rows, rows.mean(axis=0))
     # Lags grow with a shared factor, such as the size of a batch, but not with a shared pause.
     level = np.log(np.maximum(fastest[index], 1e-9))
-    centred = level[is_late] - level[is_late].mean()
-    exponent = centred @ np.log(lags[is_late]) / max(centred @ centred, 1e-9)
+    centred = level - np.average(level, weights=lags)  # Long lags decide the wait.
+    exponent = special.xlogy(lags * centred, lags).sum() / max(lags @ centred**2, 1e-300)
     factor = np.exp(np.clip(exponent, 0, 1) * level)
     factor /= factor.mean()
     lags /= factor

@@ -228,6 +228,15 @@ def _vary_passes(times: Floats, steps: int) -> Floats:
     widened, columns = times.copy(), slice(None if is_correlated else 1)
     means = times[:, columns].reshape(steps, passes, -1).mean(axis=1).repeat(passes, axis=0)
     widened[:, columns] = restore_means(means * np.sqrt(passes), means.mean(axis=0))
+    backward = times[:, 1:].sum(axis=1) - times[:, 1:].sum(axis=1).mean()
+    of_step = backward.reshape(steps, passes).mean(axis=1).repeat(passes)
+    if not is_correlated and of_step.any():
+        # The part of the forward time that follows the backward time does so in each pass.
+        forward = times[:, 0].mean()
+        slope = (times[:, 0] - forward) @ of_step / (of_step @ of_step)
+        slope = np.clip(slope, 0, times[:, 0].sum() / times[:, 1:].sum())
+        rest = (times[:, 0] - slope * of_step) * np.sqrt(passes)
+        widened[:, 0] = restore_means(rest + slope * backward, forward)
     return widened
 
 
@@ -304,7 +313,8 @@ def warn_correlation(job: Job) -> list[str]:
     """Warn if the workers' slow steps come in runs, since most models draw them independently."""
     # One test of all workers keeps the false-alarm probability independent of their number.
     times = _list_own_times(job)
-    if not ((test := independence(times)) and test.doubtful):
+    runs = np.split(times, np.cumsum([len(run) for run in job.runs])[:-1])
+    if not ((test := independence(np.hstack([x - np.median(x) for x in runs]))) and test.doubtful):
         return []
     # This much of the deviation of a step remains, unmodelled, in the mean of a few.
     if times.std() * (1 - np.sqrt(test.effective / test.n)) < MAX_LASTING * times.mean():
@@ -334,9 +344,13 @@ def fit_run_length(job: Job, period: int) -> float:
 
 
 def spread_extra_work(rows: Floats, steps: Sequence[Step]) -> Floats:
-    """Average out periodic slow steps and those with additional operators: all workers run them."""
-    extra = find_extra_work(steps)
-    return spread_periodic(spread_steps(rows, extra, ~extra) if extra.any() else rows, steps)[0]
+    """Average out each worker's periodic and scheduled slow steps, which are not stragglers."""
+    (extra, is_scheduled), rows = find_extra_work(steps), rows.copy()
+    workers = np.array([step.worker for step in steps])
+    for worker in np.intersect1d(workers[extra], workers[~extra]) if is_scheduled else ():
+        own = workers == worker
+        rows[own] = spread_steps(rows[own], extra[own], ~extra[own])
+    return spread_periodic(rows, steps)[0]
 
 
 def _merge_layers(times: Floats, sizes: Floats, limit: int, bucket: float | None) -> Floats:

@@ -18,10 +18,10 @@ from spn.core.distributions.joint import Column
 from spn.core.distributions.leaves import leaves
 from spn.core.errors import Diagnostic, Severity
 from spn.core.expr.evaluate import UndefinedError, evaluate, fold
-from spn.core.expr.nodes import Node, places_of
+from spn.core.expr.nodes import COMPARISONS, LOGICAL, Binary, Node, places_of
 from spn.core.expr.nodes import constant as constant_value
 from spn.core.formatting import join_names
-from spn.core.measure import Delay, Passage, atoms
+from spn.core.measure import Average, Delay, Horizon, Passage, atoms
 from spn.core.model import Model
 from spn.core.net.model import (
     INFINITE,
@@ -103,14 +103,16 @@ def _find_far_tails(model: Model, n: int, count_draws: DrawCount) -> Iterator[tu
         subjects |= {atom: name for atom in atoms(body) if atom not in subjects}
     late = []
     for atom, name in subjects.items():
-        if not isinstance(atom, Passage | Delay):
-            continue
-        if atom.quantile and atom.quantile > 1 - 1 / max(n, 2):
+        if (
+            isinstance(atom, Passage | Delay)
+            and atom.quantile
+            and atom.quantile > 1 - 1 / max(n, 2)
+        ):
             required = math.ceil(1 / (1 - atom.quantile))
             yield f"the quantile in {name} extrapolates", f"record at least {required:,} durations"
         # The duration of a transfer is not known in advance.
-        if atom.within and any(
-            count_draws(t.distribution) if t.transfer else is_beyond(t, float(atom.within))
+        if (deadline := _find_deadline(atom)) and any(
+            count_draws(t.distribution) if t.transfer else is_beyond(t, deadline)
             for t in timed_transitions(model.net)
         ):
             late.append(name)
@@ -124,6 +126,18 @@ def _find_far_tails(model: Model, n: int, count_draws: DrawCount) -> Iterator[tu
             subject = f"the race of {work.name} with {timer.name} extrapolates"
             yield subject, "record durations until some exceed the timeout"
             return
+
+
+def _find_deadline(atom: Node) -> float:
+    """Return the seconds in ``P(time until … <= t)`` or ``P(…) at t``, or 0 for other measures."""
+    match atom:
+        case Passage(within=time) | Delay(within=time):
+            return float(time or 0)
+        case Horizon(measure=Average(value=Binary(op=op)), start=None) if (
+            op in COMPARISONS | LOGICAL
+        ):
+            return float(atom.end)
+    return 0.0
 
 
 def _find_timeouts(net: Net, count_draws: DrawCount) -> Iterator[tuple[Timed, Timed]]:

@@ -81,11 +81,13 @@ def read_table_steps(trace: Trace, warmup: int | None = None) -> TableSteps | No
         warnings.append(
             f"{duration(rest_ns / steps / 1e9)} of each {rest} are in no other operation"
         )
-    workers = max(part.about.get("workers", 1) for part in trace.parts)
+    workers = max(
+        len({run.rank for run in runs}), *(p.about.get("workers", 1) for p in trace.parts)
+    )
     if workers > 1 and len(names) > 1 and totals.keys() == {*names} and "compute" not in names:
         warnings.append(
             f"the run had {workers} workers, but no operation is communication: if these times "
-            "contain it, give the time of whole steps instead, so that it is subtracted"
+            "contain it or the wait for peers, give the time of whole steps instead, so that it is subtracted"
         )
     if len(names) > 1 and not len(trace.mark_number):
         warnings += [

@@ -310,6 +310,8 @@ def test_a_parameter_that_only_an_expectation_uses() -> None:
         ("expect quantile(0.999, time until #b > 0) < 2 s", True),
         ("measure late = P(time until #b > 0 > 0.3 s)", False),
         ("measure late = P(time until #b > 0 > 2 s)", True),
+        ("measure late = P(#b == 0) at 2 s", True),
+        ("measure late = P(#b == 0) at 0.3 s", False),
         ("expect P(time until #b > 0 <= 2 s) > 0.9999", True),
     ],
 )

@@ -51,9 +51,9 @@ def choose(share: float, *shape: int) -> Floats:
 
 @pytest.mark.parametrize("is_periodic", [False, True])
 def test_additional_operators_are_shared_only_if_periodic(tmp_path: Path, is_periodic: bool):
-    slow = np.arange(STEPS) % 10 == 5 if is_periodic else choose(0.1, STEPS)
+    slow = np.arange(STEPS) % 47 % 10 == 5 if is_periodic else choose(0.1, STEPS)
     path = write_trace(tmp_path / "t.json", 1.0 + slow[:, None], 1 + slow)
-    expected = 1.1 if is_periodic else 2 - 0.9**WORKERS
+    expected = 1 + slow.mean() if is_periodic else 2 - 0.9**WORKERS
     assert predict_step_time(path) == pytest.approx(expected, rel=0.02)
 
 
@@ -85,3 +85,18 @@ def test_stalls_beside_shared_variation(tmp_path: Path, ranks: int, combine: Cal
 def test_given_bandwidth_does_not_hide_missing_ranks(tmp_path: Path):
     first, *_ = write_job(tmp_path, 4, late=60)
     assert "1 of 4 ranks" in str(spn.predict(first, workers=4, bandwidth=BANDWIDTH, **QUICK))
+
+
+def test_two_generations_of_workers(tmp_path: Path):
+    """Without communication, the throughputs of asynchronous workers add up."""
+    times = np.random.default_rng(0).normal(1, 0.02, (50, 4)) * [1, 1, 3, 3]
+    rows = (f"{step},{rank},{x:.6f}" for (step, rank), x in np.ndenumerate(times))
+    (path := tmp_path / "t.csv").write_text("\n".join(["step,rank,compute_s", *rows, ""]))
+    prediction = spn.predict(path, workers=8, mechanism="async-ps", params={"size": 1}, **QUICK)
+    assert prediction["steps"][0] == pytest.approx(4 + 4 / 3, rel=0.03)
+
+
+def test_phases_of_several_ranks_may_contain_waiting(tmp_path: Path):
+    rows = (f"{i // 2},{i % 2},{100 + i % 7},{200 - i % 7}" for i in range(40))
+    (path := tmp_path / "t.csv").write_text("\n".join(["step,rank,fwd_ms,bwd_ms", *rows, ""]))
+    assert "wait for peers" in str(spn.calibrate(path))

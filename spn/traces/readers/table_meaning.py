@@ -19,6 +19,7 @@ import numpy as np
 
 from spn.core.distributions.base import Floats
 from spn.core.errors import DataError, make_error
+from spn.traces.classify import by_name
 from spn.traces.labels import UNITS, Role, is_step_time, parse_label, split_words
 from spn.traces.readers.csv_rows import Report, Row
 from spn.traces.readers.table_columns import (
@@ -47,7 +48,7 @@ from spn.traces.readers.table_roles import (
     find_weights,
     is_counter,
 )
-from spn.traces.records import CENSORING_IGNORED, Flags
+from spn.traces.records import CENSORING_IGNORED, Flags, Kind
 from spn.traces.statistics import CLOCK_TOLERANCE, find_usual_gap, is_running_total
 
 _CLOCK = re.compile(
@@ -65,7 +66,7 @@ _CENSORED = re.compile(
     r"(?i)(is|was|right)?[ _-]?(censor\w*|timed?[ _]?out|killed|preempted|truncated|aborted)"
 )
 _PHASE = re.compile(
-    r"((t|time) (per )?)?((?P<forward>forward|fwd)|(?P<backward>backward|bwd)|(?P<compute>compute)|"
+    r"(t |time )?((?P<forward>forward|fwd)|(?P<backward>backward|bwd)|(?P<compute>compute)|"
     r"data( ?load(er|ing)?| wait)?|load|loss|opt(im(i[sz]er)?)?( step)?|update|zero grad|"
     r"comm(unication)?|all ?reduce|checkpoint|ckpt)( pass)?( time| duration)?"
 )
@@ -178,9 +179,11 @@ def _interpret_phases(
         for c, scale in scales.items():
             time = None if row[c.index] in _MISSING else parse_time(row, c, scale, line, path)
             row[c.index] = "nan" if time is None else str(time)
+        if any(row[c.index] == "nan" and by_name(c.base) is Kind.COMPUTE for c in phases):
+            row = ["nan" if c in scales else row[c.index] for c in header]  # not a whole step
         times = {c: float(row[c.index]) for c in phases if row[c.index] != "nan"}
         whole = max((x for c, x in times.items() if is_step_time(c.base)), default=0.0)
-        total = sum(times.values())
+        total = sum(times.values()) or math.nan
         return line, [*row, str(whole if 2 * whole > (1 - CLOCK_TOLERANCE) * total else total)]
 
     step = Column(text="the step time", base="duration", scale=1, index=width)
