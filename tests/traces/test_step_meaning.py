@@ -70,7 +70,12 @@ def test_size_that_is_not_the_global_batch(tmp_path, head):
 
 
 @pytest.mark.parametrize(
-    "head", ["world size: 32, local world size: 8", "torchrun --nnodes=4 --nproc_per_node=8"]
+    "head",
+    [
+        "world size: 32, local world size: 8",
+        "torchrun --nnodes=4 --nproc_per_node=8",
+        "Namespace(num_nodes=4, gpus=8)",
+    ],
 )
 def test_workers_of_a_log(tmp_path, head):
     lines = [head, *(f"step {n} | step time 200 ms" for n in range(1, 20))]

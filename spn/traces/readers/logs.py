@@ -183,6 +183,9 @@ def _update_sizes(sizes: dict[str, int], text: str) -> None:
     """Keep the largest number that a log gives for each kind of group, by four letters of its name."""
     stated = [(name[:4].lower(), int(size)) for name, size in _WORKERS.findall(text)]
     stated += [("list", devices.count(",") + 1) for devices in _GPU_LIST.findall(text)]
+    if "Namespace(" in text and (nodes := re.search(r"\bnum_nodes=(\d{1,6})\b", text)):
+        devices = re.search(r"\b(?:gpus|devices|gpus_per_node)=(\d{1,3})\b", text)
+        stated += [("nnod", int(nodes[1])), ("npro", int(devices[1]) if devices else 1)]
     for name, size in stated:
         sizes[name] = max(size, sizes.get(name, 0))
 
