@@ -22,6 +22,7 @@ from spn.sgd.workload import (
     has_other_traffic,
     other_communication,
     warn_correlation,
+    warn_dependence,
 )
 from spn.traces.fitting.independence import independence
 from spn.traces.fitting.maxima import estimate_maximum
@@ -250,6 +251,7 @@ def _structural_assumptions(
 def _check_variation(job: Job, largest: Sequence[Configuration]) -> Iterator[str]:
     """Yield warnings about variation between steps that the models represent only roughly."""
     yield from warn_correlation(job)
+    yield from warn_dependence(job)
     independent = [
         c.mechanism for c in largest if not {"run_length", "steps_per_cycle"} & c.values.keys()
     ]

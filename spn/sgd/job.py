@@ -237,8 +237,9 @@ def find_extra_work(steps: Sequence[Step]) -> tuple[Flags, bool]:
     if not 0 < extra.mean() <= 0.5:
         return np.zeros_like(extra), False
     gaps, takes_part = np.diff(np.unique(numbers[extra])), np.isin(workers, workers[extra])
+    is_leader_or_all = takes_part.all() or (workers[extra] == workers.min()).all()
     # The gaps between independent steps have a standard deviation near their mean.
-    is_even = gaps.std() < gaps.mean() / 2 if len(gaps) > 1 else takes_part.all()
+    is_even = gaps.std() < gaps.mean() / 2 if len(gaps) > 1 else is_leader_or_all
     return extra, bool(is_even and (extra == takes_part & np.isin(numbers, numbers[extra])).all())
 
 

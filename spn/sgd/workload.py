@@ -280,11 +280,37 @@ def _separate_workers(times: Floats, steps: Sequence[Step]) -> tuple[Floats, Flo
     lasting = group_effects(totals, workers)
     common = group_effects(totals / lasting, numbers)
     lasting = group_effects(totals / common, workers)
-    slowdown = lasting[np.unique(workers, return_index=True)[1]] if np.ptp(lasting) else np.ones(1)
+    rows = times.reshape(len(steps), -1)
+    _, firsts, index = np.unique(workers, return_index=True, return_inverse=True)
+    candidates = [(rows / lasting[:, None], lasting)]
+    if np.ptp(common) and np.ptp(lasting):
+        # A slow worker takes longer for a shared large batch, but not for a shared pause.
+        means = np.array([rows[index == k].mean(axis=0) for k in range(len(firsts))])[index]
+        candidates.append((rows - means + rows.mean(axis=0), means.sum(axis=1) / totals.mean()))
     if np.ptp(common):
-        rows = times.reshape(len(steps), -1) / lasting[:, None]
-        return remove_shared(rows, numbers).reshape(times.shape), slowdown
-    return times / np.repeat(lasting, len(times) // len(steps))[:, None], slowdown
+        candidates = [(remove_shared(x, numbers), factors) for x, factors in candidates]
+    own, lasting = min(candidates, key=lambda pair: pair[0].sum(axis=1).var())
+    return own.reshape(times.shape), lasting[firsts] if np.ptp(lasting) else np.ones(1)
+
+
+def warn_dependence(job: Job) -> list[str]:
+    """Warn if several ranks straggle at once, so that the slowest stands out less than modelled."""
+    by_number = defaultdict(list)
+    for step in job.steps:
+        by_number[step.number].append(step.local)
+    ranks = len(job.runs)
+    rows = np.array([times for times in by_number.values() if len(times) == ranks])
+    if min(ranks, len(rows)) < 2 or job.mechanism in PIPELINES:
+        return []
+    own, slowdown = _separate_workers(np.array([[step.local] for step in job.steps]), job.steps)
+    draws = np.random.default_rng(0).choice(own[:, 0], (10_000, ranks)) * slowdown
+    recorded, modelled = (np.diff(np.sort(x))[:, -1].mean() for x in (rows, draws))
+    if modelled - recorded <= MAX_SHARED * rows.max(axis=1).mean():
+        return []
+    return [
+        "several ranks are often slow in the same step, as if they shared a node or storage, but "
+        "the model's stragglers are independent: the throughput at a barrier may be much too low"
+    ]
 
 
 def removes_variation(job: Job) -> bool:

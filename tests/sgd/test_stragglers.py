@@ -43,6 +43,13 @@ def write_trace(path: Path, times: Floats, operators: Floats | int = 1) -> Path:
     return path
 
 
+def write_table(folder: Path, times: Floats) -> Path:
+    """Write seconds of shape (steps, ranks)."""
+    rows = (f"{step},{rank},{x:.6f}" for (step, rank), x in np.ndenumerate(times))
+    (path := folder / "t.csv").write_text("\n".join(["step,rank,compute_s", *rows, ""]))
+    return path
+
+
 def choose(share: float, *shape: int) -> Floats:
     """Return ones at exactly this share of random positions."""
     size = int(np.prod(shape))
@@ -76,10 +83,9 @@ def test_stalls_beside_shared_variation(tmp_path: Path, ranks: int, combine: Cal
         noise = np.random.default_rng(2).normal(1, 0.02, (1000, workers))
         return combine(shared, noise + choose(0.05, 1000, workers))
 
-    rows = (f"{step},{rank},{x:.6f}" for (step, rank), x in np.ndenumerate(generate(ranks)))
-    (tmp_path / "t.csv").write_text("\n".join(["step,rank,compute_s", *rows, ""]))
+    path = write_table(tmp_path, generate(ranks))
     expected = generate(WORKERS).max(axis=1).mean()
-    assert predict_step_time(tmp_path / "t.csv") == pytest.approx(expected, rel=0.05)
+    assert predict_step_time(path) == pytest.approx(expected, rel=0.05)
 
 
 def test_given_bandwidth_does_not_hide_missing_ranks(tmp_path: Path):
@@ -90,8 +96,7 @@ def test_given_bandwidth_does_not_hide_missing_ranks(tmp_path: Path):
 def test_two_generations_of_workers(tmp_path: Path):
     """Without communication, the throughputs of asynchronous workers add up."""
     times = np.random.default_rng(0).normal(1, 0.02, (50, 4)) * [1, 1, 3, 3]
-    rows = (f"{step},{rank},{x:.6f}" for (step, rank), x in np.ndenumerate(times))
-    (path := tmp_path / "t.csv").write_text("\n".join(["step,rank,compute_s", *rows, ""]))
+    path = write_table(tmp_path, times)
     prediction = spn.predict(path, workers=8, mechanism="async-ps", params={"size": 1}, **QUICK)
     assert prediction["steps"][0] == pytest.approx(4 + 4 / 3, rel=0.03)
 
@@ -100,3 +105,27 @@ def test_phases_of_several_ranks_may_contain_waiting(tmp_path: Path):
     rows = (f"{i // 2},{i % 2},{100 + i % 7},{200 - i % 7}" for i in range(40))
     (path := tmp_path / "t.csv").write_text("\n".join(["step,rank,fwd_ms,bwd_ms", *rows, ""]))
     assert "wait for peers" in str(spn.calibrate(path))
+
+
+def test_slow_worker_beside_shared_pauses(tmp_path: Path):
+    times = np.random.default_rng(0).normal([1, 2, 1, 1], 0.001, (STEPS, 4))
+    path = write_table(tmp_path, times + 6 * choose(0.1, STEPS, 1))
+    assert predict_step_time(path) == pytest.approx(2.6, rel=0.02)
+
+
+@pytest.mark.parametrize("per_node", [1, 4])
+def test_stalls_of_whole_nodes_are_reported(tmp_path: Path, per_node: int):
+    stalls = choose(0.08, STEPS, 8 // per_node).repeat(per_node, axis=1)
+    path = write_table(tmp_path, np.random.default_rng(0).normal(1 + 2 * stalls, 0.02))
+    notes = " ".join(spn.predict(path, workers=8, params={"size": 1}, **QUICK).notes)
+    assert ("stragglers are independent" in notes) == (per_node > 1)
+
+
+def test_layered_step_with_two_narrow_modes():
+    rare = 1 / 240
+    step = (
+        f"mix({1 - rare}: gamma(mean = 0.3 s, cv = 0.01), {rare}: gamma(mean = 2.3 s, cv = 0.01))"
+    )
+    model = spn.load("sgd/all_reduce.spn", workers=WORKERS, layers=2, size=2, step=step, update=0)
+    result = spn.simulate(model, seed=1, n_jobs=1)
+    assert WORKERS / result["steps"] == pytest.approx(2.3 - 2 * (1 - rare) ** WORKERS, rel=0.04)

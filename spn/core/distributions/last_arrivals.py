@@ -80,6 +80,11 @@ def _equal_cell_means(distribution: Distribution) -> Floats:
         values, weights = np.array(sorted(atoms), dtype=float).T
     else:
         values, weights = distribution.quantile((LEVELS[1:] + LEVELS[:-1]) / 2), np.diff(LEVELS)
+        # A gap between two modes must not lie within a cell.
+        is_gap = np.diff(values) * weights[1:] > MAX_MEAN_ERROR / 2 * distribution.mean()
+        if is_gap.any():
+            levels = np.union1d(LEVELS, distribution.cdf((values[1:] + values[:-1])[is_gap] / 2))
+            values, weights = distribution.quantile((levels[1:] + levels[:-1]) / 2), np.diff(levels)
         ratio = distribution.mean() / (values @ weights)
         if not abs(ratio - 1) < MAX_MEAN_ERROR:
             raise ValueError(f"the tail of {distribution.describe()} is too heavy to tabulate")
