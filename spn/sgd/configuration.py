@@ -41,9 +41,7 @@ COARSE_LAYERS = 12
 # Layers, and layers times workers, in a net that has places for every worker.
 MAX_NAMED_LAYERS, MAX_NAMED_SIZE = 10, 256
 OVERLAP_PER_LAYER = 0.02  # of a step
-SIMILAR_WORKERS = (
-    1.25  # ratio of step times; their mean changes the throughput by about 1 % at most
-)
+SIMILAR_WORKERS = 1.25  # ratio of step times within which averaging is accurate to about 1 %
 DEFAULT_BANDWIDTH = 1.25e9  # bytes/s, as in the library
 NEGLIGIBLE = 0.01  # of a step's time or bytes
 # Parameters that change a step itself, so that its recorded schedule no longer applies.

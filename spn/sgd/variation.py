@@ -257,7 +257,7 @@ def remove_shared(rows: Floats, numbers: Ints) -> Floats:
     fastest, ones = np.full(len(counts), np.inf), np.ones(len(rows))
     np.minimum.at(fastest, index, totals)
     lags = totals - fastest[index]
-    if not lags.any():
+    if lags.max() <= 1e-9 * totals.mean():  # Rounding errors cannot be rescaled.
         return restore_means(0 * rows, rows.mean(axis=0))
     # Lags grow with a shared factor, such as the size of a batch, but not with a shared pause.
     level = np.log(np.maximum(fastest[index], 1e-9))

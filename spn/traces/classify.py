@@ -45,7 +45,8 @@ _COLLECTIVE_KERNEL = re.compile(
 _COLLECTIVE_RANGE = re.compile(r"^(gloo|nccl|rccl|mpi|ucc|xccl|hccl):|^c10d::|^record_param_comms$")
 _WAIT = re.compile(r"wait|barrier|synchronize|idle|^negotiate", re.IGNORECASE)
 _UPDATE = re.compile(
-    r"^\W*(t_|time[_/])?(optimi[sz]er|opt(im)?(?![a-z])|update|apply)(?!.*(zero|(?<![a-z])(ema|lr|metrics?|target)(?![a-z])))",
+    r"^\W*(t_|time[_/])?(optimi[sz]er|opt(im)?([ _.](step|time|duration))*$|update|apply)"
+    r"(?!.*(zero|(?<![a-z])(ema|lr|metrics?|target)(?![a-z])))",
     re.IGNORECASE,
 )
 _COMMUNICATION = re.compile(

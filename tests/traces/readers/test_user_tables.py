@@ -300,3 +300,12 @@ def test_column_per_phase(
 def test_columns_that_may_not_add_up_to_steps(tmp_path: Path, other: str) -> None:
     with pytest.raises(spn.DataError, match="which column"):
         spn.read_trace(write(tmp_path, rows(f"fwd_ms,bwd_ms,{other}", lambda i: f"{MS[i]},9,4")))
+
+
+@pytest.mark.parametrize(
+    ("name", "update"), [("opt_step", 0.005), ("opt_forward", 0), ("opt_einsum", 0)]
+)
+def test_opt_is_the_optimizer_only_on_its_own(tmp_path: Path, name: str, update: float) -> None:
+    text = rows("step,op,duration_ms", lambda i: f"{i},{name},5\n{i},backward,{MS[i]}")
+    job = detect_job(spn.read_trace(write(tmp_path, text)))
+    assert job.steps[0].update == pytest.approx(update)
