@@ -550,7 +550,8 @@ def test_long_timer_interrupts_a_short_delay() -> None:
 
 
 @pytest.mark.parametrize("solver", ["auto", "lu", "idr", "sor", "power"])
-def test_regimes_that_improbable_states_separate(solver: str) -> None:
+@pytest.mark.parametrize("tolerance", [1e-10, 1e-3])
+def test_regimes_that_improbable_states_separate(solver: str, tolerance: float) -> None:
     """A thrashing server is a birth-death chain, whatever the queue beside it does."""
     model = spn.parse("""place jobs capacity 150, side capacity 4
     timed arrive : -> jobs ~ exp(rate = 2/s)
@@ -558,7 +559,7 @@ def test_regimes_that_improbable_states_separate(solver: str) -> None:
     timed enter : ?jobs -> side ~ exp(rate = 1/s)
     timed leave : side -> ~ exp(rate = 4/s) servers 1
     measure x = P(#jobs > 74)""")
-    result = CTMCSolver(solver=solver).solve(model)
+    result = CTMCSolver(solver=solver, tolerance=tolerance).solve(model)
     assert result.converged == (solver == "auto")
     assert not result.converged or result["x"] == pytest.approx(0.8)
 

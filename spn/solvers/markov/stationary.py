@@ -221,10 +221,7 @@ def _steps(rates: Rates, tolerance: float, solver: str, jumps: JumpChain | None)
 
 
 def _large_chain_steps(rates: Rates, tolerance: float, jumps: JumpChain | None) -> Iterator[Step]:
-    from spn.solvers.markov.krylov import solve_idr
-    from spn.solvers.markov.sor import solve_power, solve_sor
-
-    n = rates.n
+    n, iterate = rates.n, partial(_iterate, rates, tolerance)
     exits = rates.exits() if jumps is None else jumps.exits
     stiff = exits.max() > STIFF * exits.min()
     groups = _groups(rates) if stiff and n > SPARSE else None
@@ -241,11 +238,7 @@ def _large_chain_steps(rates: Rates, tolerance: float, jumps: JumpChain | None) 
         j = jumps or build_jump_chain(rates)
         has_memory = fits_in_memory(rates, 0, vectors=12)
         if has_memory:
-            yield Step(
-                IDR,
-                f"{_count(n)}: too many to eliminate",
-                lambda: _solve_twice(partial(solve_idr, j, tolerance), tolerance),
-            )
+            yield Step(IDR, f"{_count(n)}: too many to eliminate", partial(iterate, IDR, j))
         if work < MEDIUM_WORK and len(rates.values) <= THIN * n:
             yield Step(
                 SPARSE_GTH,
@@ -253,16 +246,12 @@ def _large_chain_steps(rates: Rates, tolerance: float, jumps: JumpChain | None) 
                 lambda: _sparse_gth(rates, MEDIUM_WORK),
             )
         reason = f"{IDR} fell short" if has_memory else f"no memory for the vectors of {IDR}"
-        yield Step(
-            SOR,
-            f"{_count(n)}: {reason}",
-            lambda: _solve_twice(partial(solve_sor, j, tolerance), tolerance),
-        )
+        yield Step(SOR, f"{_count(n)}: {reason}", partial(iterate, SOR, j))
     else:
         yield Step(
             POWER,
             f"{_count(n)}: no memory for a second copy of the rates",
-            lambda: _solve_twice(partial(solve_power, rates, exits, tolerance), tolerance),
+            partial(iterate, POWER, None),
         )
     yield Step(
         SPARSE_GTH, f"{_count(n)}, and iteration failed", lambda: _sparse_gth(rates, LONG_WORK)
@@ -273,68 +262,52 @@ def _large_chain_steps(rates: Rates, tolerance: float, jumps: JumpChain | None) 
 
 def _requested_step(rates: Rates, tolerance: float, solver: str, jumps: JumpChain | None) -> Step:
     """Return the algorithm requested by name."""
-    from spn.solvers.markov.krylov import solve_idr
-    from spn.solvers.markov.sor import solve_power, solve_sor
-
-    def solve_by_groups() -> Solution:
-        groups = _groups(rates)
-        if groups is None:
-            raise ZeroDivisionError("no grouping of the states by their rates")
-        return _solve_twice(
-            partial(solve_aggregation, rates, tolerance, groups, _solve_aggregated), tolerance
-        )
-
     table: dict[str, tuple[str, Callable[[], Solution]]] = {
         "gth": (GTH, lambda: _with_rounding_bound(rates.n, gth(rates))),
         "lu": (LU, lambda: solve_lu(rates)),
         "sparse-gth": (SPARSE_GTH, lambda: _sparse_gth(rates, math.inf)),
         SHORT_ELIMINATION: (SPARSE_GTH, lambda: _sparse_gth(rates, SHORT_WORK)),
-        "aggregation": (AGGREGATION, solve_by_groups),
-        "idr": (
-            IDR,
-            lambda: _solve_twice(
-                partial(solve_idr, jumps or build_jump_chain(rates), tolerance), tolerance
-            ),
-        ),
-        "sor": (
-            SOR,
-            lambda: _solve_twice(
-                partial(solve_sor, jumps or build_jump_chain(rates), tolerance), tolerance
-            ),
-        ),
-        "power": (
-            POWER,
-            lambda: _solve_twice(partial(solve_power, rates, rates.exits(), tolerance), tolerance),
-        ),
     }
+    for key, name in {"aggregation": AGGREGATION, "idr": IDR, "sor": SOR, "power": POWER}.items():
+        table[key] = name, partial(_iterate, rates, tolerance, name, jumps)
     name, run = table[solver]
     return Step(name, "requested", run)
 
 
-def _solve_twice(iterate: Callable[[Floats | None], Solution], tolerance: float) -> Solution:
+def _iterate(
+    rates: Rates, tolerance: float, method: str, jumps: JumpChain | None, groups: Ints | None = None
+) -> Solution:
     """Run an iteration, and check that it returns to its result after a disturbance.
 
     If improbable states separate two regimes, as in a server that can thrash, every mixture of them
-    has a negligible residual, and an iteration keeps the weights with which it starts.
+    has a negligible residual, and an iteration keeps the weights with which it starts. A loose
+    tolerance would hide that, so iterations aim at least for the default.
     """
-    first = iterate(None)
+    from spn.solvers.markov.krylov import solve_idr
+    from spn.solvers.markov.sor import solve_power, solve_sor
+
+    target = min(tolerance, TOLERANCE)
+    if method == AGGREGATION:
+        if groups is None and (groups := _groups(rates)) is None:
+            raise ZeroDivisionError("no grouping of the states by their rates")
+        solve = partial(solve_aggregation, rates, target, groups, _solve_aggregated)
+    elif method == POWER:
+        solve = partial(solve_power, rates, rates.exits(), target)
+    else:
+        chain = jumps or build_jump_chain(rates)
+        solve = partial(solve_idr if method == IDR else solve_sor, chain, target)
+    first = solve(None)
     if not first.error <= tolerance:
         return first
     start = first.pi * np.random.default_rng(0).uniform(0.5, 1.5, len(first.pi))
-    distance = float(np.abs(iterate(start / start.sum()).pi - first.pi).sum())
-    return first if distance <= AGREEMENT * tolerance else replace(first, error=math.inf)
+    distance = float(np.abs(solve(start / start.sum()).pi - first.pi).sum())
+    agrees = distance <= AGREEMENT * max(target, first.error)
+    return first if agrees else replace(first, error=math.inf)
 
 
 def _aggregation_step(rates: Rates, tolerance: float, groups: Ints) -> Step:
-    count = int(groups.max()) + 1
-    reason = f"{_count(rates.n)} in {count:,} weakly coupled groups"
-    return Step(
-        AGGREGATION,
-        reason,
-        lambda: _solve_twice(
-            partial(solve_aggregation, rates, tolerance, groups, _solve_aggregated), tolerance
-        ),
-    )
+    reason = f"{_count(rates.n)} in {int(groups.max()) + 1:,} weakly coupled groups"
+    return Step(AGGREGATION, reason, partial(_iterate, rates, tolerance, AGGREGATION, None, groups))
 
 
 def _solve_aggregated(rates: Rates) -> Floats:
