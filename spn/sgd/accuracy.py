@@ -12,18 +12,12 @@ from scipy import special
 from spn.core.distributions.base import SAMPLES_PER_MEMBER, largest_supported_group
 from spn.core.formatting import count, join_names
 from spn.core.model import Parameter
-from spn.sgd.configuration import NEGLIGIBLE, Configuration, follows_schedule
+from spn.sgd.configuration import NEGLIGIBLE, Configuration, follows_schedule, has_barrier
 from spn.sgd.inputs import Inputs
 from spn.sgd.job import PIPELINES, Job
 from spn.sgd.prediction import Assumption, format_quantity, format_time
-from spn.sgd.workload import (
-    has_confounded_variation,
-    has_dependent_passes,
-    has_other_traffic,
-    other_communication,
-    warn_correlation,
-    warn_dependence,
-)
+from spn.sgd.stragglers import check_barrier, has_confounded_variation, warn_correlation
+from spn.sgd.workload import has_dependent_passes, has_other_traffic, other_communication
 from spn.traces.fitting.independence import independence
 from spn.traces.fitting.maxima import estimate_maximum
 
@@ -251,7 +245,14 @@ def _structural_assumptions(
 def _check_variation(job: Job, largest: Sequence[Configuration]) -> Iterator[str]:
     """Yield warnings about variation between steps that the models represent only roughly."""
     yield from warn_correlation(job)
-    yield from warn_dependence(job)
+    waiting = [c for c in largest if c.mechanism != "async-ps"]
+    # Runs of slow steps have their own model, which a permutation of the steps would not have.
+    is_correlated = bool(warn_correlation(job))
+    cases = {
+        (c.workers, 1 if is_correlated else c.period, c.period == 1 and has_barrier(c.mechanism))
+        for c in waiting
+    }
+    yield from dict.fromkeys(w for case in sorted(cases) for w in check_barrier(job, *case))
     independent = [
         c.mechanism for c in largest if not {"run_length", "steps_per_cycle"} & c.values.keys()
     ]

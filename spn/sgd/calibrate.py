@@ -21,13 +21,9 @@ from spn.sgd.configuration import NEGLIGIBLE
 from spn.sgd.inputs import Files, Inputs, read_inputs
 from spn.sgd.job import PIPELINES, Job, reduces_every_pass, spread_periodic
 from spn.sgd.prediction import format_time
+from spn.sgd.stragglers import check_barrier, warn_correlation
 from spn.sgd.variation import sums_keep_maxima
-from spn.sgd.workload import (
-    build_workload,
-    has_other_traffic,
-    other_communication,
-    warn_correlation,
-)
+from spn.sgd.workload import build_workload, has_other_traffic, other_communication
 from spn.traces.fitting import Fit, fit
 from spn.traces.fitting.clean import equal
 from spn.traces.fitting.files import RESOLUTION
@@ -114,8 +110,9 @@ class Calibration:
         if min(count, len(steps)) > 1 and not sums_keep_maxima(passes, count, steps):
             yield "independent passes do not add up to the slowest recorded steps: use spn predict"
         if len(job.runs) > 1:
+            yield from check_barrier(job, len(job.runs))
             (mean, deviation), spread = (
-                build_workload(job, 1).times.total(),
+                build_workload(job, 1, has_barrier=False).times.total(),
                 self.parameters["spread"],
             )
             if spread - deviation / mean > MAX_LOST_VARIATION:

@@ -25,15 +25,9 @@ from spn.io.loading import Setting, find, list_own_declarations, load, overridab
 from spn.lang.format import format_source
 from spn.sgd.inputs import Inputs, evaluate
 from spn.sgd.job import DEFAULT_BUCKET, Job, reduces_every_pass, select_typical
+from spn.sgd.stragglers import fit_run_length
 from spn.sgd.variation import Variation, fit_variation
-from spn.sgd.workload import (
-    Table,
-    Workload,
-    build_workload,
-    fit_run_length,
-    follow_schedule,
-    has_dependent_passes,
-)
+from spn.sgd.workload import Table, Workload, build_workload, follow_schedule, has_dependent_passes
 
 MAX_LAYERS = 32
 MAX_PIPELINE_LAYERS = 128
@@ -72,6 +66,7 @@ class Configuration:
     values: dict[str, Setting]
     tables: dict[str, Table] = field(default_factory=dict)
     recorded_steps: int = 0  # behind the distributions; 0 without a trace
+    period: int = 1  # recorded steps between two exchanges
 
     @property
     def params(self) -> dict[str, Setting]:
@@ -287,6 +282,7 @@ def configure(
     )
     values: dict[str, Setting] = {name: value for name, (value, _) in inputs.network().items()}
     tables: dict[str, Table] = {}
+    period = job.schedule.period if job and job.schedule else 1.0
     if job is not None:
         size = job.size or evaluate(inputs.params.get("size", 1), "size", "bytes")
         values |= {"size": size, **job.settings}
@@ -301,9 +297,14 @@ def configure(
             workload = _follow_schedule(job, size, new_bucket, share)
             inputs = inputs.with_params(_rescale_cycle(job, workload, inputs.params, share))
         else:
-            values |= _describe_runs(job, file, declared, values | dict(inputs.params))
+            period = _count_unsynchronised(job, file, declared, values | dict(inputs.params))
+            values |= _describe_runs(job, declared, inputs.params, period)
             workload = _build_workload(
-                job, max(1, layers), bucket, equal_passes="run_length" in values
+                job,
+                max(1, layers),
+                bucket,
+                equal_passes="run_length" in values,
+                has_barrier=period < 2 and has_barrier(mechanism),
             )
             workload = replace(workload, updates=workload.updates * share)
         passes = 1 if "accumulation" in declared else job.settings["accumulation"]
@@ -324,7 +325,7 @@ def configure(
             writes = workload.writes if tables else np.ones(int(str(values["layers"])))
             values |= _describe_buckets(job, writes, bucket)
         if (
-            len(workload.slowdown) > 1
+            np.ptp(workload.slowdown)
             and "kinds" in declared
             and not {"slowest", "kinds"} & set(inputs.params)
         ):
@@ -348,6 +349,7 @@ def configure(
         values=values,
         tables=tables,
         recorded_steps=len(job.steps) if job else 0,
+        period=max(1, int(period)),
     )
 
 
@@ -443,17 +445,33 @@ def _describe_step(
     return values if "step" in declared else values | {"spread": deviation / mean}
 
 
-def _describe_runs(
+def has_barrier(mechanism: str) -> bool:
+    """Return whether all workers wait for the slowest in each exchange, as far as is known."""
+    return mechanism in ("sync-ps", "checkpoint") or "algorithm" in parameter_names(mechanism)
+
+
+def _count_unsynchronised(
     job: Job, file: Path, declared: frozenset[str], values: Mapping[str, Setting]
-) -> dict[str, Setting]:
-    """Return a run length if independent passes would misstate the time between two exchanges."""
-    if "run_length" not in declared or "prefetch" in declared or "run_length" in values:
-        return {}
-    passes = job.settings["accumulation"]
-    steps = evaluate(values["accumulation"], "accumulation", "count") / passes
+) -> float:
+    """Return the work between two exchanges, in recorded steps."""
+    steps = 1.0
+    if "accumulation" in declared and "prefetch" not in declared:
+        steps = (
+            evaluate(values["accumulation"], "accumulation", "count") / job.settings["accumulation"]
+        )
     if "period" in declared and file.is_relative_to(folder("models")):
         period = values.get("period") or {p.name: p.text for p in load(file).parameters}["period"]
         steps *= evaluate(period, "period", "count")
+    return steps
+
+
+def _describe_runs(
+    job: Job, declared: frozenset[str], given: Container[str], steps: float
+) -> dict[str, Setting]:
+    """Return a run length if independent passes would misstate the time of this many steps."""
+    if "run_length" not in declared or "prefetch" in declared or "run_length" in given:
+        return {}
+    passes = job.settings["accumulation"]
     length = fit_run_length(job, int(steps))
     is_needed = length > 1 or (steps >= 1 and has_dependent_passes(job))
     return {"run_length": passes * length} if is_needed else {}

@@ -28,7 +28,8 @@ from spn.sgd.configuration import (
 from spn.sgd.inputs import Inputs
 from spn.sgd.job import PIPELINES
 from spn.sgd.prediction import Breakdown, Change, format_quantity
-from spn.sgd.workload import has_other_traffic, removes_variation
+from spn.sgd.stragglers import removes_variation
+from spn.sgd.workload import has_other_traffic
 from spn.simulation.timeline import record_activities, step_transitions
 
 Solve = Callable[[Sequence[Configuration]], Floats]  # returns worker steps per second

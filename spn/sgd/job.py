@@ -39,7 +39,6 @@ from spn.traces.table_steps import Run, TableSteps, read_table_steps
 DEFAULT_BUCKET = 25 * 2**20  # bytes, as in DistributedDataParallel
 MIN_WAIT = 1e-3  # seconds; shorter pauses separate any two operators of a Python program
 MAX_UNMARKED = 0.05  # time between steps that may be lost, relative to the time within them
-MAX_TURN_COST = 0.02  # relative delay of a barrier that independent workers may fail to explain
 MAX_USUAL_OPERATORS = 1.02  # relative to the step with the fewest
 SERVER_MECHANISMS = ("async-ps", "sync-ps", "ssp")
 PIPELINES = ("gpipe", "1f1b")
@@ -409,22 +408,6 @@ def _check_regularity(steps: Sequence[Step], passes: float) -> Iterator[str]:
         )
 
 
-def _check_turns(runs: Sequence[Sequence[Step]]) -> Iterator[str]:
-    """Yield a warning if ranks take turns being slow, by a permutation test at the level 1 / 200."""
-    numbers = set.intersection(*({step.number for step in run} for run in runs))
-    if len(runs) < 2 or not numbers:
-        return
-    rows = [list({s.number: s.local for s in run if s.number in numbers}.values()) for run in runs]
-    rng, observed = np.random.default_rng(0), np.max(rows, axis=0).mean()
-    times = np.array(rows)
-    independent = [rng.permuted(times, axis=1).max(axis=0).mean() for _ in range(199)]
-    if observed > max(*independent, (1 + MAX_TURN_COST) * np.mean(independent)):
-        yield (
-            f"the ranks take turns being slow: the slowest takes {observed:.3g} s per step, but "
-            f"only {np.mean(independent):.3g} s in the model, whose workers are independent"
-        )
-
-
 def _check_hidden_behaviour(trace: Trace, job: Job) -> Iterator[str]:
     """Yield warnings about exchanges and overlap that a larger job has, but the trace cannot show."""
     passes = job.settings["accumulation"]
@@ -467,11 +450,11 @@ def _check_slow_steps(job: Job, has_timeline: bool) -> list[str]:
             "traces of several ranks would show"
         )
     if not has_timeline:
-        warnings += [
-            f"{warning}; they count as independent stragglers, which understates the throughput if "
-            "all workers take them together"
-            for warning in outlier_warnings(durations)
-        ]
+        assumption = (
+            "; they count as independent stragglers, which understates the throughput if all "
+            "workers take them together"
+        ) * (len(job.runs) == 1)
+        warnings += [warning + assumption for warning in outlier_warnings(durations)]
     return warnings
 
 
@@ -502,10 +485,7 @@ def _check_recording(trace: Trace, job: Job, has_timeline: bool) -> list[str]:
         )
     warnings += _check_hidden_behaviour(trace, job)
     if job.mechanism not in PIPELINES:
-        warnings += [
-            *_check_regularity(select_training(job.steps), passes),
-            *_check_turns(job.runs),
-        ]
+        warnings += _check_regularity(select_training(job.steps), passes)
     gaps = [
         b.start - a.start - a.duration
         for run in job.runs

@@ -193,7 +193,7 @@ def is_smoothed(times: Floats) -> bool:
     return len(later) >= MIN_SMOOTHED_STEPS and bool(np.mean(np.diff(later) ** 2) < later.var() / 2)
 
 
-def _find_slow(rows: Floats) -> Mask:
+def find_slow_steps(rows: Floats) -> Mask:
     """Return which steps are four or five standard deviations above the mean of the fast ones."""
     totals = rows.reshape(len(rows), -1).sum(axis=1)
     low, fast, high, median = np.quantile(totals, [0.05, 0.1, 0.15, 0.5])
@@ -291,13 +291,13 @@ def spread_periodic_steps(rows: Floats, numbers: Ints) -> tuple[Floats, list[int
     """Apply :func:`spread_steps` to all periodic slow steps, and also return their periods."""
     periods, rest = set(), np.ones(len(numbers), dtype=bool)  # Patterns may overlap.
     for _ in range(MAX_PATTERNS):
-        slow = _find_slow(rows)
+        slow = find_slow_steps(rows)
         period, first = _find_period(slow[rest], numbers[rest])
         if not period:
             break
         extra = slow & ((numbers - first) % period == 0)
         rows = spread_steps(rows, extra, ~slow)
-        rest &= ~extra | _find_slow(rows)
+        rest &= ~extra | find_slow_steps(rows)
         periods.add(period)
     return rows, sorted(periods)
 

@@ -10,35 +10,23 @@ from functools import lru_cache
 import numpy as np
 
 from spn.core.distributions.base import Floats
-from spn.sgd.job import (
-    PIPELINES,
-    SERVER_MECHANISMS,
-    Job,
-    find_extra_work,
-    select_training,
-    select_typical,
-    spread_periodic,
-)
+from spn.sgd.job import PIPELINES, SERVER_MECHANISMS, Job, select_training, select_typical
 from spn.sgd.schedule import is_gradient, rebucket
+from spn.sgd.stragglers import separate_workers
 from spn.sgd.timeline import NS, Step, Transfer
 from spn.sgd.variation import (
     Variation,
     fit_variation,
     group_effects,
-    remove_shared,
     restore_means,
-    spread_steps,
     sums_keep_maxima,
 )
-from spn.traces.fitting.independence import independence
 from spn.traces.records import Collective, Ints
 
 MAX_CUTS = 100  # operations of a workload that follows a recorded schedule
 MIN_OPERATION = 2e-3  # of a step
 OTHER_TRAFFIC = 0.1  # of the gradients' bytes or, without sizes, of the step
 SLOW_LINK = 125e6  # bytes/s; traffic that is small even for this link never matters
-MAX_SHARED, MAX_LASTING = 0.05, 0.02  # of a step: variation that the models may omit unreported
-MIN_WINDOWS = 8  # disjoint sums of steps from which their variance is estimated
 MIN_LAYER = 0.15  # of the mean time between gradients; closer ones, such as a bias, share a layer
 Table = dict[str, list[str]]  # columns of cells in the model language
 
@@ -76,7 +64,12 @@ class Workload:
 
 
 def build_workload(
-    job: Job, max_layers: int, bucket: float | None = None, *, equal_passes: bool = False
+    job: Job,
+    max_layers: int,
+    bucket: float | None = None,
+    *,
+    equal_passes: bool = False,
+    has_barrier: bool = True,
 ) -> Workload:
     """Describe a job's computation independently of its mechanism.
 
@@ -90,6 +83,8 @@ def build_workload(
         Bucket size as a fraction of all gradients. Merging keeps the bucket boundaries if it can.
     equal_passes : bool, default False
         Describe the mean pass of a step, instead of passes that are drawn independently.
+    has_barrier : bool, default True
+        Whether the workers wait for each other in every step.
 
     Returns
     -------
@@ -97,14 +92,14 @@ def build_workload(
         Forward operations by layer, then backward operations in reverse.
     """
     if job.mechanism in SERVER_MECHANISMS and not job.steps[0].gradient_times.size:
-        return _from_messages(job, 2 * max_layers)
+        return _from_messages(job, 2 * max_layers, has_barrier)
     pipeline = job.mechanism in PIPELINES
     stages = job.runs if pipeline else [select_training(job.steps)]
     measured = [_measure_layers(steps, job) for steps in stages]
     rows = min(len(times) for times, _ in measured)
     parts, slowdown = [times for times, _ in measured], np.ones(1)
     if not pipeline:
-        parts[0], slowdown = _separate_workers(parts[0], stages[0])
+        parts[0], slowdown = separate_workers(parts[0], stages[0], has_barrier=has_barrier)
         if equal_passes:
             parts[0] = parts[0].reshape(len(stages[0]), -1, parts[0].shape[1]).mean(axis=1)
     times = np.hstack(
@@ -246,7 +241,7 @@ def has_dependent_passes(job: Job) -> bool:
     steps = select_training(job.steps)
     if job.settings["accumulation"] == 1 or job.mechanism in PIPELINES or len(steps) < 2:
         return False
-    times = _separate_workers(_measure_layers(steps, job)[0], steps)[0]
+    times = separate_workers(_measure_layers(steps, job)[0], steps)[0]
     passes = _vary_passes(times, len(steps)).sum(axis=1)
     return not sums_keep_maxima(
         passes, len(passes) // len(steps), times.reshape(len(steps), -1).sum(axis=1)
@@ -267,116 +262,6 @@ def _gradients(step: Step) -> tuple[Floats, Floats]:
         return step.gradient_times, np.ones(len(step.gradient_sizes))
     owner = np.minimum(np.searchsorted(issued, step.gradient_times[-1]), len(buckets) - 1)
     return step.gradient_times, payloads[owner] / np.bincount(owner)[owner]
-
-
-def _separate_workers(times: Floats, steps: Sequence[Step]) -> tuple[Floats, Floats]:
-    """Remove the variation that is not independent between workers, and return their slowdowns.
-
-    A step that is slow on all workers makes nobody wait, and a slow worker is slow in every step.
-    """
-    times = spread_extra_work(times.reshape(len(steps), -1), steps).reshape(times.shape)
-    totals = times.reshape(len(steps), -1).sum(axis=1)
-    workers, numbers = np.array([(step.worker, step.number) for step in steps]).T
-    lasting = group_effects(totals, workers)
-    common = group_effects(totals / lasting, numbers)
-    lasting = group_effects(totals / common, workers)
-    rows = times.reshape(len(steps), -1)
-    _, firsts, index = np.unique(workers, return_index=True, return_inverse=True)
-    candidates = [(rows / lasting[:, None], lasting)]
-    if np.ptp(common) and np.ptp(lasting):
-        # A slow worker takes longer for a shared large batch, but not for a shared pause.
-        means = np.array([rows[index == k].mean(axis=0) for k in range(len(firsts))])[index]
-        candidates.append((rows - means + rows.mean(axis=0), means.sum(axis=1) / totals.mean()))
-    if np.ptp(common):
-        candidates = [(remove_shared(x, numbers), factors) for x, factors in candidates]
-    own, lasting = min(candidates, key=lambda pair: pair[0].sum(axis=1).var())
-    return own.reshape(times.shape), lasting[firsts] if np.ptp(lasting) else np.ones(1)
-
-
-def warn_dependence(job: Job) -> list[str]:
-    """Warn if several ranks straggle at once, so that the slowest stands out less than modelled."""
-    by_number = defaultdict(list)
-    for step in job.steps:
-        by_number[step.number].append(step.local)
-    ranks = len(job.runs)
-    rows = np.array([times for times in by_number.values() if len(times) == ranks])
-    if min(ranks, len(rows)) < 2 or job.mechanism in PIPELINES:
-        return []
-    own, slowdown = _separate_workers(np.array([[step.local] for step in job.steps]), job.steps)
-    draws = np.random.default_rng(0).choice(own[:, 0], (10_000, ranks)) * slowdown
-    recorded, modelled = (np.diff(np.sort(x))[:, -1].mean() for x in (rows, draws))
-    if modelled - recorded <= MAX_SHARED * rows.max(axis=1).mean():
-        return []
-    return [
-        "several ranks are often slow in the same step, as if they shared a node or storage, but "
-        "the model's stragglers are independent: the throughput at a barrier may be much too low"
-    ]
-
-
-def removes_variation(job: Job) -> bool:
-    """Return whether the models lack slow steps that all workers share, and so their percentiles."""
-    recorded = np.array([step.local for step in job.steps])
-    own, slowdown = _separate_workers(recorded[:, None], job.steps)
-    workers = np.unique([step.worker for step in job.steps], return_inverse=True)[1]
-    modelled = own[:, 0] * (slowdown[workers] if slowdown[1:].size else 1.0)
-    percentiles = np.quantile([modelled, recorded], [0.5, 0.99], axis=1).T
-    return not np.allclose(percentiles[0], percentiles[1], rtol=MAX_SHARED, atol=0)
-
-
-def _list_own_times(job: Job) -> Floats:
-    """Return the step times of all workers in turn, without the variation that they share."""
-    own = _separate_workers(np.array([[step.local] for step in job.steps]), job.steps)[0][:, 0]
-    return own[np.argsort([step.worker for step in job.steps], kind="stable")]
-
-
-def has_confounded_variation(job: Job) -> bool:
-    """Return whether both the workers' own variation and the one that they share are large."""
-    own = _list_own_times(job)
-    return bool(own.std() > 2 * MAX_SHARED * own.mean() and removes_variation(job))
-
-
-def warn_correlation(job: Job) -> list[str]:
-    """Warn if the workers' slow steps come in runs, since most models draw them independently."""
-    # One test of all workers keeps the false-alarm probability independent of their number.
-    times = _list_own_times(job)
-    runs = np.split(times, np.cumsum([len(run) for run in job.runs])[:-1])
-    if not ((test := independence(np.hstack([x - np.median(x) for x in runs]))) and test.doubtful):
-        return []
-    # This much of the deviation of a step remains, unmodelled, in the mean of a few.
-    if times.std() * (1 - np.sqrt(test.effective / test.n)) < MAX_LASTING * times.mean():
-        return []
-    return [
-        f"slow steps come in runs (autocorrelation {test.correlations[0]:.2f}), which only a "
-        "prediction for local-sgd allows for: other models overstate the throughput if workers "
-        "wait only after several steps, as in ssp or gossip"
-    ]
-
-
-def fit_run_length(job: Job, period: int) -> float:
-    """Return the length of runs of equal steps that gives `period` steps their recorded variance.
-
-    It is 1 unless the steps are clearly correlated.
-    """
-    if period < 2 or not warn_correlation(job):
-        return 1.0
-    times = _list_own_times(job)
-    window = min(period, len(times) // MIN_WINDOWS)
-    sums = np.convolve(times - times.mean(), np.ones(window), "valid")
-    # Subtracting the sample mean has removed a part of their variance.
-    variance = np.mean(sums**2) / (1 - window / len(times)) * period / window / times.var()
-    lengths = np.geomspace(1, period, 1000)
-    runs, rest = np.divmod(period, lengths)
-    return round(float(np.interp(variance, runs * lengths**2 + rest**2, lengths)), 2)
-
-
-def spread_extra_work(rows: Floats, steps: Sequence[Step]) -> Floats:
-    """Average out each worker's periodic and scheduled slow steps, which are not stragglers."""
-    (extra, is_scheduled), rows = find_extra_work(steps), rows.copy()
-    workers = np.array([step.worker for step in steps])
-    for worker in np.intersect1d(workers[extra], workers[~extra]) if is_scheduled else ():
-        own = workers == worker
-        rows[own] = spread_steps(rows[own], extra[own], ~extra[own])
-    return spread_periodic(rows, steps)[0]
 
 
 def _merge_layers(times: Floats, sizes: Floats, limit: int, bucket: float | None) -> Floats:
@@ -413,7 +298,7 @@ def _cut(events: Floats, lengths: Floats, limit: int) -> tuple[Floats, Ints]:
     return np.diff(np.sort(marks[:, cuts], axis=1)), nearest
 
 
-def _from_messages(job: Job, limit: int) -> Workload:
+def _from_messages(job: Job, limit: int, has_barrier: bool) -> Workload:
     """Cut the steps of a server's worker where it uses a received tensor or sends one."""
     messages = [sorted(step.transfers, key=lambda t: (t.pattern, t.name)) for step in job.steps]
     ((names, _),) = Counter(tuple(t.name for t in row) for row in messages).most_common(1)
@@ -433,7 +318,7 @@ def _from_messages(job: Job, limit: int) -> Workload:
     events[:, pulled] -= events[:, pulled].min(axis=1, keepdims=True)
     events[:, ~pulled] += (lengths - events[:, ~pulled].max(axis=1, initial=0.0))[:, None]
     times, cuts = _cut(events, lengths, limit)
-    times, slowdown = _separate_workers(times, steps)
+    times, slowdown = separate_workers(times, steps, has_barrier=has_barrier)
     count = times.shape[1]
     arrivals = {
         tuple(np.argsort([t.end for t in row if t.pattern is Collective.RECV])) for row in messages
@@ -479,7 +364,7 @@ def follow_schedule(
     marks = np.column_stack([schedule.issued, schedule.awaited, lengths])
     marks = _rescale_updates(marks, schedule.cycles, update_share)
     times, cuts = _cut(marks[:, :-1], marks[:, -1], MAX_CUTS)
-    times, slowdown = _separate_workers(times, [cycle[0] for cycle in schedule.cycles])
+    times, slowdown = separate_workers(times, [cycle[0] for cycle in schedule.cycles])
     after, awaited = cuts.reshape(2, -1)
     after = np.maximum.accumulate(after)
     reduced = schedule.payloads * schedule.is_gradient

@@ -129,3 +129,43 @@ def test_layered_step_with_two_narrow_modes():
     model = spn.load("sgd/all_reduce.spn", workers=WORKERS, layers=2, size=2, step=step, update=0)
     result = spn.simulate(model, seed=1, n_jobs=1)
     assert WORKERS / result["steps"] == pytest.approx(2.3 - 2 * (1 - rare) ** WORKERS, rel=0.04)
+
+
+def write_unreliable_rank(folder: Path) -> Path:
+    """Write four ranks with steps of 1 s, one of which stalls for 3 s in a fifth of its steps."""
+    times = np.random.default_rng(0).normal(1, 0.002, (STEPS, 4))
+    times[:, 1] += 3 * choose(0.2, STEPS)
+    return write_table(folder, times)
+
+
+@pytest.mark.parametrize(
+    ("mechanism", "expected"), [("all-reduce", 4 - 3 * 0.8**8), ("async-ps", 4 / (3 + 1 / 1.6))]
+)
+def test_one_unreliable_rank(tmp_path: Path, mechanism: str, expected: float):
+    path = write_unreliable_rank(tmp_path)
+    assert predict_step_time(path, mechanism=mechanism) == pytest.approx(expected, rel=0.04)
+
+
+def test_unreliable_rank_in_local_sgd_is_reported(tmp_path: Path):
+    path, params = write_unreliable_rank(tmp_path), {"size": 1, "period": 8}
+    text = str(spn.predict(path, workers=WORKERS, mechanism="local-sgd", params=params, **QUICK))
+    assert "vary more than others" in text
+    assert "come in runs" not in text
+
+
+@pytest.mark.parametrize("is_periodic", [False, True])
+def test_shared_pauses_of_random_length(tmp_path: Path, is_periodic: bool):
+    """The expected maximum of n exponential times is their mean times the nth harmonic number."""
+    rng = np.random.default_rng(0)
+    times = rng.normal(1, 0.002, (1000, 4))
+    paused = np.arange(1000) % 10 == 5 if is_periodic else choose(0.1, 1000) > 0
+    lengths = -3 * np.log((np.arange(400) + 0.5) / 400)
+    times[paused] += rng.permutation(lengths).reshape(-1, 4)
+    expected = 1 + 0.3 * sum(1 / k for k in range(1, WORKERS + 1))
+    assert predict_step_time(write_table(tmp_path, times)) == pytest.approx(expected, rel=0.03)
+
+
+def test_periodic_work_of_the_first_rank(tmp_path: Path):
+    times = np.random.default_rng(0).normal(1, 0.002, (STEPS, 4))
+    times[5::10, 0] += 3
+    assert predict_step_time(write_table(tmp_path, times)) == pytest.approx(1.3, rel=0.02)
