@@ -212,7 +212,8 @@ class ModelCommand(Command):
                 ModelError, "E0201", f"{source} sets no parameter of the model", help=help
             )
         optional = {n for n, v in available.items() if getattr(v, "needs", "") == n}
-        if unused := [n for n in available if n not in declared | optional]:
+        scales = {c for n in declared for c in getattr(available.get(n), "constants", ())}
+        if unused := [n for n in available if n not in declared | optional | scales]:
             print_note(f"no model uses {', '.join(unused)} from {source}")
         return {n: v for n, v in available.items() if n in declared | optional} | explicit
 

@@ -139,10 +139,10 @@ def parse_values(text: str) -> list[int | str]:
     return list(dict.fromkeys(values))
 
 
-def parse_duration(text: str) -> float:
+def parse_duration(text: str, *, allow_zero: bool = False) -> float:
     """Parse a positive duration such as ``90`` or ``10 min`` into seconds."""
     match = re.fullmatch(rf"{_NUMBER}\s*({'|'.join(NANOSECONDS)})?", str(text).strip())
-    if not match or not Fraction(match[1]):
+    if not match or not (allow_zero or Fraction(match[1])):
         raise BadParameter(f"expected a positive duration such as 90 or '10 min', got {text!r}")
     return float(Fraction(match[1]) * NANOSECONDS[match[2] or "s"] / 10**9)
 
@@ -183,7 +183,7 @@ OPTION_TYPES: dict[str, tuple[str, Callable[[str], Any]]] = {
         ("absolute indifference max_memory", "a number", float),
         ("accuracy confidence tolerance", "between 0 and 1", parse_fraction),
         ("horizon until", "a positive duration", parse_duration),
-        ("warmup", "a duration", lambda text: 0.0 if text == "0" else parse_duration(text)),
+        ("warmup", "a duration", lambda text: parse_duration(text, allow_zero=True)),
         (
             "guarantees lossy paired properties",
             "true or false",

@@ -27,7 +27,7 @@ def check_keywords(keywords: Iterable[str], allowed: Collection[str], owner: str
             how = (
                 f'pass params={{"{name}": ...}}'
                 if "params" in allowed
-                else f"use model.with_params({name}=...)"
+                else f"use model.with_params({'NAME' if name == 'params' else name}=...)"
             )
             help = (
                 f"did you mean {near}? " if near else ""

@@ -62,9 +62,12 @@ def add_input_uncertainty(
     models = {p.coordinates.get(MODEL): p for p in solved[::-1]}
     fixed = [label for label, point in models.items() if not point.load().resample]
     if len(fixed) == len(models):
-        message = "input uncertainty requires a model that reads measured durations"
+        message = "input uncertainty requires a model that reads measured durations itself"
         raise make_error(
-            AnalysisError, "E0692", message, help='use fit("FILE") or empirical("FILE")'
+            AnalysisError,
+            "E0692",
+            message,
+            help='use fit("FILE") or empirical("FILE"); for a trace, spn predict gives such intervals',
         )
     bootstrap = run(bootstrap_points(points, replicates, context.seed or 0), solver, context)
     if bootstrap.interrupted:

@@ -19,9 +19,9 @@ from spn.lang.concrete_syntax import nodes
 from spn.lang.parse import parse
 from spn.sgd.configuration import NEGLIGIBLE
 from spn.sgd.inputs import Files, Inputs, read_inputs
-from spn.sgd.job import PIPELINES, Job, reduces_every_pass, spread_periodic
+from spn.sgd.job import PIPELINES, Job, reduces_every_pass
 from spn.sgd.prediction import format_time
-from spn.sgd.stragglers import check_barrier, warn_correlation
+from spn.sgd.stragglers import check_barrier, removes_variation, separate_phase, warn_correlation
 from spn.sgd.variation import sums_keep_maxima
 from spn.sgd.workload import build_workload, has_other_traffic, other_communication
 from spn.traces.fitting import Fit, fit
@@ -110,7 +110,12 @@ class Calibration:
         if min(count, len(steps)) > 1 and not sums_keep_maxima(passes, count, steps):
             yield "independent passes do not add up to the slowest recorded steps: use spn predict"
         if len(job.runs) > 1:
-            yield from check_barrier(job, len(job.runs))
+            yield from check_barrier(job, len(job.runs), has_barrier=False)
+            if removes_variation(job):
+                yield (
+                    "steps that are slow on all ranks make nobody wait, so their extra time is "
+                    "spread over all steps: percentiles of the step time do not show them"
+                )
             (mean, deviation), spread = (
                 build_workload(job, 1, has_barrier=False).times.total(),
                 self.parameters["spread"],
@@ -118,7 +123,7 @@ class Calibration:
             if spread - deviation / mean > MAX_LOST_VARIATION:
                 yield (
                     f"passes vary by {spread:.0%}, but only by {deviation / mean:.0%} without "
-                    "lasting differences between ranks and steps that are slow on all; models take "
+                    "lasting differences between ranks; models take "
                     "all variation as independent: use spn predict"
                 )
 
@@ -235,7 +240,9 @@ def calibrate(traces: Files, **options: Any) -> Calibration:
             )
             raise make_error(DataError, "E0840", message, help="use spn predict")
         times, passes = _list_times(job)[1], job.settings["accumulation"]
-        updates = np.array([s.update + s.server_update for s in job.steps])
+        updates = separate_phase(
+            np.array([s.update + s.server_update for s in job.steps]), job.steps
+        )
         distributions = {"step": _fit(times)} | ({"apply": _fit(updates)} if updates.any() else {})
         host = float(np.mean([step.idle for step in job.steps])) / passes
         parameters = {"compute": times.mean() - host} | ({"host": host} if host else {})
@@ -259,7 +266,7 @@ def calibrate(traces: Files, **options: Any) -> Calibration:
 def _list_times(job: Job) -> tuple[Floats, Floats]:
     """Return the seconds of the steps, and of independent passes with their mean and variance."""
     times = np.array([s.local - s.update + other_communication(s, job) for s in job.steps])
-    times, passes = spread_periodic(times, job.steps)[0], job.settings["accumulation"]
+    times, passes = separate_phase(times, job.steps), job.settings["accumulation"]
     varied = np.maximum(times.mean() + (times - times.mean()) * np.sqrt(passes), RESOLUTION)
     return times, varied * times.mean() / varied.mean() / passes if passes > 1 else times
 

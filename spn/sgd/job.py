@@ -215,16 +215,6 @@ def _count_logged_workers(trace: Trace) -> int:
     return max(counts) if trace.is_table() else 0
 
 
-def spread_periodic(rows: Floats, steps: Sequence[Step]) -> tuple[Floats, list[int]]:
-    """Spread the extra time of one worker's periodic slow steps over all, and return their periods.
-
-    With several workers, the recording itself shows which steps are slow on all of them.
-    """
-    if len({step.worker for step in steps}) > 1:
-        return rows, []
-    return spread_periodic_steps(rows, np.array([step.number for step in steps]))
-
-
 def find_extra_work(steps: Sequence[Step]) -> tuple[Flags, bool]:
     """Return the steps with additional operators, and whether they are scheduled, as logging is.
 
@@ -434,7 +424,11 @@ def _check_hidden_behaviour(trace: Trace, job: Job) -> Iterator[str]:
 def _check_slow_steps(job: Job, has_timeline: bool) -> list[str]:
     """Say whether all workers are assumed to take the slow steps together."""
     warnings = []
-    durations, periods = spread_periodic(np.array([s.duration for s in job.steps]), job.steps)
+    durations, periods = np.array([s.duration for s in job.steps]), list[int]()
+    if len(job.runs) == 1:  # Several ranks show which steps they share.
+        durations, periods = spread_periodic_steps(
+            durations, np.array([s.number for s in job.steps])
+        )
     if periods:
         warnings.append(
             f"slow steps recur every {join_names(list(map(str, periods)))} steps, as checkpoints do: "

@@ -74,6 +74,17 @@ def separate_workers(
     return own.reshape(times.shape), slowdown
 
 
+def separate_phase(times: Floats, steps: Sequence[Step]) -> Floats:
+    """Return the seconds of a part of each step, without the variation that workers share.
+
+    Unlike :func:`separate_workers`, this keeps the lasting differences between workers.
+    """
+    # Whether a step is slow depends on its whole length.
+    rest = max(float(np.mean([step.local for step in steps])) - times.mean(), NS)
+    own, slowdown = separate_workers(times + rest, steps, has_barrier=False)
+    return restore_means(own * slowdown[_index_workers(steps)], times.mean(axis=0))
+
+
 def _index_workers(steps: Sequence[Step]) -> Ints:
     return np.unique([step.worker for step in steps], return_inverse=True)[1]
 

@@ -12,7 +12,7 @@ import numpy as np
 from spn.core.distributions.base import Floats
 from spn.sgd.job import PIPELINES, SERVER_MECHANISMS, Job, select_training, select_typical
 from spn.sgd.schedule import is_gradient, rebucket
-from spn.sgd.stragglers import separate_workers
+from spn.sgd.stragglers import separate_phase, separate_workers
 from spn.sgd.timeline import NS, Step, Transfer
 from spn.sgd.variation import (
     Variation,
@@ -120,15 +120,13 @@ def build_workload(
     weights = np.vstack([*forward, np.vstack(backward)[::-1]])
     layers = range(1, len(sizes) + 1)
     count = min(map(len, stages))
+    updates = [[_update_time(s, job) + s.server_update for s in run[:count]] for run in stages]
     return Workload(
         names=[f"forward {i}" for i in layers] + [f"backward {i}" for i in reversed(layers)],
         times=fit_variation(times).combine(weights),
         reads=np.append(sizes, 0 * sizes),
         writes=np.append(0 * sizes, sizes[::-1]),
-        updates=np.sum(
-            [[_update_time(s, job) + s.server_update for s in run[:count]] for run in stages],
-            axis=0,
-        ),
+        updates=separate_phase(np.sum(updates, axis=0), stages[0][:count]),
         slowdown=slowdown,
         settings={"layers": len(layers), **_detect_order(job)},
     )

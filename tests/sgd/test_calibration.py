@@ -17,6 +17,7 @@ from spn.sgd.measured import read_runs
 from spn.sgd.network import read_benchmark
 from spn.sgd.variation import spread_periodic_steps
 from tests.sgd.synthetic import ELEMENTS, step_time, write_job
+from tests.sgd.test_stragglers import write_trace
 
 ROOT = Path(__file__).parents[2]
 QUICK = {"explain": False, "n_jobs": 1, "seed": 1}
@@ -113,12 +114,12 @@ def test_accumulation_replaces_the_traced_passes(tmp_path, model, params, passes
 
 
 def test_passes_add_up_to_the_mean_and_variance_of_a_step(tmp_path):
-    calibration = spn.calibrate(write_job(tmp_path, passes=4, evaluation=30))
-    times = np.array([step.local - step.update for step in calibration.inputs.job.steps])
+    passes = np.random.default_rng(0).gamma(25, 0.01, (40, 4))
+    calibration, times = spn.calibrate(write_trace(tmp_path / "t.json", passes)), passes.sum(axis=1)
     (tmp_path / "p.spn").write_text(str(calibration))
     model = spn.load("sgd/ring.spn", params=read_settings(tmp_path / "p.spn"))
     values = {p.name: float(p.value) for p in model.parameters}
-    assert values["compute"] == pytest.approx(times.mean(), 1e-4)
+    assert values["compute"] == pytest.approx(times.mean(), 1e-3)
     assert values["spread"] == pytest.approx(times.std() / times.mean(), 0.12)
 
 

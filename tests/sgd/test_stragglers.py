@@ -169,3 +169,16 @@ def test_periodic_work_of_the_first_rank(tmp_path: Path):
     times = np.random.default_rng(0).normal(1, 0.002, (STEPS, 4))
     times[5::10, 0] += 3
     assert predict_step_time(write_table(tmp_path, times)) == pytest.approx(1.3, rel=0.02)
+
+
+@pytest.mark.parametrize("ranks", [1, 4])
+@pytest.mark.parametrize("usual", [0.0, 0.01])
+def test_periodic_slow_optimizer(tmp_path: Path, ranks: int, usual: float):
+    """All workers refresh a preconditioner in the same step, so none waits for it."""
+    times = np.random.default_rng(0).normal(0.1, 1e-4, (STEPS, ranks))
+    rows = (f"{i},{k},{x:.6f},{usual + 0.5 * (i % 10 == 7)}" for (i, k), x in np.ndenumerate(times))
+    (path := tmp_path / "t.csv").write_text("\n".join(["step,rank,compute_s,optimizer_s", *rows]))
+    assert predict_step_time(path) == pytest.approx(0.15 + usual, rel=0.02)
+    params = spn.calibrate(path).settings() | {"size": 1, "delay": 0, "workers": 8}
+    result = spn.solve(spn.load("sgd/ring.spn", params=params))
+    assert result["round"] == pytest.approx(0.15 + usual, rel=0.02)

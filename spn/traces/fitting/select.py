@@ -288,7 +288,7 @@ def _fit_positive(sample: Sample, options: _FitOptions, warnings: list[str]) -> 
         raise make_error(
             DataError,
             "E0810",
-            f"{len(x)} durations are too few to choose a family",
+            f"{len(x)} positive durations are too few to choose a family",
             help=f"record at least {LEAST}, better {SMALL_SAMPLE}",
         )
     return _fit_auto(x, warnings, options)

@@ -225,10 +225,12 @@ def read_flagged(
         if duration is None or name != operation or (duration and not _is_valid(start, duration)):
             continue
         cell = get_cell(row, flag_column)
-        if cell not in ("0", "1"):
+        if cell.lower() not in ("0", "1", "false", "true"):
             text = f"{source.path}, line {line}: {cell!r} in column {column} is neither 0 nor 1"
-            raise make_error(DataError, "E0807", text, help="1: cut short, 0: complete")
-        values.append((round(duration) / 1e9, cell == "1"))
+            raise make_error(
+                DataError, "E0807", text, help="1 or true: cut short, 0 or false: complete"
+            )
+        values.append((round(duration) / 1e9, cell.lower() in ("1", "true")))
     return values
 
 
