@@ -68,6 +68,12 @@ def change_workload(sim: pointer[Simulation], g: Index, change: Index) -> Instan
     group = sim.groups + g
     if sim.network.flows[g].count == 0:
         group.attained, group.since = Instant(0.0, 0.0), sim.state.now
+        group.busy_since = sim.state.now
+        component = sim.net.components + sim.net.groups[g].component
+        for other in sim.net.indices[component.members.begin : component.members.end]:
+            if sim.network.flows[other].count > 0:
+                group.busy_since = sim.groups[other].busy_since
+                break
     advance_group(sim, group)
     sim.network.flows[g].count += change
     mark_stale(address(sim.stale_components), sim.net.groups[g].component)
@@ -188,4 +194,10 @@ def next_expiry(sim: pointer[Simulation], g: Index) -> Instant:
     lifetime = elapsed(clock.started, due)
     if is_nearly_integer(lifetime) and snap(lifetime) > elapsed(clock.started, now):
         return add_ticks(clock.started, snap(lifetime))
+    # A busy period lasts as long as all its work, whenever the later clocks have joined. The
+    # rounding of a much longer period would disturb this clock.
+    busy = elapsed(group.busy_since, due)
+    is_exact: bint = busy < 256 * lifetime and is_nearly_integer(busy)
+    if is_exact and snap(busy) > elapsed(group.busy_since, now):
+        return add_ticks(group.busy_since, snap(busy))
     return due

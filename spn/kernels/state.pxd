@@ -65,6 +65,7 @@ cdef struct TransitionState:
 cdef struct GroupState:
     Instant attained  # work per clock since the group was last idle
     Instant since
+    Instant busy_since  # when its component was last idle
     double rate
     Integral progress
     int n_queued  # members with working clocks

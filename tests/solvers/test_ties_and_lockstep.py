@@ -49,3 +49,17 @@ def test_automatic_method_avoids_one_that_misses_ties(text, method, expected):
 def test_a_clock_that_is_reset_is_not_insensitive():
     with pytest.raises(spn.AnalysisError, match="not phase-type"):
         spn.solve(spn.parse(CRASHES), "meanfield")
+
+
+@pytest.mark.parametrize("share", [1, 3])
+def test_a_busy_period_ends_exactly_whenever_a_transfer_joins(share: int) -> None:
+    """The link is never idle, so 2 MB take 200 ms, and the last transfer wins by its priority."""
+    model = spn.parse(f"""link l(capacity = 10 MB/s)  place idle = 1, a, b, late, timer, done
+    timed start : idle -> a, late, timer ~ exp(mean = 1 s)
+    timed wait : late -> b ~ uniform(1 ms, 50 ms)
+    timed first : a -> done ~ 1 MB over l share {share} priority 2
+    timed second : b -> done ~ 1 MB over l priority 2
+    immediate finish : 2*done, timer -> idle
+    timed deadline : timer, flush a, flush b, flush done -> idle ~ det(200 ms)
+    measure missed = throughput(deadline)""")
+    assert spn.simulate(model, seed=1, horizon=1000, replications=4)["missed"] == 0

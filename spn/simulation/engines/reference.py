@@ -28,7 +28,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from spn.core.compiled import CompiledNet
-from spn.core.compiled.clocks import LeafRow, latency
+from spn.core.compiled.clocks import LeafRow, components, latency
 from spn.core.distributions.joint import Column, SharedDraw
 from spn.core.distributions.leaves import draw_leaf
 from spn.core.distributions.random import Random, Source, seeds_of
@@ -47,7 +47,7 @@ from spn.simulation.engines.snapshot import Snapshot, kind, set_source, source_s
 
 Item = TypeVar("Item")
 # the mutable fields of a speed group
-PROGRESS = ("attained", "since", "rate", "share", "working", "due", "touched")
+PROGRESS = ("attained", "since", "busy_since", "rate", "share", "working", "due", "touched")
 
 
 @dataclass(slots=True)
@@ -102,13 +102,16 @@ class SpeedGroup:
     """The virtual time of a speed group.
 
     The work per clock was ``attained`` at time ``since`` and grows at ``rate``, of which ``share``
-    is the factor allocated by the links. ``due`` is the time of the next expiry.
+    is the factor allocated by the links. ``due`` is the time of the next expiry. The groups of
+    a ``component`` share links, and were last all idle at ``busy_since``.
     """
 
     members: tuple[int, ...]
+    component: int
     transfer: bool
     attained: Instant = ZERO
     since: Instant = ZERO
+    busy_since: Instant = ZERO
     rate: float = 0.0
     share: float = 0.0
     working: int = 0
@@ -154,8 +157,10 @@ class Trajectory:
             for i, t in enumerate(compiled.net.transitions)
             if isinstance(t, Timed)
         }
+        component = {g: k for k, x in enumerate(components(compiled.groups)) for g in x}
         self.speed_groups = [
-            SpeedGroup(members=g.members, transfer=bool(g.links)) for g in compiled.groups
+            SpeedGroup(members=g.members, component=component[i], transfer=bool(g.links))
+            for i, g in enumerate(compiled.groups)
         ]
         self.meter = RewardAccumulator(self.rules, rewards)
         self.on_firing: Callable[[int, Marking, float], None] | None = None
@@ -596,6 +601,8 @@ class Trajectory:
         """Add a clock to a group. The attained work of an idle group restarts at 0."""
         if speed_group.working == 0:
             speed_group.attained, speed_group.since = ZERO, self.now
+            peers = (g for g in self.speed_groups if g.component == speed_group.component)
+            speed_group.busy_since = next((g.busy_since for g in peers if g.working), self.now)
         self._advance_virtual_time(speed_group)
         speed_group.working += 1
 
@@ -666,6 +673,10 @@ class Trajectory:
         lifetime = snap(elapsed(clock.started, due))
         if lifetime.is_integer() and lifetime > elapsed(clock.started, self.now):
             return add(clock.started, lifetime)
+        # The same holds for a busy period, unless its rounding is large for this clock.
+        busy = snap(elapsed(speed_group.busy_since, due))
+        if busy.is_integer() and elapsed(speed_group.busy_since, self.now) < busy < 256 * lifetime:
+            return add(speed_group.busy_since, busy)
         return due
 
 

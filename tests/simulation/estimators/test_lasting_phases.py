@@ -96,3 +96,36 @@ def test_random_load_does_not_hide_a_failing_source(service: str, buffer: str) -
     result = spn.simulate(spn.parse(text), seed=1, max_firings=1e6)
     assert not result.converged
     assert any("keep their initial phases" in note for note in result.notes)
+
+
+PREFETCH = """link l(capacity = 1 GB/s)
+for i in 1..2 {{
+  place idle[i] = 1, empty[i] = 1, computed[i], loaded[i], down[i]
+  timed compute[i] : idle[i] -> computed[i] ~ det(100 ms)
+  timed load[i] : empty[i] -> loaded[i] ~ {}
+  timed push[i] : computed[i], loaded[i] -> idle[i], empty[i] ~ 50 MB over l
+  {}
+}}
+measure x = throughput(push[1]) + throughput(push[2])"""
+CRASH = """timed crash[i] : idle[i] -> down[i] ~ exp(mean = 7 d)
+  timed restart[i] : down[i] -> idle[i] ~ exp(mean = 60 s)"""
+
+
+@pytest.mark.parametrize(
+    ("loader", "failure"),
+    [
+        ("uniform(10 ms, 80 ms)", CRASH),
+        ("lognormal(mean = 30 ms, cv = 0.2)", CRASH),
+        ("mix(0.999999: uniform(10 ms, 80 ms), 0.000001: exp(mean = 300 ms))", ""),
+    ],
+)
+def test_an_overlapped_loader_does_not_mix_phases(loader: str, failure: str) -> None:
+    """Lockstep gives 10/s, and the product form of processor sharing gives 12/s."""
+    result = spn.simulate(spn.parse(PREFETCH.format(loader, failure)), seed=2, max_firings=2e6)
+    assert not result.converged
+
+
+def test_a_loader_that_is_always_hidden_keeps_the_lockstep() -> None:
+    result = spn.simulate(spn.parse(PREFETCH.format("uniform(10 ms, 80 ms)", "")), seed=2)
+    assert result.converged
+    assert result["x"] == pytest.approx(10, rel=0.01)

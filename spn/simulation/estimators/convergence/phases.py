@@ -36,12 +36,14 @@ from spn.simulation.estimators.convergence.facts import (
     Severity,
 )
 from spn.simulation.estimators.convergence.probes import Probe
+from spn.simulation.estimators.convergence.slack import SlackSearch
 from spn.simulation.estimators.pilots import average_parts, average_rewards, count_inputs
 
 SHIFTS = (1e-3, 1e-2)  # probabilities with which the two pilots shift a delay
 MIN_COHORT = 8  # concurrent clocks; fewer often meet by chance, so their start is not unusual
 MAX_COHORT_CV = 0.1  # A more variable delay disperses a cohort visibly within the shortest run.
 MAX_GROWTH = 16  # of the runs, worth waiting for if it mixes the phases
+OVERRUN = 0.1  # periods by which a delay is assumed to exceed its slack, if it does
 PILOT_CYCLES = 16
 MAX_CYCLES = 8000  # of all runs together, after which a lasting cohort is reported
 
@@ -67,6 +69,7 @@ class PhaseCheck:
 
     def __init__(self, facts: NetFacts) -> None:
         self.facts, self._probe = facts, Probe(facts)
+        self._slack = SlackSearch(facts).find
         self._sensitive: frozenset[str] | None = None
         self._length, self._lasting = 0, frozenset[str]()  # of the latest pilots for a cohort
 
@@ -212,6 +215,15 @@ class PhaseCheck:
             frequent = [i for i, x in shifts.items() if 2 * x * len(shifts) > mixing]
             mixed = facts.graph.influenced(frequent)
             rest = [i for i in rigid if i not in mixed or self._never_waits(i, runs)]
+            overlapped = [i for i in frequent if i not in residuals and i not in periodic]
+            if slack := self._slack(firings, overlapped, sorted({*rigid} - {*rest})):
+                hidden = {
+                    i: slack.probability * (OVERRUN * period / facts.time_scale(i)) ** 2
+                    for i in slack.delays
+                }
+                return self._find_persistent(
+                    runs, counters, [*rest, *slack.unaffected], {**residuals, **hidden}
+                )
             return self._find_persistent(
                 runs, counters, rest, {**residuals, **dict.fromkeys(frequent, 0.0)}
             )
