@@ -29,7 +29,7 @@ from spn.traces.fitting.clean import equal
 from spn.traces.fitting.files import RESOLUTION
 from spn.traces.fitting.select import LEAST
 
-MAX_LOST_VARIATION = 0.05  # standard deviation, relative to the mean of a pass
+MAX_LOST_VARIATION = 0.05  # lasting difference between ranks, relative to the mean of a pass
 # Parameters that a model may lack without a note, since they belong to certain mechanisms.
 _OPTIONAL = (
     "accumulation",
@@ -113,18 +113,14 @@ class Calibration:
             yield from check_barrier(job, len(job.runs), has_barrier=False)
             if removes_variation(job):
                 yield (
-                    "steps that are slow on all ranks make nobody wait, so their extra time is "
+                    "the extra time of periodic steps, and of those that are slow on all ranks, is "
                     "spread over all steps: percentiles of the step time do not show them"
                 )
-            (mean, deviation), spread = (
-                build_workload(job, 1, has_barrier=False).times.total(),
-                self.parameters["spread"],
-            )
-            if spread - deviation / mean > MAX_LOST_VARIATION:
+            slowest = max(build_workload(job, 1, has_barrier=False).slowdown) - 1
+            if slowest > MAX_LOST_VARIATION:
                 yield (
-                    f"passes vary by {spread:.0%}, but only by {deviation / mean:.0%} without "
-                    "lasting differences between ranks; models take "
-                    "all variation as independent: use spn predict"
+                    f"one rank is {slowest:.0%} slower than the average, but models take lasting "
+                    "differences between ranks as independent variation: use spn predict"
                 )
 
     def remarks(self) -> list[str]:

@@ -325,7 +325,7 @@ def configure(
             writes = workload.writes if tables else np.ones(int(str(values["layers"])))
             values |= _describe_buckets(job, writes, bucket)
         if (
-            np.ptp(workload.slowdown)
+            (workload.slowdown != 1).any()
             and "kinds" in declared
             and not {"slowest", "kinds"} & set(inputs.params)
         ):

@@ -56,7 +56,7 @@ def separate_workers(
     own : ndarray, shape (passes, operations)
         Seconds of an average worker.
     slowdown : ndarray, shape (workers,)
-        Lasting factors of the workers.
+        Lasting factors of the workers. At a barrier, they include the wait for scheduled work.
     """
     rows, workers = times.reshape(len(steps), -1), _index_workers(steps)
     numbers = np.array([step.number for step in steps])
@@ -66,12 +66,15 @@ def separate_workers(
     levelled = _spread_extra_work(
         rows[usual], workers[usual], numbers[usual], extra[usual] & is_scheduled
     )
+    if has_barrier:
+        levelled = _delay_all(rows[usual], levelled, workers[usual], numbers[usual])
     own, slowdown = _separate(levelled, workers[usual], numbers[usual], has_barrier)
     if paused.any():
         pauses, factors = _separate(rows[paused], workers[paused], numbers[paused], has_barrier)
         slowdown += (factors - slowdown) * rows[paused].sum() / rows.sum()
         own = _average_quantiles(own, pauses, paused)
-    return own.reshape(times.shape), slowdown
+    growth = round(own.sum() / rows.sum(), 9) if own.any() else 1.0
+    return own.reshape(times.shape) / growth, slowdown * growth
 
 
 def separate_phase(times: Floats, steps: Sequence[Step]) -> Floats:
@@ -83,6 +86,17 @@ def separate_phase(times: Floats, steps: Sequence[Step]) -> Floats:
     rest = max(float(np.mean([step.local for step in steps])) - times.mean(), NS)
     own, slowdown = separate_workers(times + rest, steps, has_barrier=False)
     return restore_means(own * slowdown[_index_workers(steps)], times.mean(axis=0))
+
+
+def find_update_excess(updates: Floats, steps: Sequence[Step]) -> Floats:
+    """Return the seconds by which each update exceeds the fastest of its step, if workers differ."""
+    means = group_effects(separate_phase(updates, steps), _index_workers(steps)) * updates.mean()
+    if np.ptp(means) <= MAX_LASTING * np.mean([step.local for step in steps]):
+        return np.zeros(len(updates))
+    index = np.unique([step.number for step in steps], return_inverse=True)[1]
+    fastest = np.full(index.max() + 1, np.inf)
+    np.minimum.at(fastest, index, updates)
+    return np.asarray(updates - fastest[index])
 
 
 def _index_workers(steps: Sequence[Step]) -> Ints:
@@ -139,13 +153,29 @@ def _spread_extra_work(rows: Floats, workers: Ints, numbers: Ints, scheduled: Fl
     return rows
 
 
+def _delay_all(rows: Floats, levelled: Floats, workers: Ints, numbers: Ints) -> Floats:
+    """Charge every worker for the time by which the extra work of some has delayed the barrier.
+
+    Spread over the steps of only those workers, the work would hide behind other stragglers.
+    """
+    changes, index = levelled - rows, np.unique(numbers, return_inverse=True)[1]
+    shifts = np.array([np.median(changes[workers == k], axis=0) for k in range(workers.max() + 1)])
+    if np.ptp(shifts.sum(axis=1)) <= MAX_LASTING * rows.sum(axis=1).mean():
+        return levelled
+    plain, largest = levelled - shifts[workers], abs(shifts).max(axis=0)
+    slowest = np.zeros((index.max() + 1, 2))
+    np.maximum.at(slowest, index, np.column_stack([rows.sum(axis=1), plain.sum(axis=1)]))
+    recorded, without = slowest.mean(axis=0)
+    return np.asarray(np.maximum(plain + (recorded - without) * largest / largest.sum(), 0.0))
+
+
 def _separate(
     rows: Floats, workers: Ints, numbers: Ints, has_barrier: bool
 ) -> tuple[Floats, Floats]:
     """Divide times, shape (steps, operations), by the slowdowns and remove what steps share."""
     totals, members = rows.sum(axis=1), [workers == k for k in range(workers.max() + 1)]
-    common = group_effects(totals / group_effects(totals, workers), numbers)
-    lasting = group_effects(totals / common, workers)
+    common = group_effects(totals / np.maximum(group_effects(totals, workers), NS), numbers)
+    lasting = np.maximum(group_effects(totals / np.maximum(common, NS), workers), NS)
     candidates = [(rows / lasting[:, None], lasting)]
     if np.ptp(common) and np.ptp(lasting):
         # A slow worker takes longer for a shared large batch, but not for a shared pause.
@@ -169,13 +199,13 @@ def _separate(
     return restore_means(own, rows.mean(axis=0)), medians
 
 
-def _expected_maximum(samples: Sequence[Floats], copies: float) -> float:
+def _expected_maximum(samples: Sequence[Floats], copies: float | Floats) -> float:
     """Return the mean of the largest value among `copies` independent draws from each sample."""
     grid = np.linspace(min(x.min() for x in samples), max(x.max() for x in samples), SUMS)
     below = np.ones(len(grid))
-    for sample in samples:
-        below *= np.searchsorted(np.sort(sample), grid, side="right") / len(sample)
-    return float(grid @ np.diff(below**copies, prepend=0))
+    for sample, count in zip(samples, np.broadcast_to(copies, len(samples)), strict=True):
+        below *= (np.searchsorted(np.sort(sample), grid, side="right") / len(sample)) ** count
+    return float(grid @ np.diff(below, prepend=0))
 
 
 def _draw_sums(times: Floats, count: int) -> Floats:
@@ -190,7 +220,7 @@ def _draw_sums(times: Floats, count: int) -> Floats:
 
 def _pool(runs: Sequence[Floats], slowdown: Floats, period: int) -> list[Floats]:
     """Return the times of `period` steps on each worker, if they differ only in their slowdown."""
-    pooled = np.hstack([run / factor for run, factor in zip(runs, slowdown, strict=True)])
+    pooled = np.hstack([run / max(factor, NS) for run, factor in zip(runs, slowdown, strict=True)])
     sums = _draw_sums(pooled, period)
     sums = np.quantile(sums, (np.arange(SUMS) + 0.5) / SUMS) if len(sums) > SUMS else np.sort(sums)
     return [factor * sums for factor in slowdown]
@@ -201,7 +231,7 @@ def _pooling_error(
 ) -> float:
     """Return the relative error of the slowest worker's time, if all share one distribution."""
     separate = _expected_maximum([_draw_sums(run, period) for run in runs], copies)
-    return _expected_maximum(_pool(runs, slowdown, period), copies) / separate - 1
+    return _expected_maximum(_pool(runs, slowdown, period), copies) / max(separate, NS) - 1
 
 
 def check_barrier(
@@ -227,8 +257,24 @@ def check_barrier(
             "some ranks vary more than others, but the model's workers differ only in speed: with "
             f"{workers:,} such workers, the time of the slowest is off by about {error:+.0%}"
         )
+    if copies > 1 and np.ptp(slowdown):
+        yield from _check_replication(assign(own), workers, period)
     slowest = _expected_maximum(_pool(assign(own), slowdown, period), copies) / period
     yield from _check_independence(job.steps, own * slowdown[index], period, slowest)
+
+
+def _check_replication(runs: Sequence[Floats], workers: int, period: int) -> Iterator[str]:
+    """Warn if it matters whether a larger job has more workers like the slowest traced one."""
+    sums, ranks = [_draw_sums(run, period) for run in runs], len(runs)
+    copies, slowest = np.full(ranks, (workers - 1) / (ranks - 1)), np.argmax([*map(np.mean, runs)])
+    copies[slowest] = 1
+    gain = 1 - _expected_maximum(sums, copies) / max(_expected_maximum(sums, workers / ranks), NS)
+    if gain > MAX_SHARED:
+        yield (
+            f"one traced rank is slower than the others, and one in {ranks} workers is assumed to be "
+            f"like it: if it stays the only one, as rank 0 does, the slowest of {workers:,} needs "
+            f"{gain:.0%} less time"
+        )
 
 
 def _check_independence(
@@ -250,11 +296,11 @@ def _check_independence(
 
     def measure_wait(times: Floats) -> float:
         sums = np.add.reduceat(times, np.arange(0, len(times), period))
-        return float(sums.max(axis=1).sum() / len(times) - times.mean())
+        return float(sums.max(axis=1).sum() / len(times) - recorded.mean())
 
     rng, wait = np.random.default_rng(0), measure_wait(recorded)
     waits = np.array([measure_wait(rng.permuted(modelled, axis=0)) for _ in range(RESAMPLES)])
-    growth = max(1, (slowest - modelled.mean()) / max(waits.mean(), NS))
+    growth = max(1, (slowest - recorded.mean()) / max(waits.mean(), NS))
     is_plausible = waits.min() <= wait <= waits.max()
     if not is_plausible and abs(waits.mean() - wait) * growth > MAX_SHARED * slowest:
         cause, effect = (

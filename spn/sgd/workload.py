@@ -12,7 +12,7 @@ import numpy as np
 from spn.core.distributions.base import Floats
 from spn.sgd.job import PIPELINES, SERVER_MECHANISMS, Job, select_training, select_typical
 from spn.sgd.schedule import is_gradient, rebucket
-from spn.sgd.stragglers import separate_phase, separate_workers
+from spn.sgd.stragglers import find_update_excess, separate_phase, separate_workers
 from spn.sgd.timeline import NS, Step, Transfer
 from spn.sgd.variation import (
     Variation,
@@ -98,7 +98,15 @@ def build_workload(
     measured = [_measure_layers(steps, job) for steps in stages]
     rows = min(len(times) for times, _ in measured)
     parts, slowdown = [times for times, _ in measured], np.ones(1)
+    count = min(map(len, stages))
+    updates = np.sum(
+        [[_update_time(s, job) + s.server_update for s in run[:count]] for run in stages], axis=0
+    )
     if not pipeline:
+        # The model's workers differ only in their passes, which a slow optimizer delays.
+        excess = find_update_excess(np.array([s.update for s in stages[0]]), stages[0])
+        parts[0][:, 0] += excess.repeat(rows // count) * count / rows
+        updates -= excess
         parts[0], slowdown = separate_workers(parts[0], stages[0], has_barrier=has_barrier)
         if equal_passes:
             parts[0] = parts[0].reshape(len(stages[0]), -1, parts[0].shape[1]).mean(axis=1)
@@ -119,14 +127,12 @@ def build_workload(
         sizes, first = np.append(sizes, merge @ stage_sizes), own.stop
     weights = np.vstack([*forward, np.vstack(backward)[::-1]])
     layers = range(1, len(sizes) + 1)
-    count = min(map(len, stages))
-    updates = [[_update_time(s, job) + s.server_update for s in run[:count]] for run in stages]
     return Workload(
         names=[f"forward {i}" for i in layers] + [f"backward {i}" for i in reversed(layers)],
         times=fit_variation(times).combine(weights),
         reads=np.append(sizes, 0 * sizes),
         writes=np.append(0 * sizes, sizes[::-1]),
-        updates=separate_phase(np.sum(updates, axis=0), stages[0][:count]),
+        updates=separate_phase(updates, stages[0][:count]),
         slowdown=slowdown,
         settings={"layers": len(layers), **_detect_order(job)},
     )

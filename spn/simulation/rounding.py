@@ -11,10 +11,11 @@ from spn.core.formatting import join_names
 from spn.core.measure import atoms
 from spn.core.model import Model
 from spn.core.net.model import Net, Timed
-from spn.core.result import Result
+from spn.core.result import Estimate, Result
 from spn.simulation.estimators.transient import is_quantile
 
 FACTORS = (Fraction(7, 3), Fraction(11, 13), Fraction(19, 17))  # not powers of two
+MORE_FACTORS = tuple(x**k for x in FACTORS for k in (-1, 2))  # to estimate an error that exists
 TOLERANCE = 1e-9  # relative difference between reruns that counts as none
 
 
@@ -35,20 +36,17 @@ def add_rounding_error(
     if not (model.net.links and constant):
         return result
     model = replace(model, measures=tuple(constant))
-    others = []
-    for factor in FACTORS:
+    changed: dict[str, Estimate] = {}
+    for factor in (*FACTORS, *MORE_FACTORS):
+        if factor in MORE_FACTORS and not changed:
+            return result
         if (rerun := estimate(replace(model, net=_scale_data(model.net, factor)))) is None:
             note = "the check for rounding errors did not finish; allow more seconds or firings"
             return replace(result, converged=False, notes=(*result.notes, note))
-        others.append(rerun.measures)
-    changed = {
-        m.name: replace(e, error=2 * difference, note="depends on rounding")
-        for m, e in constant.items()
-        if (difference := max(abs(x[m.name].value - e.value) for x in others))
-        > TOLERANCE * abs(e.value)
-    }
-    if not changed:
-        return result
+        for m, e in constant.items():
+            error = 2 * abs(rerun.measures[m.name].value - e.value)
+            if error > max(2 * TOLERANCE * abs(e.value), changed.get(m.name, e).error or 0):
+                changed[m.name] = replace(e, error=error, note="depends on rounding")
     note = (
         f"{join_names(list(changed))}: the shared links amplify rounding errors, so constant delays "
         "do not determine the value; give the delays some variance"

@@ -182,3 +182,25 @@ def test_periodic_slow_optimizer(tmp_path: Path, ranks: int, usual: float):
     params = spn.calibrate(path).settings() | {"size": 1, "delay": 0, "workers": 8}
     result = spn.solve(spn.load("sgd/ring.spn", params=params))
     assert result["round"] == pytest.approx(0.15 + usual, rel=0.02)
+
+
+def test_periodic_work_does_not_hide_behind_a_slow_rank(tmp_path: Path):
+    times = np.random.default_rng(0).normal([1, 1.5, 1, 1], 0.002, (STEPS, 4))
+    times[5::10, 0] += 4
+    expected = 0.9 * 1.5 + 0.1 * 5
+    assert predict_step_time(write_table(tmp_path, times)) == pytest.approx(expected, rel=0.02)
+
+
+def test_slow_optimizer_of_one_rank(tmp_path: Path):
+    times = np.random.default_rng(0).normal(1, 0.002, (40, WORKERS))
+    rows = (f"{i},{k},{x:.6f},{0.1 + (k == 0)}" for (i, k), x in np.ndenumerate(times))
+    (path := tmp_path / "t.csv").write_text("\n".join(["step,rank,compute_s,optimizer_s", *rows]))
+    for mechanism in ("all-reduce", "local-sgd"):
+        assert predict_step_time(path, mechanism=mechanism) == pytest.approx(2.1, rel=0.02)
+    assert "lasting differences" in str(spn.calibrate(path))
+
+
+def test_copies_of_an_unreliable_rank_are_reported(tmp_path: Path):
+    """One such rank gives 1.6 s per step, and eight give 3.5 s."""
+    path = write_unreliable_rank(tmp_path)
+    assert "54% less" in str(spn.predict(path, workers=WORKERS, params={"size": 1}, **QUICK))
