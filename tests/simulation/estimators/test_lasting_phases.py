@@ -109,12 +109,15 @@ for i in 1..2 {{
 measure x = throughput(push[1]) + throughput(push[2])"""
 CRASH = """timed crash[i] : idle[i] -> down[i] ~ exp(mean = 7 d)
   timed restart[i] : down[i] -> idle[i] ~ exp(mean = 60 s)"""
+WRITER = """ place lines[i] capacity 100  join push[i] : -> lines[i]
+  timed write[i] : lines[i] -> ~ exp(mean = 50 ms) servers 1"""
 
 
 @pytest.mark.parametrize(
     ("loader", "failure"),
     [
         ("uniform(10 ms, 80 ms)", CRASH),
+        ("uniform(10 ms, 80 ms)", CRASH + WRITER),
         ("lognormal(mean = 30 ms, cv = 0.2)", CRASH),
         ("mix(0.999999: uniform(10 ms, 80 ms), 0.000001: exp(mean = 300 ms))", ""),
     ],

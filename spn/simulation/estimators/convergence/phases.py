@@ -27,6 +27,7 @@ from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.convergence.disturbances import DEVIATIONS, PARTS
 from spn.simulation.estimators.convergence.facts import (
+    IMPOSSIBLE,
     INDICES,
     MIN_RARE_EVENTS,
     PATIENCE,
@@ -43,7 +44,6 @@ SHIFTS = (1e-3, 1e-2)  # probabilities with which the two pilots shift a delay
 MIN_COHORT = 8  # concurrent clocks; fewer often meet by chance, so their start is not unusual
 MAX_COHORT_CV = 0.1  # A more variable delay disperses a cohort visibly within the shortest run.
 MAX_GROWTH = 16  # of the runs, worth waiting for if it mixes the phases
-OVERRUN = 0.1  # periods by which a delay is assumed to exceed its slack, if it does
 PILOT_CYCLES = 16
 MAX_CYCLES = 8000  # of all runs together, after which a lasting cohort is reported
 
@@ -217,8 +217,9 @@ class PhaseCheck:
             rest = [i for i in rigid if i not in mixed or self._never_waits(i, runs)]
             overlapped = [i for i in frequent if i not in residuals and i not in periodic]
             if slack := self._slack(firings, overlapped, sorted({*rigid} - {*rest})):
+                # The rate of overruns is unknown, so only a pilot can show that they suffice.
                 hidden = {
-                    i: slack.probability * (OVERRUN * period / facts.time_scale(i)) ** 2
+                    i: slack.can_overrun * IMPOSSIBLE * (period / facts.time_scale(i)) ** 2
                     for i in slack.delays
                 }
                 return self._find_persistent(

@@ -21,17 +21,18 @@ from spn.simulation.engines.protocol import Floats
 from spn.simulation.estimators.convergence.facts import IMPOSSIBLE, MIN_RENEWALS, RARE, NetFacts
 from spn.simulation.estimators.pilots import start_pilot
 
-TAILS = (1e-3, 1e-4, 1e-6, IMPOSSIBLE)  # probabilities that are tried after RARE
+# Longer draws would fill a buffer if all were that long, although it absorbs single ones.
+USUAL_TAIL = 0.25
 LENGTH = 20_000  # firings of a pilot
 
 
 @dataclass(frozen=True, slots=True)
 class Slack:
-    """Draws of `delays` shift the `unaffected` transitions only with about this `probability`."""
+    """Usual draws of `delays` do not shift the `unaffected` transitions; extreme ones may."""
 
     delays: frozenset[int]
     unaffected: list[int]
-    probability: float
+    can_overrun: bool
 
 
 class SlackSearch:
@@ -46,12 +47,10 @@ class SlackSearch:
         is_observable = np.bincount(families, firings) * LENGTH > MIN_RENEWALS * firings.sum()
         chosen = {families[i] for i in random if is_observable[families[i]]}
         delays = frozenset(i for i in self.facts.timed if families[i] in chosen)
-        if not (delays and (unaffected := self._select_unaffected(delays, rigid, RARE))):
+        if not (delays and (unaffected := self._select_unaffected(delays, rigid, USUAL_TAIL))):
             return None
-        shifting = (
-            p for p in TAILS if self._select_unaffected(delays, unaffected, p) != unaffected
-        )
-        return Slack(delays, unaffected, next(shifting, 0.0))
+        can_overrun = self._select_unaffected(delays, unaffected, IMPOSSIBLE) != unaffected
+        return Slack(delays, unaffected, can_overrun)
 
     def _select_unaffected(
         self, delays: frozenset[int], rigid: Sequence[int], tail: float
