@@ -264,7 +264,7 @@ def test_a_good_sample_has_no_warnings() -> None:
     [
         ([], {}, "E0810", "no durations"),
         ([0.0, 0.0], {}, "E0810", "all 2 durations are zero"),
-        ([1.0, 2.0], {}, "E0810", "2 durations are too few"),
+        ([1.0, 2.0], {}, "E0810", "2 positive durations are too few"),
         ([1.0, -2.0], {}, "E0813", "1 of 2 durations are negative or not finite, for instance -2"),
         ([1.0, math.nan, math.inf], {}, "E0813", "2 of 3"),
         (["fast"], {}, "E0813", "must be numbers"),
