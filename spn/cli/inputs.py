@@ -140,7 +140,7 @@ def parse_values(text: str) -> list[int | str]:
 
 
 def parse_duration(text: str, *, allow_zero: bool = False) -> float:
-    """Parse a positive duration such as ``90`` or ``10 min`` into seconds."""
+    """Parse a duration such as ``90`` or ``10 min`` into seconds; 0 requires `allow_zero`."""
     match = re.fullmatch(rf"{_NUMBER}\s*({'|'.join(NANOSECONDS)})?", str(text).strip())
     if not match or not (allow_zero or Fraction(match[1])):
         raise BadParameter(f"expected a positive duration such as 90 or '10 min', got {text!r}")

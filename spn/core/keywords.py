@@ -23,15 +23,15 @@ def check_keywords(keywords: Iterable[str], allowed: Collection[str], owner: str
     """Raise AnalysisError E0616 for the first keyword that is not an option of ``owner``."""
     for name in keywords:
         if name not in allowed:
-            near = closest_match(name, sorted(allowed))
-            how = (
+            suggestion = closest_match(name, sorted(allowed))
+            advice = (
                 f'pass params={{"{name}": ...}}'
                 if "params" in allowed
                 else f"use model.with_params({'NAME' if name == 'params' else name}=...)"
             )
             help = (
-                f"did you mean {near}? " if near else ""
-            ) + f"to set a model parameter, {how} in Python, or use -p on the command line"
+                f"did you mean {suggestion}? " if suggestion else ""
+            ) + f"to set a model parameter, {advice} in Python, or use -p on the command line"
             options = f"the options are: {', '.join(sorted(allowed)) or 'none'}"
             message = f"unknown option of {owner}: {name}"
             error = UnknownOptionError(

@@ -244,12 +244,12 @@ def _structural_assumptions(
 
 def _check_variation(job: Job, largest: Sequence[Configuration]) -> Iterator[str]:
     """Yield warnings about variation between steps that the models represent only roughly."""
-    yield from warn_correlation(job)
+    correlation = warn_correlation(job)
+    yield from correlation
     waiting = [c for c in largest if c.mechanism != "async-ps"]
     # Runs of slow steps have their own model, which a permutation of the steps would not have.
-    is_correlated = bool(warn_correlation(job))
     cases = {
-        (c.workers, 1 if is_correlated else c.period, c.period == 1 and has_barrier(c.mechanism))
+        (c.workers, 1 if correlation else c.period, c.period == 1 and has_barrier(c.mechanism))
         for c in waiting
     }
     yield from dict.fromkeys(w for case in sorted(cases) for w in check_barrier(job, *case))

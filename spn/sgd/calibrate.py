@@ -29,7 +29,7 @@ from spn.traces.fitting.clean import equal
 from spn.traces.fitting.files import RESOLUTION
 from spn.traces.fitting.select import LEAST
 
-MAX_LOST_VARIATION = 0.05  # lasting difference between ranks, relative to the mean of a pass
+MAX_RANK_DIFFERENCE = 0.05  # lasting difference between ranks, relative to the mean of a pass
 # Parameters that a model may lack without a note, since they belong to certain mechanisms.
 _OPTIONAL = (
     "accumulation",
@@ -117,7 +117,7 @@ class Calibration:
                     "spread over all steps: percentiles of the step time do not show them"
                 )
             slowest = max(build_workload(job, 1, has_barrier=False).slowdown) - 1
-            if slowest > MAX_LOST_VARIATION:
+            if slowest > MAX_RANK_DIFFERENCE:
                 yield (
                     f"one rank is {slowest:.0%} slower than the average, but models take lasting "
                     "differences between ranks as independent variation: use spn predict"

@@ -297,7 +297,7 @@ def configure(
             workload = _follow_schedule(job, size, new_bucket, share)
             inputs = inputs.with_params(_rescale_cycle(job, workload, inputs.params, share))
         else:
-            period = _count_unsynchronised(job, file, declared, values | dict(inputs.params))
+            period = _count_steps_per_exchange(job, file, declared, values | dict(inputs.params))
             values |= _describe_runs(job, declared, inputs.params, period)
             workload = _build_workload(
                 job,
@@ -450,7 +450,7 @@ def has_barrier(mechanism: str) -> bool:
     return mechanism in ("sync-ps", "checkpoint") or "algorithm" in parameter_names(mechanism)
 
 
-def _count_unsynchronised(
+def _count_steps_per_exchange(
     job: Job, file: Path, declared: frozenset[str], values: Mapping[str, Setting]
 ) -> float:
     """Return the work between two exchanges, in recorded steps."""

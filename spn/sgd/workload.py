@@ -71,7 +71,7 @@ def build_workload(
     equal_passes: bool = False,
     has_barrier: bool = True,
 ) -> Workload:
-    """Describe a job's computation independently of its mechanism.
+    """Describe a job's computation for the mechanisms of the library.
 
     Parameters
     ----------

@@ -42,7 +42,8 @@ def add_rounding_error(
             return result
         if (rerun := estimate(replace(model, net=_scale_data(model.net, factor)))) is None:
             note = "the check for rounding errors did not finish; allow more seconds or firings"
-            return replace(result, converged=False, notes=(*result.notes, note))
+            measures = {**result.measures, **changed}
+            return replace(result, measures=measures, converged=False, notes=(*result.notes, note))
         for m, e in constant.items():
             error = 2 * abs(rerun.measures[m.name].value - e.value)
             if error > max(2 * TOLERANCE * abs(e.value), changed.get(m.name, e).error or 0):

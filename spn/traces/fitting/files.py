@@ -56,7 +56,7 @@ def fit_file(  # noqa: PLR0913
     mark : str, optional
         Operation that starts each step, for traces without step marks.
     censored : str, optional
-        CSV column with 1 for right-censored durations and 0 for complete ones.
+        CSV column with 1 or true for right-censored durations, and 0 or false for complete ones.
     **options : str
         Reader options, such as ``column`` and ``unit`` for CSV.
 
