@@ -302,10 +302,10 @@ class AnalysisCommand(ModelCommand):
         from spn.sgd.calibrate import calibrate
 
         paths = [Path(name) if Path(name).is_dir() else existing_file(name) for name in self.trace]
+        note = "options for reading traces belong to `spn calibrate`; pass its output with --params"
         try:
             calibration = calibrate(paths)
         except DataError as error:
-            note = "options for reading traces belong to `spn calibrate`; pass its output with --params"
             raise DataError(
                 *(replace(d, notes=(*d.notes, note)) for d in error.diagnostics)
             ) from None
@@ -316,6 +316,8 @@ class AnalysisCommand(ModelCommand):
                 print_note(line.removeprefix("// "))
             else:
                 status.print(f"  {line}", sys.stderr)
+        if "--warmup" in str(calibration) or "--mark" in str(calibration):
+            print_note(note)
         print_note("results describe this coarse model; for the cluster itself, use spn predict")
         if replaced := [name for name in calibration.settings() if name in values]:
             print_note(f"--trace overrides {', '.join(replaced)} of {self.params}")

@@ -16,7 +16,13 @@ from spn.sgd.configuration import NEGLIGIBLE, Configuration, follows_schedule, h
 from spn.sgd.inputs import Inputs
 from spn.sgd.job import PIPELINES, Job
 from spn.sgd.prediction import Assumption, format_quantity, format_time
-from spn.sgd.stragglers import check_barrier, has_confounded_variation, warn_correlation
+from spn.sgd.stragglers import (
+    check_barrier,
+    check_subset,
+    has_confounded_variation,
+    list_pause_times,
+    warn_correlation,
+)
 from spn.sgd.workload import has_dependent_passes, has_other_traffic, other_communication
 from spn.traces.fitting.independence import independence
 from spn.traces.fitting.maxima import estimate_maximum
@@ -73,6 +79,20 @@ def barrier_error(job: Job, workers: int, efficiency: float) -> float:
     return float(quantile * error / (maximum - 1) * min(1 - efficiency, wait * efficiency))
 
 
+def pause_error(job: Job, workers: int, efficiency: float) -> float:
+    """Return the sampling error of the time in shared pauses, scaled as in :func:`barrier_error`.
+
+    A pause is one observation of their frequency, however many ranks have recorded it.
+    """
+    if workers < 2 or not len(pauses := list_pause_times(job)):
+        return 0.0
+    times = np.array([step.local for step in job.steps])
+    share, events = len(pauses) / len(times), len(pauses) / len(job.runs)
+    longest, error = estimate_maximum(pauses, min(workers, len(pauses)))
+    error = math.hypot(error, (longest - np.median(times)) * math.sqrt((1 - share) / events))
+    return float(Z * share * error * efficiency / times.mean())
+
+
 def relative_half_width(
     job: Job | None,
     efficiency: float,
@@ -99,8 +119,10 @@ def relative_half_width(
     )
     # A barrier magnifies errors in the local time, so its weight falls more slowly than its share.
     sampling *= math.sqrt(local)
-    # The same slow steps raise the mean and the wait, so their errors add up.
-    sampling += barrier_error(job, synchronised, local) if job else 0.0
+    if job:
+        # The same slow steps raise the mean and the wait, so their errors add up.
+        sampling += barrier_error(job, synchronised, local)
+        sampling = max(sampling, pause_error(job, synchronised, local))
     return math.hypot(Z * math.hypot(*errors), sampling)
 
 
@@ -269,9 +291,12 @@ def _check_variation(job: Job, largest: Sequence[Configuration]) -> Iterator[str
 
 
 def find_caveats(
-    inputs: Inputs, assumptions: Sequence[Assumption], largest: Sequence[Configuration]
+    inputs: Inputs,
+    assumptions: Sequence[Assumption],
+    largest: Sequence[Configuration],
+    smallest: int,
 ) -> Iterator[str]:
-    """Yield warnings about inputs that a prediction for these configurations cannot check."""
+    """Yield warnings about inputs that a prediction cannot check, from `smallest` workers up."""
     job, workers = inputs.job, max(c.workers for c in largest)
     assumed = {a.name: a.text for a in assumptions if a.origin == "assumed"}
     if "bandwidth" in assumed and "size" not in assumed and workers > 1:
@@ -303,6 +328,7 @@ def find_caveats(
             yield f"without a trace, the model's default is used for {' and '.join(unknown)}"
         return
     yield from job.warnings
+    yield from check_subset(job, smallest)
     yield from _check_variation(job, largest)
     # Waiting in a collective is taken either for its overhead or for a lower bandwidth.
     blocked = np.mean([step.duration - step.local for step in job.steps])

@@ -40,6 +40,7 @@ DEFAULT_BUCKET = 25 * 2**20  # bytes, as in DistributedDataParallel
 MIN_WAIT = 1e-3  # seconds; shorter pauses separate any two operators of a Python program
 MAX_UNMARKED = 0.05  # time between steps that may be lost, relative to the time within them
 MAX_USUAL_OPERATORS = 1.02  # relative to the step with the fewest
+MIN_ALIGNMENT = 3.5  # standard errors by which an offset must raise the correlation of two ranks
 SERVER_MECHANISMS = ("async-ps", "sync-ps", "ssp")
 PIPELINES = ("gpipe", "1f1b")
 
@@ -286,7 +287,13 @@ def _convert_table(table: TableSteps, warmup: int | None) -> tuple[list[Step], l
         )
     warnings += table.warnings + _report_warmup(sum(run.skipped for run in runs), warmup)
     if table.is_local and 1 < len(runs) == len({run.rank for run in runs}):
-        labels = [(i, number) for i, run in enumerate(runs) for number in run.number.tolist()]
+        offsets = [_find_offset(run, first) for run in runs]
+        labels = [(i, k - offsets[i]) for i, run in enumerate(runs) for k in run.number.tolist()]
+        if shifted := [(run.rank, k) for run, k in zip(runs, offsets, strict=True) if k]:
+            warnings.append(
+                f"the step numbers of {count(len(shifted), 'rank')} are offset from those of rank "
+                f"{first.rank}, by {shifted[0][1]:+} for rank {shifted[0][0]}, and were aligned"
+            )
         lengths = {run.skipped + len(run.number) for run in runs}
         if len(lengths) > 1 and not all(run.is_numbered for run in runs):
             warnings.append(
@@ -299,6 +306,27 @@ def _convert_table(table: TableSteps, warmup: int | None) -> tuple[list[Step], l
     seconds = np.hstack([(run.compute, run.update) for run in runs]).T * NS
     rows = zip(labels, seconds.tolist(), strict=True)
     return [_make_step(*label, *row) for label, row in rows], warnings
+
+
+def _find_offset(run: Run, first: Run) -> int:
+    """Return how far a rank's step numbers are ahead of those of the first rank.
+
+    Different first or last numbers mean either missing rows or different counters. The counters
+    differ if the times are clearly more correlated once an end is aligned.
+    """
+
+    def correlate(offset: int) -> float:
+        """Return the correlation in standard errors, at most the square root of the steps."""
+        _, i, k = np.intersect1d(run.number - offset, first.number, return_indices=True)
+        x, y = (run.compute + run.update)[i], (first.compute + first.update)[k]
+        varies = len(i) and np.ptp(x) and np.ptp(y)
+        return float(np.corrcoef(x, y)[0, 1] * np.sqrt(len(i))) if varies else 0.0
+
+    if not (len(run.number) and len(first.number)):
+        return 0
+    start, end = (run.number[[0, -1]] - first.number[[0, -1]]).tolist()
+    best: int = max(start - run.skipped + first.skipped, end, key=correlate)
+    return best if correlate(best) > max(correlate(0), 0.0) + MIN_ALIGNMENT else 0
 
 
 def _compare_files(runs: Sequence[Run]) -> list[str]:

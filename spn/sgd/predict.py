@@ -550,13 +550,14 @@ class _Predictor:
                 self.inputs.with_params(means), largest, parameters, self.fitted
             )
         )
+        smallest = min(_key(row)[1] for row in rows)
         return Prediction(
             rows=rows,
             measure="steps",
             summary=tuple(_summarise(row) for row in last.values()),
             notes=(
                 *self.warnings,
-                *accuracy.find_caveats(self.inputs, assumptions, largest),
+                *accuracy.find_caveats(self.inputs, assumptions, largest, smallest),
                 *table.notes,
             ),
             seed=table.seed,

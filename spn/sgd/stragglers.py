@@ -12,7 +12,7 @@ from functools import lru_cache
 
 import numpy as np
 
-from spn.core.distributions.base import Floats
+from spn.core.distributions.base import Floats, largest_supported_group
 from spn.sgd.job import PIPELINES, Job, find_extra_work
 from spn.sgd.timeline import NS, Step
 from spn.sgd.variation import (
@@ -26,6 +26,7 @@ from spn.sgd.variation import (
     spread_steps,
 )
 from spn.traces.fitting.independence import independence
+from spn.traces.fitting.maxima import estimate_maximum
 from spn.traces.records import Flags, Ints
 
 MAX_SHARED, MAX_LASTING = 0.05, 0.02  # of a step: variation that the models may omit unreported
@@ -119,6 +120,17 @@ def _find_shared_pauses(totals: Floats, workers: Ints, numbers: Ints) -> Flags:
     paused = (find_slow_steps(quartiles) & (sizes > 1))[index]
     has_all = len(set(workers[paused])) == len(set(workers[~paused])) == count > 1
     return np.asarray(paused & (has_all and np.ptp(group_effects(relative, numbers)) > 0))
+
+
+@lru_cache(maxsize=1)
+def list_pause_times(job: Job) -> Floats:
+    """Return the sorted seconds of the steps in shared pauses, varying as they do between workers."""
+    times, workers = np.array([step.local for step in job.steps]), _index_workers(job.steps)
+    numbers = np.array([step.number for step in job.steps])
+    if not (paused := _find_shared_pauses(times, workers, numbers)).any():
+        return np.zeros(0)
+    own, _ = _separate(times[paused, None], workers[paused], numbers[paused], has_barrier=False)
+    return np.sort(own[:, 0])
 
 
 def _average_quantiles(usual: Floats, pauses: Floats, paused: Flags) -> Floats:
@@ -260,7 +272,27 @@ def check_barrier(
     if copies > 1 and np.ptp(slowdown):
         yield from _check_replication(assign(own), workers, period)
     slowest = _expected_maximum(_pool(assign(own), slowdown, period), copies) / period
+    pauses = list_pause_times(job)
+    if len(pauses) and workers > max(ranks, largest_supported_group(len(pauses))):
+        _, error = estimate_maximum(pauses, min(workers, len(pauses)))
+        if error * len(pauses) / len(own) > MAX_SHARED * slowest:
+            yield (
+                f"the ranks pause together, but for different times: the longest pause of {workers:,} "
+                f"workers is extrapolated from {len(pauses):,} durations; record more pauses or ranks"
+            )
     yield from _check_independence(job.steps, own * slowdown[index], period, slowest)
+
+
+def check_subset(job: Job, workers: int) -> Iterator[str]:
+    """Warn if it matters which of the traced ranks a smaller job consists of."""
+    if workers >= len(job.runs) or job.mechanism in PIPELINES:
+        return
+    times = _separate_job(job)[1] * np.mean([step.local for step in job.steps])
+    if np.ptp(times) > 2 * MAX_SHARED * times.mean():
+        yield (
+            f"the traced ranks work {times.min() * 1e3:,.1f} to {times.max() * 1e3:,.1f} ms per step: "
+            "one worker is taken to be their average, and any larger job to include the slowest"
+        )
 
 
 def _check_replication(runs: Sequence[Floats], workers: int, period: int) -> Iterator[str]:

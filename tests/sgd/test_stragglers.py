@@ -204,3 +204,34 @@ def test_copies_of_an_unreliable_rank_are_reported(tmp_path: Path):
     """One such rank gives 1.6 s per step, and eight give 3.5 s."""
     path = write_unreliable_rank(tmp_path)
     assert "54% less" in str(spn.predict(path, workers=WORKERS, params={"size": 1}, **QUICK))
+
+
+@pytest.mark.parametrize("is_offset", [False, True])
+def test_ranks_that_start_with_different_step_numbers(tmp_path: Path, is_offset: bool):
+    """All ranks share their step times, so none waits. They lack rows, or count differently."""
+    shared = np.random.default_rng(0).uniform(0.5, 1.5, STEPS)
+    rows = (
+        f"{i + k * is_offset},{k},{shared[i]:.6f}"
+        for k in range(4)
+        for i in range(0 if is_offset else k, STEPS)
+    )
+    (path := tmp_path / "t.csv").write_text("\n".join(["step,rank,compute_s", *rows]))
+    assert predict_step_time(path) == pytest.approx(shared.mean(), rel=0.02)
+    assert ("offset from" in str(spn.calibrate(path))) == is_offset
+
+
+def test_few_pauses_of_unequal_length_are_reported(tmp_path: Path):
+    rng = np.random.default_rng(0)
+    times = rng.normal(1, 0.002, (STEPS, 4)) + choose(0.05, STEPS, 1) * rng.exponential(
+        9, (STEPS, 4)
+    )
+    path = write_table(tmp_path, times)
+    notes = spn.predict(path, workers=WORKERS, params={"size": 1}, **QUICK).notes
+    assert any("extrapolated from 40 durations" in note for note in notes)
+
+
+@pytest.mark.parametrize("workers", [1, 4])
+def test_a_subset_of_unequal_ranks_is_reported(tmp_path: Path, workers: int):
+    path = write_table(tmp_path, np.random.default_rng(0).normal([2, 1, 1, 1], 0.002, (40, 4)))
+    notes = spn.predict(path, workers=workers, params={"size": 1}, **QUICK).notes
+    assert any("their average" in note for note in notes) == (workers == 1)
