@@ -492,10 +492,13 @@ class Estimation:
         mean_time = any(
             isinstance(p, Passage) and p.within is None and p.quantile is None for p in self.rewards
         )
-        search, problems = self.checker.search, []
+        search, problems = self.checker.search, list[Problem]()
         if self.terminating and duration and not self.is_rerun:
             try:
-                search.search_replications(counters, duration, *self._replication_end())
+                end, n = self._replication_end(), sample.replications
+                search.search_replications(counters, duration, *end)
+                if mean_time:
+                    problems += self.checker.masking.check(n * counters, n * duration, end)
             except SimulationStoppedError:
                 message = "the check for rare events did not finish; allow more seconds"
                 problems.append(Problem(Severity.UNCHECKED, message, frozenset(self.functions)))
@@ -505,6 +508,10 @@ class Estimation:
                     f"no run shows that {s.description}, so its delay is assumed not to matter"
                 )
                 problems.append(Problem(Severity.NOTE, message, s.measures))
+        equal = frozenset(name for name, i in self.intervals.items() if i.half_width == 0)
+        if mean_time and equal and sample.replications < 3 * self._rule_of_three():
+            message = f"all {sample.replications:,} replications agree, but may miss a rare outcome"
+            problems.append(Problem(Severity.SUSPICION, message, equal))
         piloted = [s.transition for s in search.scenarios.values() if s.transition is not None]
         return problems + self.checker.check_replications(
             counters, duration, sample.replications, piloted, open_ended=mean_time

@@ -9,10 +9,13 @@ import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from itertools import combinations, islice
 
 import numpy as np
 
 from spn.core.compiled import CompiledNet, compile_net
+from spn.core.distributions.base import Distribution
+from spn.core.distributions.mixture import Mixture
 from spn.core.distributions.uniform import Uniform
 from spn.core.errors import SpnError
 from spn.core.expr.nodes import Binary, BinaryOp, Node, as_node
@@ -125,10 +128,11 @@ class Excursion:
         return [states[level] for level in levels], 4 * last_record < attempts
 
     def _extrapolate(self, path: Sequence[Marking]) -> Marking | None:
-        """Repeat the end of a path up to the target, which preserves all place invariants."""
-        net, last, p = self.compiled.net, path[-1], self.place
+        """Repeat a late part of a path up to the target, which preserves all place invariants."""
+        net, p = self.compiled.net, self.place
         limits = [bounds(net).most.get(place.name, math.inf) for place in net.places]
-        for earlier in reversed(path[:-1]):
+        # The last marking may be the only one in which a small place is occupied.
+        for last, earlier in islice(combinations(reversed(path), 2), ATTEMPTS):
             repeats = (self.target - last[p]) // (last[p] - earlier[p]) - 1
             marking = tuple(b + repeats * (b - a) for a, b in zip(earlier, last, strict=True))
             if repeats > 0 and all(0 <= k <= n for k, n in zip(marking, limits, strict=True)):
@@ -183,6 +187,17 @@ def add_jitter(net: Net, indices: Iterable[int]) -> Net:
         if mean := t.distribution.mean():
             jittered = Uniform(low=mean * (1 - NOISE), high=mean * (1 + NOISE))
             transitions[i] = replace(t, distribution=jittered)
+    return replace(net, transitions=tuple(transitions))
+
+
+def mix_in(net: Net, indices: Iterable[int], part: Distribution, share: float) -> Net:
+    """Return the net in which some timed transitions draw a `share` of their delays from `part`."""
+    transitions = list(net.transitions)
+    for i in indices:
+        t = transitions[i]
+        assert isinstance(t, Timed)
+        mixture = Mixture(parts=((1 - share, t.distribution), (share, part)))
+        transitions[i] = replace(t, distribution=mixture)
     return replace(net, transitions=tuple(transitions))
 
 

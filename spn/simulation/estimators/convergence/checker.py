@@ -15,6 +15,7 @@ from spn.simulation.estimators.convergence.disturbances import DisturbanceCheck
 from spn.simulation.estimators.convergence.draws import DrawChecks
 from spn.simulation.estimators.convergence.facts import MIN_RENEWALS, NetFacts, Problem, Severity
 from spn.simulation.estimators.convergence.firings import FiringChecks
+from spn.simulation.estimators.convergence.masking import MaskingCheck
 from spn.simulation.estimators.convergence.phases import PhaseCheck
 from spn.simulation.estimators.convergence.places import PlaceChecks
 from spn.simulation.estimators.convergence.regimes import RegimeChecks
@@ -32,6 +33,7 @@ class ConvergenceChecker:
         self._firings = FiringChecks(facts, self.search)
         self._draws = DrawChecks(facts)
         self._regimes = RegimeChecks(facts)
+        self.masking = MaskingCheck(facts)
         self._beats = BeatCheck(facts)
         self.phases = PhaseCheck(facts)
         self._disturbances = DisturbanceCheck(facts)
@@ -67,6 +69,7 @@ class ConvergenceChecker:
             if self._has_unblocked_measure([*problems, *check_firings()]):
                 judged = self.search.judged_transitions()
                 problems += self._regimes.check_traps(runs, counters[Counter.FIRINGS], judged)
+                problems += self.masking.check(counters, duration)
                 problems += self._beats.check(runs, max_growth)
                 problems += self._regimes.check_lockstep(runs, counters, max_growth, estimates)
                 problems += self.phases.check(runs, counters, max_growth)

@@ -237,6 +237,15 @@ class NetFacts:
         return float(expected)
 
     @cached_property
+    def random_groups(self) -> list[list[int]]:
+        """The transitions with random delays, grouped by family and distribution."""
+        groups = collections.defaultdict(list)
+        for i, kind in self.distribution_index.items():
+            if self.moments[kind][1]:
+                groups[self.families[i], kind].append(i)
+        return list(groups.values())
+
+    @cached_property
     def rigid(self) -> list[int]:
         """The timed transitions whose distribution is constant, or almost so."""
         is_rigid = [math.sqrt(variance) < RARE * mean for mean, variance in self.moments]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import cached_property
 from itertools import islice
 
 import numpy as np
@@ -12,6 +13,7 @@ from spn.core.distributions.base import Distribution
 from spn.core.distributions.leaves import leaves
 from spn.core.errors import SpnError
 from spn.core.measure import Special, value
+from spn.core.net.model import ArcKind
 from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.convergence.facts import (
@@ -111,7 +113,9 @@ class RegimeChecks:
             if threshold is None and not dies_out and piloted.intersection(writers):
                 continue  # The pilot for a rare firing has already passed the only threshold.
             sensitive = dies_out or threshold is not None
-            if not sensitive and (bound is not None or not bounds(self.facts.net).complete):
+            if not sensitive and not (
+                bounds(self.facts.net).complete if bound is None else self._can_interfere
+            ):
                 continue
             largest = max(k for k in (high[p], threshold or 0, saturation) if k < math.inf)
             far = int(min(2 * largest + FAR, bound or 2**53))
@@ -136,6 +140,15 @@ class RegimeChecks:
                             if ("transition", self.facts.timed[i].name) in cone
                         ),
                     )
+
+    @cached_property
+    def _can_interfere(self) -> bool:
+        """Whether more tokens can mean less progress, as with collisions, priorities and aborts."""
+        net = self.facts.net
+        return bool(self.facts.graph.thresholds or self.facts.graph.conflicting()) or any(
+            t.resets or any(arc.kind not in (ArcKind.INPUT, ArcKind.OUTPUT) for arc in t.arcs)
+            for t in net.transitions
+        )
 
     def check_lockstep(
         self,

@@ -21,7 +21,6 @@ import numpy as np
 
 from spn.core.compiled.dependency import all_token_changes, changed_places
 from spn.core.distributions.base import Distribution
-from spn.core.distributions.mixture import Mixture
 from spn.core.errors import SpnError
 from spn.core.expr.evaluate import evaluate, fold
 from spn.core.expr.nodes import ONE, Node, Unary, UnaryOp, as_node, constant, places_of
@@ -31,7 +30,6 @@ from spn.core.net.enabling import unopposed_condition
 from spn.core.net.model import (
     NEEDS,
     Marking,
-    Net,
     Transition,
     initial_marking,
     place_index,
@@ -63,6 +61,7 @@ from spn.simulation.estimators.convergence.rare_events import NEGLIGIBLE, RareEv
 from spn.simulation.estimators.convergence.stalls import Stall, find_stalls, search_stall
 from spn.simulation.estimators.convergence.tails import FAR_ABOVE, find_rare_delays, has_remote_mean
 from spn.simulation.estimators.convergence.timeouts import expiry_probability
+from spn.simulation.estimators.pilots import mix_in
 from spn.simulation.estimators.recurrent_classes import marking_graph
 from spn.simulation.estimators.value_ranges import ValueRanges
 from spn.simulation.remote import OBSERVED
@@ -303,12 +302,9 @@ class ScenarioSearch:
     def _find_delays(self, root: Observation) -> Iterator[tuple[Scenario, list[int], Distribution]]:
         """Yield the new scenarios in which some transitions draw from a rare part of a distribution."""
         facts, starts = self.facts, root.counters[Counter.STARTS]
-        groups: dict[tuple[int, int], list[int]] = {}
-        for i in facts.timed:
-            if starts[i] and facts.moments[facts.distribution_index[i]][1]:
-                groups.setdefault((facts.families[i], facts.distribution_index[i]), []).append(i)
-        for (_, kind), indices in islice(groups.items(), MAX_EVENTS):
-            name = facts.timed[indices[0]].name
+        groups = ([i for i in group if starts[i]] for group in facts.random_groups)
+        for indices in islice(filter(None, groups), MAX_EVENTS):
+            name, kind = facts.timed[indices[0]].name, facts.distribution_index[indices[0]]
             for probability, part in self._rare_delays(facts.distributions[kind]):
                 expected, seconds = probability * starts[indices].sum(), part.mean()
                 seconds *= facts.time_scale(indices[0])
@@ -337,7 +333,7 @@ class ScenarioSearch:
             spacing = 2 * draws / max(1.0, usual.count)
         share = 1 / max(2.0, min(spacing, draws / MIN_RARE_EVENTS))
         try:
-            outcome = self._observer.observe(self._mix_in(root.net, indices, part, share))
+            outcome = self._observer.observe(mix_in(root.net, indices, part, share))
         except SpnError as error:
             return self._note_failure(scenario, error)
         total = max(1.0, share * outcome.counters[Counter.STARTS, indices].sum())
@@ -354,15 +350,6 @@ class ScenarioSearch:
         extent = dict.fromkeys(excess, 1.0 if root.repeats else duration)
         return replace(scenario, reached=True, seconds=seconds, excess=excess, extent=extent)
 
-    def _mix_in(self, net: Net, indices: list[int], part: Distribution, share: float) -> Net:
-        """Return the net in which some transitions draw a `share` of their delays from `part`."""
-        transitions = list(net.transitions)
-        for i in indices:
-            t = self.facts.timed[i]
-            mixture = Mixture(parts=((1 - share, t.distribution), (share, part)))
-            transitions[i] = replace(t, distribution=mixture)
-        return replace(net, transitions=tuple(transitions))
-
     def _add_long_delays(
         self, cause: Scenario, outcome: Observation, rare: Set[int], causes: Set[int]
     ) -> None:
@@ -372,7 +359,7 @@ class ScenarioSearch:
         for delay, indices, part in list(self._find_delays(outcome)):
             if rare >= {*indices} and delay.rate * cause.rate > NEGLIGIBLE:
                 share = 1 / max(1.0, draws[indices].sum())
-                net = self._mix_in(outcome.net, indices, part, share)
+                net = mix_in(outcome.net, indices, part, share)
                 scenario = replace(delay, rate=delay.rate * cause.rate)
                 longer = self._observer.observe(net, causes)
                 self.scenarios[delay.key] = self._add_effect(scenario, ONE, longer)

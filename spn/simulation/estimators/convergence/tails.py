@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import NamedTuple
 
 import numpy as np
 
@@ -15,6 +16,7 @@ CELL_EDGES = np.concatenate([np.linspace(1.0, 0.2, 9), np.geomspace(0.1, 1e-14, 
 COMMON = 1e-4  # survival probability of values that every run contains
 BAND_EDGES = np.geomspace(1e-11, 0.01, 7)  # survival probabilities between parts of a tail
 FAR_ABOVE = 30  # multiple of the mean that an exponential delay exceeds with probability 1e-13
+LONG = 3  # multiple of the median beyond which a delay counts as a stall
 MAX_EXPONENT = 100.0  # prevents overflow
 
 
@@ -61,6 +63,28 @@ def find_rare_delays(distribution: Distribution) -> Iterator[tuple[float, Empiri
             weights = probabilities[cells] / probabilities[cells].sum()
             part = Empirical(values=tuple(values[cells].tolist()), weights=tuple(weights.tolist()))
             yield float(probabilities[cells].sum()), part
+
+
+class LongPart(NamedTuple):
+    """The long values of a distribution. The others are at most ``usual``."""
+
+    probability: float
+    delay: Empirical
+    usual: float
+
+
+def find_long_parts(distribution: Distribution) -> list[LongPart]:
+    """Return the part of a mixture or table far above its median, the part far above that, etc."""
+    values, probabilities, parts = _discretise(distribution)
+    survival, probability, result = np.cumsum(probabilities), 1.0, []
+    while (parts < 1).any() and np.isfinite(values).all():
+        cells = values > LONG * values[np.searchsorted(survival, probability / 2)]
+        if (probability := float(probabilities[cells].sum())) < BAND_EDGES[0]:
+            break
+        weights = tuple((probabilities[cells] / probability).tolist())
+        delay = Empirical(values=tuple(values[cells].tolist()), weights=weights)
+        result.append(LongPart(probability, delay, float(values[~cells][0])))
+    return result
 
 
 def has_remote_mean(distribution: Distribution) -> bool:

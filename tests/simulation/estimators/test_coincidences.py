@@ -1,0 +1,74 @@
+"""Coincidences of common events are sampled or reported.
+
+Values are accepted within three half-widths, which fails with a probability of about 1e-6.
+"""
+
+import pytest
+from scipy.stats import binom
+
+import spn
+from tests.simulation.estimators.test_convergence import parse
+
+HANGS = "place a = 16, b  timed t : a -> b ~ mix(0.99: det(1), 0.01: det({hang})) servers inf  "
+QUORUMS = [
+    HANGS + "measure x = E(time until #b >= {k})",
+    HANGS
+    + "immediate s : {k} * b, flush a, flush b -> 16 * a resets t  measure x = 1 / throughput(s)",
+]
+
+
+@pytest.mark.parametrize("seed", [1, 2, 3])
+@pytest.mark.parametrize("text", QUORUMS, ids=["passage", "steady"])
+def test_more_hangs_than_backup_workers(text: str, seed: int) -> None:
+    result = spn.simulate(parse(text.format(hang=300, k=14)), seed=seed, precision=0.05, n_jobs=1)
+    x = result.measures["x"]
+    assert result.converged
+    assert abs(x.value - (1 + 299 * binom.sf(2, 16, 0.01))) < 3 * x.error
+
+
+def test_hangs_that_enough_backup_workers_hide_need_no_long_run() -> None:
+    """Thirteen of sixteen workers hang with a probability of 5e-24."""
+    result = spn.simulate(parse(QUORUMS[0].format(hang=1e6, k=4)), seed=1, n_jobs=1)
+    assert result.converged
+    assert result["x"] == 1
+
+
+def test_hangs_that_always_time_out_need_no_long_run() -> None:
+    text = """place a = 1  measure x = throughput(t)
+        timed t : a -> a ~ mix(0.9: det(1), 0.1: det(1e9)) resets u
+        timed u : a -> a ~ det(5) resets t"""
+    result = spn.simulate(parse(text), seed=1, n_jobs=1)
+    assert result.converged
+    assert abs(result["x"] - 0.9 / 1.4) < 3 * result.measures["x"].error
+
+
+@pytest.mark.parametrize("seed", [1, 2, 3])
+def test_maximum_that_is_almost_constant(seed: int) -> None:
+    text = """place a = 64, b  measure x = E(time until #b == 64)
+        timed t : a -> b ~ empirical([1, 10], weights = [11, 1]) servers inf"""
+    x = spn.simulate(parse(text), seed=seed, n_jobs=1).measures["x"]
+    assert abs(x.value - (10 - 9 * (11 / 12) ** 64)) < 3 * x.error
+
+
+@pytest.mark.parametrize(
+    "interference",
+    [
+        """timed serve : q -> idle ~ erlang(20, mean = 1) servers 1
+        timed restart : q -> q ~ exp(rate = 0.05) servers inf resets serve""",
+        """place polls capacity 20
+        timed serve : q, !polls -> idle ~ exp(mean = 1) servers 1
+        timed poll : q -> q, polls ~ exp(mean = 1) servers inf
+        timed reply : polls -> ~ exp(mean = 0.02) servers 1""",
+    ],
+    ids=["restarts", "polling"],
+)
+def test_congestion_collapse_of_a_closed_net(interference: str) -> None:
+    """A run starts with a throughput near 0.2, and keeps it for a very long time."""
+    model = parse(
+        f"""place q, idle = 200  {interference}  measure x = throughput(serve)
+        timed arrive : idle -> q ~ exp(rate = 0.001) servers inf"""
+    )
+    assert spn.solve(model, method="ctmc")["x"] < 0.004
+    result = spn.simulate(model, seed=1, n_jobs=1)
+    assert not result.converged
+    assert any("metastable" in note for note in result.notes)
