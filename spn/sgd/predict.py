@@ -139,7 +139,8 @@ def predict(  # noqa: PLR0913
     params = dict(params or {})
     require("workers" not in params, "workers", "given as --workers or workers=", params)
     if bandwidth is not None:
-        require("bandwidth" not in params, "bandwidth", "given once", "two values")
+        both = bandwidth, params.get("bandwidth")
+        require("bandwidth" not in params, "bandwidth", "given once", both)
         params["bandwidth"] = bandwidth
     unknown = [name for name, value in params.items() if isinstance(value, str) and value == FIT]
     require(bool(measured) or not unknown, "measured runs", "given to fit a parameter", "none")

@@ -72,3 +72,26 @@ def test_congestion_collapse_of_a_closed_net(interference: str) -> None:
     result = spn.simulate(model, seed=1, n_jobs=1)
     assert not result.converged
     assert any("metastable" in note for note in result.notes)
+
+
+def test_backlog_that_moves_between_places() -> None:
+    """Each commit aborts all other transfers. An independent simulator gives 0.0127, not 0.1."""
+    text = """place idle = 100, q, done, aborted  link l(capacity = 1)  measure x = throughput(t)
+        timed arrive : idle -> q ~ exp(rate = 0.001) servers inf
+        timed t : q -> done ~ uniform(0.9, 1.1) over l
+        immediate commit : done, #q * q -> idle, #q * aborted
+        timed retry : aborted -> q ~ exp(mean = 0.2) servers inf"""
+    result = spn.simulate(parse(text), seed=1, n_jobs=1)
+    assert not result.converged
+    assert any("once idle holds" in note for note in result.notes)
+
+
+@pytest.mark.parametrize("quorum", [48, 60])
+def test_timeout_after_too_many_lost_replies(quorum: int) -> None:
+    """The mean is 1.366 for a quorum of 60, which 50 replications cannot show."""
+    text = f"""place a = 64, sent, b, waiting = 1  measure x = E(time until #waiting == 0)
+        timed t : a -> sent ~ uniform(0.9, 1.1) servers inf
+        immediate arrive : sent -> b weight 0.99  immediate lose : sent -> weight 0.01
+        immediate finish : waiting, {quorum} * b ->  timed give_up : waiting -> ~ det(600)"""
+    result = spn.simulate(parse(text), seed=1, replications=50, n_jobs=1)
+    assert any("give_up hardly ever expires" in note for note in result.notes) == (quorum == 60)

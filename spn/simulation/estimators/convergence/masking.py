@@ -1,28 +1,33 @@
 """Detection of long delays that matter only if several coincide, as hangs do with backup workers.
 
 Such delays are drawn often but nearly always cancelled, so the number of draws does not show whether
-a run has sampled their effect.
+a run has sampled their effect. The same holds for a timeout that expires only if several replies are lost.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from functools import cache
+from dataclasses import replace
+from functools import cache, partial
+from itertools import islice
 
 import numpy as np
 
 from spn.core.compiled import compile_net
 from spn.core.errors import SpnError
+from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import Node
-from spn.core.net.model import Net
+from spn.core.net.model import Net, Timed
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.convergence.facts import (
+    MAX_PILOTED,
     MIN_FIRINGS,
     MIN_RARE_EVENTS,
     PATIENCE,
+    RARE,
     RULE_OF_THREE,
     NetFacts,
     Problem,
@@ -30,10 +35,32 @@ from spn.simulation.estimators.convergence.facts import (
 )
 from spn.simulation.estimators.convergence.observations import repeat_net
 from spn.simulation.estimators.convergence.tails import LongPart, find_long_parts
+from spn.simulation.estimators.convergence.timeouts import is_timeout
 from spn.simulation.estimators.pilots import mix_in
 
-HALVINGS = 8  # of the share of long delays in successive pilots
+SHARES = 0.5 ** np.arange(0.5, 8.5, 0.5)  # of long delays in successive pilots
+EXPONENTS = np.arange(1, 10) / 10  # of the weights of branches in successive pilots
 ROWS = [Counter.STARTS, Counter.FIRINGS, Counter.CLOCK_TIME]
+
+
+def _extrapolate(pilots: Iterable[tuple[float, float, float]], margin: float) -> float:
+    """Bound the events per trial in the net itself, from variants that approach it.
+
+    Each pilot gives the logarithm of the factor by which it favours the causes (in any base), its
+    events and its trials. `margin` events may be missing by chance. The probability of at least k of
+    n causes is concave on logarithmic axes, so a line through two pilots overestimates it.
+    """
+    bound, previous, farther = 1.0, 0.0, 0.0
+    with suppress(SpnError):  # A variant may reach an undefined marking.
+        for distance, events, trials in pilots:
+            if not (events or previous):
+                return 0.0
+            if (share := (events + margin) / max(1.0, trials)) < previous:
+                bound = min(bound, share * (share / previous) ** (distance / (farther - distance)))
+            if events < margin:
+                break
+            previous, farther = events / max(1.0, trials), distance
+    return bound
 
 
 class MaskingCheck:
@@ -41,7 +68,9 @@ class MaskingCheck:
 
     def __init__(self, facts: NetFacts) -> None:
         self.facts, self._long_parts = facts, cache(find_long_parts)
+        self._net = facts.net  # of the pilots, which repeats if the runs are replications
         self._waits: dict[tuple[int, float], tuple[float, float]] = {}
+        self._expiries: dict[int, float] = {}
 
     def check(
         self, counters: Floats, duration: float, end: tuple[float, Node | None] | None = None
@@ -51,68 +80,101 @@ class MaskingCheck:
         Replications have an `end`, which is their horizon and the condition that stops them.
         """
         facts = self.facts
+        if end and self._net is facts.net:
+            pause = duration / max(1.0, counters[Counter.FIRINGS].sum()) / 1000
+            self._net = repeat_net(facts.net, *end, pause)
         for indices in facts.random_groups:
-            i, (starts, firings, clock_time) = indices[0], counters[np.ix_(ROWS, indices)].sum(1)
-            if starts <= firings or not (
-                clock_time and facts.affected(("transition", facts.timed[i].name))
-            ):
-                continue
-            negligible = facts.precision / 10 * min(duration, clock_time)  # seconds
-            for part in self._long_parts(facts.distributions[facts.distribution_index[i]]):
-                seconds, draws = part.delay.mean() * facts.time_scale(i), part.probability * starts
-                if starts - firings < draws / 2 or min(draws, RULE_OF_THREE) * seconds < negligible:
-                    continue
-                if (key := (i, part.probability)) not in self._waits:
-                    net = (
-                        repeat_net(facts.net, *end, duration / starts / 1000) if end else facts.net
-                    )
-                    waits = seconds, part.probability
-                    with suppress(SpnError):  # Many long delays may lead to an undefined marking.
-                        waits = self._bound_waits(net, indices, part)
-                    self._waits[key] = waits
-                seconds, share = self._waits[key]
-                waited = clock_time - starts * part.usual * facts.time_scale(i)
-                if (
-                    min(share * starts, RULE_OF_THREE) * seconds > negligible
-                    and waited < MIN_FIRINGS * seconds
-                ):
-                    message = (
-                        f"long delays of {facts.timed[i].name} are usually cancelled, but can hold "
-                        f"up the net for {seconds:.3g} s, as when several coincide; simulate "
-                        "longer, or use an exact method"
-                    )
-                    yield facts.problem(i, Severity.UNSAMPLED, message)
+            yield from islice(self._check_delays(indices, counters, duration), 1)
+        if counters[Counter.OFFERS].any():
+            timed = (i for i in facts.representatives("transition") if i in facts.timed)
+            # The end of a replication preempts a clock, even if there are only a few.
+            totals = counters / RARE if end else counters
+            for i in islice((i for i in timed if is_timeout(facts, i, totals)), MAX_PILOTED):
+                yield from self._check_timeout(i, counters, duration)
 
-    def _bound_waits(self, net: Net, indices: list[int], part: LongPart) -> tuple[float, float]:
+    def _check_delays(
+        self, indices: list[int], counters: Floats, duration: float
+    ) -> Iterator[Problem]:
+        """Report the long parts of a distribution whose effect the runs have not sampled."""
+        facts, i = self.facts, indices[0]
+        starts, firings, clock_time = counters[np.ix_(ROWS, indices)].sum(axis=1)
+        if starts <= firings or not clock_time:
+            return
+        negligible = facts.precision / 10 * min(duration, clock_time)  # seconds
+        for part in self._long_parts(facts.distributions[facts.distribution_index[i]]):
+            seconds, draws = part.delay.mean() * facts.time_scale(i), part.probability * starts
+            if starts - firings < draws / 2 or min(draws, RULE_OF_THREE) * seconds < negligible:
+                continue
+            usual = min(part.usual * facts.time_scale(i), clock_time / starts)
+            if (key := (i, part.probability)) not in self._waits:
+                self._waits[key] = self._bound_waits(indices, part, usual)
+            seconds, share = self._waits[key]
+            is_sampled = clock_time - starts * usual >= MIN_FIRINGS * seconds
+            if not is_sampled and min(share * starts, draws, RULE_OF_THREE) * seconds > negligible:
+                message = (
+                    f"long delays of {facts.timed[i].name} are usually cancelled, but can hold "
+                    f"up the net for {seconds:.3g} s, as when several coincide; simulate "
+                    "longer, or use an exact method"
+                )
+                yield facts.problem(i, Severity.UNSAMPLED, message)
+
+    def _bound_waits(self, indices: list[int], part: LongPart, usual: float) -> tuple[float, float]:
         """Return the seconds for which a long clock can run, and a bound on the share that do.
 
-        Pilots draw long delays more often. The probability that at least k of n are long is concave
-        on logarithmic axes, so a line through two pilots overestimates it.
+        Other clocks run for about `usual` seconds.
         """
-        seconds, bound = part.delay.mean() * self.facts.time_scale(indices[0]), part.probability
-        starts, firings, clock_time, duration = self._observe(net, indices, part, 1.0)
-        clocks, previous = (
-            max(1.0, clock_time / (duration or math.inf)),
-            clock_time / seconds / max(1.0, starts),
-        )
+        seconds = part.delay.mean() * self.facts.time_scale(indices[0])
+        variant = partial(mix_in, self._net, indices, part.delay)
+        try:
+            starts, firings, clock_time, duration = self._observe(variant(1.0), indices)
+        except SpnError:  # Many long delays may lead to an undefined marking.
+            return seconds, 1.0
+        clocks = max(1.0, clock_time / (duration or math.inf))
         if not firings and starts > MIN_RARE_EVENTS * clocks:  # A timeout ends them all.
-            return clock_time / starts, bound
-        for added in 0.5 ** np.arange(1, HALVINGS + 1):
-            if added < part.probability:
-                break
-            starts, _, clock_time, _ = self._observe(net, indices, part, added)
-            waits, margin = clock_time / seconds, RULE_OF_THREE * clocks
-            if (share := (waits + margin) / max(1.0, starts)) < previous:
-                halvings = math.log2(added / part.probability)
-                bound = min(bound, share * (share / previous) ** halvings)
-            if waits < margin:
-                break
-            previous = waits / max(1.0, starts)
-        return seconds, bound
+            return clock_time / starts, 1.0
 
-    def _observe(self, net: Net, indices: list[int], part: LongPart, share: float) -> list[float]:
-        """Return the sums of ``ROWS`` and the seconds of a pilot with more long delays."""
-        compiled = compile_net(mix_in(net, indices, part.delay, share))
-        engine = CompiledTrajectory(compiled, np.random.default_rng(0), check=self.facts.check_time)
+        def run_pilots() -> Iterator[tuple[float, float, float]]:
+            yield -math.log(part.probability), clock_time / seconds, starts
+            for share in SHARES[part.probability < SHARES].tolist():
+                trials, _, total, _ = self._observe(variant(share), indices)
+                waits = max(0.0, total - trials * usual) / seconds
+                yield math.log(share / part.probability), waits, trials
+
+        return seconds, _extrapolate(run_pilots(), RULE_OF_THREE * clocks)
+
+    def _check_timeout(self, i: int, counters: Floats, duration: float) -> Iterator[Problem]:
+        """Report a long timeout that expires if several unlikely branches coincide."""
+        facts, seconds = self.facts, self.facts.mean_delay(i)
+        indices = np.flatnonzero(facts.classes == facts.classes[i]).tolist()
+        starts, firings, clock_time = counters[np.ix_(ROWS, indices)].sum(axis=1)
+        negligible = facts.precision / 10 * clock_time
+        if firings >= MIN_RARE_EVENTS or RULE_OF_THREE * seconds < negligible:
+            return
+        if i not in self._expiries:
+            self._expiries[i] = _extrapolate(self._level_branches(indices), RULE_OF_THREE)
+        if self._expiries[i] * starts * seconds > negligible:
+            message = (
+                f"the timeout {facts.timed[i].name} hardly ever expires, but can hold up the net for "
+                f"{seconds:.3g} s, as when several unlikely branches coincide; simulate longer, or "
+                "use an exact method"
+            )
+            yield facts.problem(i, Severity.UNSAMPLED, message)
+
+    def _level_branches(self, indices: list[int]) -> Iterator[tuple[float, float, float]]:
+        """Yield pilots for :func:`_extrapolate`, whose weights are almost equal at first."""
+        for exponent in EXPONENTS.tolist():
+            transitions = tuple(
+                t if isinstance(t, Timed) else replace(t, weight=fold(t.weight**exponent))
+                for t in self._net.transitions
+            )
+            starts, firings, _, _ = self._observe(
+                replace(self._net, transitions=transitions), indices
+            )
+            yield 1 - exponent, firings, starts
+
+    def _observe(self, net: Net, indices: list[int]) -> list[float]:
+        """Return the sums of ``ROWS`` over some transitions, and the seconds of a pilot."""
+        rng = np.random.default_rng(0)
+        engine = CompiledTrajectory(compile_net(net), rng, check=self.facts.check_time)
         engine.run(PATIENCE // 16, math.inf)
         return [*engine.counters()[np.ix_(ROWS, indices)].sum(axis=1), engine.time]

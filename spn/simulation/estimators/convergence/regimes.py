@@ -123,7 +123,8 @@ class RegimeChecks:
             usual = np.array([run.tokens[:, p] for run in runs])
             for start, target, unseen in (
                 (math.ceil(usual.max()), far, high[p] < min(far, saturation)),
-                (math.floor(usual.min()), 0, low[p] > 0 and sensitive),
+                # A backlog that moves between places shows only in the pool that it drains.
+                (math.floor(usual.min()), 0, low[p] > 0 and (sensitive or bound is not None)),
             ):
                 if unseen and abs(target - start) > 1:
                     yield Excursion(
@@ -145,7 +146,9 @@ class RegimeChecks:
     def _can_interfere(self) -> bool:
         """Whether more tokens can mean less progress, as with collisions, priorities and aborts."""
         net = self.facts.net
-        return bool(self.facts.graph.thresholds or self.facts.graph.conflicting()) or any(
+        return bool(
+            net.links or self.facts.graph.thresholds or self.facts.graph.conflicting()
+        ) or any(
             t.resets or any(arc.kind not in (ArcKind.INPUT, ArcKind.OUTPUT) for arc in t.arcs)
             for t in net.transitions
         )
