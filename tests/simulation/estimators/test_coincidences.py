@@ -95,3 +95,15 @@ def test_timeout_after_too_many_lost_replies(quorum: int) -> None:
         immediate finish : waiting, {quorum} * b ->  timed give_up : waiting -> ~ det(600)"""
     result = spn.simulate(parse(text), seed=1, replications=50, n_jobs=1)
     assert any("give_up hardly ever expires" in note for note in result.notes) == (quorum == 60)
+
+
+@pytest.mark.parametrize("quorum", [40, 60])
+@pytest.mark.parametrize("delay", ["det(3600)", "exp(mean = 3600)"])
+def test_repair_after_too_many_crashes(quorum: int, delay: str) -> None:
+    """Five workers crash once in 2,000 replications, and 25 with a probability below 1e-30."""
+    text = f"""place a = 64, b, down  measure x = E(time until #b >= {quorum})
+        timed t : a -> b ~ uniform(0.9, 1.1) servers inf
+        timed crash : a -> down ~ exp(rate = 0.01) servers inf
+        timed repair : down -> a ~ {delay} servers inf"""
+    result = spn.simulate(parse(text), seed=1, replications=50, n_jobs=1)
+    assert any("repair hardly ever expires" in note for note in result.notes) == (quorum == 60)

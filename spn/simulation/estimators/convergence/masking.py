@@ -1,19 +1,20 @@
 """Detection of long delays that matter only if several coincide, as hangs do with backup workers.
 
 Such delays are drawn often but nearly always cancelled, so the number of draws does not show whether
-a run has sampled their effect. The same holds for a timeout that expires only if several replies are lost.
+a run has sampled their effect. The same holds for a timeout or repair that matters only after several failures.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from functools import cache, partial
 from itertools import islice
 
 import numpy as np
+from numpy.typing import NDArray
 
 from spn.core.compiled import compile_net
 from spn.core.errors import SpnError
@@ -35,11 +36,11 @@ from spn.simulation.estimators.convergence.facts import (
 )
 from spn.simulation.estimators.convergence.observations import repeat_net
 from spn.simulation.estimators.convergence.tails import LongPart, find_long_parts
-from spn.simulation.estimators.convergence.timeouts import is_timeout
 from spn.simulation.estimators.pilots import mix_in
 
 SHARES = 0.5 ** np.arange(0.5, 8.5, 0.5)  # of long delays in successive pilots
-EXPONENTS = np.arange(1, 10) / 10  # of the weights of branches in successive pilots
+EXPONENTS = np.arange(1, 10) / 10  # of the weights of branches and failures in successive pilots
+UNLIKELY = 0.1  # share of its clocks below which the firings of a transition are exceptions
 ROWS = [Counter.STARTS, Counter.FIRINGS, Counter.CLOCK_TIME]
 
 
@@ -70,7 +71,7 @@ class MaskingCheck:
         self.facts, self._long_parts = facts, cache(find_long_parts)
         self._net = facts.net  # of the pilots, which repeats if the runs are replications
         self._waits: dict[tuple[int, float], tuple[float, float]] = {}
-        self._expiries: dict[int, float] = {}
+        self._expiries: dict[tuple[int, frozenset[int]], float] = {}
 
     def check(
         self, counters: Floats, duration: float, end: tuple[float, Node | None] | None = None
@@ -85,12 +86,14 @@ class MaskingCheck:
             self._net = repeat_net(facts.net, *end, pause)
         for indices in facts.random_groups:
             yield from islice(self._check_delays(indices, counters, duration), 1)
-        if counters[Counter.OFFERS].any():
-            timed = (i for i in facts.representatives("transition") if i in facts.timed)
-            # The end of a replication preempts a clock, even if there are only a few.
-            totals = counters / RARE if end else counters
-            for i in islice((i for i in timed if is_timeout(facts, i, totals)), MAX_PILOTED):
-                yield from self._check_timeout(i, counters, duration)
+        starts, firings, _ = counters[ROWS]
+        is_cancelled = firings < UNLIKELY * starts
+        if not end:  # A clock that a long run has started only a few times is merely pending.
+            is_cancelled &= starts * RARE > 1
+        if is_cancelled.any():
+            waits = (i for i in facts.representatives("transition") if is_cancelled[i])
+            for i in islice(waits, MAX_PILOTED):
+                yield from self._check_wait(i, counters, is_cancelled)
 
     def _check_delays(
         self, indices: list[int], counters: Floats, duration: float
@@ -142,35 +145,55 @@ class MaskingCheck:
 
         return seconds, _extrapolate(run_pilots(), RULE_OF_THREE * clocks)
 
-    def _check_timeout(self, i: int, counters: Floats, duration: float) -> Iterator[Problem]:
-        """Report a long timeout that expires if several unlikely branches coincide."""
+    def _check_wait(
+        self, i: int, counters: Floats, is_cancelled: NDArray[np.bool_]
+    ) -> Iterator[Problem]:
+        """Report a long timeout or repair that runs to its end if several failures coincide."""
         facts, seconds = self.facts, self.facts.mean_delay(i)
         indices = np.flatnonzero(facts.classes == facts.classes[i]).tolist()
         starts, firings, clock_time = counters[np.ix_(ROWS, indices)].sum(axis=1)
         negligible = facts.precision / 10 * clock_time
-        if firings >= MIN_RARE_EVENTS or RULE_OF_THREE * seconds < negligible:
+        if firings >= MIN_RARE_EVENTS or RULE_OF_THREE * seconds <= negligible:
             return
-        if i not in self._expiries:
-            self._expiries[i] = _extrapolate(self._level_branches(indices), RULE_OF_THREE)
-        if self._expiries[i] * starts * seconds > negligible:
+        failures = {
+            j: float(counters[Counter.FIRINGS, j] / counters[Counter.STARTS, j])
+            for j in facts.memoryless.difference(indices)
+            if is_cancelled[j] and counters[Counter.FIRINGS, j]
+        }
+        if not (failures or counters[Counter.OFFERS].any()):
+            return
+        if (key := (i, frozenset(failures))) not in self._expiries:
+            pilots = self._favour_failures(indices, failures, clock_time / starts)
+            self._expiries[key] = _extrapolate(pilots, RULE_OF_THREE)
+        if self._expiries[key] * starts * seconds > negligible:
             message = (
-                f"the timeout {facts.timed[i].name} hardly ever expires, but can hold up the net for "
-                f"{seconds:.3g} s, as when several unlikely branches coincide; simulate longer, or "
+                f"{facts.timed[i].name} hardly ever expires, but can hold up the net for "
+                f"{seconds:.3g} s, as when several failures coincide; simulate longer, or "
                 "use an exact method"
             )
             yield facts.problem(i, Severity.UNSAMPLED, message)
 
-    def _level_branches(self, indices: list[int]) -> Iterator[tuple[float, float, float]]:
-        """Yield pilots for :func:`_extrapolate`, whose weights are almost equal at first."""
+    def _favour_failures(
+        self, indices: list[int], failures: Mapping[int, float], usual: float
+    ) -> Iterator[tuple[float, float, float]]:
+        """Yield pilots for :func:`_extrapolate`, in which all outcomes are likely at first.
+
+        `failures` are timed transitions with their probabilities of winning a race. The clocks of
+        `indices` normally run for `usual` seconds.
+        """
         for exponent in EXPONENTS.tolist():
-            transitions = tuple(
+            transitions = [
                 t if isinstance(t, Timed) else replace(t, weight=fold(t.weight**exponent))
                 for t in self._net.transitions
-            )
-            starts, firings, _, _ = self._observe(
-                replace(self._net, transitions=transitions), indices
-            )
-            yield 1 - exponent, firings, starts
+            ]
+            for j, probability in failures.items():
+                t = self.facts.timed[j]
+                transitions[j] = replace(t, speed=fold(t.speed * probability ** (exponent - 1)))
+            net = replace(self._net, transitions=tuple(transitions))
+            starts, firings, clock_time, _ = self._observe(net, indices)
+            # A random clock also expires now and then while nothing waits for it.
+            waits = max(0.0, clock_time - starts * usual) / self.facts.mean_delay(indices[0])
+            yield 1 - exponent, min(firings, round(waits)), starts
 
     def _observe(self, net: Net, indices: list[int]) -> list[float]:
         """Return the sums of ``ROWS`` over some transitions, and the seconds of a pilot."""

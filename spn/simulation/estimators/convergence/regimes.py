@@ -12,6 +12,7 @@ import numpy as np
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.leaves import leaves
 from spn.core.errors import SpnError
+from spn.core.formatting import count
 from spn.core.measure import Special, value
 from spn.core.net.model import ArcKind
 from spn.simulation.engines.protocol import Counter, Floats
@@ -77,7 +78,7 @@ class RegimeChecks:
                     Severity.HOPELESS
                     if sum(run.total_firings for run in runs) >= PATIENCE
                     else Severity.UNSAMPLED,
-                    f"the runs are in a metastable state: once {name} holds {tokens:,} tokens, it "
+                    f"the runs are in a metastable state: once {name} holds {count(tokens, 'token')}, it "
                     "does not return to its usual range; set a horizon, or use an exact method",
                     self.facts.affected(("place", name)),
                 )
