@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from fractions import Fraction
-from functools import lru_cache, partial
+from functools import cache, lru_cache, partial
 
 import numpy as np
 
@@ -49,7 +49,7 @@ from spn.core.provenance import provenance
 from spn.core.result import PropertyResult, Result
 from spn.solvers.deterministic.steps import SETTLING, TANGIBLE, State, Steps
 from spn.solvers.deterministic.unboundedness import repeatable_from
-from spn.statespace.extremes import avoid_tiny_transfers, favour_extremes
+from spn.statespace.extremes import avoid_tiny_transfers, favour_extremes, favour_windows
 from spn.statespace.packing import pack_markings
 from spn.statespace.properties import FULL_SUPPORT, SAFETY, GraphChecker, Monitor, Verdict, decide
 from spn.statespace.space import TINY_SPEED, Graph, Ints, Limits
@@ -61,7 +61,6 @@ SHORT_RUNS_WORK = 500_000  # firings times transitions
 SHORTEST_RUN = 10  # firings per transition
 FIRST_RUNS = 100  # short runs before the long one
 CORNERS = 32  # runs in which every delay stays at one end of its range
-UNCHANGED = -1  # the variant of a net that is the net itself
 LONG_RUN_WORK = 200_000_000  # firings times (places + transitions)
 LONGEST_RUN = 10_000_000  # firings, all of which a counterexample lists
 SEGMENT = 1_000_000  # token counts that are examined at a time
@@ -297,6 +296,25 @@ def _step_cost(steps: Steps, state: State) -> int:
     return size * branches
 
 
+def _plan_runs(net: Net, limits: Limits) -> list[tuple[Callable[[], Net], int]]:
+    """Return, for each run, a function that builds its variant of the net, and its firings."""
+    size = max(1, len(net.transitions))
+    short = SHORTEST_RUN * size
+    runs = max(2, min(limits.states, SHORT_RUNS_WORK // size) // (2 * short))
+    long = max(
+        short, min(LONGEST_RUN, 5 * limits.states, LONG_RUN_WORK // (size + len(net.places)))
+    )
+    medium, unchanged = max(short, long // 1000), cache(lambda: net)
+    (extremes, *corners), (windows, *single_windows) = (
+        [cache(partial(favour, net, seed)) for seed in range(1 + min(CORNERS, runs // 2))]
+        for favour in (favour_extremes, favour_windows)
+    )
+    # Short runs come first because their counterexamples are easier to read.
+    plan = [(unchanged if seed % 2 else extremes, short) for seed in range(runs)]
+    plan[FIRST_RUNS:FIRST_RUNS] = [*((x, medium) for x in corners), (unchanged, long)]
+    return [*plan, *[(windows, short)] * (runs // 2), *((x, medium) for x in single_windows)]
+
+
 def _check_runs(
     net: Net, properties: dict[int, Property], limits: Limits, checker: GraphChecker | None
 ) -> Iterator[tuple[int, Verdict]]:
@@ -311,24 +329,13 @@ def _check_runs(
         return
     net = avoid_tiny_transfers(net)
     inexact, rivals = frozenset(clockwork(net).inexact), _find_ordered_rivals(net)
-    variants = lru_cache(lambda k: net if k == UNCHANGED else favour_extremes(net, k))
     build = lru_cache(maxsize=MAX_COMPILED)(
         lambda variant, sign, marking: compile_net(
-            with_marking(_perturb(variants(variant), inexact, rivals, sign), marking)
+            with_marking(_perturb(variant(), inexact, rivals, sign), marking)
         )
     )
-    size = max(1, len(net.transitions))
-    short = SHORTEST_RUN * size
-    runs = max(2, min(limits.states, SHORT_RUNS_WORK // size) // (2 * short))
-    long = max(
-        short, min(LONGEST_RUN, 5 * limits.states, LONG_RUN_WORK // (size + len(net.places)))
-    )
-    # Short runs come first because their counterexamples are easier to read.
-    plan = [(UNCHANGED if seed % 2 else 0, short) for seed in range(runs)]
-    corners = [(k + 1, max(short, long // 1000)) for k in range(min(CORNERS, runs // 2))]
-    plan[FIRST_RUNS:FIRST_RUNS] = [*corners, (UNCHANGED, long)]
     names = np.array([t.name for t in net.transitions], dtype=object)
-    for seed, (variant, length) in enumerate(plan):
+    for seed, (variant, length) in enumerate(_plan_runs(net, limits)):
         firings: list[Ints] = []
         waiting = dict.fromkeys(monitors, False)
         with suppress(AnalysisError):  # The run has outgrown the simulator.

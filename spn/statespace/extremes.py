@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import cache
+from itertools import pairwise
 
 import numpy as np
 
@@ -20,6 +21,9 @@ from spn.statespace.properties import FULL_SUPPORT
 
 MIN_SIZE = 1e-11  # relative to the largest mean size; well above the rounding of transfer times
 FAR = 30  # ratio of a delay in a far tail to the shortest or longest mean delay of the net
+BOUNDED = ("uniform", "triangular", "beta")  # families that can take any value between their ends
+MAX_DEADLINES = 12  # constant delays and ends of ranges that are combined into windows
+MIN_WINDOW = 1e-7  # relative width; a narrower one could round to a tie
 
 
 def _extremes(
@@ -46,7 +50,7 @@ def _extremes(
             # Where the density is infinite at 0, low quantiles would vanish beside other delays.
             ends[:2] = np.maximum(ends[:2], levels[:2] * ends[-1] / FAR)
             ends = np.append(ends, np.outer(tails, [1, 2]))
-        elif all(d.family in ("uniform", "triangular", "beta") for d in terms):
+        elif all(d.family in BOUNDED for d in terms):
             ends = float(leaf.scale) * np.interp(
                 levels, [0, 1], leaf.distribution.quantile(np.array([0.0, 1.0]))
             )
@@ -94,6 +98,51 @@ def favour_extremes(net: Net, corner: int) -> Net:
             t = replace(t, distribution=Mixture(parts=tuple((1 / len(parts), d) for d in parts)))
         transitions.append(t)
     return replace(net, transitions=tuple(transitions))
+
+
+def favour_windows(net: Net, seed: int) -> Net:
+    """Return a net whose runs are feasible in ``net``, but often hit narrow windows of time.
+
+    Windows lie between the sums and differences of two constant delays or ends of ranges. A continuous
+    delay falls into each equally often if ``seed`` is 0, and otherwise always into the same one.
+    """
+    rng = np.random.default_rng(seed)
+    delays = dict.fromkeys(t.distribution for t in timed_transitions(net) if not t.transfer)
+    ranges = {d: list(_list_ranges(d)) for d in delays}
+    ends = sorted({x for own in ranges.values() for pair in own for x in pair} - {0, math.inf})
+    deadlines = np.append(rng.permutation(ends)[:MAX_DEADLINES], 0)
+    edges = abs(np.add.outer(deadlines, [deadlines, -deadlines]))
+    windows = {
+        d: [
+            Uniform(low=(3 * a + b) / 4, high=(a + 3 * b) / 4)
+            for low, high in own
+            for a, b in pairwise(np.unique(edges.clip(low, high)).tolist())
+            if b - a > MIN_WINDOW * max(b, *deadlines)
+        ]
+        for d, own in ranges.items()
+    }
+
+    def aim(t: Timed) -> Timed:
+        parts = [t.distribution, *windows[t.distribution]]
+        parts = [parts[rng.integers(len(parts))]] if seed else parts
+        return replace(t, distribution=Mixture(parts=tuple((1 / len(parts), d) for d in parts)))
+
+    transitions = (
+        aim(t) if isinstance(t, Timed) and not t.transfer and windows[t.distribution] else t
+        for t in net.transitions
+    )
+    return replace(net, transitions=tuple(transitions))
+
+
+def _list_ranges(distribution: Distribution) -> Iterator[list[float]]:
+    """Yield the ends of some ranges in which a delay can take any value."""
+    for leaf in leaves(distribution):
+        d = leaf.distribution
+        if d.family in FULL_SUPPORT and leaf.scale:
+            yield [float(leaf.shift), math.inf]
+        elif d.family in (*BOUNDED, "det"):
+            ends = float(leaf.shift) + float(leaf.scale) * d.quantile(np.array([0.0, 1.0]))
+            yield ends.tolist()
 
 
 def avoid_tiny_transfers(net: Net) -> Net:

@@ -244,3 +244,34 @@ def test_races_of_delays_that_do_not_overlap(work, timeout, tokens, back, holds)
     model = spn.parse(RACE.format(work=work, timeout=timeout, tokens=tokens, back=back))
     verdicts = spn.solve(model).properties
     assert verdicts["punctual"].holds is holds and (verdicts["running"].holds or not holds)
+
+
+@pytest.mark.parametrize(
+    ("arrival", "width", "is_feasible"),
+    [
+        ("uniform(0 s, 100 s)", "0.1 ms", True),
+        ("exp(mean = 1 h)", "0.1 ms", True),
+        ("uniform(0 s, 100 s)", "0 s", False),
+        ("mix(0.5: uniform(0 s, 37 s), 0.5: shift(exp(mean = 1 s), 37.1 s))", "0.1 s", False),
+    ],
+)
+def test_violation_in_a_narrow_window(arrival: str, width: str, is_feasible: bool) -> None:
+    model = parse(
+        f"""place sent = 1, closed = 1, arrived, opened, bad  property p : always #bad == 0
+        timed arrive : sent -> arrived ~ {arrival}
+        timed start : closed -> opened ~ det(37 s)  timed stop : opened -> ~ det({width})
+        immediate hit : arrived, opened -> bad priority 2  immediate miss : arrived ->"""
+    )
+    verdict = solve(model).properties["p"]
+    assert (verdict.holds is False) == is_feasible
+    assert not is_feasible or verdict.firings == ("start", "arrive", "hit")
+
+
+def test_violation_after_many_moderately_short_delays() -> None:
+    """Ten reconfigurations, each within a second, suppress the heartbeat until the timeout."""
+    model = parse(
+        """place up = 1  property p : always #up == 1
+        timed beat : ?up -> ~ uniform(1 s, 2 s) resets expire  timed expire : up -> ~ det(10 s)
+        timed reconfigure : -> ~ exp(mean = 1 d) resets beat"""
+    )
+    assert solve(model).properties["p"].holds is False
