@@ -61,8 +61,12 @@ class Excursion:
     def find_trap(self) -> int | None:
         """Return a token count from which a pilot did not return, or None."""
         engine = start_pilot(self.compiled, WARM_UP)
+        markings = list(self._observe(engine, 64 * self.spacing + WARM_UP))
+        is_constant = len({marking[self.place] for marking in markings}) == 1
+        if is_constant and 1024 * self.spacing < self.patience:  # Most firings move no tokens.
+            return replace(self, spacing=16 * self.spacing).find_trap()
         # Batches may always end in the same phase of a cycle, so ``usual`` can be too narrow.
-        extreme = max(self._observe(engine, 64 * self.spacing + WARM_UP), key=self._progress)
+        extreme = max(markings, key=self._progress)
         if self._progress(extreme) >= 1:
             return None
         widened = replace(self, usual=extreme[self.place]) if self._progress(extreme) > 0 else self

@@ -107,3 +107,15 @@ def test_repair_after_too_many_crashes(quorum: int, delay: str) -> None:
         timed repair : down -> a ~ {delay} servers inf"""
     result = spn.simulate(parse(text), seed=1, replications=50, n_jobs=1)
     assert any("repair hardly ever expires" in note for note in result.notes) == (quorum == 60)
+
+
+def test_backlog_that_most_firings_of_its_source_leave_unchanged() -> None:
+    """Slotted ALOHA with infinitely many stations is unstable at any load (Kaplan 1979)."""
+    text = """place sending, backlog, slot  measure x = throughput(succeed)
+        timed arrive : -> sending ~ exp(rate = 0.02)  timed tick : -> slot ~ det(1)
+        timed retry : backlog -> sending ~ exp(rate = 0.01) servers inf
+        immediate succeed : slot, sending -> when #sending == 1
+        immediate collide : slot, #sending * sending -> #sending * backlog when #sending != 1"""
+    result = spn.simulate(parse(text), seed=1, n_jobs=1)
+    assert not result.converged
+    assert any("once backlog holds" in note for note in result.notes)

@@ -100,10 +100,9 @@ class RegimeChecks:
             )
             writers = [self.facts.index[t] for t in self.facts.graph.writers(name)]
             changes = firings[writers].sum()
-            emptied = np.where(np.arange(len(low)) == p, 0, runs[0].marking)
-            dies_out = low[p] > 1 and self.facts.graph.potentially_firable(emptied).isdisjoint(
-                writers
-            )
+            dies_out = low[p] > 1 and self.facts.graph.potentially_firable(
+                np.where(np.arange(len(low)) == p, 0, runs[0].marking)
+            ).isdisjoint(writers)
             if (
                 (saturation <= 1 and not dies_out)
                 or changes < MIN_FIRINGS

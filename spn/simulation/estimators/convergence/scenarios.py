@@ -156,9 +156,6 @@ class ScenarioSearch:
         self._pending: list[Observation] = []
         self._baseline: Observation | None = None
         self._pilots = 0
-        queues = find_queues(facts)
-        self._queues = queues[:MAX_PILOTED]  # not yet examined, like the stalls
-        self.notes.update([TOO_MANY] * (len(queues) > MAX_PILOTED))
         self._stalls: list[Stall] | None = None
         self._firings: Floats = np.zeros(len(facts.net.transitions))  # of the long runs
         self._rare_delays = cache(lambda distribution: list(find_rare_delays(distribution)))
@@ -224,7 +221,16 @@ class ScenarioSearch:
             s.transition for s in scenarios if (s.rate or s.reached) and s.transition is not None
         }
 
+    @cached_property
+    def _queues(self) -> list[tuple[Queue, int]]:
+        """The queues that have not been examined yet, with their numbers of replicas."""
+        queues = find_queues(self.facts)
+        self.notes.update([TOO_MANY] * (len(queues) > MAX_PILOTED))
+        return queues[:MAX_PILOTED]
+
     def _search(self, root: Observation) -> None:
+        if self._stalls is None:  # The first search takes seconds to prepare in a large net.
+            self.facts.check_time()
         root, delays = replace(root, idle=self._find_idle(root)), list(self._find_delays(root))
         keys = {scenario.key for _, scenario, _ in self._find_events(root, root.rare)}
         if self._stalls is None:
