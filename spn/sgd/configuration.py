@@ -25,7 +25,7 @@ from spn.io.loading import Setting, find, list_own_declarations, load, overridab
 from spn.lang.format import format_source
 from spn.sgd.inputs import Inputs, evaluate
 from spn.sgd.job import DEFAULT_BUCKET, Job, reduces_every_pass, select_typical
-from spn.sgd.stragglers import fit_run_length
+from spn.sgd.stragglers import MAX_LASTING, fit_run_length
 from spn.sgd.variation import Variation, fit_variation
 from spn.sgd.workload import Table, Workload, build_workload, follow_schedule, has_dependent_passes
 
@@ -67,6 +67,7 @@ class Configuration:
     tables: dict[str, Table] = field(default_factory=dict)
     recorded_steps: int = 0  # behind the distributions; 0 without a trace
     period: int = 1  # recorded steps between two exchanges
+    omissions: tuple[str, ...] = ()  # measured properties for which the model has no parameter
 
     @property
     def params(self) -> dict[str, Setting]:
@@ -282,7 +283,7 @@ def configure(
     )
     values: dict[str, Setting] = {name: value for name, (value, _) in inputs.network().items()}
     tables: dict[str, Table] = {}
-    period = job.schedule.period if job and job.schedule else 1.0
+    period, slowest = job.schedule.period if job and job.schedule else 1.0, 1.0
     if job is not None:
         size = job.size or evaluate(inputs.params.get("size", 1), "size", "bytes")
         values |= {"size": size, **job.settings}
@@ -324,6 +325,7 @@ def configure(
         if bucket is not None and "calls_per_bucket" in declared and "layers" not in inputs.params:
             writes = workload.writes if tables else np.ones(int(str(values["layers"])))
             values |= _describe_buckets(job, writes, bucket)
+        slowest = float(workload.slowdown.max()) if workers > 1 else 1.0
         if (
             (workload.slowdown != 1).any()
             and "kinds" in declared
@@ -331,14 +333,11 @@ def configure(
         ):
             tables["workers"] = _describe_workers(workload.slowdown, workers)
             values["kinds"] = len(tables["workers"]["members"])
-    link = inputs.links().get("")
-    measured_ring = link and link.of_ring and "bandwidth" not in inputs.params
-    has_blocks = "stages" in declared or "shards" in declared & inputs.params.keys()
-    flat = "algorithm" in declared and not has_blocks
-    if measured_ring and flat and workers > inputs.per_node > 1:
+    if _is_measured_ring(inputs, declared) and workers > inputs.per_node > 1:
         inputs = inputs.with_params({"per_node": 1})  # its rate includes the links within nodes
     if "spread" in inputs.params:
         values.pop("step", None)
+    omissions = tuple(_list_omissions(inputs, values, slowest, declared))
     values = {"workers": workers} | {
         n: v for n, v in (values | dict(inputs.params)).items() if n in declared
     }
@@ -350,7 +349,37 @@ def configure(
         tables=tables,
         recorded_steps=len(job.steps) if job else 0,
         period=max(1, int(period)),
+        omissions=omissions,
     )
+
+
+def _is_measured_ring(inputs: Inputs, declared: frozenset[str]) -> bool:
+    """Return whether the bandwidth is that of a ring over all devices, and the model has one too."""
+    link = inputs.links().get("")
+    has_blocks = "stages" in declared or "shards" in declared & inputs.params.keys()
+    is_flat = "algorithm" in declared and not has_blocks
+    return bool(is_flat and link and link.of_ring and "bandwidth" not in inputs.params)
+
+
+def _list_omissions(
+    inputs: Inputs, values: Mapping[str, Setting], slowest: float, declared: frozenset[str]
+) -> Iterator[str]:
+    """Describe the measured `values` that matter for any mechanism, but that a model lacks."""
+    job = inputs.job
+    if slowest > 1 + MAX_LASTING and "kinds" not in declared:
+        yield f"a rank that is {slowest - 1:.0%} slower than the average"
+    is_relevant = {
+        "update": job
+        and "apply" not in declared
+        and float(str(values["update"])) > NEGLIGIBLE * job.step_time,
+        "size": job and job.size,
+        "compression": values.get("compression", 1) != 1,
+        "bandwidth": values.get("bandwidth"),
+        "delay": values.get("delay"),
+    }
+    for name, matters in is_relevant.items():
+        if matters and name not in declared:
+            yield f"the measured {name}"
 
 
 _build_workload = lru_cache(maxsize=16)(build_workload)

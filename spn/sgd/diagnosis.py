@@ -219,7 +219,8 @@ def suggest_changes(
     ).items():
         # A pipeline's step covers one batch in all, not one per worker.
         same_steps = ("stages" in parameter_names(other)) == ("stages" in values)
-        if same_steps and not find_unequal_inputs(inputs, (mechanism, other), workers):
+        same_job = configure(inputs, other, workers).omissions == focus.omissions
+        if same_steps and same_job and not find_unequal_inputs(inputs, (mechanism, other), workers):
             best[other] = Change(
                 f"use {other}", result / throughputs[mechanism] - 1, _drawback(inputs, focus, other)
             )

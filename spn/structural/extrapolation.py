@@ -37,8 +37,8 @@ from spn.core.net.model import (
 from spn.structural.incidence import constant, incidence
 from spn.structural.lp import minimum
 
-MAX_TIMER_CV = 0.2  # A more variable rival is a random event rather than a timeout.
-MAX_FOLLOWED = 8  # immediate firings after a delay, and places of a guard
+MAX_TIMER_CV = 0.2  # A more variable rival is a timeout only if it has a minimum.
+MAX_FOLLOWED = 8  # firings after a delay, and places of a guard
 MANY_TOKENS = 10**6  # beyond the threshold of a guard
 MAX_CHECKED = 50  # transitions of a library model whose declared number of workers is checked
 
@@ -122,7 +122,7 @@ def _find_far_tails(model: Model, n: int, count_draws: DrawCount) -> Iterator[tu
             f"do not trust one below {1 / n:.2g} times the number of measured delays involved",
         )
     for work, timer in _find_timeouts(model.net, count_draws):
-        if is_beyond(work, _mean_delay(timer)):
+        if is_beyond(work, _timeout_seconds(timer)):
             subject = f"the race of {work.name} with {timer.name} extrapolates"
             yield subject, "record durations until some exceed the timeout"
             return
@@ -141,35 +141,48 @@ def _find_deadline(atom: Node) -> float:
 
 
 def _find_timeouts(net: Net, count_draws: DrawCount) -> Iterator[tuple[Timed, Timed]]:
-    """Yield measured delays with the almost constant timers that their firing cancels.
+    """Yield measured delays with the timers that their firing cancels.
 
-    It may do so through immediate transitions, as in a watchdog.
+    It may do so through immediate transitions, as in a watchdog. If the timer in turn cancels the
+    work, it may also do so through later stages, such as an acknowledgement.
     """
     timers: defaultdict[object, list[Timed]] = defaultdict(list)  # by name and disabling change
-    immediates: defaultdict[Change, list[Transition]] = defaultdict(list)
-    for t in net.transitions:
-        if not isinstance(t, Timed):
-            for place, sign in _list_disabling_changes(t):
-                immediates[place, -sign].append(t)
-        elif _is_timer(t):
+    followers: defaultdict[Change, list[Transition]] = defaultdict(list)
+    for t in sorted(net.transitions, key=lambda t: isinstance(t, Timed)):
+        for place, sign in _list_disabling_changes(t):
+            followers[place, -sign].append(t)
+        if isinstance(t, Timed) and _timeout_seconds(t):
             for key in (t.name, *_list_disabling_changes(t)):
                 timers[key].append(t)
-    for work in timed_transitions(net):
-        fired: list[Transition] = (
-            [work] if not work.transfer and count_draws(work.distribution) else []
-        )
+    measured = (t for t in timed_transitions(net) if not t.transfer and count_draws(t.distribution))
+    for work, has_stages in product(measured if timers else (), (False, True)):
+        fired: list[Transition] = [work]
+        aborts = {work.name, *_list_disabling_changes(work)}
         for t in islice(fired, MAX_FOLLOWED):  # grows during the loop
-            changes = [(p, 1 if k and k > 0 else -1) for p, k in token_changes(t).items()]
-            fired += (x for change in changes for x in immediates[change][:MAX_FOLLOWED])
+            changes = _list_changes(t)
+            enabled = (x for change in changes for x in followers[change][:MAX_FOLLOWED])
+            fired += (x for x in enabled if has_stages or not isinstance(x, Timed))
             for timer in (x for key in (*changes, *t.resets) for x in timers[key]):
+                is_rival = not has_stages or aborts & {*_list_changes(timer), *timer.resets}
                 # Two different guards usually exclude each other.
-                if timer is not work and (timer.guard is None or t.guard in (None, timer.guard)):
+                is_concurrent = timer.guard is None or t.guard in (None, timer.guard)
+                if timer is not work and timer is not t and is_rival and is_concurrent:
                     yield work, timer
 
 
-def _is_timer(t: Timed) -> bool:
-    is_regular = t.distribution.variance() < (MAX_TIMER_CV * t.distribution.mean()) ** 2
-    return is_regular and t.memory is Memory.RESTART and not t.transfer
+def _timeout_seconds(t: Timed) -> float:
+    """Return an almost constant delay or the shortest one with jitter, or 0 if `t` is no timer."""
+    d = t.distribution
+    if t.memory is not Memory.RESTART or t.transfer or not 0 < d.mean() < math.inf:
+        return 0.0
+    if d.variance() < (MAX_TIMER_CV * d.mean()) ** 2:
+        return _mean_delay(t)
+    shortest = min(x.shift + x.scale * getattr(x.distribution, "low", 0) for x in leaves(d))
+    return _mean_delay(t) * float(shortest) / d.mean()
+
+
+def _list_changes(t: Transition) -> list[Change]:
+    return [(p, 1 if k and k > 0 else -1) for p, k in token_changes(t).items()]
 
 
 def _list_disabling_changes(t: Transition) -> Iterator[Change]:

@@ -451,3 +451,19 @@ def test_percentiles_need_the_variation_that_ranks_share(table: str, shared: flo
     (breakdown,) = spn.predict(table, workers=4, params=JOB, **QUICK | {"explain": True}).breakdowns
     expected = np.nan if shared > 0.1 else np.quantile(times.max(axis=1), 0.99)
     assert breakdown.p99 == pytest.approx(expected, rel=0.05, nan_ok=True)
+
+
+@pytest.mark.parametrize(
+    ("timer", "is_extrapolated"),
+    [
+        ("a -> c ~ uniform(1 s, 3 s)", True),
+        ("a -> c ~ uniform(0.2 s, 3 s)", False),
+        ("flush a, flush b, !c -> c ~ det(1 s)", True),
+        ("flush a, flush b, !c -> c ~ det(0.2 s)", False),
+        ("flush a, flush b, flush c -> c ~ det(1 h)", False),  # Nothing cancels this restart.
+    ],
+)
+def test_timeout_with_jitter_or_for_two_stages(table: str, timer: str, is_extrapolated: bool):
+    text = f"""place a = 1, b, c  timed work : a -> b ~ empirical("{table}")  timed stop : {timer}
+        timed reply : b -> c ~ det(1 ms)  timed think : c -> a ~ det(1 s)"""
+    assert ("race of work with stop" in str(spn.parse(text).warnings)) == is_extrapolated

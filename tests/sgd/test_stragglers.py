@@ -235,3 +235,24 @@ def test_a_subset_of_unequal_ranks_is_reported(tmp_path: Path, workers: int):
     path = write_table(tmp_path, np.random.default_rng(0).normal([2, 1, 1, 1], 0.002, (40, 4)))
     notes = spn.predict(path, workers=workers, params={"size": 1}, **QUICK).notes
     assert any("their average" in note for note in notes) == (workers == 1)
+
+
+@pytest.mark.parametrize("slowest", [0.2, 0.25])
+def test_model_that_cannot_have_a_slow_rank(tmp_path: Path, slowest: float):
+    path = write_table(tmp_path, np.tile([0.2, 0.2, 0.2, slowest], (50, 1)))
+    prediction = spn.predict(
+        path, mechanism="all-reduce,sgd/ring.spn", workers=4, params={"size": 1}, seed=1, n_jobs=1
+    )
+    assert prediction["step_time"][0] == pytest.approx(slowest, rel=0.01)
+    warning = "sgd/ring.spn has no parameter for a rank that is 18% slower"
+    assert (warning in str(prediction.notes)) == (slowest > 0.2)
+    assert "ring.spn" not in str(prediction.changes)
+
+
+def test_model_that_lacks_measured_parameters(tmp_path: Path):
+    (model := tmp_path / "own.spn").write_text(
+        """param workers : count = 2  dist step = det(1 s)  place idle = workers
+        timed run : idle -> idle ~ step servers inf  measure steps = throughput(run)"""
+    )
+    notes = str(spn.predict(write_job(tmp_path, 2), mechanism=model, workers=2, **QUICK).notes)
+    assert "for the measured update or the measured size or the measured bandwidth" in notes
