@@ -35,7 +35,7 @@ COMMANDS = {
 }
 EXIT_CODES = (
     "Exit codes: 0 success; 1 a check or expectation failed; 2 invalid input; "
-    "3 the analysis failed or did not converge; 130 interrupted."
+    "3 the analysis failed or did not converge, or options conflict; 130 interrupted."
 )
 
 

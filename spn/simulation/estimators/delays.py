@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 from typing import ClassVar
 
 import numpy as np
@@ -131,6 +132,9 @@ class TokenBatches(Batches):
         if (sample := super().sample()) is not None:
             n = min(len(s.rows) for s in self.token_streams)
             self.pooled = [s.times[n - sample.batches : n] for s in self.token_streams]
+            # The first column of these rows counts tokens, not seconds.
+            seconds = sum(run.duration for runs in sample.activity for run in runs)
+            sample = replace(sample, exposure=seconds)
         return sample
 
 

@@ -1,10 +1,12 @@
-"""Effects of a rare firing that outlast the recovery of every single token count.
+"""Effects of a rare event that outlast it.
 
-A restart that resets the counter of one worker changes its offset from the others for good.
+A stall leaves a backlog. A restart that resets the counter of one worker changes its offset
+from the others for good.
 """
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -27,6 +29,8 @@ LENGTHS = (PATIENCE // 64, PATIENCE // 8)  # firings of a pilot, and of one that
 PARTS = 8
 DEVIATIONS = 1.5  # With independent parts, each pilot has a false-alarm probability of 0.0014.
 RECOVERIES = 10  # mean recovery times before a pilot measures
+STALLED_DRAWS = 64  # usual delays for which a pilot stops a transition
+MIN_BACKLOG = 4  # tokens
 
 
 def has_lasting_effect(
@@ -59,3 +63,31 @@ def has_lasting_effect(
             markings = [m for m in markings if differs(measure(m, length), DEVIATIONS).any()]
         return bool(markings)
     return False
+
+
+def estimate_drain_factor(facts: NetFacts, usual: Observation, indices: Sequence[int]) -> float:
+    """Return the seconds that the backlog of one stalled clock takes to drain, per second of stall.
+
+    For a queue with the load r, this is r / (1 - r). It is a lower bound if the pilot ends first.
+    """
+    starts, clock_time = usual.counters[[Counter.STARTS, Counter.CLOCK_TIME]]
+    transitions, i = list(usual.net.transitions), max(indices, key=lambda k: clock_time[k])
+    transitions[i] = replace(transitions[i], guard=as_node(0))
+    stalled = start_pilot(compile_net(replace(usual.net, transitions=tuple(transitions))), 0)
+    stalled.run(LENGTHS[0], STALLED_DRAWS * usual.duration / starts[i])
+    before = np.array(initial_marking(usual.net), dtype=float)
+    is_queue = np.array([p.name in facts.graph.consumed for p in facts.net.places], dtype=bool)
+    change = (stalled.marking - before) * is_queue
+    # The backlog may move on to other queues, but not to the pool from which its tokens came.
+    counted = is_queue & (change > -change.max(initial=0) / 4)
+    if (backlog := change[counted].sum()) < MIN_BACKLOG or not stalled.time:
+        return 0.0
+    engine = start_pilot(compile_net(with_marking(usual.net, stalled.marking)), 0)
+    for firings in range(math.isqrt(2 * LENGTHS[-1])):
+        facts.check_time()
+        engine.run(firings, math.inf)
+        if (engine.marking - before)[counted].sum() <= backlog / 2:
+            break
+    if not math.isfinite(engine.time) or not engine.firings:  # The stall has stopped the net.
+        return 0.0
+    return float(2 * engine.time / stalled.time / max(1.0, clock_time[i] / usual.duration))

@@ -36,7 +36,10 @@ from spn.core.net.model import (
     with_marking,
 )
 from spn.simulation.engines.protocol import Counter, Floats
-from spn.simulation.estimators.convergence.aftermath import has_lasting_effect
+from spn.simulation.estimators.convergence.aftermath import (
+    estimate_drain_factor,
+    has_lasting_effect,
+)
 from spn.simulation.estimators.convergence.collapses import (
     Queue,
     can_recur,
@@ -340,6 +343,7 @@ class ScenarioSearch:
         share = 1 / max(2.0, min(spacing, draws / MIN_RARE_EVENTS))
         try:
             outcome = self._observer.observe(mix_in(root.net, indices, part, share))
+            drain = 0.0 if root.repeats else estimate_drain_factor(facts, root, indices)
         except SpnError as error:
             return self._note_failure(scenario, error)
         total = max(1.0, share * outcome.counters[Counter.STARTS, indices].sum())
@@ -349,11 +353,13 @@ class ScenarioSearch:
         child = replace(outcome, repeats=True, count=total, rare=rare, rate=scenario.rate)
         self._pending.append(replace(child, shares=np.full(len(self._observer.conditions), 0.5)))
         events = total / (max(1.0, outcome.count) if root.repeats else outcome.count)
+        duration = part.mean() * facts.time_scale(indices[0])
         seconds = (outcome.seconds - usual.seconds) / events if root.repeats else 0.0
         totals = ((outcome.totals - usual.totals) / events).tolist()
         excess = dict(zip(self._observer.rewards, totals, strict=True))
-        duration = part.mean() * facts.time_scale(indices[0])
-        extent = dict.fromkeys(excess, 1.0 if root.repeats else duration)
+        overlap = max(1.0, drain * duration * events)  # of the backlogs in this pilot
+        excess |= {r: x * overlap for r, x in excess.items() if isinstance(r, TimeAverage)}
+        extent = dict.fromkeys(excess, 1.0 if root.repeats else duration * (1 + drain))
         return replace(scenario, reached=True, seconds=seconds, excess=excess, extent=extent)
 
     def _add_long_delays(

@@ -1,0 +1,49 @@
+"""A rare stall of a busy server delays all jobs until its backlog has drained.
+
+Values are accepted within three half-widths, which fails with a probability of about 1e-6.
+"""
+
+import pytest
+
+import spn
+from tests.simulation.estimators.test_convergence import parse
+
+PACED = """place q  timed arrive : -> q ~ det(1)  measure x = {measure}
+    timed serve : q -> ~ mix(1 - {p}: det({usual}), {p}: det(3)) servers 1"""
+
+
+@pytest.mark.parametrize("seed", [1, 2, 3])
+def test_share_of_jobs_that_wait_behind_a_stall(seed: int) -> None:
+    """The server is idle for 0.0002 after each punctual job, and for 1 - load per job on average."""
+    text = PACED.format(p=1e-5, usual=0.9998, measure="P(time from arrive to serve <= 0.9999)")
+    result = spn.simulate(parse(text), seed=seed, precision=0.05, n_jobs=1)
+    x = result.measures["x"]
+    assert result.converged
+    assert abs(x.value - (1 - 1e-5 * 2.0002 / 0.0002)) < 3 * x.error
+
+
+@pytest.mark.parametrize(
+    "measure", ["quantile(0.9, #q)", "quantile(0.9, time from arrive to serve)"]
+)
+def test_stalls_that_overload_the_server(measure: str) -> None:
+    text = PACED.format(p=1e-6, usual=0.999999, measure=measure)
+    assert not spn.simulate(parse(text), seed=1, max_firings=5_000_000, n_jobs=1).converged
+
+
+def test_stalls_of_a_server_with_spare_capacity_need_no_long_run() -> None:
+    text = PACED.format(p=1e-7, usual=0.5, measure="quantile(0.99, time from arrive to serve)")
+    result = spn.simulate(parse(text), seed=1, max_firings=20_000_000, n_jobs=1)
+    assert result.converged
+    assert result["x"] == 0.5
+
+
+@pytest.mark.parametrize("unit", [1e-4, 1, 1e4])
+def test_tail_latency_in_any_unit_of_time(unit: float) -> None:
+    """Each stall delays 2,600 jobs, so the quantile is about 50 periods, and not 1."""
+    text = f"""place q  timed arrive : -> q ~ det({unit})
+        dist work = mix(0.999999: lognormal(mean = 0.97, cv = 0.02), 0.000001: det(80))
+        timed serve : q -> ~ scale(work, {unit}) servers 1
+        measure x = quantile(0.999, time from arrive to serve)"""
+    result = spn.simulate(parse(text), seed=1, max_firings=3_000_000, n_jobs=1)
+    assert not result.converged
+    assert f"serve takes {80 * unit:.2g} s only about once" in str(result.notes)
