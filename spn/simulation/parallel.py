@@ -34,7 +34,7 @@ def extend(simulator: Simulator, streams: Sequence[Stream], count: int) -> None:
     waiting = [s for s in streams if not s.absorbed and len(s.rows) < count]
     if _is_remote(simulator) and all(s.TRACED for s in waiting):
         _extend_remotely(simulator, waiting, count)
-    elif 1 < simulator.control.n_jobs < len(waiting):
+    elif simulator.control.n_jobs < len(waiting):
         _take_turns(simulator, waiting, count)
     else:
         simulator.each(lambda k: waiting[k].extend(count), range(len(waiting)))

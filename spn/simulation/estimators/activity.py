@@ -78,6 +78,10 @@ class ActivityLog:
         """Return the firings of a transition up to the last observation."""
         return float(self._latest[1][Counter.FIRINGS, transition])
 
+    def time_after(self, batches: int) -> float:
+        """Return the simulated seconds at the end of this many batches."""
+        return self._times[batches - 1] if batches else 0.0
+
     def merge(self) -> None:
         """Keep every second observation, after batches were joined in pairs."""
         self._times, self._token_changes = self._times[1::2], self._token_changes[1::2]
@@ -86,7 +90,7 @@ class ActivityLog:
         """Return the activity after the first ``warm_up`` batches, with markings in ``groups``
         groups.
         """
-        earliest = self._times[warm_up - 1] if warm_up else 0.0
+        earliest = self.time_after(warm_up)
         start, before = next(
             (stored for stored in self._stored if stored[0] >= earliest), self._stored[-1]
         )

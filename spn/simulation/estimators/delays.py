@@ -133,8 +133,11 @@ class TokenBatches(Batches):
             n = min(len(s.rows) for s in self.token_streams)
             self.pooled = [s.times[n - sample.batches : n] for s in self.token_streams]
             # The first column of these rows counts tokens, not seconds.
-            seconds = sum(run.duration for runs in sample.activity for run in runs)
-            sample = replace(sample, exposure=seconds)
+            start, end = (
+                sum(s.log.time_after(k) for s in self.token_streams)
+                for k in (n - sample.batches, n)
+            )
+            sample = replace(sample, exposure=end - start, warm_up=start / STREAMS)
         return sample
 
 
