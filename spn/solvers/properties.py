@@ -51,9 +51,10 @@ from spn.solvers.deterministic.steps import SETTLING, TANGIBLE, State, Steps
 from spn.solvers.deterministic.unboundedness import repeatable_from
 from spn.statespace.extremes import avoid_tiny_transfers, favour_extremes, favour_windows
 from spn.statespace.packing import pack_markings
-from spn.statespace.properties import FULL_SUPPORT, SAFETY, GraphChecker, Monitor, Verdict, decide
+from spn.statespace.properties import SAFETY, GraphChecker, Monitor, Verdict, decide
 from spn.statespace.space import TINY_SPEED, Graph, Ints, Limits
 from spn.statespace.unboundedness import path_to, sequence
+from spn.statespace.witness import FULL_SUPPORT
 
 DEFAULT_SECONDS = 30.0  # for all properties of a model, unless a time limit is set
 SCHEDULE_WORK = 200_000  # timed states times (transitions + clocks)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from functools import cache
 from itertools import pairwise
@@ -17,11 +17,10 @@ from spn.core.distributions.leaves import Leaf, leaves
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import conditional, constant, exact
 from spn.core.net.model import Net, Timed, timed_transitions
-from spn.statespace.properties import FULL_SUPPORT
+from spn.statespace.witness import BOUNDED, FULL_SUPPORT, list_ranges
 
 MIN_SIZE = 1e-11  # relative to the largest mean size; well above the rounding of transfer times
 FAR = 30  # ratio of a delay in a far tail to the shortest or longest mean delay of the net
-BOUNDED = ("uniform", "triangular", "beta")  # families that can take any value between their ends
 MAX_DEADLINES = 12  # constant delays and ends of ranges that are combined into windows
 MIN_WINDOW = 1e-7  # relative width; a narrower one could round to a tie
 
@@ -108,7 +107,7 @@ def favour_windows(net: Net, seed: int) -> Net:
     """
     rng = np.random.default_rng(seed)
     delays = dict.fromkeys(t.distribution for t in timed_transitions(net) if not t.transfer)
-    ranges = {d: list(_list_ranges(d)) for d in delays}
+    ranges = {d: list(list_ranges(d)) for d in delays}
     ends = sorted({x for own in ranges.values() for pair in own for x in pair} - {0, math.inf})
     deadlines = np.append(rng.permutation(ends)[:MAX_DEADLINES], 0)
     edges = abs(np.add.outer(deadlines, [deadlines, -deadlines]))
@@ -132,17 +131,6 @@ def favour_windows(net: Net, seed: int) -> Net:
         for t in net.transitions
     )
     return replace(net, transitions=tuple(transitions))
-
-
-def _list_ranges(distribution: Distribution) -> Iterator[list[float]]:
-    """Yield the ends of some ranges in which a delay can take any value."""
-    for leaf in leaves(distribution):
-        d = leaf.distribution
-        if d.family in FULL_SUPPORT and leaf.scale:
-            yield [float(leaf.shift), math.inf]
-        elif d.family in (*BOUNDED, "det"):
-            ends = float(leaf.shift) + float(leaf.scale) * d.quantile(np.array([0.0, 1.0]))
-            yield ends.tolist()
 
 
 def avoid_tiny_transfers(net: Net) -> Net:

@@ -49,6 +49,7 @@ from spn.statespace.packing import pack_markings
 from spn.statespace.rewards import Rewards
 from spn.statespace.space import Bools, Floats, Graph, Ints, Limits
 from spn.statespace.unboundedness import SHOWN, path_to
+from spn.statespace.witness import FULL_SUPPORT, is_schedulable
 from spn.structural.bounds import place_bounds
 from spn.structural.exclusion import always, no_dead_marking
 from spn.structural.incidence import incidence
@@ -71,20 +72,6 @@ MARKS = 200_000_000
 SEARCHED = 5_000  # markings searched for a counterexample when the graph cannot be built
 SMALL_GRAPH = 30  # transitions of a marked graph up to which a deadlock gets a firing sequence
 SEARCH = SearchLimits(most=200, seconds=1.0)  # for siphons
-FULL_SUPPORT = frozenset(
-    {
-        "exp",
-        "erlang",
-        "gamma",
-        "hyperexp",
-        "hypoexp",
-        "coxian",
-        "ph",
-        "weibull",
-        "lognormal",
-        "normal",
-    }
-)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -143,7 +130,7 @@ def decide(
             restricting = time_limited(net, rules, checker.graph)
             for i, p in undecided().items():
                 verdicts[i] = _carry_over(
-                    p, checker.verdict(p), restricting or _heavy_tailed(net, p)
+                    net, p, checker.verdict(p), restricting or _heavy_tailed(net, p)
                 )
     except SpnError as error:
         failure = error
@@ -161,10 +148,13 @@ def decide(
     return tuple(verdicts)
 
 
-def _carry_over(p: Property, verdict: Verdict, restricting: str) -> Verdict:
+def _carry_over(net: Net, p: Property, verdict: Verdict, restricting: str) -> Verdict:
     """Turn a verdict on the untimed graph into one on the timed net."""
     if not restricting or verdict.holds is None or (verdict.holds and p.claim in SAFETY):
         return replace(verdict, untimed=verdict.holds)
+    # The counterexample of `leads` continues beyond its firings.
+    if not verdict.holds and p.claim != "leads" and is_schedulable(net, verdict.firings):
+        return replace(verdict, reason=f"{verdict.reason} (in a timed run)", untimed=False)
     reason = (
         f"{'holds' if verdict.holds else 'fails'} in the untimed net, but the delays of "
         f"{restricting} may exclude some of its runs"

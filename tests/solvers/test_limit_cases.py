@@ -614,3 +614,14 @@ def test_exact_value_with_thousands_of_digits() -> None:
     immediate crash : b -> c weight 0.0001
     measure x = P(time until #c == 1 <= 2 min)""")
     assert spn.solve(model, "deterministic")["x"] == pytest.approx(1 - 0.9999**1200)
+
+
+@pytest.mark.parametrize("rate", [1e-9, 1e-12])
+def test_rare_double_failure_with_a_heavy_tailed_repair(rate: float) -> None:
+    """To first order, the probability is the squared rate times the second moment of a repair."""
+    model = spn.parse(
+        f"""units none  place up = 2, down  measure x = P(#up == 0)
+        timed fail : up -> down ~ exp(rate = {rate}) servers inf
+        timed repair : down -> up ~ lognormal(mean = 1, cv = 3) servers 1"""
+    )
+    assert spn.solve(model, method="mrp")["x"] / rate**2 == pytest.approx(10, rel=1e-6)

@@ -12,6 +12,7 @@ import numpy as np
 from spn.core.measure import Reward, measure_rewards
 from spn.core.net import semantics
 from spn.core.net.model import Marking
+from spn.core.net.semantics import marking_text
 from spn.core.result import RecurrentClass
 from spn.simulation.control import SimulationStoppedError
 from spn.simulation.engines.protocol import Floats
@@ -228,13 +229,28 @@ class AverageEstimation(Estimation):
     def _diagnose_replications(self, sample: Outcome) -> list[Problem]:
         problems = super()._diagnose_replications(sample)
         try:
-            problems += self._allow_for_outcomes(sample) if not self.terminating else ()
+            if not self.terminating:
+                problems += self._allow_for_outcomes(sample)
+                problems += self._diagnose_unreached_classes(sample)
         except SimulationStoppedError:
             message = (
                 "the check for improbable recurrent classes did not finish; allow more seconds"
             )
             problems.append(Problem(Severity.UNCHECKED, message, frozenset(self.functions)))
         return problems
+
+    def _diagnose_unreached_classes(self, sample: Outcome) -> Iterator[Problem]:
+        """Report runs that stay in markings which only the delays keep them from leaving for good."""
+        ends = [tuple(map(int, run.marking)) for runs in sample.activity for run in runs]
+        if not (self.graph and self.graph.evadable and sample.random and ends):
+            return
+        if self.graph.class_of().keys().isdisjoint(ends):
+            example = marking_text(self.model.net, min(self.graph.closed[0].markings))
+            message = (
+                f"the values assume that the delays keep the net out of the marking {example}, "
+                "from which it would not return; check this with a property"
+            )
+            yield Problem(Severity.NOTE, message, frozenset(self.functions))
 
     def _allow_for_outcomes(self, sample: Outcome) -> Iterator[Problem]:
         """Widen the intervals by the effect of recurrent classes that all replications have missed.

@@ -588,9 +588,10 @@ class Estimation:
                 self._allow_for_bias(name, effects[name])
             if names := [name for name in names if not self._is_tolerated(name, effects[name])]:
                 unit = "replications" if self.terminating else "s"
+                spacing = f"only about once in {1 / scenario.rate:.2g} {unit}"
                 yield Problem(
                     Severity.UNSAMPLED,
-                    f"{scenario.description} only about once in {1 / scenario.rate:.2g} {unit}, but "
+                    f"{scenario.description} {'rarely' if frequent else spacing}, but "
                     f"then has a large effect on {join_names(names)}; simulate longer, or use an "
                     "exact method",
                     frozenset(names),

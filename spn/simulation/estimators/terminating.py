@@ -54,7 +54,7 @@ def _can_jump_over(net: Net, target: Node) -> bool:
     if not linear_form(gap := target.left - target.right):
         return False
     beyond = gap < 0 if evaluate(gap, {p.name: p.initial for p in net.places}) > 0 else gap > 0
-    if (marking := search_stall(net, beyond)) is None:
+    if (marking := search_stall(net, beyond).marking) is None:
         return False
     stays = Property(name="beyond", claim="always", conditions=(beyond,))
     return decide(with_marking(net, marking), [stays], Limits(states=SEARCHED))[0].untimed is True

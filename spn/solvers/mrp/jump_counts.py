@@ -38,6 +38,7 @@ MAX_PANELS = 20_000
 # jumps after which a distribution is cut off, unless its mean is of that order
 MAX_COUNTS = 100_000.0
 MEANS = 8.0
+MIN_COUNTS = 32.0  # jumps before which a distribution is not cut off
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -119,6 +120,9 @@ def _continuous(leaf: Leaf, q: float) -> tuple[Floats, float]:
     before = _poisson_tails(low)
     if high <= low:
         return before, 0.0
+    # If jumps are rare, the probability of several comes from the far tail.
+    while high < MIN_COUNTS and survival(np.array([2 * high]))[0] > 0:
+        edges.append(high := 2 * high)
     points, weights = _rule(survival, edges)
     lost = float(survival(np.array([high]))[0])
     cdf = leaf.distribution.cdf(np.maximum(points - shift, 0.0) / unit)

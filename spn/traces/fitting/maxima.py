@@ -54,14 +54,18 @@ def estimate_maximum(x: Floats, k: int) -> tuple[float, float]:
 
 
 def find_mismatch(
-    distribution: Distribution, x: Floats, negligible: float = NEGLIGIBLE
+    distribution: Distribution,
+    x: Floats,
+    negligible: float = NEGLIGIBLE,
+    *,
+    is_strict: bool = False,
 ) -> str | None:
     """Describe the first expected maximum in which ``distribution`` differs from the durations
     ``x``.
 
     Group sizes double from 2 to the largest that the sample supports. Returns None if all agree
     within sampling error or the relative difference ``negligible``, and the longest duration is
-    possible under ``distribution``.
+    possible under ``distribution``. If ``is_strict``, sampling error excuses at most ``SHORTFALL``.
     """
     x, largest = np.sort(x), largest_supported_group(len(x))
     if (upper := float(distribution.quantile(1.0))) < x[-1] * (1 - NEGLIGIBLE):
@@ -78,7 +82,7 @@ def find_mismatch(
             MODEL_ERRORS * _influence_deviation(distribution, k) / math.sqrt(len(x)),
         )
         # A fitted tail can be heavy enough to excuse itself, and still not explain the straggler.
-        if misses_longest:
+        if misses_longest or is_strict:
             tolerance = min(tolerance, SHORTFALL * estimate)
         if expected < estimate:
             tolerance = min(tolerance, MAX_SHORTFALL * estimate)

@@ -350,7 +350,10 @@ def _choose_matching(
     while any(math.isfinite(a.cv) for a in remaining):
         chosen, reason = _select_family(remaining, criterion, float(x.std() / x.mean()))
         assert chosen.distribution is not None
-        if (mismatch := _compare_with_sample(chosen.distribution, x)) is None:
+        # A family that ranks lower must not be allowed a larger error than a skipped one.
+        if (
+            mismatch := _compare_with_sample(chosen.distribution, x, is_strict=bool(skipped))
+        ) is None:
             return (
                 chosen,
                 f"skipped {', '.join(skipped)}; of the rest: {reason}" if skipped else reason,
@@ -360,12 +363,14 @@ def _choose_matching(
     return None, "no family reproduces the mean and the expected maxima of the sample"
 
 
-def _compare_with_sample(distribution: Distribution, x: Floats) -> str | None:
+def _compare_with_sample(
+    distribution: Distribution, x: Floats, *, is_strict: bool = False
+) -> str | None:
     """Describe how the mean or, once that is matched, an expected maximum differs from ``x``."""
     mean = float(x.mean())
     if abs(distribution.mean() - mean) > STANDARD_ERRORS * float(x.std()) / math.sqrt(len(x)):
         return f"its mean is {distribution.mean():.4g} s, the sample's {mean:.4g} s"
-    return find_mismatch(match_mean(distribution, mean), x)
+    return find_mismatch(match_mean(distribution, mean), x, is_strict=is_strict)
 
 
 def _refit_full_sample(chosen: Alternative, data: _Data) -> Alternative:

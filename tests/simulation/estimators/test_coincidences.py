@@ -119,3 +119,47 @@ def test_backlog_that_most_firings_of_its_source_leave_unchanged() -> None:
     result = spn.simulate(parse(text), seed=1, n_jobs=1)
     assert not result.converged
     assert any("once backlog holds" in note for note in result.notes)
+
+
+def test_loss_of_all_replicas_freezes_their_repair() -> None:
+    """The long-run value is 0, and about 3 until then."""
+    text = """place ok[i in 1..3] = 1, lost[i in 1..3]  measure x = E(sum(#ok[i] for i in 1..3))
+        timed fail[i in 1..3] : ok[i] -> lost[i] ~ exp(mean = 1e5)
+        timed copy[i in 1..3] : lost[i] -> ok[i] ~ det(1) speed sum(#ok[j] for j in 1..3)"""
+    result = spn.simulate(parse(text), seed=1, n_jobs=1)
+    assert not result.converged
+    assert "a lack of ok blocks the net" in str(result.notes)
+
+
+def test_deadlock_that_needs_five_bounded_delays_to_end_together() -> None:
+    text = """place idle[k in 0..4] = 1, fork[k in 0..4] = 1, one[k in 0..4], two[k in 0..4]
+        for k in 0..4 {
+          timed left[k] : idle[k], fork[k] -> one[k] ~ uniform(5 + k, 15 + k)
+          timed right[k] : one[k], fork[(k + 1) mod 5] -> two[k] ~ det(0.001)
+          timed eat[k] : two[k] -> idle[k], fork[k], fork[(k + 1) mod 5] ~ uniform(1, 2)
+        }
+        measure x = throughput(eat[0])  property p : deadlock_free"""
+    result = spn.solve(parse(text), method="simulate", seed=1, n_jobs=1)
+    assert not result.converged
+    assert sorted(result.properties["p"].firings) == [f"left[{k}]" for k in range(5)]
+
+
+def test_dead_marking_that_only_the_delays_prevent_is_named() -> None:
+    text = """place a = 1, b, dead  measure x = throughput(work)
+        timed work : a -> b ~ uniform(1, 2)  timed back : b -> a ~ exp(mean = 1)
+        timed expire : a -> dead ~ det(3)"""
+    result = spn.simulate(parse(text), seed=1, n_jobs=1)
+    assert result.converged
+    assert "keep the net out of the marking dead=1" in str(result.notes)
+
+
+@pytest.mark.parametrize("clause", ["when #up > 0 memory resume", "speed 1 + #up"])
+@pytest.mark.parametrize(("second", "drifts"), [(4, False), (4.00000001, True)])
+def test_jobs_that_are_paused_together(clause: str, second: float, drifts: bool) -> None:
+    """Both save for 0.2 of the time while they are in phase, and for 0.04 if they drift apart."""
+    text = f"""place up = 1, a = 1, b, c = 1, e  measure x = P(#b + #e == 2)
+        timed preempt : up -> ~ exp(mean = 5)  timed back : !up -> up ~ exp(mean = 1)
+        timed train1 : a -> b ~ det(4) {clause}  timed save1 : b -> a ~ det(1) {clause}
+        timed train2 : c -> e ~ det({second}) {clause}  timed save2 : e -> c ~ det(1) {clause}"""
+    result = spn.simulate(parse(text), seed=1, n_jobs=1)
+    assert ("to drift through one cycle" in str(result.notes)) == drifts != result.converged

@@ -7,14 +7,18 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from fractions import Fraction
 from functools import cache
-from itertools import combinations
+from itertools import chain, combinations
 
 import numpy as np
 
-from spn.core.net.model import NEEDS
+from spn.core.compiled import CompiledNet, compile_net
+from spn.core.errors import SpnError
+from spn.core.expr.nodes import as_node
+from spn.core.net.model import NEEDS, Memory, initial_marking, with_marking
 from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.convergence.facts import (
@@ -37,6 +41,7 @@ MIN_CYCLES, CYCLES = 60, 4000  # over which a phase is observed
 MIN_COUNT = 8  # tokens that a transition must wait for to be periodic by counting
 JITTER = 0.04  # of a period; a larger one mixes phases within a few hundred cycles
 MAX_HARMONIC = 32  # largest denominator of a ratio of periods
+MAX_PACED = 256  # timed transitions; a larger net takes too long to compile for several markings
 STRIDE = 12  # cycles between observations of a phase, which hides patterns of 2, 3, 4 or 6 firings
 
 Beat = tuple[int, int, float]  # two transitions, and the seconds of a cycle of their phase
@@ -52,7 +57,9 @@ class BeatCheck:
     def check(self, runs: Sequence[Activity], max_growth: float) -> Iterator[Problem]:
         """Report periodic transitions whose relative phase changes slowly compared with the run."""
         if self._problems is None:
-            self._problems = list(self._describe(self._find_beats(runs)))
+            self._problems = list(
+                self._describe(chain(self._find_beats(runs), self._find_paced(runs)))
+            )
         for seconds, problem in self._problems:
             if (growth := MIN_RENEWALS * seconds / runs[0].duration) > 1:
                 yield (
@@ -103,13 +110,56 @@ class BeatCheck:
         cycles = firings.sum(axis=0) * length / total
         observable = [i for i in periodic if cycles[i] >= MIN_CYCLES][:MAX_PILOTED]
         if observable[1:]:
-            yield from self._observe(observable, length / cycles[observable].min(), length)
+            yield from self._observe(
+                facts.compiled, observable, length / cycles[observable].min(), length
+            )
         # A pilot cannot follow a rare transition, but a clock that always runs has a known period.
         clock_time = runs[0].counters[Counter.CLOCK_TIME] / runs[0].duration
         timers = [i for i in periodic if i in constants and math.isclose(clock_time[i], 1)]
         for i, j in combinations(timers[:MAX_PILOTED], 2):
             if not {i, j} <= {*observable}:
                 yield i, j, _slip_period(facts.mean_delay(i), facts.mean_delay(j))
+
+    def _find_paced(self, runs: Sequence[Activity]) -> Iterator[Beat]:
+        """Yield the beats of constant work that random events pause or slow down together.
+
+        Such work is periodic only in a net without these events.
+        """
+        facts, rigid = self.facts, set(self.facts.rigid)
+        firings = np.array([run.counters[Counter.FIRINGS] for run in runs])
+        totals = firings.sum(axis=0)
+        paced = [
+            i
+            for i in facts.rigid
+            if (i in facts.varying_speed or facts.timed[i].memory is Memory.RESUME) and totals[i]
+        ][:MAX_PILOTED]
+        locked = {
+            (i, j)
+            for i, j in combinations(paced, 2)
+            if abs(firings[:, i] / totals[i] - firings[:, j] / totals[j]).max()
+            <= 2 / totals[[i, j]].min()
+        }
+        random = facts.timed.keys() - rigid
+        if not (locked and random) or len(facts.timed) > MAX_PACED:
+            return
+        transitions = (
+            replace(t, guard=as_node(0)) if i in random else t
+            for i, t in enumerate(facts.net.transitions)
+        )
+        net = replace(facts.net, transitions=tuple(transitions))
+        # In some of these markings the work is paused.
+        for marking in dict.fromkeys(
+            [initial_marking(net), *(tuple(map(int, x.marking)) for x in runs)]
+        ):
+            facts.check_time()
+            with suppress(SpnError):  # The changed net may reach markings that are not defined.
+                compiled = compile_net(with_marking(net, marking))
+                counts = start_pilot(compiled, WARM_UP).counters()[Counter.FIRINGS]
+                if counts.sum() >= WARM_UP and (active := [i for i in paced if counts[i] > 1])[1:]:
+                    period = WARM_UP / counts[active].min()
+                    beats = self._observe(compiled, active, period, PATIENCE // 8)
+                    yield from (beat for beat in beats if beat[:2] in locked)
+                    return
 
     def _is_counter(self, i: int) -> bool:
         """Return whether a transition waits for many tokens in one place."""
@@ -127,9 +177,11 @@ class BeatCheck:
         between = (a.place for a in pair[0].arcs if self.facts.graph.writers(a.place) == names)
         return any(bounds(self.facts.net).most.get(place) == 1 for place in between)
 
-    def _observe(self, transitions: Sequence[int], period: float, length: int) -> Iterator[Beat]:
+    def _observe(
+        self, compiled: CompiledNet, transitions: Sequence[int], period: float, length: int
+    ) -> Iterator[Beat]:
         """Follow transitions, the slowest of which fires once in `period` firings."""
-        engine = start_pilot(self.facts.compiled, WARM_UP)
+        engine = start_pilot(compiled, WARM_UP)
         engine.take_log()
         # Counters of one random stream are regular in the number of firings, but not in time.
         clocks = {i: np.zeros((2, 0)) for i in transitions}

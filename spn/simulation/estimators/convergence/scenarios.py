@@ -473,7 +473,7 @@ class ScenarioSearch:
             rate *= factor * firings
             is_stall = scenario.key[0] == STALLS and not parent.repeats
             if not markings and is_stall and not isinstance(event, int):
-                markings = list(filter(None, [search_stall(parent.net, event)]))
+                markings = self._prove_stall(parent, event, scenario)
                 rate = max(rate, NEGLIGIBLE) if markings else rate
             elif rate and not markings and not parent.repeats and self._is_reversible(event):
                 # What the runs have left behind may have decided their regime at the start.
@@ -526,6 +526,18 @@ class ScenarioSearch:
         ):
             return replace(scenario, seconds=1 / scenario.rate)  # until the next such event
         return scenario
+
+    def _prove_stall(self, parent: Observation, event: Node, scenario: Scenario) -> list[Marking]:
+        """Return a reachable marking of a stall that no pilot has reached, if there is one."""
+        verdict = search_stall(parent.net, event)
+        if verdict.holds is None and verdict.untimed is False:
+            verdict = search_stall(self.facts.net, event)  # Another start gives another sequence.
+        if verdict.holds is None:
+            self.notes.add(
+                f"the values assume that it never happens that {scenario.description}; no run "
+                "shows this, but it could not be excluded"
+            )
+        return [verdict.marking] if verdict.holds is False and verdict.marking else []
 
     def _is_reversible(self, event: Event) -> bool:
         """Return whether an event is a condition on bounded counts that can rise and fall."""

@@ -15,7 +15,16 @@ from typing import NamedTuple
 
 from spn.core.compiled.dependency import all_token_changes
 from spn.core.expr.linear import linear_form
-from spn.core.expr.nodes import Binary, BinaryOp, Node, Tokens, Unary, UnaryOp, balanced_tree
+from spn.core.expr.nodes import (
+    Binary,
+    BinaryOp,
+    Node,
+    Tokens,
+    Unary,
+    UnaryOp,
+    balanced_tree,
+    places_of,
+)
 from spn.core.formatting import join_names
 from spn.core.model import Property
 from spn.core.net.model import (
@@ -26,13 +35,14 @@ from spn.core.net.model import (
     Marking,
     Net,
     Place,
+    Timed,
     Transition,
     place_index,
 )
 from spn.simulation.estimators.convergence.collapses import solve_state_equation
 from spn.simulation.estimators.convergence.facts import INDICES, MAX_PILOTED, NetFacts
 from spn.statespace import space
-from spn.statespace.properties import decide
+from spn.statespace.properties import Verdict, decide
 from spn.structural.incidence import constant, incidence
 from spn.structural.semiflows import Limits
 from spn.structural.siphons import minimal_siphons
@@ -92,11 +102,11 @@ def find_stalls(facts: NetFacts, marking: Marking, rare: Set[int]) -> Iterator[S
             )
 
 
-def search_stall(net: Net, condition: Node) -> Marking | None:
-    """Return a marking with this condition that a timed run can reach, if a short search finds one."""
+def search_stall(net: Net, condition: Node) -> Verdict:
+    """Return the verdict of a short search on the claim that a condition never holds."""
     never = Property(name="stall", claim="always", conditions=(Unary(UnaryOp.NOT, condition),))
     (verdict,) = decide(net, [never], space.Limits(states=MAX_STATES))
-    return verdict.marking if verdict.holds is False else None
+    return verdict
 
 
 def _gain(resource: Resource, changes: Changes) -> int:
@@ -106,8 +116,10 @@ def _gain(resource: Resource, changes: Changes) -> int:
 def _find_needs(
     transition: Transition, changes: Changes, capacities: Mapping[str, int]
 ) -> dict[Resource, int]:
-    """Return the least value of each resource that enables a transition."""
+    """Return the least value of each resource with which a transition can fire."""
     needs = [] if transition.guard is None else list(_find_inequalities(transition.guard))
+    if isinstance(transition, Timed) and places_of(transition.speed):
+        needs += _find_inequalities(transition.speed > 0)
     for arc in transition.arcs:
         if (tokens := constant(arc)) and arc.kind in NEEDS:
             needs.append((((arc.place, 1),), tokens))
