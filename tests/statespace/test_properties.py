@@ -112,7 +112,7 @@ RACE = "place a = 1, b = 1, x, y timed t : a -> x ~ det(1 s) timed u : b -> y ~ 
 
 def test_properties_depending_on_constant_delays_are_undecided() -> None:
     assert verdict(RACE, "always not (#y == 1 and #x == 0)").holds is None
-    assert verdict(RACE, "live").holds is None
+    assert verdict(RACE, "live").holds is False  # The delays allow t to fire, and it does so once.
     assert verdict(RACE, "always #x <= 1").holds is True
     assert verdict(RACE, "always #a == 0").holds is False  # from the start
 

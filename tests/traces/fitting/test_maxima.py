@@ -147,3 +147,10 @@ def test_array_of_durations_is_a_sample() -> None:
     for workers, codes in ((8, []), (16, ["W0403"])):
         model = spn.load("sgd/ring.spn", workers=workers, step=step)
         assert [w.code for w in model.warnings] == codes
+
+
+@pytest.mark.parametrize("seed", [22, 50])
+def test_a_skipped_family_is_not_replaced_by_a_worse_one(seed):
+    x = np.sort(np.append(np.random.default_rng(seed).gamma(2, 0.1, 199), 1.43))
+    fitted = spn.fit(x, samples=0).distribution
+    assert maximum(fitted, 50).mean() == pytest.approx(estimate_maximum(x, 50)[0], rel=0.1)
