@@ -379,8 +379,8 @@ def warn_correlation(job: Job) -> list[str]:
     if times.std() * (1 - np.sqrt(test.effective / test.n)) < MAX_LASTING * times.mean():
         return []
     return [
-        f"slow steps come in runs (autocorrelation {test.correlations[0]:.2f}), which only a "
-        "prediction for local-sgd allows for: other models overstate the throughput if workers "
+        f"slow steps come in runs (autocorrelation {test.correlations[0]:.2f}), which only "
+        "spn predict with local-sgd allows for: other results overstate the throughput if workers "
         "wait only after several steps, as in ssp or gossip"
     ]
 

@@ -275,3 +275,19 @@ def test_violation_after_many_moderately_short_delays() -> None:
         timed reconfigure : -> ~ exp(mean = 1 d) resets beat"""
     )
     assert solve(model).properties["p"].holds is False
+
+
+@pytest.mark.parametrize(("deadline", "fails"), [(300, False), (299, True)])
+def test_jobs_that_slow_each_other_down_and_end_at_a_deadline(deadline: int, fails: bool) -> None:
+    """The speeds add up to 1, so the work ends at exactly 300 ms."""
+    model = parse(
+        f"""place a = 1, sent = 1, b, done, waiting = 1, late
+        timed first : a -> done ~ det(200 ms) speed if(#b > 0, 0.5, 1) priority 2
+        timed second : b -> done ~ det(100 ms) speed if(#a > 0, 0.5, 1) priority 2
+        timed arrive : sent -> b ~ uniform(100 ms, 200 ms)  immediate finish : 2 * done, waiting ->
+        timed expire : waiting -> late ~ det({deadline} ms)
+        property p : always #late == 0  measure x = P(#late > 0) at 1 s"""
+    )
+    result = solve(model, method="simulate", seed=1, replications=100)
+    assert (result.properties["p"].holds is False) == fails
+    assert "rounding" in str(result.notes)

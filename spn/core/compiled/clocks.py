@@ -64,17 +64,25 @@ def groups(net: Net, measured_links: Set[str]) -> tuple[Group, ...]:
 def find_rounded_races(net: Net) -> list[str]:
     """Return the transitions with discrete work that compete for tokens at different variable rates.
 
-    Their progress is accumulated separately, so rounding decides an exact tie between them.
+    Their progress is accumulated separately, so rounding decides an exact tie between them. If they
+    slow each other down instead, it decides whether their total work meets a constant deadline.
     """
     rivals: dict[str, dict[str, Group]] = {}  # by input place
-    for t in _with_discrete_work(net):
-        if (group := _group_key(t)) is not None:
-            for arc in t.arcs:
-                if arc.kind is ArcKind.INPUT:
-                    rivals.setdefault(arc.place, {})[t.name] = group
-    return list(
-        dict.fromkeys(name for x in rivals.values() if len({*x.values()}) > 1 for name in x)
-    )
+    discrete = [(t, _group_key(t)) for t in _with_discrete_work(net)]
+    for t, group in discrete:
+        for arc in t.arcs:
+            if group is not None and arc.kind is ArcKind.INPUT:
+                rivals.setdefault(arc.place, {})[t.name] = group
+    names = [name for x in rivals.values() if len({*x.values()}) > 1 for name in x]
+    sharing = [
+        t.name
+        for t, group in discrete
+        if not t.transfer
+        and any(other != group for p in places_of(t.speed) for other in rivals.get(p, {}).values())
+    ]
+    if sharing and (deadlines := [t.name for t, group in discrete if group is None]):
+        names += [*sharing, *deadlines]
+    return list(dict.fromkeys(names))
 
 
 def _redundant_links(net: Net) -> set[str]:
