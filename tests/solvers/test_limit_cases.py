@@ -617,11 +617,18 @@ def test_exact_value_with_thousands_of_digits() -> None:
 
 
 @pytest.mark.parametrize("rate", [1e-9, 1e-12])
-def test_rare_double_failure_with_a_heavy_tailed_repair(rate: float) -> None:
+@pytest.mark.parametrize(
+    ("repair", "moment"),
+    [
+        ("lognormal(mean = 1, cv = 3)", 10),
+        ("total(3: uniform(0.1, 0.7))", 1.2**2 + 3 * 0.6**2 / 12),
+    ],
+)
+def test_rare_double_failure(rate: float, repair: str, moment: float) -> None:
     """To first order, the probability is the squared rate times the second moment of a repair."""
     model = spn.parse(
         f"""units none  place up = 2, down  measure x = P(#up == 0)
         timed fail : up -> down ~ exp(rate = {rate}) servers inf
-        timed repair : down -> up ~ lognormal(mean = 1, cv = 3) servers 1"""
+        timed repair : down -> up ~ {repair} servers 1"""
     )
-    assert spn.solve(model, method="mrp")["x"] / rate**2 == pytest.approx(10, rel=1e-6)
+    assert spn.solve(model, method="mrp")["x"] / rate**2 == pytest.approx(moment, rel=1e-6)

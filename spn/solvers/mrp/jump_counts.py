@@ -68,7 +68,9 @@ def counts(distribution: Distribution, q: float, scale: float = 1.0) -> JumpCoun
     exactly = np.maximum(
         np.where(left, np.diff(below, prepend=0.0), -np.diff(beyond, prepend=1.0)), 0.0
     )
-    later = mean - math.fsum(beyond.tolist())
+    # If nothing was cut off, a missing part of the mean is only the error of a table.
+    has_tail = distribution.survival(MIN_COUNTS / (q * scale)) > 0
+    later = mean - math.fsum(beyond.tolist()) if has_tail else 0.0
     rest = math.fsum(prob * lost for prob, _, lost in parts)
     return JumpCounts(
         exactly=exactly, beyond=beyond, rest=rest, later=later if later > 1e-13 * mean else 0.0
