@@ -23,7 +23,7 @@ from cython import (
 from cython.cimports.libc.math import isnan, log, rint
 from cython.cimports.libc.stdint import int64_t
 from cython.cimports.spn.kernels.common import Index, Status, prefetch
-from cython.cimports.spn.kernels.state import TIED, Clock, Instant, Simulation
+from cython.cimports.spn.kernels.state import TIED, Clock, Event, Instant, Simulation
 from cython.cimports.spn.kernels.tables import Leaf, Sampler
 
 from spn.kernels.clock_pool import (
@@ -37,13 +37,16 @@ from spn.kernels.conflicts import clear_ties, resolve_conflict, select_stream, s
 from spn.kernels.event_queue import (
     add_ticks,
     coincide,
+    elapsed,
     heap_discard,
     heap_forward,
     heap_rename,
     heap_set,
+    is_crowded,
     is_due,
     list_earliest,
     may_tie,
+    precedes,
     snap,
 )
 from spn.kernels.expressions import evaluate_quantity
@@ -60,6 +63,7 @@ from spn.kernels.speed_groups import (
 )
 
 RESOLVABLE = declare(double, 2.0**-72)
+MAX_WINDOW = declare(double, 2.0**-16)
 
 
 @cfunc
@@ -369,7 +373,7 @@ def collect_ties(sim: pointer[Simulation]) -> bint:
     """Fill the set of tied transitions, unless latencies end now, which comes first."""
     first_group = sim.net.size.transitions
     first_latency = first_group + sim.net.size.groups
-    count = list_earliest(sim.queue, sim.ties)
+    count = list_earliest(sim.queue, sim.ties, 0.0)
     for item in sim.ties[:count]:
         if first_group <= item < first_latency:
             finish_first_clock(sim, item - first_group)
@@ -386,6 +390,71 @@ def collect_ties(sim: pointer[Simulation]) -> bint:
             continue
         g = item - first_group
         sim.groups[g].tied_at = sim.groups[g].attained
-        for i in range(list_earliest(member_heap(sim, g), members)):
+        for i in range(list_earliest(member_heap(sim, g), members, 0.0)):
             set_tied(sim, group_member(sim, g, members[i]), True)
     return True
+
+
+@cfunc
+@inline
+@nogil
+@exceptval(check=False)
+def restore_ties(sim: pointer[Simulation]) -> void:
+    """Make the next expiries coincide if only rounding separates them, as the reference does."""
+    first = sim.queue.events
+    window = min(sim.net.tolerance, MAX_WINDOW * elapsed(sim.state.now, first.due))
+    g = first.item - sim.net.size.transitions
+    is_group: bint = 0 <= g < sim.net.size.groups
+    if window > 0.0 and (
+        is_crowded(sim.queue, window)
+        or (is_group and is_crowded(member_heap(sim, g), window * sim.groups[g].rate))
+    ):
+        merge_events(sim, window)
+
+
+@cfunc
+@nogil
+@exceptval(check=False)
+def merge_events(sim: pointer[Simulation], window: double) -> void:
+    """Give all events within ``window`` ticks of the first the time of the first exact one."""
+    count, first_group = list_earliest(sim.queue, sim.ties, window), sim.net.size.transitions
+    exact: pointer[Event] = NULL
+    for item in sim.ties[:count]:
+        event = sim.queue.events + sim.queue.positions[item] - 1
+        is_exact: bint = item < first_group and sim.net.transitions[item].scale.program < 0
+        if is_exact and (exact == NULL or precedes(event, exact)):
+            exact = event
+    target: Instant = sim.queue.events[0].due if exact == NULL else exact.due
+    members = sim.ties + count
+    for item in sim.ties[:count]:
+        g = item - first_group
+        if g >= sim.net.size.groups:
+            move_clocks(sim, g - sim.net.size.groups, True, target, window)
+        elif g >= 0:
+            attained: Instant = member_heap(sim, g).events[0].due
+            work = window * sim.groups[g].rate
+            for i in range(list_earliest(member_heap(sim, g), members, work)):
+                move_clocks(sim, group_member(sim, g, members[i]), False, attained, work)
+        elif not sim.net.transitions[item].single_clock:
+            move_clocks(sim, item, False, target, window)
+        if not is_due(sim.queue, item, target):
+            heap_set(sim.queue, item, target)
+
+
+@cfunc
+@nogil
+@exceptval(check=False)
+def move_clocks(
+    sim: pointer[Simulation], t: Index, delayed: bint, target: Instant, window: double
+) -> void:
+    """Move the first latencies or expiries of ``t`` to ``target``, unless one is there already."""
+    clocks = clocks_of(sim, t)
+    heap = clocks.delayed if delayed else clocks.working
+    if coincide(heap.events[0].due, target):
+        return
+    for slot in range(count_running(sim, t)):
+        clock = clocks.running + slot
+        if clock.delayed == delayed and elapsed(target, clock.due) <= window:
+            clock.due = target
+            heap_set(heap, slot, target)
+    schedule_transition(sim, t)

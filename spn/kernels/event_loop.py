@@ -24,7 +24,7 @@ from cython.cimports.spn.kernels.common import TIME_SLICE, Index, Status, wall_t
 from cython.cimports.spn.kernels.state import Firing, Simulation
 from cython.cimports.spn.kernels.tables import RewardType
 
-from spn.kernels.clocks import expire_clock, next_expired, update_timed
+from spn.kernels.clocks import expire_clock, next_expired, restore_ties, update_timed
 from spn.kernels.direct_method import choose_by_rate, draw_next_time, update_rate
 from spn.kernels.event_queue import heap_discard
 from spn.kernels.firing import move_tokens
@@ -132,6 +132,8 @@ def advance_time(sim: pointer[Simulation], horizon: double) -> bint:
     if sim.clock_rates != NULL and sim.rate_tree[1] != 0.0:
         time = draw_next_time(sim)
     elif sim.state.n_events > 0:
+        if sim.net.tolerance > 0.0:
+            restore_ties(sim)
         time = sim.queue.events[0].due.high / sim.net.ticks
     else:
         absorbed = True

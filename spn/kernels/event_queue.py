@@ -228,17 +228,29 @@ def may_tie(heap: Heap) -> bint:
 
 
 @cfunc
+@inline
 @nogil
 @exceptval(check=False)
-def list_earliest(heap: Heap, items: p_int) -> Index:
-    """List the items that tie with the first event, and return their number."""
+def is_crowded(heap: Heap, window: double) -> bint:
+    """Return whether another event follows the first within ``window`` ticks."""
+    first, size = heap.events[0].due, heap.size[0]
+    return (size > 1 and elapsed(first, heap.events[1].due) <= window) or (
+        size > 2 and elapsed(first, heap.events[2].due) <= window
+    )
+
+
+@cfunc
+@nogil
+@exceptval(check=False)
+def list_earliest(heap: Heap, items: p_int, window: double) -> Index:
+    """List the items within ``window`` ticks of the first event, and return their number."""
     items[0] = 0  # holds a position until it is visited
     count: Index = 1
     visited: Index = 0
     while visited < count:
         position: Index = items[visited]
         for child in range(2 * position + 1, min(2 * position + 3, heap.size[0])):
-            if coincide(heap.events[child].due, heap.events[0].due):
+            if elapsed(heap.events[0].due, heap.events[child].due) <= window:
                 items[count] = child
                 count += 1
         items[visited] = heap.events[position].item

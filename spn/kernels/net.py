@@ -38,7 +38,7 @@ class NetTables:
         self.arena = arena = Arena()
         net = address(self.net)
         net.size = tables.size
-        net.ticks = tables.ticks
+        net.ticks, net.tolerance = tables.ticks, tables.tolerance
         net.timed = tables.timed
         net.ranked_timed = tables.ranked_timed
         net.ranked_immediates = tables.ranked_immediates

@@ -156,6 +156,7 @@ cdef struct NetSize:
 cdef struct Net:
     NetSize size
     double ticks  # per second
+    double tolerance  # ticks by which rounding can separate a tie
     Span timed  # in the order of the net
     Span ranked_timed  # by decreasing priority, then in the order of the net
     Span ranked_immediates

@@ -31,7 +31,7 @@ from spn.core.distributions.leaves import leaves
 from spn.core.distributions.triangular import Triangular
 from spn.core.errors import AnalysisError
 from spn.core.expr.evaluate import fold
-from spn.core.expr.nodes import as_node, constant, exact, has_power
+from spn.core.expr.nodes import constant, exact, has_power
 from spn.core.model import Model, Property
 from spn.core.net import semantics
 from spn.core.net.joint import correlated_rows
@@ -40,6 +40,7 @@ from spn.core.net.model import (
     Memory,
     Net,
     Timed,
+    disable_transitions,
     initial_marking,
     timed_transitions,
     transition_index,
@@ -111,8 +112,7 @@ def _check_races(
     if checker is None or correlated_rows(net):
         return
     if losers := dict(_find_losers(net, checker.graph)):
-        rest = (replace(t, guard=as_node(0)) if t.name in losers else t for t in net.transitions)
-        reduced = replace(net, transitions=tuple(rest))
+        reduced = disable_transitions(net, (transition_index(net)[name] for name in losers))
         races = ", ".join(f"{winner} always precedes {loser}" for loser, winner in losers.items())
         verdicts = decide(reduced, list(properties.values()), limits, _TIMED_CHECKS)
         for i, verdict in zip(properties, verdicts, strict=True):
@@ -329,10 +329,10 @@ def _check_runs(
     if not monitors:
         return
     net = avoid_tiny_transfers(net)
-    inexact, rivals = frozenset(clockwork(net).inexact), _find_ordered_rivals(net)
+    uncertain = cache(lambda variant: _find_uncertain_ties(variant()))
     build = lru_cache(maxsize=MAX_COMPILED)(
         lambda variant, sign, marking: compile_net(
-            with_marking(_perturb(variant(), inexact, rivals, sign), marking)
+            with_marking(_perturb(variant(), *uncertain(variant), sign), marking)
         )
     )
     names = np.array([t.name for t in net.transitions], dtype=object)
@@ -342,7 +342,7 @@ def _check_runs(
         with suppress(AnalysisError):  # The run has outgrown the simulator.
             run, *other = (
                 _simulate_run(partial(build, variant, sign), rules, seed, length)
-                for sign in ((1, -1) if inexact or rivals else (0,))
+                for sign in ((1, -1) if any(uncertain(variant)) else (0,))
             )
             for fired, markings, final in _common_prefix(run, other[0]) if other else run:
                 budget.check()
@@ -367,14 +367,14 @@ def _check_runs(
 _TIMED_CHECKS = (_check_schedule, _check_races, _check_runs)
 
 
-def _find_ordered_rivals(net: Net) -> frozenset[str]:
-    """Return the rivals whose ties rounding decides, unless each of them may win a tie anyway."""
-    names = frozenset(find_rounded_races(net))
-    rivals = [t for t in net.transitions if t.name in names]
-    is_fair = all(
-        t.priority == rivals[0].priority and is_positive_constant(t.weight) for t in rivals
-    )
-    return frozenset() if is_fair else names
+def _find_uncertain_ties(net: Net) -> tuple[frozenset[str], frozenset[str]]:
+    """Return the delays without a tick, and the transitions whose ties rounding decides.
+
+    The latter do not count if each of them may win a tie anyway.
+    """
+    work, timed = clockwork(net), list(timed_transitions(net))
+    is_fair = all(t.priority == timed[0].priority and is_positive_constant(t.weight) for t in timed)
+    return frozenset(work.inexact), frozenset(() if is_fair else find_rounded_races(net, work))
 
 
 def _perturb(net: Net, names: frozenset[str], rivals: frozenset[str], sign: int) -> Net:

@@ -37,8 +37,10 @@ from spn.core.net.model import (
     Net,
     Timed,
     Transition,
+    disable_transitions,
     initial_marking,
     timed_transitions,
+    transition_index,
 )
 from spn.core.net.semantics import Rules
 from spn.statespace.batch import ClockCounter
@@ -269,16 +271,11 @@ def _growth_in_timed_net(net: Net, growth: Diagnostic, limits: Limits) -> Diagno
     if len(bounded) <= 1 and all(t.servers == 1 for t in bounded.values()):
         return growth
     # Any number of unrestricted clocks can expire before the first restricted one does.
-    transitions = tuple(
-        replace(t, guard=as_node(0)) if t.name in bounded else t
-        for t in untimed_net(net).transitions
-    )
+    index = transition_index(net)
+    unrestricted = disable_transitions(untimed_net(net), (index[name] for name in bounded))
     try:
         with budget.share(0.5):
-            explore_graph(
-                replace(net, transitions=transitions),
-                replace(limits, states=min(limits.states, SEARCHED)),
-            )
+            explore_graph(unrestricted, replace(limits, states=min(limits.states, SEARCHED)))
     except SpnError as error:
         if error.diagnostics[0].code in UNBOUNDED:
             return error.diagnostics[0]

@@ -12,13 +12,13 @@ from itertools import accumulate, chain, pairwise
 from operator import sub
 
 from spn.core.distributions.deterministic import Deterministic
-from spn.core.distributions.joint import Column, columns_of
+from spn.core.distributions.joint import columns_of
 from spn.core.distributions.leaves import leaves
 from spn.core.errors import Diagnostic, Severity, SpnError
 from spn.core.expr.nodes import ONE, Number, places_of
 from spn.core.model import Model
 from spn.core.net import semantics
-from spn.core.net.joint import column_uses, correlated_rows
+from spn.core.net.joint import correlated_rows
 from spn.core.net.model import (
     NEEDS,
     ArcKind,
@@ -432,25 +432,17 @@ def _check_sources(net: Net, hints: SourceHints) -> Iterator[Diagnostic]:
 
 def _check_tie_breakers(net: Net) -> Iterator[Diagnostic]:
     """Warn about a priority or weight on a continuous delay, which ties only with the same draw."""
-    rounded = {
-        leaf.distribution.row
-        for t, _ in column_uses(net)
-        for leaf in leaves(t.distribution)
-        if isinstance(leaf.distribution, Column)
-        and (leaf.shift or leaf.scale != 1 or t.scale != ONE or t.speed != ONE)
-    }
     for t in timed_transitions(net):
         if (t.priority == 1 and t.weight == ONE) or places_of(t.scale):
             continue
-        rows = {column.row for column in columns_of(t.distribution)}
-        if rows <= rounded and not any(x.distribution.atoms() for x in leaves(t.distribution)):
+        if not (
+            columns_of(t.distribution)
+            or any(x.distribution.atoms() for x in leaves(t.distribution))
+        ):
             clause = "weight" if t.priority == 1 else "priority"
             yield _warning(
                 "W0307",
-                f"the {clause} of {t.name} may have no effect: rounding decides ties between scaled "
-                "or shifted uses of a continuous draw"
-                if rows
-                else f"the {clause} of {t.name} has no effect: it only breaks ties, and a continuous "
+                f"the {clause} of {t.name} has no effect: it only breaks ties, and a continuous "
                 "delay has none",
                 t.span,
                 "use `share` to divide a link"

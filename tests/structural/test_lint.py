@@ -70,7 +70,7 @@ def test_shipped_models_are_quiet(path: Path) -> None:
 "exp(mean = 1 s) servers 1", [("W0307", "t")]),
         # ties
         ("dist w = shared(exp(mean = 1 s)) place a = 1 timed t : a -> a ~ w priority 2", []),
-        ("dist w = shared(exp(mean = 1 s)) place a = 1 timed t : a -> a ~ scale(w, 0.3) priority 2", [("W0307", "t")]),
+        ("dist w = shared(exp(mean = 1 s)) place a = 1 timed t : a -> a ~ scale(w, 0.3) priority 2", []),
         ("place a = 1 timed t : a -> a ~ exp(mean = 1 s) weight 3", [("W0307", "t")]),
         ("place a = 1 timed t : a -> a ~ uniform(1 s, 2 s) priority 2", [("W0307", "t")]),
         ("place a = 1 timed t : a -> a ~ mix(0.5: det(1 s), 0.5: exp(mean = 1 s)) priority 2", []),

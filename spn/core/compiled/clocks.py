@@ -17,7 +17,8 @@ from spn.core.distributions.last_arrivals import CellMean
 from spn.core.distributions.leaves import Leaf, leaves
 from spn.core.expr.evaluate import UndefinedError, evaluate, fold
 from spn.core.expr.nodes import ONE, Exact, Node, Number, constant, exact, places_of, walk
-from spn.core.net.model import ArcKind, Net, Timed, timed_transitions
+from spn.core.net.joint import correlated_rows
+from spn.core.net.model import ArcKind, Net, Timed, cached_by_net, timed_transitions
 
 MARGIN = 2.0**-40  # relative; above the tolerance with which the kernels round to ticks
 # A draw of this fraction of the mean still advances a 106-bit clock after 2**25 mean delays.
@@ -27,6 +28,9 @@ PEAKED = ("gamma", "weibull", "beta")  # families whose density can be infinite 
 _BOUNDED = ("beta", "total", "maximum")  # families whose density can be infinite at an end above 0
 MAX_TICKS = 2**40  # ticks per second; a finer common tick is not kept exact
 MAX_REFINED_TICKS = 2**30  # optional refinements stop here, so that delays of weeks stay exact
+TIE_TOLERANCE, MIN_TOLERANCE = 2.0**-44, 2.0**-50  # relative to a delay: 512 and 8 rounding errors
+FALSE_TIES = 2.0**-32  # probability that a continuous delay ends within the tolerance of another
+MAX_TOLERANCE = 0.25  # ticks
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -61,28 +65,67 @@ def groups(net: Net, measured_links: Set[str]) -> tuple[Group, ...]:
     )
 
 
-def find_rounded_races(net: Net) -> list[str]:
-    """Return the transitions with discrete work that compete for tokens at different variable rates.
+def find_rounded_races(net: Net, work: Clockwork) -> list[str]:
+    """Return the transitions whose ties rounding still decides, if their order appears to matter.
 
-    Their progress is accumulated separately, so rounding decides an exact tie between them. If they
-    slow each other down instead, it decides whether their total work meets a constant deadline.
+    That is so if they compete for a token, or if ties have priorities.
     """
-    rivals: dict[str, dict[str, Group]] = {}  # by input place
-    discrete = [(t, _group_key(t)) for t in _with_discrete_work(net)]
-    for t, group in discrete:
-        for arc in t.arcs:
-            if group is not None and arc.kind is ArcKind.INPUT:
-                rivals.setdefault(arc.place, {})[t.name] = group
-    names = [name for x in rivals.values() if len({*x.values()}) > 1 for name in x]
-    sharing = [
-        t.name
-        for t, group in discrete
-        if not t.transfer
-        and any(other != group for p in places_of(t.speed) for other in rivals.get(p, {}).values())
-    ]
-    if sharing and (deadlines := [t.name for t, group in discrete if group is None]):
-        names += [*sharing, *deadlines]
-    return list(dict.fromkeys(names))
+    if work.restores_ties:
+        return []
+    rounded = list_rounded(net)
+    if len({t.priority for t in timed_transitions(net)}) > 1:
+        return [t.name for t in rounded]
+    rivals: dict[str, dict[str, Group | None]] = {}  # by input place
+    for t in rounded:
+        for arc in (arc for arc in t.arcs if arc.kind is ArcKind.INPUT):
+            rivals.setdefault(arc.place, {})[t.name] = _group_key(t)
+    return list({name: 0 for x in rivals.values() if len({*x.values()}) > 1 for name in x})
+
+
+@cached_by_net
+def list_rounded(net: Net) -> list[Timed]:
+    """Return the transitions whose delays can tie, but need not be integer numbers of ticks."""
+    varying = [t for t in _with_discrete_work(net) if _has_variable_timing(t)]
+    shared = (row for row in correlated_rows(net) if not all(c.atoms() for c in row.columns))
+    return varying + [t for row in shared for t in row.transitions]
+
+
+def _has_variable_timing(t: Timed) -> bool:
+    return bool(t.transfer) or not is_positive_constant(t.speed) or _has_variable_scale(t)
+
+
+def _choose_tolerance(net: Net, ticks: int) -> tuple[float, bool]:
+    """Return the ticks within which expiries count as tied, and whether that covers their rounding.
+
+    The tolerance is far below every delay of the net, and below one tick, so it creates no ties.
+    """
+    if not (rounded := {t.name for t in list_rounded(net)}):
+        return 0.0, True
+    marking = {p.name: max(1, p.initial) for p in net.places}
+    capacities = {link.name: link.capacity for link in net.links}
+    longest, longest_rounded, limit = 0.0, 0.0, MAX_TOLERANCE
+    examples = {(id(t.distribution), id(t.transfer)): t for t in timed_transitions(net)}
+    for t in examples.values():
+        factor = ticks / float(_peak_rate(t, capacities))
+        with suppress(UndefinedError, ArithmeticError):
+            factor *= abs(float(evaluate(t.scale, marking) / evaluate(t.speed, marking))) or 1.0
+        for leaf in leaves(t.distribution):
+            d = getattr(leaf.distribution, "marginal", leaf.distribution)
+            part = factor * float(leaf.scale) * d.mean()
+            delay = part + factor * float(leaf.shift)
+            longest = max(longest, delay)
+            longest_rounded = max(longest_rounded, delay if t.name in rounded else 0.0)
+            # An infinite density makes delays far below their mean common.
+            is_peaked = d.family == "beta" or (d.family in PEAKED and d.cv() > 1)
+            limit = min(limit, 0.0 if is_peaked else FALSE_TIES * (part or math.inf))
+    return min(limit, TIE_TOLERANCE * longest), limit >= MIN_TOLERANCE * longest_rounded
+
+
+def _peak_rate(t: Timed, capacities: Mapping[str, Exact]) -> Exact:
+    """Return the bytes per second of a transfer on idle links, or 1 for any other transition."""
+    if (transfer := t.transfer) is None:
+        return ONE.value
+    return min(transfer.cap or math.inf, *(capacities[x] for x in transfer.links))
 
 
 def _redundant_links(net: Net) -> set[str]:
@@ -158,6 +201,10 @@ class Clockwork:
     ----------
     ticks : int
         Ticks per second.
+    tolerance : float
+        Ticks within which the engines take expiries for a tie that rounding has separated.
+    restores_ties : bool
+        False if very short delays keep the tolerance below the rounding errors of long ones.
     rows, factors : dict
         Mixture components and constant factor (scale / speed), by timed transition index.
     inexact : tuple of str
@@ -167,6 +214,8 @@ class Clockwork:
     """
 
     ticks: int
+    tolerance: float
+    restores_ties: bool
     rows: dict[int, tuple[LeafRow, ...]]
     factors: dict[int, float]
     inexact: tuple[str, ...]
@@ -194,8 +243,11 @@ def clockwork(net: Net) -> Clockwork:
         timed[i].name for i, n in needs.items() if n is not None and i not in exact_ones
     )
     sampled = (row.leaf.distribution for mixture in rows.values() for row in mixture)
+    tolerance, restores_ties = _choose_tolerance(net, ticks)
     return Clockwork(
         ticks=ticks,
+        tolerance=tolerance,
+        restores_ties=restores_ties,
         rows=rows,
         factors={i: 1.0 if f is ONE.value else float(f) for i, f in factors.items()},
         inexact=left_out,
@@ -212,10 +264,8 @@ def _refine_tick(net: Net, ticks: int) -> int:
     capacities = {link.name: link.capacity for link in net.links}
     members: dict[tuple[int, Exact], Distribution] = {}  # by identity and seconds per unit of work
     for t in _with_discrete_work(net):
-        if _group_key(t) is not None or _has_variable_scale(t):
-            factor = _factor(t)
-            if transfer := t.transfer:
-                factor /= min(transfer.cap or math.inf, *(capacities[x] for x in transfer.links))
+        if _has_variable_timing(t):
+            factor = _factor(t) / _peak_rate(t, capacities)
             for typical in (1, *_typical_factors(t, marking)):
                 members[id(t.distribution), factor * typical] = t.distribution
     cache: dict[tuple[int, Exact, Exact, Exact], int | None] = {}

@@ -94,7 +94,7 @@ class Tables:
         self.groups: list[Record] = []
         self.gates: list[Record] = []
         self.shared_places: list[Record] = []
-        self.ticks = float(clockwork.ticks)
+        self.ticks, self.tolerance = float(clockwork.ticks), clockwork.tolerance
         self.initial = [min(place.initial, UNLIMITED) for place in net.places]
         self.bandwidths = [float(link.capacity) for link in net.links]
 

@@ -19,6 +19,7 @@ import numpy as np
 from spn.core import budget
 from spn.core.distributions.base import Distribution, Floats
 from spn.core.distributions.histogram import (
+    LEAST_PROBABILITY,
     LOWER_TAIL,
     Decomposition,
     Histogram,
@@ -36,7 +37,6 @@ ZOOM = 8  # ratio of successive ranges
 MAX_RANGES = 200
 RESOLUTION = 1e-8  # shortest range, relative to a typical value
 CUTOFF = 1e-14  # smaller tail probabilities are lost in the rounding errors of the FFT
-LEAST_PROBABILITY = 1e-300  # given to extreme sums that are even less likely
 MAX_ATOMS = 2_000  # of a sum; if there are more, the unlikely ones become continuous
 
 

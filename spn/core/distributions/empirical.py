@@ -91,9 +91,10 @@ class Empirical(Distribution):
         return np.asarray(above[np.searchsorted(self._floats(), to_floats(x), side="right")])
 
     def quantile(self, p: Floats | float) -> Floats:
-        return np.asarray(
-            self._floats()[np.searchsorted(self.sums, np.asarray(p, dtype=float), side="left")]
-        )
+        levels = np.asarray(p, dtype=float)
+        # The sums round to 1 before the largest value if that is very improbable.
+        positions = np.where(levels < 1, np.searchsorted(self.sums, levels, side="left"), -1)
+        return np.asarray(self._floats()[positions])
 
     def draw(self, rng: Source) -> float:
         return float(self.values[bisect_right(self.sums, rng.random())])

@@ -24,6 +24,7 @@ from spn.kernels import Sampler
 LOWER_TAIL, UPPER_TAIL = 1e-6, 1e-10
 ROUNDING = 1e-15  # absolute error of a computed probability
 JUMP_WIDTH = 1e-12  # relative half-width of the bin around an atom
+LEAST_PROBABILITY = 1e-300  # given to extreme values that are even less likely
 MAX_HALVINGS = 60
 MAX_BINS = 200_000
 
@@ -149,6 +150,8 @@ def decompose(distribution: Distribution, support: Distribution, tolerance: floa
     masses = np.maximum(bin_masses(below, above), 0.0)
     by_bin = dict(zip((np.searchsorted(x, jumps) - 1).tolist(), values, strict=True))
     atoms = {value: float(masses[i]) for i, value in by_bin.items() if masses[i] > 0}
+    if values:  # The shortest delay decides whether a deadline can be met.
+        atoms.setdefault(min(values), LEAST_PROBABILITY)
     masses[list(by_bin)] = 0.0
     if support.atoms() is not None:
         return Decomposition(atoms)

@@ -7,7 +7,7 @@ bytes). Each ``span`` is a source location for error messages and is ignored in 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from fractions import Fraction
@@ -15,7 +15,7 @@ from functools import wraps
 from typing import Literal, TypeVar
 
 from spn.core.distributions.base import Distribution
-from spn.core.expr.nodes import ONE, Exact, Node
+from spn.core.expr.nodes import ONE, Exact, Node, as_node
 from spn.core.source import Span
 
 INFINITE: Literal["inf"] = "inf"
@@ -259,3 +259,11 @@ def with_marking(net: Net, marking: Marking) -> Net:
     """Return the net with another initial marking."""
     places = tuple(replace(p, initial=k) for p, k in zip(net.places, marking, strict=True))
     return replace(net, places=places)
+
+
+def disable_transitions(net: Net, indices: Iterable[int]) -> Net:
+    """Return the net in which some transitions are never enabled. All keep their indices."""
+    transitions = list(net.transitions)
+    for i in indices:
+        transitions[i] = replace(transitions[i], guard=as_node(0))
+    return replace(net, transitions=tuple(transitions))

@@ -19,6 +19,7 @@ import math
 Instant = tuple[float, float]
 ZERO: Instant = (0.0, 0.0)
 ROUNDING = 2.0**-44  # relative error of a few hundred floating-point operations
+MAX_WINDOW = 2.0**-16  # fraction of the time to the next event within which ties are restored
 RESOLVABLE = 2.0**-72  # fraction of the current time to which an instant gives 34 bits
 
 

@@ -39,7 +39,15 @@ from spn.core.net import semantics
 from spn.core.net.model import Marking, Memory, Timed, initial_marking
 from spn.core.net.zero_time import zero_time_loop
 from spn.simulation.engines.errors import check_token_counts, explain
-from spn.simulation.engines.instants import ZERO, Instant, add, elapsed, keep_resolvable, snap
+from spn.simulation.engines.instants import (
+    MAX_WINDOW,
+    ZERO,
+    Instant,
+    add,
+    elapsed,
+    keep_resolvable,
+    snap,
+)
 from spn.simulation.engines.memory import max_clocks, too_many_clocks_error
 from spn.simulation.engines.protocol import FIRING, Floats, StopReason, zero_time_limit
 from spn.simulation.engines.rewards import RewardAccumulator
@@ -329,7 +337,29 @@ class Trajectory:
     # --- what happens next ------------------------------------------------------------------------
 
     def _next(self) -> Instant | None:
-        return min(self._expiry_times(), default=None)
+        if (first := min(self._expiry_times(), default=None)) is None:
+            return None
+        # Delays at a huge speed are all within the tolerance, but must still race.
+        window = min(self.compiled.clockwork.tolerance, MAX_WINDOW * elapsed(self.now, first))
+        return self._restore_ties(first, window) if window > 0 else first
+
+    def _restore_ties(self, first: Instant, window: float) -> Instant:
+        """Move the expiries within ``window`` ticks of the first to one instant, and return it.
+
+        That is the time of a clock with a constant rate and scale, if any, which must not drift.
+        """
+        stations = self.stations.values()
+        exact = (c.due for s in stations if s.group is None and not s.scaled for c in s.running)
+        target = min((due for due in exact if elapsed(first, due) <= window), default=first)
+        for s in stations:
+            _move([c for c in s.running if s.group is None or c.entering], first, target, window)
+        for group in self.speed_groups:
+            if group.due is not None and elapsed(first, group.due) <= window:
+                group.due, attained = target, min(self._finishes(group))
+                for t in group.members:
+                    working = [c for c in self.stations[t].running if not c.entering]
+                    _move(working, attained, attained, window * group.rate)
+        return target
 
     def _expiry_times(self) -> Iterable[Instant]:
         for s in self.stations.values():
@@ -678,6 +708,15 @@ class Trajectory:
         if busy.is_integer() and elapsed(speed_group.busy_since, self.now) < busy < 256 * lifetime:
             return add(speed_group.busy_since, busy)
         return due
+
+
+def _move(clocks: Sequence[Clock], first: Instant, target: Instant, window: float) -> None:
+    """Move the clocks near ``target`` to it, if the earliest is near ``first`` and not there yet."""
+    earliest = min((c.due for c in clocks), default=target)
+    if earliest != target and elapsed(first, earliest) <= window:
+        for c in clocks:
+            if elapsed(target, c.due) <= window:
+                c.due = target
 
 
 def _instant(pair: Sequence[float]) -> Instant:

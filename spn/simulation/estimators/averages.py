@@ -9,9 +9,10 @@ from functools import cached_property, partial
 
 import numpy as np
 
+from spn.core.expr.nodes import Binary, BinaryOp, Tokens, as_node, balanced_tree
 from spn.core.measure import Reward, measure_rewards
 from spn.core.net import semantics
-from spn.core.net.model import Marking
+from spn.core.net.model import Marking, with_marking
 from spn.core.net.semantics import marking_text
 from spn.core.result import RecurrentClass
 from spn.simulation.control import SimulationStoppedError
@@ -37,6 +38,7 @@ from spn.simulation.estimators.convergence.facts import (
     family_labels,
 )
 from spn.simulation.estimators.convergence.outcomes import find_outcomes, measure_outcome
+from spn.simulation.estimators.convergence.stalls import search_stall
 from spn.simulation.estimators.mixture import (
     MAX_CLASSES,
     ClassMixture,
@@ -244,12 +246,20 @@ class AverageEstimation(Estimation):
         ends = [tuple(map(int, run.marking)) for runs in sample.activity for run in runs]
         if not (self.graph and self.graph.evadable and sample.random and ends):
             return
-        if self.graph.class_of().keys().isdisjoint(ends):
-            example = marking_text(self.model.net, min(self.graph.closed[0].markings))
-            message = (
-                f"the values assume that the delays keep the net out of the marking {example}, "
-                "from which it would not return; check this with a property"
-            )
+        if not self.graph.class_of().keys().isdisjoint(ends):
+            return
+        net, marking = self.model.net, min(self.graph.closed[0].markings)
+        counts = zip(net.places, marking, strict=True)
+        goal = balanced_tree(
+            BinaryOp.AND, [Binary(BinaryOp.EQ, Tokens(p.name), as_node(k)) for p, k in counts]
+        )
+        trap = f"the marking {marking_text(net, marking)}, from which it would not return"
+        # Only the first start has the true clocks, and only the second shows that the risk remains.
+        if all(search_stall(x, goal).holds is False for x in (net, with_marking(net, ends[0]))):
+            message = f"improbable delays can lead the net to {trap}; set a horizon, or use an exact method"
+            yield Problem(Severity.HOPELESS, message, frozenset(self.functions))
+        else:
+            message = f"the values assume that the delays keep the net out of {trap}; check this with a property"
             yield Problem(Severity.NOTE, message, frozenset(self.functions))
 
     def _allow_for_outcomes(self, sample: Outcome) -> Iterator[Problem]:

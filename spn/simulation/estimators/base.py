@@ -55,7 +55,7 @@ from spn.simulation.estimators.convergence.facts import (
     Severity,
 )
 from spn.simulation.estimators.convergence.observations import count_observations
-from spn.simulation.estimators.convergence.scenarios import Scenario
+from spn.simulation.estimators.convergence.scenarios import Scenario, find_divergent_places
 from spn.simulation.estimators.intervals import Interval, measure_function, unobserved_rate_bound
 from spn.simulation.estimators.magnitude import count_candidates, find_jumps, magnitude
 from spn.simulation.estimators.mixture import ClassMixture
@@ -66,6 +66,7 @@ from spn.simulation.estimators.value_ranges import MIN_EFFORT, ValueRanges
 from spn.simulation.options import SimulationOptions
 from spn.simulation.remote import Replicator
 from spn.simulation.streams import EngineChoice, Simulator
+from spn.structural.bounds import bounds
 
 PRECISION = 0.01  # default relative half-width
 # default absolute half-width of probabilities, utilisations and mean token counts
@@ -386,6 +387,10 @@ class Estimation:
             self.intervals[name] = self.intervals[name].with_width(math.inf)
         self.problems += self._diagnose_replications(sample)
         self.problems += self._diagnose_scenarios(sample)
+        self.problems += self._diagnose_divergence(sample)
+        for problem in (p for p in self.problems if p.severity is Severity.HOPELESS):
+            for name in problem.measures:
+                self._allow_for_bias(name, math.inf)
 
     def _diagnose_episodes(self, sample: Outcome) -> Iterator[Problem]:
         """Report and widen the intervals of time averages that vary in only a few episodes.
@@ -489,32 +494,38 @@ class Estimation:
             float(sample.mean_activity[0]),
             sample.mean_activity[1:].reshape(len(Counter), len(self.simulator.net.transitions)),
         )
-        mean_time = any(
-            isinstance(p, Passage) and p.within is None and p.quantile is None for p in self.rewards
+        mean_times = frozenset(
+            name
+            for name, terms in self.checker.facts.terms.items()
+            if any(isinstance(p, Passage) and p.within is p.quantile is None for p in terms)
         )
         search, problems = self.checker.search, list[Problem]()
         if self.terminating and duration and not self.is_rerun:
             try:
                 end, n = self._replication_end(), sample.replications
+                if mean_times and (
+                    endless := self.checker.check_passage_start(counters, mean_times)
+                ):
+                    return endless  # Other pilots would wait for such a run to end.
                 search.search_replications(counters, duration, *end)
-                if mean_time:
+                if mean_times:
                     problems += self.checker.masking.check(n * counters, n * duration, end)
             except SimulationStoppedError:
                 message = "the check for rare events did not finish; allow more seconds"
                 problems.append(Problem(Severity.UNCHECKED, message, frozenset(self.functions)))
-        for s in search.scenarios.values() if mean_time else ():
+        for s in search.scenarios.values() if mean_times else ():
             if not (s.reached or s.rate) and s.seconds > duration:
                 message = (
                     f"no run shows that {s.description}, so its delay is assumed not to matter"
                 )
                 problems.append(Problem(Severity.NOTE, message, s.measures))
         equal = frozenset(name for name, i in self.intervals.items() if i.half_width == 0)
-        if mean_time and equal and sample.replications < 3 * self._rule_of_three():
+        if mean_times and equal and sample.replications < 3 * self._rule_of_three():
             message = f"all {sample.replications:,} replications agree, but may miss a rare outcome"
             problems.append(Problem(Severity.SUSPICION, message, equal))
         piloted = [s.transition for s in search.scenarios.values() if s.transition is not None]
         return problems + self.checker.check_replications(
-            counters, duration, sample.replications, piloted, open_ended=mean_time
+            counters, duration, sample.replications, piloted, open_ended=bool(mean_times)
         )
 
     def _replication_end(self) -> tuple[float, Node | None]:
@@ -606,6 +617,18 @@ class Estimation:
                     "or use an exact method"
                 )
                 yield Problem(Severity.UNSAMPLED, message, frozenset([name]))
+
+    def _diagnose_divergence(self, sample: Outcome) -> Iterator[Problem]:
+        """Report means to which ever rarer token counts contribute no less than common ones."""
+        rare = [(s, x) for s, frequent, x in self._scenario_effects(sample) if not frequent]
+        for name in self.functions:
+            for place in find_divergent_places([(s, x[name]) for s, x in rare if name in x]):
+                if place not in bounds(self.model.net).most:
+                    message = (
+                        f"{name} may have no finite mean: the effect of the tokens in {place} grows "
+                        "about as fast as their probability falls; bound the place or its effect"
+                    )
+                    yield Problem(Severity.HOPELESS, message, frozenset([name]))
 
     def _allow_for_bias(self, name: str, bias: float) -> None:
         """Widen an interval by twice a bias, which pilots estimate only roughly."""
@@ -882,10 +905,10 @@ class Estimation:
                 f"the discrete delays of {names} have no common tick with the others; ties "
                 "between them are decided by rounding"
             )
-        if rivals := find_rounded_races(self.model.net):
+        if rivals := find_rounded_races(self.model.net, self.simulator.compiled.clockwork):
             yield (
-                f"{join_names(rivals[:3])} compete at different variable rates; a tie between them "
-                "is decided by rounding, not by priority"
+                f"a tie of {join_names(rivals[:3])} can be decided by rounding, not by priority, "
+                "because the net also has extremely short delays"
             )
         if len(self._classes(sample)) > 1:
             yield (

@@ -47,3 +47,23 @@ def test_tail_latency_in_any_unit_of_time(unit: float) -> None:
     result = spn.simulate(parse(text), seed=1, max_firings=3_000_000, n_jobs=1)
     assert not result.converged
     assert f"serve takes {80 * unit:.2g} s only about once" in str(result.notes)
+
+
+@pytest.mark.parametrize("measure", ["quantile(0.5, #q)", "sojourn(q)"])
+@pytest.mark.parametrize(
+    ("service", "is_stable"),
+    [
+        ("det(1) servers 1", False),
+        ("det(3) servers 3", False),
+        ("1 over l", False),
+        ("empirical([0.99, 1.01002]) servers 1", False),
+        ("uniform(0.99, 1) servers 1", True),
+    ],
+)
+def test_paced_queue_without_spare_capacity(service: str, is_stable: bool, measure: str) -> None:
+    """At a load of 1, every extra job stays for good."""
+    text = f"""link l(capacity = 1)  place q  measure x = {measure}
+        timed arrive : -> q ~ det(1)  timed extra : -> q ~ exp(mean = 1e9)
+        timed serve : q -> ~ {service}"""
+    result = spn.simulate(parse(text), seed=1, max_firings=5_000_000, n_jobs=1)
+    assert result.converged == is_stable

@@ -333,16 +333,18 @@ def test_outage_whose_retries_succeed_ever_more_rarely() -> None:
     assert not spn.simulate(model, seed=2, max_firings=1e7, n_jobs=1).converged
 
 
-def test_tie_at_different_variable_rates() -> None:
+@pytest.mark.parametrize("cv", [1, 3])
+def test_tie_at_different_variable_rates(cv: int) -> None:
     """Both transfers end together and t has priority, so the property holds."""
-    model = spn.parse("""link l(capacity = 1 MB/s)  place a = 1, b, c, x = 1, y
+    model = spn.parse(f"""link l(capacity = 1 MB/s)  place a = 1, b, c, x = 1, y
         timed t : a -> b ~ 1 MB over l priority 2  timed u : a -> c ~ 3 MB over l share 3
-        timed other : x -> y ~ exp(mean = 0.1 MB) over l  timed w : y -> x ~ exp(mean = 0.1 s)
+        timed other : x -> y ~ exp(mean = 0.1 MB) over l
+        timed w : y -> x ~ gamma(mean = 0.1 s, cv = {cv})
         timed again : b -> a ~ exp(mean = 1 s)  timed back : c -> a ~ exp(mean = 1 s)
         measure rate = throughput(t)  property p : always #c == 0""")
     result = spn.solve(model, "simulate", seed=1, precision=0.1, n_jobs=1)
     assert result.properties["p"].holds is not False
-    assert "a tie between them is decided by rounding" in str(result)
+    assert ("can be decided by rounding" in str(result)) == (cv > 1)
 
 
 def test_violation_after_ties_that_either_transfer_may_win() -> None:

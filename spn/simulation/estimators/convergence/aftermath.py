@@ -9,7 +9,6 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import replace
 from functools import partial
 
 import numpy as np
@@ -17,8 +16,7 @@ import numpy as np
 from spn.core.compiled import compile_net
 from spn.core.distributions.joint import columns_of
 from spn.core.errors import SpnError
-from spn.core.expr.nodes import as_node
-from spn.core.net.model import Marking, initial_marking, with_marking
+from spn.core.net.model import Marking, disable_transitions, initial_marking, with_marking
 from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.convergence.facts import PATIENCE, NetFacts
 from spn.simulation.estimators.convergence.observations import Observation
@@ -43,12 +41,10 @@ def has_lasting_effect(
     settling = RECOVERIES * recovery * usual.counters[Counter.FIRINGS].sum() / usual.duration
     # A pilot restarts all clocks, and constant ones would keep the phases that this gives them.
     rigid = [k for k in facts.rigid if not columns_of(facts.timed[k].distribution)]
-    transitions, probe = list(add_jitter(facts.net, rigid).transitions), Probe(facts)
+    net, probe = add_jitter(facts.net, rigid), Probe(facts)
     # Further events would hide the effect. Those that the net waits for must remain.
     if usual.counters[Counter.EXPECTED, i] or i not in usual.idle:
-        for k in np.flatnonzero(facts.classes == facts.classes[i]):
-            transitions[k] = replace(transitions[k], guard=as_node(0))
-    net = replace(facts.net, transitions=tuple(transitions))
+        net = disable_transitions(net, np.flatnonzero(facts.classes == facts.classes[i]).tolist())
 
     def measure(marking: Marking, length: int) -> Floats:
         engine = start_pilot(compile_net(with_marking(net, marking), probe.rewards), 0, seed=length)
@@ -71,9 +67,8 @@ def estimate_drain_factor(facts: NetFacts, usual: Observation, indices: Sequence
     For a queue with the load r, this is r / (1 - r). It is a lower bound if the pilot ends first.
     """
     starts, clock_time = usual.counters[[Counter.STARTS, Counter.CLOCK_TIME]]
-    transitions, i = list(usual.net.transitions), max(indices, key=lambda k: clock_time[k])
-    transitions[i] = replace(transitions[i], guard=as_node(0))
-    stalled = start_pilot(compile_net(replace(usual.net, transitions=tuple(transitions))), 0)
+    i = max(indices, key=lambda k: clock_time[k])
+    stalled = start_pilot(compile_net(disable_transitions(usual.net, [i])), 0)
     stalled.run(LENGTHS[0], STALLED_DRAWS * usual.duration / starts[i])
     before = np.array(initial_marking(usual.net), dtype=float)
     is_queue = np.array([p.name in facts.graph.consumed for p in facts.net.places], dtype=bool)

@@ -17,8 +17,7 @@ import numpy as np
 
 from spn.core.compiled import CompiledNet, compile_net
 from spn.core.errors import SpnError
-from spn.core.expr.nodes import as_node
-from spn.core.net.model import NEEDS, Memory, initial_marking, with_marking
+from spn.core.net.model import NEEDS, Memory, disable_transitions, initial_marking, with_marking
 from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.convergence.facts import (
@@ -142,11 +141,7 @@ class BeatCheck:
         random = facts.timed.keys() - rigid
         if not (locked and random) or len(facts.timed) > MAX_PACED:
             return
-        transitions = (
-            replace(t, guard=as_node(0)) if i in random else t
-            for i, t in enumerate(facts.net.transitions)
-        )
-        net = replace(facts.net, transitions=tuple(transitions))
+        net = disable_transitions(facts.net, random)
         # In some of these markings the work is paused.
         for marking in dict.fromkeys(
             [initial_marking(net), *(tuple(map(int, x.marking)) for x in runs)]

@@ -7,8 +7,9 @@ from functools import cached_property, partial
 
 import numpy as np
 
+from spn.core.formatting import join_names
 from spn.simulation.control import SimulationStoppedError
-from spn.simulation.engines.protocol import Counter
+from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.convergence.beats import BeatCheck
 from spn.simulation.estimators.convergence.disturbances import DisturbanceCheck
@@ -16,6 +17,7 @@ from spn.simulation.estimators.convergence.draws import DrawChecks
 from spn.simulation.estimators.convergence.facts import MIN_RENEWALS, NetFacts, Problem, Severity
 from spn.simulation.estimators.convergence.firings import FiringChecks
 from spn.simulation.estimators.convergence.masking import MaskingCheck
+from spn.simulation.estimators.convergence.outcomes import find_endless_start
 from spn.simulation.estimators.convergence.phases import PhaseCheck
 from spn.simulation.estimators.convergence.places import PlaceChecks
 from spn.simulation.estimators.convergence.regimes import RegimeChecks
@@ -38,6 +40,7 @@ class ConvergenceChecker:
         self.phases = PhaseCheck(facts)
         self._disturbances = DisturbanceCheck(facts)
         self.check_replications = self._draws.check_replications
+        self._endless_start: list[str] | None = None
         self.rounded_races = list(self._draws.check_races())
 
     def check_long_runs(
@@ -82,6 +85,19 @@ class ConvergenceChecker:
             problems.append(Problem(Severity.UNCHECKED, message, frozenset(self.facts.cones)))
         problems += check_firings()
         return [problem for problem in problems if problem.measures]
+
+    def check_passage_start(self, counters: Floats, measures: frozenset[str]) -> list[Problem]:
+        """Report mean first-passage times that an improbable start may make infinite."""
+        if self._endless_start is None:
+            self._endless_start = find_endless_start(self.facts, counters)
+        if not self._endless_start:
+            return []
+        message = (
+            f"after some rare delays of {join_names(self._endless_start[:3])}, the periodic "
+            "transitions keep missing the condition, so the mean time may be infinite; use a "
+            "quantile, or give the constant delays some variance"
+        )
+        return [Problem(Severity.HOPELESS, message, measures)]
 
     def _has_unblocked_measure(self, problems: Sequence[Problem]) -> bool:
         blocked = (p.measures for p in problems if p.severity >= Severity.UNSAMPLED)

@@ -23,8 +23,8 @@ from spn.core.distributions.histogram import Histogram
 from spn.core.distributions.joint import columns_of
 from spn.core.distributions.leaves import leaves
 from spn.core.errors import SpnError
-from spn.core.expr.nodes import as_node, places_of
-from spn.core.net.model import with_marking
+from spn.core.expr.nodes import places_of
+from spn.core.net.model import disable_transitions, with_marking
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.activity import Activity
@@ -139,9 +139,9 @@ class DisturbanceCheck:
         for i, t in self.facts.timed.items():
             if places_of(t.speed):
                 transitions[i] = replace(t, speed=t.speed**TEMPERING)
-        for i in rare:
-            transitions[i] = replace(transitions[i], guard=as_node(0))
-        tempered = compile_net(replace(net, transitions=tuple(transitions)))
+        tempered = compile_net(
+            disable_transitions(replace(net, transitions=tuple(transitions)), rare)
+        )
         engine = CompiledTrajectory(tempered, rng, check=check)
         while True:
             engine.run(int(rng.poisson(MIN_LENGTH)), math.inf)

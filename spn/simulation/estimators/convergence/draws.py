@@ -12,7 +12,8 @@ from itertools import islice, product
 
 import numpy as np
 
-from spn.core.compiled.clocks import MIN_DRAW, PEAKED, LeafRow
+from spn.core.compiled.clocks import MARGIN, MIN_DRAW, PEAKED, LeafRow
+from spn.core.compiled.dependency import all_token_changes
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.joint import Column
 from spn.core.distributions.leaves import leaves
@@ -98,6 +99,7 @@ class DrawChecks:
 
         ``pending`` bounds the clocks of each transition that were still running at the end.
         """
+        yield from (problem for i, problem in self._loops if counters[Counter.OFFERS, i])
         for i, transition in self.facts.timed.items():
             mean, variance = self.facts.moments[self.facts.distribution_index[i]]
             if not counters[Counter.CLOCK_TIME, i]:
@@ -146,6 +148,14 @@ class DrawChecks:
         """Report unequal rivals whose continuous delays are often rounded to one value."""
         facts, rivals = self.facts, dict[tuple[str, float], dict[object, int]]()
         work, ends = facts.compiled.clockwork, dict[int, list[float]]()
+        for i, *_ in facts.random_groups:
+            mean, variance = facts.moments[facts.distribution_index[i]]
+            if math.sqrt(variance) < MARGIN * mean and facts.timed[i].distribution.atoms() is None:
+                message = (
+                    f"the variation of {facts.timed[i].name} is lost in rounding, so it can tie like "
+                    "a constant; use det(…), or a larger variance"
+                )
+                yield facts.problem(i, Severity.NOTE, message)
         for i, t in facts.timed.items():
             if (kind := facts.distribution_index[i]) not in ends:
                 ends[kind] = [x for row in work.rows[i] for x in _find_crowded_ends(row)]
@@ -334,6 +344,23 @@ class DrawChecks:
             ):
                 for degree, measures in self._averaged[arc.place].items():
                     yield arc.place, degree, frozenset(measures)
+
+    @cached_property
+    def _loops(self) -> list[tuple[int, Problem]]:
+        """The immediate loops whose weight depends on their own count, which pilots cannot observe."""
+        net, loops = self.facts.net, []
+        for i, (t, changes) in enumerate(zip(net.transitions, all_token_changes(net), strict=True)):
+            counts = places_of(t.weight) & changes.keys()
+            is_loop = (
+                counts and i not in self.facts.timed and all((k or 0) > 0 for k in changes.values())
+            )
+            if is_loop and counts - bounds(net).most.keys():
+                message = (
+                    f"the weight of {t.name} depends on how often it has repeated, which can give "
+                    f"{min(counts)} a tail too heavy to be sampled; give that place a capacity"
+                )
+                loops.append((i, self.facts.problem(i, Severity.NOTE, message)))
+        return loops
 
     @cached_property
     def _averaged(self) -> dict[str, dict[int, set[str]]]:

@@ -196,6 +196,11 @@ class FiringChecks:
             if scenario.is_firing and scenario.reached:
                 # Long delays that start together fire much less often at first than in the long run.
                 sampled, error = observed, max(error, expected - observed)
+                # A pilot that restarts the clocks can reach a firing which the run then refutes.
+                i = scenario.transition
+                is_quick = i not in facts.timed or facts.mean_delay(i) < RARE**2 * duration
+                if is_quick and not observed and RARE * expected > MIN_RARE_EVENTS:
+                    continue
             if (
                 expected
                 # If only a few events are permanent, it takes many to show one.

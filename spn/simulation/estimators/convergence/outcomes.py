@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Hashable, Sequence
 from contextlib import suppress
+from dataclasses import replace
 
 import numpy as np
 
@@ -13,12 +14,13 @@ from spn.core.compiled.dependency import changed_places
 from spn.core.errors import SpnError
 from spn.core.measure import Reward
 from spn.core.net.model import Marking, with_marking
-from spn.simulation.engines.protocol import Floats, StopReason
+from spn.simulation.engines.protocol import Counter, Floats, StopReason
 from spn.simulation.estimators.convergence.facts import MAX_PILOTED, PATIENCE, NetFacts
 from spn.simulation.estimators.pilots import WARM_UP, average_parts, start_pilot
-from spn.statespace.extremes import favour_extremes
+from spn.statespace.extremes import favour_extremes, favour_windows
 
 VARIANTS, RUNS = 9, 16  # nets that favour extremes, and short runs of each
+LONGER = 1000  # ratio of the firings of a run that counts as endless to the usual ones
 PARTS = 8  # averages of a pilot; noise alone puts them in ascending order once in 8! times
 
 
@@ -52,3 +54,30 @@ def measure_outcome(facts: NetFacts, marking: Marking, rewards: Sequence[Reward]
         sizes[-1] > 1.5 * sizes[PARTS // 2 - 1]
     )
     return np.where(is_growing, math.inf, parts[-1])
+
+
+def find_endless_start(facts: NetFacts, counters: Floats) -> list[str]:
+    """Return the random delays whose single draw can keep periodic clocks from ever stopping the net.
+
+    `counters` are the means of replications that all stopped. The pilots aim at narrow windows.
+    """
+    net, starts = facts.net, counters[Counter.STARTS]
+    single = [i for group in facts.random_groups for i in group if 0 < starts[i] < 2]
+    firings = max(PATIENCE // 64, int(LONGER * counters[Counter.FIRINGS].sum()))
+    if not single or len(facts.rigid) < 2 or firings > PATIENCE:
+        return []
+    transitions, aimed = list(net.transitions), favour_windows(net, 0).transitions
+    for i in single:
+        transitions[i] = aimed[i]
+    compiled = compile_net(replace(net, transitions=tuple(transitions)))
+    for seed in range(VARIANTS * RUNS):
+        facts.check_time()
+        with suppress(SpnError):  # An improbable marking need not be defined.
+            engine = start_pilot(compiled, firings, seed)
+            drawn = engine.counters()[Counter.FIRINGS, single]
+            # Once the changed delays are over, the run is one of the original net.
+            if engine.run(firings, math.inf) is StopReason.FIRINGS and np.array_equal(
+                drawn, engine.counters()[Counter.STARTS, single]
+            ):
+                return [net.transitions[i].name for i, k in zip(single, drawn, strict=True) if k]
+    return []

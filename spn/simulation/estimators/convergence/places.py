@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from functools import cached_property
+from itertools import islice
 
 import numpy as np
 from numpy.typing import NDArray
@@ -13,10 +16,11 @@ from scipy.sparse.csgraph import connected_components
 from spn.core.compiled.dependency import all_token_changes
 from spn.core.expr.nodes import places_of
 from spn.core.formatting import join_names
-from spn.core.net.model import ArcKind, place_index
+from spn.core.net.model import ArcKind, Transition, place_index
 from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.convergence.facts import (
+    MAX_PILOTED,
     MIN_FIRINGS,
     PATIENCE,
     RARE,
@@ -24,6 +28,7 @@ from spn.simulation.estimators.convergence.facts import (
     Problem,
     Severity,
 )
+from spn.simulation.estimators.convergence.influence import InfluenceGraph
 from spn.statespace.components import members
 from spn.structural.bounds import bounds
 from spn.structural.incidence import constant
@@ -44,6 +49,10 @@ def _drift(tokens: Floats) -> list[Floats]:
         steps.max(axis=0),
         tokens[1:].min(axis=0),
     ]
+
+
+def _flushes(transition: Transition, place: str) -> bool:
+    return any(arc.kind is ArcKind.FLUSH and arc.place == place for arc in transition.arcs)
 
 
 class PlaceChecks:
@@ -101,6 +110,9 @@ class PlaceChecks:
         )
         regenerating = self._regenerating_places(runs) if suspects.size else set()
         yield from self._check_populations(runs, drifting)
+        yield from self._check_spare_capacity(
+            runs, growing, max_growth if long_enough else math.inf
+        )
         for p in suspects:
             name = self.facts.net.places[p].name
             if name in regenerating:
@@ -140,6 +152,64 @@ class PlaceChecks:
                 message,
                 affected,
             )
+
+    @cached_property
+    def _open_queues(self) -> list[tuple[int, int]]:
+        """The measured places whose length regulates nothing, each with its only server."""
+        facts, net = self.facts, self.facts.net
+        changes, queues = all_token_changes(net), list[tuple[int, int]]()
+        graph = facts.graph
+        if any(place.capacity for place in net.places):  # It regulates only once it is reached.
+            graph = InfluenceGraph(
+                replace(net, places=tuple(replace(p, capacity=None) for p in net.places))
+            )
+        measured = (
+            p for p, place in enumerate(net.places) if facts.measuring((), ("place", place.name))
+        )
+        for p in islice(measured, MAX_PILOTED):
+            name = net.places[p].name
+            sources = {t for t in graph.writers(name) if (changes[facts.index[t]][name] or 1) > 0}
+            servers = [facts.index[t] for t in graph.writers(name) - sources]
+            if (
+                sources
+                and len(servers) == 1
+                and (server := facts.timed.get(servers[0]))
+                and name not in graph.thresholds
+                and not any(_flushes(net.transitions[facts.index[t]], name) for t in sources)
+                and ("place", name) not in graph.cone(("transition", t) for t in sources)
+                and facts.depends_on_draws(server.name)
+            ):
+                queues.append((p, servers[0]))
+        return queues
+
+    def _check_spare_capacity(
+        self, runs: Sequence[Activity], growing: NDArray[np.bool_], max_growth: float
+    ) -> Iterator[Problem]:
+        """Report an open queue whose server has hardly been idle.
+
+        With almost constant delays, such a queue stays short for a long time even if it is unstable.
+        """
+        facts, duration = self.facts, sum(run.duration for run in runs)
+        for p, i in self._open_queues:
+            place, t = facts.net.places[p], facts.timed[i]
+            firings, busy = np.sum(
+                [run.counters[[Counter.FIRINGS, Counter.CLOCK_TIME], i] for run in runs], axis=0
+            )
+            load = busy / float(t.servers) / duration
+            if t.transfer and not (t.transfer.cap or places_of(t.speed * t.scale)):
+                load = max(
+                    load, firings * (facts.mean_delay(i) - float(t.transfer.latency)) / duration
+                )
+            spare = max(0.0, 1 - load) * firings  # further jobs that the run could have served
+            longest = max(run.extremes[1, 1, p] for run in runs)
+            has_room = place.capacity is None or 2 * longest < place.capacity
+            if load > 1 - RARE and spare < MIN_FIRINGS and has_room and not growing[p]:
+                yield Problem(
+                    Severity.HOPELESS if spare < MIN_FIRINGS / max_growth else Severity.UNSAMPLED,
+                    f"{t.name} is hardly ever idle, so {place.name} may keep growing too slowly for "
+                    "the run to show it; lower the load, or set a horizon",
+                    facts.measuring((), ("place", place.name)),
+                )
 
     @cached_property
     def _populations(self) -> list[NDArray[np.intp]]:

@@ -11,7 +11,7 @@ turn.
 from __future__ import annotations
 
 import math
-from collections.abc import Hashable, Iterator, Mapping, Set
+from collections.abc import Hashable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace
 from functools import cache, cached_property
 from itertools import islice
@@ -23,7 +23,18 @@ from spn.core.compiled.dependency import all_token_changes, changed_places
 from spn.core.distributions.base import Distribution
 from spn.core.errors import SpnError
 from spn.core.expr.evaluate import evaluate, fold
-from spn.core.expr.nodes import ONE, Node, Unary, UnaryOp, as_node, constant, places_of
+from spn.core.expr.nodes import (
+    ONE,
+    Binary,
+    BinaryOp,
+    Node,
+    Tokens,
+    Unary,
+    UnaryOp,
+    as_node,
+    constant,
+    places_of,
+)
 from spn.core.expr.text import to_text
 from spn.core.measure import FiringRate, Reward, TimeAverage
 from spn.core.net.enabling import unopposed_condition
@@ -31,6 +42,7 @@ from spn.core.net.model import (
     NEEDS,
     Marking,
     Transition,
+    disable_transitions,
     initial_marking,
     place_index,
     with_marking,
@@ -72,6 +84,8 @@ from spn.structural.bounds import bounds
 from spn.structural.symmetry.trees import rebuild_expression
 
 MAX_EVENTS = 2 * MAX_PILOTED
+MIN_TERMS = 4  # of a series whose trend is judged
+MIN_DECAY = 0.1  # power of the rate with which its terms must fall: a tail index of 1.1
 
 TOO_MANY = "the net has too many rare events to examine them all; compare other initial markings"
 FIRES, STALLS = "fires", "stalls"
@@ -120,6 +134,24 @@ class Scenario:
     def is_firing(self) -> bool:
         """Whether the event is a firing of the transition."""
         return self.key[0] == FIRES
+
+
+def find_divergent_places(effects: Sequence[tuple[Scenario, float]]) -> Iterator[str]:
+    """Yield the places whose ever higher and rarer counts keep adding as much to a measure.
+
+    Each scenario comes with its rate times its effect. These are the terms of a series, whose sum
+    can be infinite although each of them is negligible.
+    """
+    series: dict[str, list[tuple[float, float]]] = {}
+    for scenario, effect in effects:
+        match scenario.key:
+            case "holds", Binary(op=BinaryOp.GE, left=Tokens(place=place)) if scenario.reached:
+                series.setdefault(place, []).append((scenario.rate, effect))
+    for place, terms in series.items():
+        (last_rate, last), (rate, usual) = min(terms), np.median(terms, axis=0)
+        is_long = len(terms) >= MIN_TERMS and last_rate < RARE * rate
+        if is_long and last > usual * (last_rate / rate) ** MIN_DECAY > 0:
+            yield place
 
 
 def _count_missing_tokens(transition: Transition, marking: Mapping[str, int]) -> float:
@@ -403,13 +435,11 @@ class ScenarioSearch:
 
         One long scenario would otherwise distort its averages.
         """
-        transitions = list(root.net.transitions)
         classes = self.facts.classes
         interruptions = np.flatnonzero(np.isin(classes, classes[list(root.interruptions)])).tolist()
-        for i in self._observer.find_rare(root.counters, 1).union(interruptions):
-            transitions[i] = replace(transitions[i], guard=as_node(0))
+        unusual = self._observer.find_rare(root.counters, 1).union(interruptions)
         try:
-            baseline = self._observer.observe(replace(root.net, transitions=tuple(transitions)))
+            baseline = self._observer.observe(disable_transitions(root.net, unusual))
         except SpnError:  # One of them keeps the net out of an undefined marking.
             baseline = self._observer.observe(root.net)
         return replace(baseline, seconds=root.duration / root.count)
