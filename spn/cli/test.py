@@ -58,6 +58,7 @@ class _FileReport:
                         "right": e.right,
                         "half_width": e.half_width,
                         "method": e.method,
+                        "notes": list(e.notes),
                     }
                 )
                 for e in self.expectations
@@ -96,6 +97,8 @@ class _FileReport:
                     )
                 ]
             )
+        for note in dict.fromkeys(note for e in self.expectations for note in e.notes):
+            echo(f"note: {note}")
         for name, p in self.properties.items():
             if not p.holds:
                 verb = "is undecided" if p.holds is None else "fails"

@@ -17,7 +17,7 @@ from spn.core import budget
 from spn.core.errors import AnalysisError, Diagnostic, make_error
 from spn.core.expr.nodes import Binary, BinaryOp, Number
 from spn.core.measure import Expectation, Measure
-from spn.core.model import Model
+from spn.core.model import Model, override_warnings
 from spn.core.result import Estimate, Result
 from spn.simulation.estimators.transient import LONG_RUN, measure_kinds
 from spn.solvers import simulation
@@ -47,6 +47,7 @@ class ExpectationResult:
     half_width: float | None
     method: str
     warnings: tuple[Diagnostic, ...] = ()  # that only the values after `where` cause
+    notes: tuple[str, ...] = ()  # of the simulation
 
     @property
     def outcome(self) -> Outcome:
@@ -86,9 +87,15 @@ def check_expectations(
         # Most groups finish early, so each may use half of the remaining time.
         with budget.share(1 if k == len(groups) else 0.5):
             result = _solve_sides(variant, members, method, options)
-        warnings = tuple(w for w in variant.warnings if w not in model.warnings)
+        unused = override_warnings(
+            [replace(o, is_tested=True)] for o in variant.overrides if o.name in dict(where)
+        )
+        warnings = (*(w for w in variant.warnings if w not in model.warnings), *unused)
+        notes = result.notes if result.method == simulation.NAME else ()
         for i, e in members.items():
-            results[i] = replace(_evaluate(e, i, result.measures, result.method), warnings=warnings)
+            results[i] = replace(
+                _evaluate(e, i, result.measures, result.method), warnings=warnings, notes=notes
+            )
         if interrupted := result.interrupted:
             break
     yield from (results[i] for i in sorted(results))
@@ -106,6 +113,11 @@ def _find_counterpart(variant: Model, model: Model, index: int) -> Expectation:
     return others[copies.index(index)]
 
 
+def _name_side(side: str, index: int) -> str:
+    """Return the name of the measure for a part of an expectation, as notes show it."""
+    return f"the {'difference' if side == 'gap' else f'{side} side'} of expectation {index + 1}"
+
+
 def _solve_sides(
     model: Model, members: Mapping[int, Expectation], method: str, options: Mapping[str, Any]
 ) -> Result:
@@ -118,8 +130,8 @@ def _solve_sides(
         }
         if len(sides) == 2:  # The difference of correlated sides has a much narrower interval.
             sides["gap"] = Binary(BinaryOp.SUB, e.left, e.right)
-        measures += [Measure(name=f"{name} {i}", body=body) for name, body in sides.items()]
-    model = replace(model, measures=tuple(measures), properties=())
+        measures += [Measure(name=_name_side(name, i), body=body) for name, body in sides.items()]
+    model = replace(model, measures=tuple(measures), properties=(), warnings=(), overrides=())
 
     def is_decided(estimates: Mapping[str, Estimate]) -> bool:
         return all(
@@ -153,10 +165,10 @@ def _evaluate(
     left, right = (
         Estimate(value=float(body.value))
         if isinstance(body, Number)
-        else estimates[f"{name} {index}"]
+        else estimates[_name_side(name, index)]
         for name, body in (("left", e.left), ("right", e.right))
     )
-    gap = estimates.get(f"gap {index}") or (right if left.error is None else left)
+    gap = estimates.get(_name_side("gap", index)) or (right if left.error is None else left)
     return ExpectationResult(e, left.value, right.value, gap.error, method)
 
 

@@ -25,6 +25,7 @@ from spn.solvers.methods import AUTO, METHODS
 EXACT_STEP, SIMULATED_STEP = Fraction(1, 1024), Fraction(1, 20)  # relative to the parameter
 FINE_OFFSETS = (-2, -1, 1, 2)  # steps at which exact results are computed
 NOT_SMOOTH = "the measure is not smooth in the parameter"
+HIDDEN = "the numerical error of the measure hides its change; avoid differences such as 1 - P(…)"
 NOISE = 1e-11  # relative rounding error of an exact value
 # Factors by which the step shrinks where a measure is strongly curved.
 REFINEMENT, SIMULATED_REFINEMENT = 64, 5
@@ -286,13 +287,13 @@ def _differentiate(
         noise = (derivative.error or 0.0) + NOISE * abs(base[measure] / step)
         spread = max(abs(e.value - derivative.value) for e in estimates[:3])
         value = 0.0 if abs(derivative.value) <= noise else derivative.value
-        if spread > noise + KINK * max(abs(value), abs(base[measure] / float(factor.value or 1))):
+        unit = abs(base[measure] / float(factor.value or 1))  # the derivative at elasticity 1
+        if spread > noise + KINK * max(abs(value), unit):
             value, notes = math.nan, (*notes, NOT_SMOOTH)
-        derivative = replace(
-            derivative,
-            value=value,
-            error=spread + noise if math.isfinite(value) and (value or spread > noise) else None,
-        )
+        is_hidden = value == 0 and noise > KINK * unit > 0
+        has_error = math.isfinite(value) and (value or spread > noise or is_hidden)
+        derivative = replace(derivative, value=value, error=spread + noise if has_error else None)
+        notes += (HIDDEN,) * is_hidden
     elif {-1, 1} <= results.keys() and _bends(results, factor, measure):
         derivative, notes = replace(derivative, value=math.nan, error=None), (*notes, NOT_SMOOTH)
     elif derivative.kind == "approximate":  # The large step adds an unknown truncation error.

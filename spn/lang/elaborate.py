@@ -737,15 +737,17 @@ def deduplicate(diagnostics: Iterable[Diagnostic]) -> list[Diagnostic]:
     seen: set[tuple[str, Span | None, str]] = set()
     unique = []
     for d in diagnostics:
-        key = (d.code, d.span, "" if d.span and _names_replica(d.message) else d.message)
+        key = (d.code, d.span, _mask_replica(d.message) if d.span else d.message)
         if key not in seen:
             unique.append(d)
         seen.add(key)
     return unique
 
 
-def _names_replica(message: str) -> bool:
-    return "[" in message or "." in message
+def _mask_replica(message: str) -> str:
+    """Remove the names and numbers in which the messages about replicas differ, if it names one."""
+    masked, names = re.subn(r"\S*(\[.*?\]|[^\W\d]\w*\.[^\W\d])\S*", "", message)
+    return re.sub(r"-?\d\S*", "", masked) if names else message
 
 
 def warnings(file: ast.File, scope: Scope, net: Net) -> Iterator[Diagnostic]:

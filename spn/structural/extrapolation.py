@@ -126,6 +126,42 @@ def _find_far_tails(model: Model, n: int, count_draws: DrawCount) -> Iterator[tu
             subject = f"the race of {work.name} with {timer.name} extrapolates"
             yield subject, "record durations until some exceed the timeout"
             return
+    for work, timer in _find_periodic_deadlines(model.net, count_draws):
+        # A counter of heartbeats makes the deadline a multiple of the period.
+        if is_beyond(work, _timeout_seconds(timer) * _count_periods(model.net, work, timer)):
+            yield (
+                f"the probability that {work.name} outlasts the period of {timer.name} extrapolates",
+                f"do not trust one below {1 / n:.2g}",
+            )
+            return
+
+
+def _find_periodic_deadlines(net: Net, count_draws: DrawCount) -> Iterator[tuple[Timed, Timed]]:
+    """Yield measured delays with the sources that start them or that they reset.
+
+    A source is a timer that takes no tokens for good. It may act through an immediate transition.
+    """
+    sources = (
+        t
+        for t in timed_transitions(net)
+        if token_changes(t).keys().isdisjoint(a.place for a in t.arcs if a.kind in NEEDS)
+    )
+    for timer in islice(filter(_timeout_seconds, sources), MAX_FOLLOWED):
+        filled = {arc.place for arc in timer.arcs if arc.kind is ArcKind.OUTPUT}
+        for t in sorted(net.transitions, key=lambda t: isinstance(t, Timed)):
+            if timer.name in t.resets or any(
+                a.kind is not ArcKind.OUTPUT and a.place in filled for a in t.arcs
+            ):
+                if not isinstance(t, Timed):
+                    filled.update(arc.place for arc in t.arcs if arc.kind is ArcKind.OUTPUT)
+                elif t is not timer and not t.transfer and count_draws(t.distribution):
+                    yield t, timer
+
+
+def _count_periods(net: Net, work: Timed, timer: Timed) -> int:
+    """Return the firings of a timer that a place can count until the work flushes it, or 1."""
+    counters = {a.place for a in work.arcs if a.kind is ArcKind.FLUSH} & token_changes(timer).keys()
+    return max((p.capacity or MANY_TOKENS for p in net.places if p.name in counters), default=1)
 
 
 def _find_deadline(atom: Node) -> float:
@@ -239,8 +275,9 @@ def _bound_draws(net: Net, measured: Sequence[tuple[Timed, int]]) -> int:
     # An open net has no bound, but only the tokens of one job wait for each other.
     job = tokens = max(1, sum(matrix.initial))
     for arcs in (t.arcs for t in net.transitions):
-        # A flush takes all tokens at once, so its outputs do not multiply them.
-        firings = 1 if any(a.kind is ArcKind.FLUSH for a in arcs) else tokens
+        # A flush takes all tokens at once, and a refill none, so their outputs do not multiply them.
+        kinds = {a.kind for a in arcs}
+        firings = tokens if ArcKind.INPUT in kinds and ArcKind.FLUSH not in kinds else 1
         job = max([job, *(firings * (constant(a) or 1) for a in arcs)])
     for j, (t, _) in enumerate(measured, first):
         for arc in (a for a in t.arcs if a.kind is ArcKind.INPUT):

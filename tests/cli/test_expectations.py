@@ -172,3 +172,13 @@ def test_correlated_sides_are_compared_by_their_difference(spn: Run) -> None:
         ESTIMATED.partition("expect")[0] + "expect P(#a == 1) == 1 - P(#b == 1) within 1e-8"
     )
     assert spn("test", "cycle.spn", "--method", "simulate").code == 0
+
+
+def test_where_without_effect_and_notes_of_the_simulation(spn: Run) -> None:
+    Path("m.spn").write_text("""units none  param load : number = 1  place a = 1, q
+        timed t : a -> a, q ~ uniform(1, 2 + 0 * load)
+        timed serve : q -> ~ uniform(3, 4) servers 1
+        expect throughput(serve) < 1 where load = 2""")
+    done = spn("test", "m.spn")
+    assert "parameter load has no effect" in done.err
+    assert "note: the token count of q keeps growing" in done.out

@@ -129,3 +129,12 @@ def test_cap_is_not_credited_to_an_idle_link():
     assert dict(zip(table["parameter"], table["elasticity"], strict=True)) == pytest.approx(
         {"speed of send": 1, "speed of link core": 0}
     )
+
+
+def test_change_that_cancellation_hides_is_not_an_exact_zero():
+    """Three replicas are all down with a probability of about (10 / mttf)^3."""
+    model = spn.parse("""units none  param mttf : number = 3e5  place up = 3, down
+        timed fail : up -> down ~ exp(mean = mttf) servers inf
+        timed repair : down -> up ~ exp(mean = 10) servers inf  measure x = 1 - P(#up > 0)""")
+    estimate = spn.sensitivity(model).select(parameter="mttf").rows[0].measures["elasticity"]
+    assert abs(estimate.value + 3) < estimate.error

@@ -23,6 +23,8 @@ from spn.core.distributions.markovian import Markovian
 from spn.core.distributions.random import Source
 from spn.kernels import Sampler
 
+MIN_REST = 1e-12  # least probability of a further stage of which a double keeps four digits
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Coxian(Markovian):
@@ -81,6 +83,11 @@ class Coxian(Markovian):
 
 
 def _build(arguments: Arguments) -> Coxian:
+    if any(0 < 1 - c < MIN_REST for c in vector(arguments, "completion")):
+        raise ValueError(
+            f"a completion probability within {MIN_REST:g} of 1 would be rounded; give the rare "
+            "path its own weight in mix(…)"
+        )
     return Coxian(
         rates=positive_rates(vector(arguments, "rates")),
         completion=tuple(

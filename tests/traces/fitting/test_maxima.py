@@ -154,3 +154,27 @@ def test_a_skipped_family_is_not_replaced_by_a_worse_one(seed):
     x = np.sort(np.append(np.random.default_rng(seed).gamma(2, 0.1, 199), 1.43))
     fitted = spn.fit(x, samples=0).distribution
     assert maximum(fitted, 50).mean() == pytest.approx(estimate_maximum(x, 50)[0], rel=0.1)
+
+
+@pytest.mark.parametrize(("period", "warns"), [(8, False), (24, True)])
+@pytest.mark.parametrize(
+    "net",
+    [
+        "timed t : a -> b ~ work  timed frame : flush a, flush b -> a ~ det({})",
+        "timed t : a, flush b -> a ~ work resets beat  timed beat : -> b ~ det({} / 8)",
+        "timed t : a -> ~ work  timed frame : -> b ~ det({})  immediate take : b, !a -> a",
+    ],
+)
+def test_period_beyond_the_sample(net: str, period: int, warns: bool) -> None:
+    start = f"units none  dist work = empirical({list(range(1, 21))})  place a = 1, b capacity 8 "
+    assert any(w.code == "W0403" for w in spn.parse(start + net.format(period)).warnings) == warns
+
+
+def test_model_shows_every_warning_of_its_fit(tmp_path) -> None:
+    x = np.append(0.1 * (1 + np.random.default_rng(0).pareto(1.5, 400)), 99.5)
+    np.savetxt(tmp_path / "x.csv", x, header="duration_s", comments="")
+    text = 'place a = 1  timed t : a -> a ~ fit("x.csv", family = "lognormal")'
+    (tmp_path / "m.spn").write_text(text)
+    messages = str([w.message for w in spn.load(tmp_path / "m.spn").warnings])
+    assert "outlier" in messages
+    assert "the durations differ" in messages
