@@ -342,7 +342,9 @@ def override_warnings(groups: Iterable[Iterable[Override]]) -> list[Diagnostic]:
 
 def check_overrides(model: Model, *, is_tested: bool = False) -> Model:
     """Return the model with a warning if some of its overrides have no effect."""
-    unused = override_warnings([replace(o, is_tested=is_tested)] for o in model.overrides)
+    reported = {w.span.text for w in model.warnings if w.code == "W0202" and w.span}
+    unchecked = (o for o in model.overrides if o.name in o.settings or o.name not in reported)
+    unused = override_warnings([replace(o, is_tested=is_tested)] for o in unchecked)
     return replace(model, warnings=(*model.warnings, *unused), overrides=())
 
 

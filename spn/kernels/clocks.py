@@ -63,6 +63,7 @@ from spn.kernels.speed_groups import (
 )
 
 RESOLVABLE = declare(double, 2.0**-72)
+TIE_TOLERANCE = declare(double, 2.0**-42)
 MAX_WINDOW = declare(double, 2.0**-16)
 
 
@@ -402,9 +403,18 @@ def collect_ties(sim: pointer[Simulation]) -> bint:
 def restore_ties(sim: pointer[Simulation]) -> void:
     """Make the next expiries coincide if only rounding separates them, as the reference does."""
     first = sim.queue.events
-    window = min(sim.net.tolerance, MAX_WINDOW * elapsed(sim.state.now, first.due))
     g = first.item - sim.net.size.transitions
     is_group: bint = 0 <= g < sim.net.size.groups
+    window = sim.net.tolerance
+    if is_group or (g < 0 and sim.net.transitions[first.item].scale.program >= 0):
+        t = group_member(sim, g, member_heap(sim, g).events[0].item) if is_group else first.item
+        clocks = clocks_of(sim, t)
+        clock = clocks.running + clocks.working.events[0].item
+        rate: double = sim.groups[g].rate if is_group else 1.0
+        window = max(
+            window, TIE_TOLERANCE * max(elapsed(clock.started, first.due), clock.work / rate)
+        )
+    window = min(window, sim.net.max_tolerance, MAX_WINDOW * elapsed(sim.state.now, first.due))
     if window > 0.0 and (
         is_crowded(sim.queue, window)
         or (is_group and is_crowded(member_heap(sim, g), window * sim.groups[g].rate))

@@ -71,9 +71,9 @@ def snap(ticks: double) -> double:
 @nogil
 @exceptval(check=False)
 def is_nearly_integer(ticks: double) -> bint:
-    """Return whether ``ticks`` is within a relative 2^-44 of an integer."""
+    """Return whether ``ticks`` is within a relative 2^-46 of an integer."""
     nearest = (ticks + 2.0**52) - 2.0**52  # the addition rounds to an integer
-    return fabs(ticks - nearest) <= 2.0**-44 * nearest
+    return fabs(ticks - nearest) <= 2.0**-46 * nearest
 
 
 @cfunc

@@ -118,7 +118,8 @@ def apply_binary(op: Index, a: double, b: double) -> double:
     elif op == Op.IDIV:
         return floor(a / b) if b != 0.0 else NAN
     elif op == Op.MOD:
-        return a - b * floor(a / b) if b != 0.0 else NAN
+        # The remainder of a rounded integer would be arbitrary.
+        return a - b * floor(a / b) if b != 0.0 and fabs(a) <= 2.0**53 else NAN
     elif op == Op.POW:
         return NAN if (a == 0.0 and b < 0.0) or (a < 0.0 and b != floor(b)) else a**b
     elif op == Op.EQ:

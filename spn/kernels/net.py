@@ -38,7 +38,8 @@ class NetTables:
         self.arena = arena = Arena()
         net = address(self.net)
         net.size = tables.size
-        net.ticks, net.tolerance = tables.ticks, tables.tolerance
+        net.ticks = tables.ticks
+        net.tolerance, net.max_tolerance = tables.tolerance, tables.max_tolerance
         net.timed = tables.timed
         net.ranked_timed = tables.ranked_timed
         net.ranked_immediates = tables.ranked_immediates

@@ -5,6 +5,7 @@ clock. Each group keeps a heap of its members and has one entry in the event que
 """
 
 from cython import address, bint, cfunc, double, exceptval, inline, nogil, pointer, void
+from cython.cimports.libc.math import fabs
 from cython.cimports.spn.kernels.common import Index, Status
 from cython.cimports.spn.kernels.state import TIED, GroupState, Heap, Instant, Simulation
 from cython.cimports.spn.kernels.tables import Component
@@ -55,7 +56,9 @@ def advance_group(sim: pointer[Simulation], group: pointer[GroupState]) -> void:
     """Add the work attained since the group's last update."""
     ticks = elapsed(group.since, sim.state.now)
     if ticks != 0.0:
-        group.attained = add_ticks(group.attained, snap(group.rate * ticks))
+        work = group.rate * ticks
+        is_integer: bint = fabs(snap(work) - work) <= 2.0**-50 * snap(work)  # PRODUCT_ROUNDING
+        group.attained = add_ticks(group.attained, snap(work) if is_integer else work)
     group.since, group.changed = sim.state.now, True
 
 
@@ -183,11 +186,14 @@ def ties_are_current(sim: pointer[Simulation], g: Index) -> bint:
 def next_expiry(sim: pointer[Simulation], g: Index) -> Instant:
     """Return the instant at which the first clock of a group expires at the current rate."""
     group, now = sim.groups + g, sim.state.now
-    clocks = clocks_of(sim, group_member(sim, g, member_heap(sim, g).events[0].item))
+    t = group_member(sim, g, member_heap(sim, g).events[0].item)
+    clocks = clocks_of(sim, t)
     clock = clocks.running + clocks.working.events[0].item
     work = elapsed(group.attained, clock.due)
     if work <= 0.0:
         return now
+    if not sim.net.transitions[t].can_tie:  # Moving its end would shift the group against others.
+        return add_ticks(now, work / group.rate)
     due = add_ticks(now, snap(work / group.rate))
     # Every change of rate rounds. If the clock's lifetime is an integer up to that rounding, make
     # it exact, so that it ties with discrete delays that started with it.
@@ -198,6 +204,7 @@ def next_expiry(sim: pointer[Simulation], g: Index) -> Instant:
     # rounding of a much longer period would disturb this clock.
     busy = elapsed(group.busy_since, due)
     is_exact: bint = busy < 256 * lifetime and is_nearly_integer(busy)
+    is_exact = is_exact and fabs(snap(busy) - busy) <= 2.0**-45 * lifetime
     if is_exact and snap(busy) > elapsed(group.busy_since, now):
         return add_ticks(group.busy_since, snap(busy))
     return due

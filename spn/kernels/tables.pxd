@@ -85,7 +85,7 @@ cdef struct Transition:
     char variable_enabling  # `arcs` apply instead of `conditions`
     char variable_effect  # `arcs` apply instead of `changes`
     char tracked  # it has no guard, and many conditions or one on a shared place
-    char single_clock  # one server with constant speed and restart memory
+    char single_clock  # one server with constant speed and scale, and restart memory
     int64_t servers
     # firing
     Span changes
@@ -104,6 +104,7 @@ cdef struct Transition:
     int member  # position in its group
     double latency  # ticks
     Quantity speed
+    char can_tie  # some values of its work have a positive probability
     # rarely used
     int n_private  # conditions on unshared places
     Span changed_shared  # shared places
@@ -156,7 +157,7 @@ cdef struct NetSize:
 cdef struct Net:
     NetSize size
     double ticks  # per second
-    double tolerance  # ticks by which rounding can separate a tie
+    double tolerance, max_tolerance  # ticks by which rounding can separate a tie
     Span timed  # in the order of the net
     Span ranked_timed  # by decreasing priority, then in the order of the net
     Span ranked_immediates

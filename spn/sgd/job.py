@@ -143,6 +143,7 @@ def detect_job(
     steps, warnings = _convert_table(table, warmup) if table else _read_steps(trace, mark, warmup)
     if not steps:
         help = "record at least three steps, and call profiler.step() after each"
+        help = f"lower the warm-up of {warmup} steps, or {help}" if warmup else help
         raise make_error(DataError, "E0805", f"{trace.origin.path} has no complete step", help=help)
     if _is_tensor_parallel(steps[-1]):
         steps = measure_steps(trace, find_steps(trace, mark, warmup), mark, one_replica=True)

@@ -20,7 +20,7 @@ import numpy as np
 
 from spn.core import budget
 from spn.core.compiled import CompiledNet, compile_net
-from spn.core.compiled.clocks import clockwork, find_rounded_races, is_positive_constant
+from spn.core.compiled.clocks import Tolerance, clockwork, is_positive_constant, list_rounded
 from spn.core.distributions.arithmetic import is_truncated
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.families import Uniform
@@ -50,7 +50,7 @@ from spn.core.provenance import provenance
 from spn.core.result import PropertyResult, Result
 from spn.solvers.deterministic.steps import SETTLING, TANGIBLE, State, Steps
 from spn.solvers.deterministic.unboundedness import repeatable_from
-from spn.statespace.extremes import avoid_tiny_transfers, favour_extremes, favour_windows
+from spn.statespace.extremes import avoid_tiny_draws, favour_extremes, favour_windows
 from spn.statespace.packing import pack_markings
 from spn.statespace.properties import SAFETY, GraphChecker, Monitor, Verdict, decide
 from spn.statespace.space import TINY_SPEED, Graph, Ints, Limits
@@ -67,6 +67,7 @@ LONG_RUN_WORK = 200_000_000  # firings times (places + transitions)
 LONGEST_RUN = 10_000_000  # firings, all of which a counterexample lists
 SEGMENT = 1_000_000  # token counts that are examined at a time
 MAX_COMPILED = 64  # nets that differ in their first tangible marking
+WIDER = 16  # factor on the tolerance for ties in the run that confirms a counterexample
 PERTURBATION = Fraction(1, 10**9)  # of delays that are not multiples of the simulator's tick
 
 _EXACT_RANGE = (
@@ -328,11 +329,12 @@ def _check_runs(
     }
     if not monitors:
         return
-    net = avoid_tiny_transfers(net)
-    uncertain = cache(lambda variant: _find_uncertain_ties(variant()))
+    net = avoid_tiny_draws(net)
+    inexact = frozenset(clockwork(net).inexact)
+    signs = (1, -1) if inexact or (list_rounded(net) and not _has_fair_ties(net)) else (0,)
     build = lru_cache(maxsize=MAX_COMPILED)(
-        lambda variant, sign, marking: compile_net(
-            with_marking(_perturb(variant(), *uncertain(variant), sign), marking)
+        lambda variant, sign, marking: _compile_variant(
+            with_marking(variant(), marking), inexact, sign
         )
     )
     names = np.array([t.name for t in net.transitions], dtype=object)
@@ -341,8 +343,7 @@ def _check_runs(
         waiting = dict.fromkeys(monitors, False)
         with suppress(AnalysisError):  # The run has outgrown the simulator.
             run, *other = (
-                _simulate_run(partial(build, variant, sign), rules, seed, length)
-                for sign in ((1, -1) if any(uncertain(variant)) else (0,))
+                _simulate_run(partial(build, variant, sign), rules, seed, length) for sign in signs
             )
             for fired, markings, final in _common_prefix(run, other[0]) if other else run:
                 budget.check()
@@ -367,42 +368,41 @@ def _check_runs(
 _TIMED_CHECKS = (_check_schedule, _check_races, _check_runs)
 
 
-def _find_uncertain_ties(net: Net) -> tuple[frozenset[str], frozenset[str]]:
-    """Return the delays without a tick, and the transitions whose ties rounding decides.
-
-    The latter do not count if each of them may win a tie anyway.
-    """
-    work, timed = clockwork(net), list(timed_transitions(net))
-    is_fair = all(t.priority == timed[0].priority and is_positive_constant(t.weight) for t in timed)
-    return frozenset(work.inexact), frozenset(() if is_fair else find_rounded_races(net, work))
+def _has_fair_ties(net: Net) -> bool:
+    """Return whether any transition may win a tie, so that every rounding of it is feasible."""
+    timed = list(timed_transitions(net))
+    return all(t.priority == timed[0].priority and is_positive_constant(t.weight) for t in timed)
 
 
-def _perturb(net: Net, names: frozenset[str], rivals: frozenset[str], sign: int) -> Net:
+def _compile_variant(net: Net, inexact: frozenset[str], sign: int) -> CompiledNet:
+    """Compile one of two nets whose common runs do not depend on rounding."""
+    compiled = compile_net(_perturb(net, inexact, sign))
+    if sign >= 0:
+        return compiled
+    tolerance = Tolerance(WIDER * compiled.clockwork.tolerance.usual, math.inf)
+    return replace(compiled, clockwork=replace(compiled.clockwork, tolerance=tolerance))
+
+
+def _perturb(net: Net, names: frozenset[str], sign: int) -> Net:
     """Change the delays of some transitions by slightly more than the simulator's rounding.
 
     Firing times are linear in the delays as long as the order of firings stays the same. A run that
     occurs for both signs therefore occurs for the true delays. Equal delays stay equal. Of a transfer
-    in `names` only the latency changes, and of those in `rivals` the work.
+    only the latency changes.
     """
-    if not (names or rivals):
-        return net
     rng = np.random.default_rng(0)
     factors: dict[object, Fraction] = defaultdict(
         lambda: 1 + sign * PERTURBATION * Fraction(1 + rng.random())
     )
 
     def change(t: Timed) -> Timed:
-        if t.transfer is None or t.name in rivals:
-            factor = factors[t.distribution, t.scale, t.speed, t.transfer]
-            t = replace(t, scale=fold(t.scale * factor))
-        if t.transfer is None or t.name not in names:
-            return t
+        if t.transfer is None:
+            return replace(t, scale=fold(t.scale * factors[t.distribution, t.scale, t.speed]))
         latency = t.transfer.latency
         return replace(t, transfer=replace(t.transfer, latency=latency * factors[latency]))
 
-    changed = names | rivals
     transitions = (
-        change(t) if isinstance(t, Timed) and t.name in changed else t for t in net.transitions
+        change(t) if isinstance(t, Timed) and t.name in names else t for t in net.transitions
     )
     return replace(net, transitions=tuple(transitions))
 

@@ -10,6 +10,7 @@ from itertools import pairwise
 
 import numpy as np
 
+from spn.core.compiled.clocks import clockwork
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.families import Deterministic, Mixture, Scaled, Shifted, Uniform
 from spn.core.distributions.joint import Column
@@ -20,6 +21,7 @@ from spn.core.net.model import Net, Timed, timed_transitions
 from spn.statespace.witness import BOUNDED, FULL_SUPPORT, list_ranges
 
 MIN_SIZE = 1e-11  # relative to the largest mean size; well above the rounding of transfer times
+MIN_TIME = 256  # relative to the usual tolerance for ties, which grows on a busy link
 FAR = 30  # ratio of a delay in a far tail to the shortest or longest mean delay of the net
 MAX_DEADLINES = 12  # constant delays and ends of ranges that are combined into windows
 MIN_WINDOW = 1e-7  # relative width; a narrower one could round to a tie
@@ -71,7 +73,7 @@ def favour_extremes(net: Net, corner: int) -> Net:
     """
     # The simulator rounds the lifetime of a clock of variable speed to a nearby tick. With a delay
     # at the very end of its range, that could create a tie which the net excludes. Such nets
-    # therefore get only quantiles that an ordinary run also draws, but not many times in a row.
+    # therefore get less extreme quantiles.
     rounds = any(t.transfer or constant(fold(t.speed)) is None for t in timed_transitions(net))
     capacities = {link.name: link.capacity for link in net.links}
 
@@ -85,7 +87,7 @@ def favour_extremes(net: Net, corner: int) -> Net:
 
     @cache
     def extremes(distribution: Distribution, speed: float) -> list[Distribution]:
-        level = 1e-3 if rounds else 1e-9
+        level = 1e-7 if rounds else 1e-9
         return _extremes(distribution, level=level, tails=[x * speed for x in tails])
 
     rng = np.random.default_rng(corner)
@@ -133,31 +135,36 @@ def favour_windows(net: Net, seed: int) -> Net:
     return replace(net, transitions=tuple(transitions))
 
 
-def avoid_tiny_transfers(net: Net) -> Net:
-    """Return a net whose runs are feasible in ``net``, but have no tiny continuous sizes.
+def avoid_tiny_draws(net: Net) -> Net:
+    """Return a net whose runs are feasible in ``net``, but no draw is close to the end of a range.
 
-    The time that such a transfer adds to a large one is rounded away, which can create a false tie.
+    The time that a tiny transfer adds to a large one is rounded away, and so is a delay below the
+    simulator's tolerance. Either can create a false tie.
     """
-    sizes = {t.distribution for t in timed_transitions(net) if t.transfer}
-    least = MIN_SIZE * max((d.mean() for d in sizes if d.mean() < math.inf), default=0.0)
+    draws = {(t.distribution, bool(t.transfer)) for t in timed_transitions(net)}
+    sizes = (d.mean() for d, is_size in draws if is_size and d.mean() < math.inf)
+    least_size, work = MIN_SIZE * max(sizes, default=0.0), clockwork(net)
+    least_time = MIN_TIME * work.tolerance.usual / work.ticks
 
-    def narrow(leaf: Leaf) -> Distribution:
-        """Map the range of a component linearly onto its part above the least size."""
+    def narrow(leaf: Leaf, least: float) -> Distribution:
+        """Map the range of a component linearly onto its part at least that far from the ends."""
         d, scale, shift = leaf.distribution, leaf.scale, leaf.shift
         low, high = (float(scale) * d.quantile(np.array([0.0, 1.0]))).tolist()
-        if d.atoms() is None and shift + low < least < high:
-            scale, shift = scale * exact(1 - least / high), shift + exact(least)
+        if d.atoms() is None and high - low > 4 * least:
+            loss = 2 * least / (high - low)
+            scale, shift = scale * exact(1 - loss), shift + exact(least + loss * low)
         return Shifted(distribution=Scaled(distribution=d, by=scale), by=shift)
 
     narrowed = {
-        d: Mixture(parts=tuple((leaf.prob, narrow(leaf)) for leaf in leaves(d)))
-        for d in sizes
-        if d.atoms() is None
+        (d, is_size): Mixture(parts=tuple((leaf.prob, narrow(leaf, least)) for leaf in leaves(d)))
+        for d, is_size in draws
+        if (least := least_size if is_size else least_time)
+        and d.atoms() is None
         and all(leaf.scale and not isinstance(leaf.distribution, Column) for leaf in leaves(d))
     }
     transitions = (
-        replace(t, distribution=narrowed[t.distribution])
-        if isinstance(t, Timed) and t.transfer and t.distribution in narrowed
+        replace(t, distribution=narrowed[t.distribution, bool(t.transfer)])
+        if isinstance(t, Timed) and (t.distribution, bool(t.transfer)) in narrowed
         else t
         for t in net.transitions
     )

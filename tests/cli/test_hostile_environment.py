@@ -110,8 +110,8 @@ def test_interrupted_test_prints_partial_results(spn: Run, monkeypatch: pytest.M
     for name in ("one", "two"):
         Path(f"{name}.spn").write_text(SIMULATED)
 
-    def cut_short(*_: Any, **__: Any) -> Result:
-        measures = {"left 0": Estimate(value=0.5, error=0.4)}
+    def cut_short(model: Any, **_: Any) -> Result:
+        measures = {model.measures[0].name: Estimate(value=0.5, error=0.4)}
         return Result(
             method="simulate",
             reason="",

@@ -639,3 +639,31 @@ def test_parameters_that_rounding_would_remove() -> None:
         cycle("coxian(rates = [1/s, 1e-17/s], completion = [1 - 1e-17, 1])", "b")
     result = spn.simulate(cycle("lognormal(mean = 1 s, cv = 1e-18)", "b"), seed=1, n_jobs=1)
     assert "lost in rounding" in str(result.notes)
+
+
+@pytest.mark.parametrize("method", ["ctmc", "simulate"])
+@pytest.mark.parametrize("n", ["125", "#n"])
+@pytest.mark.parametrize(
+    ("count", "expected"),
+    [("ceil(ln({}) / ln(5))", 3), ("floor({}^(1/3))", 5), ("ceil(ln({} + 1e-9) / ln(5))", 4)],
+)
+def test_integer_roots_and_logarithms(count: str, expected: int, n: str, method: str) -> None:
+    model = spn.parse(f"""units none  place n = 125, a  measure x = E(#a | take)
+        timed put : ?n, !a -> {count.format(n)}*a ~ exp(rate = 1)
+        timed take : ?a, flush a -> ~ exp(rate = 1)""")
+    assert spn.solve(model, method)["x"] == pytest.approx(expected)
+
+
+@pytest.mark.parametrize("method", ["ctmc", "simulate"])
+def test_remainder_of_a_rounded_integer_is_an_error(method: str) -> None:
+    model = spn.parse("""units none  place n = 12345  measure x = E(#n)
+        timed t : flush n -> ((1103515245 * #n + 12345) mod 2^31)*n ~ exp(rate = 1)""")
+    with pytest.raises(spn.SpnError, match="double precision"):
+        spn.solve(model, method)
+
+
+def test_violation_near_the_largest_size_of_a_transfer() -> None:
+    model = spn.parse("""units none  link l(capacity = 1)  place a = 1, b = 1, late
+        timed send : a -> ~ uniform(1, 2) over l  timed other : b -> ~ 1 over l
+        timed expire : a -> late ~ det(2.99999)  property p : always #late == 0""")
+    assert spn.solve(model).properties["p"].holds is False

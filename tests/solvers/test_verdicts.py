@@ -74,7 +74,7 @@ JOBS = (
         # The tables of sums and maxima omit improbable values, which must not lead to a proof.
         (race(f"total(64: {SELDOM_SLOW})", "det(3 s)"), "always #c == 0", False),
         (race(f"total(4: {SELDOM_SLOW})", "det(201 ms)"), "always #c == 0", True),
-        (race("det(1.5 s)", "maximum(empirical([1 s, 2 s]), 1100)"), "always #c == 0", None),
+        (race("det(1.5 s)", "maximum(empirical([1 s, 2 s]), 1100)"), "always #c == 0", False),
         (
             race("total(40: empirical([1 s, 1.013 s, 1.1007 s, 2 s]))", "det(80 s)"),
             "always #c == 0",
@@ -290,4 +290,4 @@ def test_jobs_that_slow_each_other_down_and_end_at_a_deadline(deadline: int, fai
     )
     result = solve(model, method="simulate", seed=1, replications=100)
     assert (result.properties["p"].holds is False) == fails
-    assert "rounding" in str(result.notes)
+    assert result["x"] == fails

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence, Set
 from contextlib import suppress
 from dataclasses import dataclass
 from fractions import Fraction
+from typing import NamedTuple
 
 import numpy as np
 
@@ -28,8 +29,8 @@ PEAKED = ("gamma", "weibull", "beta")  # families whose density can be infinite 
 _BOUNDED = ("beta", "total", "maximum")  # families whose density can be infinite at an end above 0
 MAX_TICKS = 2**40  # ticks per second; a finer common tick is not kept exact
 MAX_REFINED_TICKS = 2**30  # optional refinements stop here, so that delays of weeks stay exact
-TIE_TOLERANCE, MIN_TOLERANCE = 2.0**-44, 2.0**-50  # relative to a delay: 512 and 8 rounding errors
-FALSE_TIES = 2.0**-32  # probability that a continuous delay ends within the tolerance of another
+TIE_TOLERANCE = 2.0**-42  # relative to a delay; 16 times the error of rounding it to ticks
+FALSE_TIES = 2.0**-16  # largest probability that a continuous delay falls within the tolerance
 MAX_TOLERANCE = 0.25  # ticks
 
 
@@ -65,21 +66,33 @@ def groups(net: Net, measured_links: Set[str]) -> tuple[Group, ...]:
     )
 
 
-def find_rounded_races(net: Net, work: Clockwork) -> list[str]:
+class Tolerance(NamedTuple):
+    """The ticks within which the engines take expiries for a tie that rounding has separated.
+
+    A clock that has taken unusually long gets more than ``usual``, but none more than ``most``. Very
+    short or narrow delays can keep that below the rounding errors of long ones.
+    """
+
+    usual: float = 0.0
+    most: float = 0.0
+    is_sufficient: bool = True
+
+
+def find_rounded_races(net: Net, work: Clockwork, observed: Set[str]) -> list[str]:
     """Return the transitions whose ties rounding still decides, if their order appears to matter.
 
-    That is so if they compete for a token, or if ties have priorities.
+    That is so if ties have priorities or weights, if they compete for a token, or if the marking
+    at their firings is `observed`.
     """
-    if work.restores_ties:
-        return []
-    rounded = list_rounded(net)
-    if len({t.priority for t in timed_transitions(net)}) > 1:
-        return [t.name for t in rounded]
-    rivals: dict[str, dict[str, Group | None]] = {}  # by input place
-    for t in rounded:
-        for arc in (arc for arc in t.arcs if arc.kind is ArcKind.INPUT):
-            rivals.setdefault(arc.place, {})[t.name] = _group_key(t)
-    return list({name: 0 for x in rivals.values() if len({*x.values()}) > 1 for name in x})
+    rounded = [] if work.tolerance.is_sufficient else list_rounded(net)
+    inputs = [arc.place for t in rounded for arc in t.arcs if arc.kind is ArcKind.INPUT]
+    names = [t.name for t in rounded]
+    matters = (
+        len({(t.priority, t.weight) for t in timed_transitions(net)}) > 1
+        or len(set(inputs)) < len(inputs)
+        or (len(names) > 1 and not observed.isdisjoint(names))
+    )
+    return names if matters else []
 
 
 @cached_by_net
@@ -87,20 +100,18 @@ def list_rounded(net: Net) -> list[Timed]:
     """Return the transitions whose delays can tie, but need not be integer numbers of ticks."""
     varying = [t for t in _with_discrete_work(net) if _has_variable_timing(t)]
     shared = (row for row in correlated_rows(net) if not all(c.atoms() for c in row.columns))
-    return varying + [t for row in shared for t in row.transitions]
+    uses = (t for row in shared for t in row.transitions)
+    return list({t.name: t for t in (*varying, *uses)}.values())
 
 
 def _has_variable_timing(t: Timed) -> bool:
     return bool(t.transfer) or not is_positive_constant(t.speed) or _has_variable_scale(t)
 
 
-def _choose_tolerance(net: Net, ticks: int) -> tuple[float, bool]:
-    """Return the ticks within which expiries count as tied, and whether that covers their rounding.
-
-    The tolerance is far below every delay of the net, and below one tick, so it creates no ties.
-    """
+def _choose_tolerance(net: Net, ticks: int) -> Tolerance:
+    """Return a tolerance for rounding that is far below the delays of a net and their variation."""
     if not (rounded := {t.name for t in list_rounded(net)}):
-        return 0.0, True
+        return Tolerance()
     marking = {p.name: max(1, p.initial) for p in net.places}
     capacities = {link.name: link.capacity for link in net.links}
     longest, longest_rounded, limit = 0.0, 0.0, MAX_TOLERANCE
@@ -111,14 +122,22 @@ def _choose_tolerance(net: Net, ticks: int) -> tuple[float, bool]:
             factor *= abs(float(evaluate(t.scale, marking) / evaluate(t.speed, marking))) or 1.0
         for leaf in leaves(t.distribution):
             d = getattr(leaf.distribution, "marginal", leaf.distribution)
-            part = factor * float(leaf.scale) * d.mean()
-            delay = part + factor * float(leaf.shift)
-            longest = max(longest, delay)
+            scale, shift = factor * float(leaf.scale), factor * float(leaf.shift)
+            delay = shift + scale * d.mean()
+            longest = max(longest, delay if t.name in rounded or d.atoms() else 0.0)
             longest_rounded = max(longest_rounded, delay if t.name in rounded else 0.0)
-            # An infinite density makes delays far below their mean common.
-            is_peaked = d.family == "beta" or (d.family in PEAKED and d.cv() > 1)
-            limit = min(limit, 0.0 if is_peaked else FALSE_TIES * (part or math.inf))
-    return min(limit, TIE_TOLERANCE * longest), limit >= MIN_TOLERANCE * longest_rounded
+            if scale and delay:
+                limit = min(limit, delay / 256 if d.atoms() else scale * _find_resolution(d))
+    return Tolerance(TIE_TOLERANCE * longest, limit, 2 * limit >= TIE_TOLERANCE * longest_rounded)
+
+
+def _find_resolution(distribution: Distribution) -> float:
+    """Return about the width of the narrowest range that has the probability ``FALSE_TIES``."""
+    # Near an end of the range, the probability grows like the width to the power of the shape.
+    names = ("shape", "alpha", "beta") if distribution.family in PEAKED else ()
+    shape = min([1.0, *(getattr(distribution, name, 1.0) for name in names)])
+    spread = min(distribution.mean(), math.sqrt(distribution.variance()))
+    return float(spread * FALSE_TIES ** (1 / shape))
 
 
 def _peak_rate(t: Timed, capacities: Mapping[str, Exact]) -> Exact:
@@ -201,10 +220,8 @@ class Clockwork:
     ----------
     ticks : int
         Ticks per second.
-    tolerance : float
-        Ticks within which the engines take expiries for a tie that rounding has separated.
-    restores_ties : bool
-        False if very short delays keep the tolerance below the rounding errors of long ones.
+    tolerance : Tolerance
+        For ties between rounded delays; 0 if the net has none.
     rows, factors : dict
         Mixture components and constant factor (scale / speed), by timed transition index.
     inexact : tuple of str
@@ -214,12 +231,15 @@ class Clockwork:
     """
 
     ticks: int
-    tolerance: float
-    restores_ties: bool
+    tolerance: Tolerance
     rows: dict[int, tuple[LeafRow, ...]]
     factors: dict[int, float]
     inexact: tuple[str, ...]
     joint: Mapping[str, int]
+
+    def can_tie(self, transition: int) -> bool:
+        """Return whether some values of a transition's work have a positive probability."""
+        return any(row.leaf.distribution.atoms() for row in self.rows[transition])
 
 
 def clockwork(net: Net) -> Clockwork:
@@ -243,11 +263,9 @@ def clockwork(net: Net) -> Clockwork:
         timed[i].name for i, n in needs.items() if n is not None and i not in exact_ones
     )
     sampled = (row.leaf.distribution for mixture in rows.values() for row in mixture)
-    tolerance, restores_ties = _choose_tolerance(net, ticks)
     return Clockwork(
         ticks=ticks,
-        tolerance=tolerance,
-        restores_ties=restores_ties,
+        tolerance=_choose_tolerance(net, ticks),
         rows=rows,
         factors={i: 1.0 if f is ONE.value else float(f) for i, f in factors.items()},
         inexact=left_out,

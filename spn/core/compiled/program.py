@@ -15,7 +15,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from fractions import Fraction
 
-from spn.core.expr.evaluate import fold
+from spn.core.expr.evaluate import MAX_ROUNDED, ROUNDING, fold
 from spn.core.expr.fractions import divide_once
 from spn.core.expr.nodes import (
     COMPARISONS,
@@ -29,6 +29,8 @@ from spn.core.expr.nodes import (
     Tokens,
     Unary,
     UnaryOp,
+    call,
+    walk,
 )
 from spn.kernels import Op
 
@@ -154,6 +156,9 @@ def _compile_node(node: Node, programs: Programs) -> Scaled:
             return _compile_node(Call(Function.FLOOR, (a / b,)), programs)
         case Call(function=Function.FLOOR | Function.CEIL as f, arguments=(a,)):
             merged = divide_once(a)
+            if any(map(_is_irrational, walk(a))):
+                error = Number(ROUNDING) * call("min", call("abs", a), Number(MAX_ROUNDED))
+                merged = a + error if f is Function.FLOOR else a - error
             return _call(f, [programs.operand(a if merged is None else merged)], programs)
         case Binary(op=op, left=a, right=b):
             return _binary(op, programs.operand(a), programs.operand(b))
@@ -163,6 +168,16 @@ def _compile_node(node: Node, programs: Programs) -> Scaled:
         case Call(function=f, arguments=args):
             return _call(f, [programs.operand(a) for a in args], programs)
     raise TypeError(f"not a marking expression: {node!r}")
+
+
+def _is_irrational(node: Node) -> bool:
+    """Return whether the reference evaluator may give a float for a node with exact operands."""
+    match node:
+        case Call(function=f):
+            return f in (Function.SQRT, Function.LN, Function.EXP)
+        case Binary(op=BinaryOp.POW, right=power):
+            return not isinstance(power, Number) or power.value % 1 != 0
+    return isinstance(node, Number) and isinstance(node.value, float)
 
 
 def _number(v: Fraction | float) -> Scaled:

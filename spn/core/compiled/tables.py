@@ -53,7 +53,9 @@ NO_DEPENDENTS = dict.fromkeys(
 # The fields that an immediate transition with constant arcs does not need.
 DEFAULTS: Record = {
     **dict.fromkeys(("group", "ordinal", "member", "gate", "sole_input"), -1),
-    **dict.fromkeys(("single_clock", "keeps_work", "repeats_work", "factor", "latency"), 0),
+    **dict.fromkeys(
+        ("single_clock", "keeps_work", "repeats_work", "can_tie", "factor", "latency"), 0
+    ),
     **dict.fromkeys(("leaves", "arcs", "changes", "impulses"), EMPTY),
     "servers": 1,
     "scale": UNIT,
@@ -94,7 +96,8 @@ class Tables:
         self.groups: list[Record] = []
         self.gates: list[Record] = []
         self.shared_places: list[Record] = []
-        self.ticks, self.tolerance = float(clockwork.ticks), clockwork.tolerance
+        self.ticks = float(clockwork.ticks)
+        self.tolerance, self.max_tolerance, _ = clockwork.tolerance
         self.initial = [min(place.initial, UNLIMITED) for place in net.places]
         self.bandwidths = [float(link.capacity) for link in net.links]
 
@@ -171,8 +174,9 @@ class Tables:
             keeps_work = t.memory is not Memory.RESTART
             record.update(
                 servers=UNLIMITED if t.servers == INFINITE else min(t.servers, UNLIMITED),
-                single_clock=t.servers == 1 and not keeps_work,
+                single_clock=t.servers == 1 and not keeps_work and is_positive_constant(t.scale),
                 keeps_work=keeps_work,
+                can_tie=self._clockwork.can_tie(i),
                 repeats_work=keeps_work and t.memory is Memory.REPEAT,
                 leaves=_append(self.leaves, map(self._leaf, self._clockwork.rows[i])),
                 factor=self._clockwork.factors[i],

@@ -30,6 +30,10 @@ from spn.core.expr.nodes import (
 )
 
 MAX_BITS = 4096  # larger powers are computed in floating point
+ROUNDING, MAX_ROUNDED = (
+    2.0**-49,
+    2.0**30,
+)  # relative error that floor and ceil forgive, up to that size
 
 
 class UndefinedError(ArithmeticError):
@@ -114,9 +118,9 @@ def function(f: Function, args: Sequence[Exact]) -> Exact:
         case Function.ABS:
             return args[0] if args[0] >= 0 else -args[0]
         case Function.FLOOR:
-            return _round_finite(args[0], math.floor)
+            return _round_finite(args[0] + _allow_for_rounding(args[0]), math.floor)
         case Function.CEIL:
-            return _round_finite(args[0], math.ceil)
+            return _round_finite(args[0] - _allow_for_rounding(args[0]), math.ceil)
         case Function.MIN:
             return min(args)
         case Function.MAX:
@@ -153,6 +157,11 @@ def _divide(a: Exact, b: Exact) -> Exact:
     if b == 0:
         raise UndefinedError("division by zero")
     return a / b
+
+
+def _allow_for_rounding(x: Exact) -> Exact:
+    """Return by how much a root or logarithm can miss an integer, as ln(125) / ln(5) does."""
+    return ROUNDING * min(abs(x), MAX_ROUNDED) if isinstance(x, float) else Fraction(0)
 
 
 def _round_finite(x: Exact, rounding: Callable[[Exact], int]) -> Exact:

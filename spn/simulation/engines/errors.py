@@ -42,7 +42,7 @@ def explain(net: Net, m: Marking, t: int, rewards: Sequence[Reward]) -> SpnError
         "E0703",
         "a quantity left the range of double precision in marking "
         f"{semantics.marking_text(net, m)}",
-        help="the net may be unbounded, or a delay, rate or multiplicity may be too large",
+        help="the net may be unbounded, or a delay, rate, multiplicity or operand of mod may be too large",
     )
 
 

@@ -18,7 +18,8 @@ import math
 
 Instant = tuple[float, float]
 ZERO: Instant = (0.0, 0.0)
-ROUNDING = 2.0**-44  # relative error of a few hundred floating-point operations
+ROUNDING = 2.0**-46  # relative error of a hundred floating-point operations
+PRODUCT_ROUNDING = 2.0**-50  # of a rate times a duration; more would separate tied groups
 MAX_WINDOW = 2.0**-16  # fraction of the time to the next event within which ties are restored
 RESOLVABLE = 2.0**-72  # fraction of the current time to which an instant gives 34 bits
 
@@ -52,7 +53,7 @@ def keep_resolvable(now: Instant, ticks: float) -> float:
     return ticks
 
 
-def snap(ticks: float) -> float:
+def snap(ticks: float, rounding: float = ROUNDING) -> float:
     """Return the nearest integer if it differs from ``ticks`` only by rounding, else ``ticks``.
 
     This restores exact ties after a multiplication or division by a speed.
@@ -60,4 +61,4 @@ def snap(ticks: float) -> float:
     if not ticks < 2.0**52:
         return ticks
     nearest = float(math.floor(ticks + 0.5))
-    return nearest if abs(ticks - nearest) <= ROUNDING * nearest else ticks
+    return nearest if abs(ticks - nearest) <= rounding * nearest else ticks

@@ -28,7 +28,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from spn.core.compiled import CompiledNet
-from spn.core.compiled.clocks import LeafRow, components, latency
+from spn.core.compiled.clocks import TIE_TOLERANCE, LeafRow, components, latency
 from spn.core.distributions.joint import Column, SharedDraw
 from spn.core.distributions.leaves import draw_leaf
 from spn.core.distributions.random import Random, Source, seeds_of
@@ -41,6 +41,8 @@ from spn.core.net.zero_time import zero_time_loop
 from spn.simulation.engines.errors import check_token_counts, explain
 from spn.simulation.engines.instants import (
     MAX_WINDOW,
+    PRODUCT_ROUNDING,
+    ROUNDING,
     ZERO,
     Instant,
     add,
@@ -332,16 +334,36 @@ class Trajectory:
         self.now = instant
         for speed_group in self.speed_groups:
             if speed_group.due == instant:
-                speed_group.attained, speed_group.since = min(self._finishes(speed_group)), instant
+                speed_group.attained, speed_group.since = (
+                    self._first_clock(speed_group).due,
+                    instant,
+                )
 
     # --- what happens next ------------------------------------------------------------------------
 
     def _next(self) -> Instant | None:
         if (first := min(self._expiry_times(), default=None)) is None:
             return None
+        usual, most, _ = self.compiled.clockwork.tolerance
         # Delays at a huge speed are all within the tolerance, but must still race.
-        window = min(self.compiled.clockwork.tolerance, MAX_WINDOW * elapsed(self.now, first))
-        return self._restore_ties(first, window) if window > 0 else first
+        most = min(most, MAX_WINDOW * elapsed(self.now, first))
+        if not (usual and most > 0):
+            return first
+        return self._restore_ties(first, min(most, max(usual, TIE_TOLERANCE * self._span(first))))
+
+    def _span(self, first: Instant) -> float:
+        """Return the ticks to which the rounding error of the first expiry is proportional."""
+        for s in self.stations.values():
+            for c in (c for c in s.running if s.group is None and c.due == first):
+                return max(elapsed(c.started, first), c.total) if s.scaled else 0.0
+        for group in (g for g in self.speed_groups if g.due == first):
+            c = self._first_clock(group)
+            return max(elapsed(c.started, first), c.total / group.rate)
+        return 0.0
+
+    def _first_clock(self, group: SpeedGroup) -> Clock:
+        clocks = (c for t in group.members for c in self.stations[t].running if not c.entering)
+        return min(clocks, key=lambda c: c.due)
 
     def _restore_ties(self, first: Instant, window: float) -> Instant:
         """Move the expiries within ``window`` ticks of the first to one instant, and return it.
@@ -355,7 +377,7 @@ class Trajectory:
             _move([c for c in s.running if s.group is None or c.entering], first, target, window)
         for group in self.speed_groups:
             if group.due is not None and elapsed(first, group.due) <= window:
-                group.due, attained = target, min(self._finishes(group))
+                group.due, attained = target, self._first_clock(group).due
                 for t in group.members:
                     working = [c for c in self.stations[t].running if not c.entering]
                     _move(working, attained, attained, window * group.rate)
@@ -369,11 +391,6 @@ class Trajectory:
         for speed_group in self.speed_groups:
             if speed_group.due is not None:
                 yield speed_group.due
-
-    def _finishes(self, speed_group: SpeedGroup) -> Iterable[Instant]:
-        return (
-            c.due for t in speed_group.members for c in self.stations[t].running if not c.entering
-        )
 
     def _enter_links(self) -> bool:
         """Start the transfers whose latency ends now, and return whether there were any."""
@@ -622,7 +639,8 @@ class Trajectory:
     def _advance_virtual_time(self, speed_group: SpeedGroup) -> None:
         """Advance the attained work of a group to the current time."""
         speed_group.attained = add(
-            speed_group.attained, snap(speed_group.rate * elapsed(speed_group.since, self.now))
+            speed_group.attained,
+            snap(speed_group.rate * elapsed(speed_group.since, self.now), PRODUCT_ROUNDING),
         )
         speed_group.since = self.now
         speed_group.touched = True
@@ -690,13 +708,13 @@ class Trajectory:
     def _next_expiry(self, speed_group: SpeedGroup) -> Instant | None:
         if not speed_group.working or speed_group.rate == 0:
             return None
-        clock = min(
-            (c for t in speed_group.members for c in self.stations[t].running if not c.entering),
-            key=lambda c: c.due,
-        )
+        clock = self._first_clock(speed_group)
         work = elapsed(speed_group.attained, clock.due)
         if work <= 0:
             return self.now
+        owner = next(t for t in speed_group.members if clock in self.stations[t].running)
+        if not self.compiled.clockwork.can_tie(owner):
+            return add(self.now, work / speed_group.rate)
         due = add(self.now, snap(work / speed_group.rate))
         # Every change of rate rounds. If the clock's lifetime is an integer up to that rounding,
         # make it exact, so that it ties with discrete delays that started with it.
@@ -704,7 +722,8 @@ class Trajectory:
         if lifetime.is_integer() and lifetime > elapsed(clock.started, self.now):
             return add(clock.started, lifetime)
         # The same holds for a busy period, unless its rounding is large for this clock.
-        busy = snap(elapsed(speed_group.busy_since, due))
+        busy = elapsed(speed_group.busy_since, due)
+        busy = snap(busy) if abs(snap(busy) - busy) <= 2 * ROUNDING * lifetime else busy
         if busy.is_integer() and elapsed(speed_group.busy_since, self.now) < busy < 256 * lifetime:
             return add(speed_group.busy_since, busy)
         return due

@@ -14,7 +14,7 @@ import numpy as np
 from spn.core.compiled.clocks import find_rounded_races
 from spn.core.errors import AnalysisError, RunInterruptedError, make_error
 from spn.core.expr.dimensions import NUMBER
-from spn.core.expr.nodes import Node, constant
+from spn.core.expr.nodes import Node, constant, places_of
 from spn.core.formatting import join_names
 from spn.core.measure import (
     Average,
@@ -905,10 +905,15 @@ class Estimation:
                 f"the discrete delays of {names} have no common tick with the others; ties "
                 "between them are decided by rounding"
             )
-        if rivals := find_rounded_races(self.model.net, self.simulator.compiled.clockwork):
+        observed = {
+            p.transition for p in self.rewards if isinstance(p, FiringRate) and places_of(p.value)
+        }
+        if rivals := find_rounded_races(
+            self.model.net, self.simulator.compiled.clockwork, observed
+        ):
             yield (
                 f"a tie of {join_names(rivals[:3])} can be decided by rounding, not by priority, "
-                "because the net also has extremely short delays"
+                "because the net also has delays that can be extremely short or close together"
             )
         if len(self._classes(sample)) > 1:
             yield (

@@ -86,3 +86,27 @@ def test_delays_below_the_tolerance_still_race() -> None:
         timed late : 2*b -> a ~ exp(rate = 3 * 1e16^(#b - 1))""")
     early, late = count_outcomes(model.net)
     assert abs(3 * early - late) < 5 * math.sqrt(3 * (early + late))
+
+
+@pytest.mark.parametrize(
+    ("others", "think"),
+    [(1024, "exp(mean = 1e-3)"), (4, "det(1e-9)"), (4, "gamma(mean = 1, cv = 1.5)")],
+)
+@pytest.mark.parametrize("size", ["exp(mean = 1)", "empirical([0.31, 1, 1.7])"])
+def test_tie_on_a_busy_link(others: int, think: str, size: str) -> None:
+    model = spn.parse(f"""units none  link l(capacity = 1)  place a = 1, b, users = {others}, load
+        timed think : users -> load ~ {think} servers inf
+        timed send : load -> users ~ {size} over l  timed again : b -> a ~ det(1)
+        timed early : a -> b ~ 1 over l priority 2  timed late : a -> b ~ 3 over l share 3""")
+    early, late = count_outcomes(model.net)
+    assert early > 0 == late
+    compare(model.net, 2, math.inf, OUTCOMES)
+
+
+@pytest.mark.parametrize(("place", "holds"), [("b", False), ("c", None)])
+def test_counterexample_follows_the_priority(place: str, holds: bool | None) -> None:
+    model = spn.parse(f"""units none  link l(capacity = 1)  place a = 1, b, c, load = 256
+        timed send : load -> load ~ exp(mean = 1) over l
+        timed early : a -> b ~ 1 over l priority 2  timed late : a -> c ~ 3 over l share 3
+        property p : always #{place} == 0""")
+    assert spn.solve(model, max_states=200_000).properties["p"].holds is holds

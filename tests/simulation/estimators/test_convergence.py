@@ -308,7 +308,7 @@ CLOCKED = (
         (POPULATION + "timed die : q -> ~ exp(rate = 1) servers inf", "may be permanent"),
         (CLOCKED + "det(1.00000001)", "periodically"),
         (CLOCKED + "det(7.0000001) servers 7", "periodically"),
-        (CLOCKED + "uniform(0.999999, 1.000001)", "periodically"),
+        (CLOCKED + "uniform(0.999999, 1.000001)", "hardly ever idle"),
     ],
 )
 def test_pilots_find_a_late_change_of_behaviour(text: str, cause: str) -> None:
