@@ -137,7 +137,9 @@ def predict(  # noqa: PLR0913
     for name, value in ((n, options.get(n)) for n in ("horizon", "replications")):
         require(value is None, name, "omitted, since predictions are for the long run", value)
     params = dict(params or {})
-    require("workers" not in params, "workers", "given as --workers or workers=", params)
+    require(
+        "workers" not in params, "workers", "given as --workers or workers=", params.get("workers")
+    )
     if bandwidth is not None:
         both = bandwidth, params.get("bandwidth")
         require("bandwidth" not in params, "bandwidth", "given once", both)
@@ -531,20 +533,28 @@ class _Predictor:
             math.sqrt(np.square(misfit).sum() / max(1, len(misfit))),
         )
         observed = max([job.workers if job else 1, *(r.workers for r in self.runs)])
-        rows = tuple(
-            _add_interval(
-                row, self.inputs, observed, error, self.ambiguity.get(_key(row), np.zeros(2))
+        with budget.suspended():  # The finished points must not be lost.
+            rows = tuple(
+                _add_interval(
+                    row, self.inputs, observed, error, self.ambiguity.get(_key(row), np.zeros(2))
+                )
+                for row in table.rows
             )
-            for row in table.rows
-        )
+            prediction = self._describe(replace(table, rows=rows), configurations)
+        return replace(prediction, replay=replay, runs=tuple(zip(runs, predicted, strict=False)))
+
+    def _describe(
+        self, table: ResultTable, configurations: Mapping[tuple[str, int], Configuration]
+    ) -> Prediction:
+        """Add the summary, assumptions and caveats to the predicted points."""
+        rows = table.rows
         last = {row.coordinates["mechanism"]: row for row in rows if row.result}
         if not last and rows[0].error:
             raise rows[0].error
         largest = [configurations[_key(row)] for row in last.values()]
-        with budget.suspended():  # The finished points must not be lost.
-            parameters = self.parameters([_key(row) for row in last.values()])
-            focus = configure(self.inputs, largest[0].mechanism, largest[0].workers, editable=True)
-            means = find_own_means(self.inputs, focus.mechanism, focus.workers)
+        parameters = self.parameters([_key(row) for row in last.values()])
+        focus = configure(self.inputs, largest[0].mechanism, largest[0].workers, editable=True)
+        means = find_own_means(self.inputs, focus.mechanism, focus.workers)
         parameters |= {name: replace(parameters[name], value=mean) for name, mean in means.items()}
         assumptions = tuple(
             accuracy.list_assumptions(
@@ -567,10 +577,8 @@ class _Predictor:
             seconds=table.seconds,
             focus=focus,
             replayed=self.replayed,
-            job=job,
-            replay=replay,
+            job=self.inputs.job,
             assumptions=assumptions,
-            runs=tuple(zip(runs, predicted, strict=False)),
         )
 
     def _is_comparable(self, run: Run) -> bool:

@@ -15,6 +15,7 @@ from spn.core.errors import (
     Diagnostic,
     LimitExceededError,
     NotApplicableError,
+    SemanticsError,
     make_error,
 )
 from spn.core.keywords import check_keywords
@@ -203,7 +204,8 @@ def _dispatch(model: Model, solver_type: type[Solver] | None, options: Mapping[s
         outcome = _simulate_remaining(model, options, _summarise(outcome))
     outcome = with_notes(outcome, model, options)
     others = ""
-    with suppress(budget.TimeLimitError), budget.share(0.1):
+    # The estimates of cost ignore delays, and so can meet an invalid marking that no run reaches.
+    with suppress(budget.TimeLimitError, SemanticsError), budget.share(0.1):
         others = describe_alternatives(model, outcome)
     return (
         replace(outcome, details={**outcome.details, "alternatives": others}) if others else outcome

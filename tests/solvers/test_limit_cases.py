@@ -667,3 +667,13 @@ def test_violation_near_the_largest_size_of_a_transfer() -> None:
         timed send : a -> ~ uniform(1, 2) over l  timed other : b -> ~ 1 over l
         timed expire : a -> late ~ det(2.99999)  property p : always #late == 0""")
     assert spn.solve(model).properties["p"].holds is False
+
+
+def test_invalid_marking_that_the_delays_exclude() -> None:
+    """The pause ends long before the job. False-alarm probability below 1e-6."""
+    model = spn.parse("""units none  place idle = 1, job, armed, paused
+        timed start : idle -> job, armed ~ exp(mean = 1)
+        timed pause : armed -> paused ~ uniform(0, 0.3)  timed proceed : paused -> ~ det(0.1)
+        timed work : job -> idle ~ det(0.7) speed 1 - #paused  measure x = throughput(work)""")
+    x = spn.solve(model, seed=1, n_jobs=1).measures["x"]
+    assert abs(x.value - 1 / 1.8) < 3 * x.error

@@ -15,6 +15,7 @@ from collections.abc import Callable, Sequence
 
 import numpy as np
 
+from spn.core import budget
 from spn.core.distributions.base import Distribution, Floats
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.leaves import leaves
@@ -211,6 +212,7 @@ def integrate(
 
 def _gauss(f: Callable[[Floats], Floats], low: Floats, high: Floats) -> Floats:
     """One Gauss-Legendre rule on each interval (columns)."""
+    budget.check()
     x, w = np.polynomial.legendre.leggauss(NODES)
     half = (high - low) / 2
     at = (low + high)[:, None] / 2 + half[:, None] * x

@@ -18,7 +18,7 @@ from dataclasses import dataclass, field
 import numpy as np
 
 from spn.core import budget
-from spn.core.errors import AnalysisError, NotApplicableError, make_error
+from spn.core.errors import AnalysisError, NotApplicableError, SemanticsError, make_error
 from spn.core.measure import FiringRate, Reward
 from spn.core.net import semantics
 from spn.core.net.model import Memory, Net, Timed, transition_index
@@ -27,6 +27,7 @@ from spn.solvers.state_classes.semi_markov_space import exponentials, non_expone
 from spn.statespace.batch import ClockCounter
 from spn.statespace.explore import absorbing, firing_values, initial_distribution, state_rewards
 from spn.statespace.graph import explore_graph
+from spn.statespace.properties import is_bounded
 from spn.statespace.space import Floats, Graph, Ints, Limits
 from spn.statespace.vanishing import Passages, passages
 
@@ -120,7 +121,15 @@ class _ClassBuilder:
         self.net, self.limits = net, limits
         self.general = non_exponential(net)
         self.plain = exponentials(net, self.general)
-        self.graph: Graph = explore_graph(self.plain, limits)
+        try:
+            self.graph: Graph = explore_graph(self.plain, limits)
+        except SemanticsError as error:
+            if sum(map(is_bounded, self.general)) < 2:
+                raise
+            message = f"{error.diagnostics[0].message}, but the delays may exclude that marking"
+            raise make_error(
+                NotApplicableError, "E0694", message, help="simulate the net"
+            ) from None
         self.rules = semantics.rules(self.plain)
         self.index = transition_index(net)
         self.owner = {self.index[t.name]: k for k, t in enumerate(self.general)}

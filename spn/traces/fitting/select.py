@@ -52,7 +52,7 @@ from spn.traces.fitting.goodness_of_fit import (
     steps_of,
 )
 from spn.traces.fitting.independence import independence
-from spn.traces.fitting.maxima import STANDARD_ERRORS, find_mismatch, match_mean
+from spn.traces.fitting.maxima import MAX_SHORTFALL, STANDARD_ERRORS, find_mismatch, match_mean
 from spn.traces.fitting.method_of_moments import MOMENTS, by_moments
 from spn.traces.fitting.result import Alternative, Fit
 from spn.traces.fitting.smooth import smooth
@@ -74,6 +74,7 @@ KS_CRITICAL = 1.63  # times the root of the sample size, at that significance le
 NEGLIGIBLE_CV = 0.01  # cv below which the shape of a distribution hardly matters
 # Smaller differences are not meaningful (Burnham and Anderson 2002, section 2.6).
 CRITERION_TOLERANCE = 2.0
+MAX_NAMED_BIAS = 0.05  # relative error of the mean of a requested family that gets no warning
 MAX_PHASES = 20
 # Very large samples are subsampled to compare the families.
 MAX_SELECTION_SIZE, SUBSAMPLE_SIZE = 1_000_000, 200_000
@@ -276,6 +277,7 @@ def _fit_positive(sample: Sample, options: _FitOptions, warnings: list[str]) -> 
                 f"{options.kind} cannot be fitted: {chosen.note}",
                 help="omit the family to have one selected",
             )
+        warnings = [*warnings, *_check_named_family(chosen.distribution, x)]
         return _build_fit(
             data,
             chosen,
@@ -371,6 +373,16 @@ def _compare_with_sample(
     if abs(distribution.mean() - mean) > STANDARD_ERRORS * float(x.std()) / math.sqrt(len(x)):
         return f"its mean is {distribution.mean():.4g} s, the sample's {mean:.4g} s"
     return find_mismatch(match_mean(distribution, mean), x, is_strict=is_strict)
+
+
+def _check_named_family(distribution: Distribution, x: Floats) -> list[str]:
+    """Warn if a requested family misses the mean or an expected maximum by much."""
+    mismatch = None
+    if abs(distribution.mean() - x.mean()) > MAX_NAMED_BIAS * x.mean():
+        mismatch = f"its mean is {distribution.mean():.4g} s, the sample's {x.mean():.4g} s"
+    elif len(x) >= LEAST:
+        mismatch = find_mismatch(distribution, x, MAX_SHORTFALL)
+    return [f"this family may bias throughputs: {mismatch}"] if mismatch else []
 
 
 def _refit_full_sample(chosen: Alternative, data: _Data) -> Alternative:

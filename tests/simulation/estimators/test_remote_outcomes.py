@@ -72,3 +72,16 @@ def test_batch_from_an_immediate_loop(weight: str, is_heavy: bool) -> None:
         immediate close : open, flush n -> (#n + 1)*q weight 1.5""")
     result = spn.simulate(model, seed=1, n_jobs=1, precision=0.05)
     assert ("too heavy to be sampled" in str(result.notes)) == is_heavy
+
+
+@pytest.mark.parametrize(
+    ("success", "failure", "is_heavy"),
+    [("100", "1 + #n^2", True), ("100 / (1 + #n^2)", "1", True), ("100 + #n", "1", False)],
+)
+def test_retry_that_can_fail_for_ever(success: str, failure: str, is_heavy: bool) -> None:
+    model = spn.parse(f"""units none  place a = 1, tried, n, done
+        timed attempt : a -> tried ~ exp(mean = 1)  measure x = E(time until #done > 0)
+        immediate ok : tried -> done weight {success}
+        immediate again : tried -> a, n weight {failure}""")
+    result = spn.simulate(model, seed=1, n_jobs=1, precision=0.1)
+    assert ("an infinite mean" in str(result.notes)) == is_heavy

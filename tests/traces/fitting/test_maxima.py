@@ -178,3 +178,10 @@ def test_model_shows_every_warning_of_its_fit(tmp_path) -> None:
     messages = str([w.message for w in spn.load(tmp_path / "m.spn").warnings])
     assert "outlier" in messages
     assert "the durations differ" in messages
+
+
+@pytest.mark.parametrize(("family", "warns"), [("lognormal", True), ("gamma", False)])
+def test_named_family_that_misses_the_mean(family: str, warns: bool) -> None:
+    """A lognormal fitted to exponential data has exp(pi^2 / 12 - 0.577) = 1.28 times their mean."""
+    x = np.random.default_rng(1).exponential(0.1, 200)
+    assert ("may bias throughputs" in str(spn.fit(x, family, samples=0).warnings)) == warns

@@ -23,7 +23,8 @@ from spn.core.expr.evaluate import evaluate
 from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import Node, places_of
 from spn.core.measure import FiringRate, TimeAverage
-from spn.core.net.model import INFINITE, ArcKind, Memory, Timed
+from spn.core.net import semantics
+from spn.core.net.model import INFINITE, NEEDS, ArcKind, Memory, Timed
 from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.convergence.facts import (
     MAX_PILOTED,
@@ -42,6 +43,7 @@ from spn.structural.bounds import bounds
 
 LONG_QUEUE = 256  # tokens at which the growth of a reward is measured
 MAX_CROWDED = 0.02  # probability at one end; two such delays tie once in 2,500 races
+MANY_ATTEMPTS = 10**6
 MAX_DEGREE = 4  # stands for all faster growth
 
 
@@ -99,7 +101,11 @@ class DrawChecks:
 
         ``pending`` bounds the clocks of each transition that were still running at the end.
         """
-        yield from (problem for i, problem in self._loops if counters[Counter.OFFERS, i])
+        yield from (
+            problem
+            for i, problem in self._retries
+            if counters[[Counter.OFFERS, Counter.FIRINGS], i].any()
+        )
         for i, transition in self.facts.timed.items():
             mean, variance = self.facts.moments[self.facts.distribution_index[i]]
             if not counters[Counter.CLOCK_TIME, i]:
@@ -346,21 +352,28 @@ class DrawChecks:
                     yield arc.place, degree, frozenset(measures)
 
     @cached_property
-    def _loops(self) -> list[tuple[int, Problem]]:
-        """The immediate loops whose weight depends on their own count, which pilots cannot observe."""
-        net, loops = self.facts.net, []
-        for i, (t, changes) in enumerate(zip(net.transitions, all_token_changes(net), strict=True)):
-            counts = places_of(t.weight) & changes.keys()
-            is_loop = (
-                counts and i not in self.facts.timed and all((k or 0) > 0 for k in changes.values())
-            )
-            if is_loop and counts - bounds(net).most.keys():
-                message = (
-                    f"the weight of {t.name} depends on how often it has repeated, which can give "
-                    f"{min(counts)} a tail too heavy to be sampled; give that place a capacity"
-                )
-                loops.append((i, self.facts.problem(i, Severity.NOTE, message)))
-        return loops
+    def _retries(self) -> list[tuple[int, Problem]]:
+        """The branches that become certain as a count of attempts grows, which they raise."""
+        facts, retries = self.facts, []
+        net, changes = facts.net, all_token_changes(facts.net)
+        lowered = {p for own in changes for p, k in own.items() if (k or 0) < 0}
+        counts = ((t, p) for t in net.transitions for p in sorted(places_of(t.weight) - lowered))
+        for t, count in islice((x for x in counts if x[1] not in bounds(net).most), MAX_PILOTED):
+            tokens = {a.place: 1 for a in t.arcs if a.kind in NEEDS} | {count: MANY_ATTEMPTS}
+            marking = tuple(tokens.get(place.name, place.initial) for place in net.places)
+            with suppress(SpnError):  # This marking need not be reachable.
+                weights = dict(semantics.enabled_immediates(semantics.rules(net), marking))
+                for i in (i for i, w in weights.items() if w > (1 - RARE) * sum(weights.values())):
+                    if any(
+                        changes[j].get(count) for j in facts.graph.followers(i, facts.timed.keys())
+                    ):
+                        message = (
+                            f"{net.transitions[i].name} becomes almost certain as it raises {count}, "
+                            "which can give its repetitions an infinite mean or a tail too heavy to "
+                            "be sampled; give that place a capacity"
+                        )
+                        retries.append((i, facts.problem(i, Severity.NOTE, message)))
+        return retries
 
     @cached_property
     def _averaged(self) -> dict[str, dict[int, set[str]]]:
