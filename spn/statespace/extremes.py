@@ -144,7 +144,7 @@ def avoid_tiny_draws(net: Net) -> Net:
     draws = {(t.distribution, bool(t.transfer)) for t in timed_transitions(net)}
     sizes = (d.mean() for d, is_size in draws if is_size and d.mean() < math.inf)
     least_size, work = MIN_SIZE * max(sizes, default=0.0), clockwork(net)
-    least_time = MIN_TIME * work.tolerance.usual / work.ticks
+    least_time = MIN_TIME * min(work.tolerance.usual, work.tolerance.most) / work.ticks
 
     def narrow(leaf: Leaf, least: float) -> Distribution:
         """Map the range of a component linearly onto its part at least that far from the ends."""

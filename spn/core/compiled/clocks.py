@@ -115,7 +115,9 @@ def _choose_tolerance(net: Net, ticks: int) -> Tolerance:
     marking = {p.name: max(1, p.initial) for p in net.places}
     capacities = {link.name: link.capacity for link in net.links}
     longest, longest_rounded, limit = 0.0, 0.0, MAX_TOLERANCE
-    examples = {(id(t.distribution), id(t.transfer)): t for t in timed_transitions(net)}
+    examples = {
+        (id(t.distribution), id(t.transfer), t.name in rounded): t for t in timed_transitions(net)
+    }
     for t in examples.values():
         factor = ticks / float(_peak_rate(t, capacities))
         with suppress(UndefinedError, ArithmeticError):
