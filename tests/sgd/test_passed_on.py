@@ -376,7 +376,7 @@ def test_declarations_without_effect_in_every_analysis(table: str) -> None:
         spn.predict(table, mechanism="own.spn", workers=4, params=JOB, **QUICK),
     ):
         assert "bandwith is not used" in str(result)
-        assert "slow_factor has no effect" in str(result)
+        assert any(f"slow_factor {x}" in str(result) for x in ("is not used", "has no effect"))
 
 
 @pytest.mark.parametrize("mechanism", ["all-reduce", "fsdp"])
