@@ -645,7 +645,12 @@ def test_parameters_that_rounding_would_remove() -> None:
 @pytest.mark.parametrize("n", ["125", "#n"])
 @pytest.mark.parametrize(
     ("count", "expected"),
-    [("ceil(ln({}) / ln(5))", 3), ("floor({}^(1/3))", 5), ("ceil(ln({} + 1e-9) / ln(5))", 4)],
+    [
+        ("ceil(ln({}) / ln(5))", 3),
+        ("floor({}^(1/3))", 5),
+        ("(ln(8 * {}) div ln(10))", 3),
+        ("ceil(ln({} + 1e-9) / ln(5))", 4),
+    ],
 )
 def test_integer_roots_and_logarithms(count: str, expected: int, n: str, method: str) -> None:
     model = spn.parse(f"""units none  place n = 125, a  measure x = E(#a | take)

@@ -152,7 +152,9 @@ def _compile_node(node: Node, programs: Programs) -> Scaled:
             (difference := divide_once(a - b)) is not None
         ):
             return _binary(op, programs.operand(difference), Scaled(_push(0)))
-        case Binary(op=BinaryOp.IDIV, left=a, right=b) if divide_once(a - b) is not None:
+        case Binary(op=BinaryOp.IDIV, left=a, right=b) if divide_once(a - b) is not None or any(
+            map(_is_irrational, walk(node))
+        ):
             return _compile_node(Call(Function.FLOOR, (a / b,)), programs)
         case Call(function=Function.FLOOR | Function.CEIL as f, arguments=(a,)):
             merged = divide_once(a)

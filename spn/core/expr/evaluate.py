@@ -89,7 +89,7 @@ def binary(op: BinaryOp, a: Exact, b: Exact) -> Exact:  # noqa: PLR0912
         case BinaryOp.DIV:
             return _divide(a, b)
         case BinaryOp.IDIV:
-            return _round_finite(_divide(a, b), math.floor)
+            return function(Function.FLOOR, [_divide(a, b)])
         case BinaryOp.MOD:
             return a - b * _round_finite(_divide(a, b), math.floor)
         case BinaryOp.POW:
