@@ -232,3 +232,33 @@ def test_phases_that_mix_slowly(text: str, measure: str, is_sensitive: bool) -> 
     assert ("keep their initial phases" in " ".join(result.notes)) == is_sensitive
     assert result.converged != is_sensitive
     assert is_sensitive or result["x"] == pytest.approx(0.1, rel=0.01)
+
+
+ARRIVALS = "place q, done  timed arrive : -> q ~ exp(rate = 1)  measure x = throughput(serve)"
+COMMIT_IF_EMPTY = """timed serve : q -> done ~ uniform(0.2, 0.4) servers 1
+    immediate commit : ?done, !q, flush done ->"""
+COMMIT_IF_IDLE = """place idle = 1, busy  immediate start : q, idle -> busy priority 3
+    timed serve : busy -> idle, done ~ uniform(0.2, 0.4)  immediate commit : done, idle -> idle"""
+
+
+@pytest.mark.parametrize("server", [COMMIT_IF_EMPTY, COMMIT_IF_IDLE], ids=["inhibitor", "priority"])
+@pytest.mark.parametrize(
+    "replay",
+    [
+        "flush done -> #done*q ~ det(10)",
+        "flush done -> #done*q ~ exp(mean = 30)",
+        "done -> q ~ exp(mean = 30) servers inf",
+    ],
+)
+def test_replay_of_uncommitted_work(server: str, replay: str) -> None:
+    """A long queue is never committed, so x tends to 1 / 0.3, while runs show about 1."""
+    result = spn.simulate(parse(f"{ARRIVALS}  {server}  timed replay : {replay}"), seed=1)
+    assert not result.converged
+    assert "q rises to" in " ".join(result.notes)
+
+
+def test_loss_of_uncommitted_work_is_no_collapse() -> None:
+    text = f"{ARRIVALS}  {COMMIT_IF_EMPTY}  timed lose : flush done -> ~ det(10)"
+    result = spn.simulate(parse(text), seed=1)
+    assert result.converged
+    assert result["x"] == pytest.approx(1, rel=0.02)

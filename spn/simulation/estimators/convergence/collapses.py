@@ -16,11 +16,11 @@ from dataclasses import dataclass
 import numpy as np
 
 from spn.core.expr.nodes import BinaryOp, Node, Tokens, balanced_tree, places_of
-from spn.core.measure import TimeAverage
+from spn.core.measure import FiringRate, TimeAverage
 from spn.core.net.model import Marking, Net, initial_marking, place_index, with_marking
 from spn.simulation.estimators.convergence.facts import INDICES, PATIENCE, NetFacts
 from spn.simulation.estimators.convergence.influence import list_expressions
-from spn.simulation.estimators.convergence.observations import FAR_TOKENS, repeat_net
+from spn.simulation.estimators.convergence.observations import END, FAR_TOKENS, repeat_net
 from spn.simulation.estimators.pilots import average_rewards
 from spn.structural.bounds import bounds
 from spn.structural.incidence import incidence
@@ -29,6 +29,7 @@ from spn.structural.lp import minimum
 MIN_DISTANCE, MAX_DISTANCE = 6, 2000  # tokens between the usual count and a collapse
 GROWTH = 1.3  # of the distances at which time is recorded
 VALLEY = 3  # A concave function cannot be this much lower at this fraction of the distance.
+MIN_TURNOVER = 8  # firings per displaced token until a queue returns, if it causes more work
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,6 +37,7 @@ class Queue:
     """The tokens in one place, or in replicas that an expression reads together, by index."""
 
     places: Mapping[int, str]
+    is_read: bool = True  # False if its length matters only through the time to serve it
 
     @property
     def name(self) -> str:
@@ -54,7 +56,10 @@ class Queue:
 
 
 def find_queues(facts: NetFacts) -> list[tuple[Queue, int]]:
-    """Return one of each class of queues that expressions read, with the size of its class."""
+    """Return one of each class of queues that may collapse, with the size of its class.
+
+    Those that expressions read come first.
+    """
     index, most = place_index(facts.net), bounds(facts.net).most
     groups: dict[tuple[int, ...], set[frozenset[str]]] = {}
     for i in facts.representatives("transition"):
@@ -67,11 +72,16 @@ def find_queues(facts: NetFacts) -> list[tuple[Queue, int]]:
     candidates = [(sorted(min(sets, key=sorted)), len(sets)) for sets in groups.values()]
     # The first of each family stands for members that also count in a total.
     summed = {name for names, _ in candidates for name in names[1:]}
-    for name in (facts.net.places[p].name for p in facts.representatives("place")):
-        if name in facts.graph.thresholds and name not in summed:
+    places = [facts.net.places[p].name for p in facts.representatives("place")]
+    singles = [name for name in places if name in facts.graph.thresholds]
+    if facts.graph.can_interfere:
+        # A long busy period alone can cause more work, as when it delays a commit or a heartbeat.
+        singles += [name for name in places if name in facts.graph.queues]
+    for name in dict.fromkeys(singles):
+        if name not in summed:
             candidates.append(([name], facts.count_equivalent(("place", name))))
     return [
-        (Queue({index[name]: name for name in names}), replicas)
+        (Queue({index[x]: x for x in names}, names[0] in facts.graph.thresholds), replicas)
         for names, replicas in candidates
         if sum(most.get(name, math.inf) for name in names) >= MIN_DISTANCE
         and facts.affected(("place", names[0]))
@@ -86,7 +96,9 @@ def find_collapse(
     The length is above that in `usual` if `sign` is 1, and below if it is -1. Pilots start again
     about `pause` seconds after they have returned.
     """
-    threshold = max(facts.graph.thresholds[name] for name in queue.places.values())
+    if sign < 0 and not queue.is_read:
+        return None
+    threshold = max(facts.graph.thresholds.get(name, 0) for name in queue.places.values())
     reach = int(min(FAR_TOKENS + 2 * threshold, MAX_DISTANCE))
     distance = _find_peak(facts, usual, queue, sign * reach, pause)
     # A replication may end long before a collapse is complete, so its beginning is the event.
@@ -106,7 +118,12 @@ def _find_peak(facts: NetFacts, usual: Marking, queue: Queue, tokens: int, pause
     rewards = [TimeAverage(queue.is_beyond(start + sign * d, sign)) for d in distances.tolist()]
     net = with_marking(facts.net, marking)
     net = repeat_net(net, math.inf, queue.is_beyond(start, -sign), pause)
-    (tail,) = average_rewards(net, rewards, PATIENCE // 64, check=facts.check_time)
+    writers = () if queue.is_read else sorted(facts.graph.writers(queue.name))
+    rates = [FiringRate(name) for name in (END, *writers)]
+    (averages,) = average_rewards(net, [*rewards, *rates], PATIENCE // 64, check=facts.check_time)
+    tail, (returns, *changes) = np.split(averages, [len(rewards)])
+    if writers and sum(changes) < MIN_TURNOVER * farthest * returns:
+        return 0  # Displaced tokens that only wait together also give a peak.
     density = -np.diff(tail, append=0) / np.diff(distances, append=farthest + 1)
     for k in np.argsort(-density).tolist():
         valley = density[:k][VALLEY * distances[:k] >= distances[k]].min(initial=math.inf)

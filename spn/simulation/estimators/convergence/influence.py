@@ -211,6 +211,24 @@ class InfluenceGraph:
                     )
                     self.thresholds[name] = max(self.thresholds.get(name, 0), largest)
 
+    @cached_property
+    def queues(self) -> set[str]:
+        """The places whose tokens can wait for a server, a link or another condition."""
+        queues = set[str]()
+        for t in self._net.transitions:
+            has_servers = isinstance(t, Timed) and (t.transfer or t.servers != INFINITE)
+            if has_servers or t.guard is not None or sum(a.kind is not OUTPUT for a in t.arcs) > 1:
+                queues.update(arc.place for arc in t.arcs if arc.kind is INPUT)
+        return queues & self.consumed
+
+    @cached_property
+    def can_interfere(self) -> bool:
+        """Whether more tokens can mean less progress, as with collisions, priorities and aborts."""
+        return bool(self.thresholds or self.conflicting()) or any(
+            t.resets or any(arc.kind not in (INPUT, OUTPUT) for arc in t.arcs)
+            for t in self._net.transitions
+        )
+
     def writers(self, place: str) -> set[str]:
         """Return the names of the transitions that change the token count of a place."""
         return {name for _, name in self._sources["place", place]}

@@ -67,6 +67,7 @@ MIN_TAIL_WEIGHT = 0.6  # 1 / index; at index 1 it is missed with a probability o
 # a few hundred tokens.
 STEEP_REWARD, STEEP_DELAY = 100, 1000
 MAX_RISES = 4  # of one expression in one direction, besides the last
+END = "<end>"  # the transition that restarts a net once its condition holds
 FAR_TOKENS = 200  # by which a queue is pushed to see whether it collapses
 
 
@@ -205,7 +206,7 @@ def repeat_net(net: Net, horizon: float, end: Node | None, pause: float) -> Net:
     # Continuous delays cannot tie with those of the net, or change its tick.
     restarts: list[tuple[str, Distribution, Node | None]] = []
     if end is not None:
-        restarts.append(("<end>", Exponential(rate=1 / pause), end))
+        restarts.append((END, Exponential(rate=1 / pause), end))
     if horizon < math.inf:
         restarts.append(("<horizon>", Uniform(low=horizon, high=horizon * (1 + 1e-6)), None))
     clocks += [name for name, _, _ in restarts]

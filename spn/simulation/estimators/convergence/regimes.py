@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from functools import cached_property
 from itertools import islice
 
 import numpy as np
@@ -14,7 +13,6 @@ from spn.core.distributions.leaves import leaves
 from spn.core.errors import SpnError
 from spn.core.formatting import count
 from spn.core.measure import Special, value
-from spn.core.net.model import ArcKind
 from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.convergence.facts import (
@@ -114,7 +112,9 @@ class RegimeChecks:
                 continue  # The pilot for a rare firing has already passed the only threshold.
             sensitive = dies_out or threshold is not None
             if not sensitive and not (
-                bounds(self.facts.net).complete if bound is None else self._can_interfere
+                bounds(self.facts.net).complete
+                if bound is None
+                else self.facts.net.links or self.facts.graph.can_interfere
             ):
                 continue
             largest = max(k for k in (high[p], threshold or 0, saturation) if k < math.inf)
@@ -141,17 +141,6 @@ class RegimeChecks:
                             if ("transition", self.facts.timed[i].name) in cone
                         ),
                     )
-
-    @cached_property
-    def _can_interfere(self) -> bool:
-        """Whether more tokens can mean less progress, as with collisions, priorities and aborts."""
-        net = self.facts.net
-        return bool(
-            net.links or self.facts.graph.thresholds or self.facts.graph.conflicting()
-        ) or any(
-            t.resets or any(arc.kind not in (ArcKind.INPUT, ArcKind.OUTPUT) for arc in t.arcs)
-            for t in net.transitions
-        )
 
     def check_lockstep(
         self,

@@ -260,7 +260,8 @@ class ScenarioSearch:
     def _queues(self) -> list[tuple[Queue, int]]:
         """The queues that have not been examined yet, with their numbers of replicas."""
         queues = find_queues(self.facts)
-        self.notes.update([TOO_MANY] * (len(queues) > MAX_PILOTED))
+        if any(queue.is_read for queue, _ in queues[MAX_PILOTED:]):
+            self.notes.add(TOO_MANY)
         return queues[:MAX_PILOTED]
 
     def _search(self, root: Observation) -> None:
