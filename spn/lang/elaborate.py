@@ -17,7 +17,7 @@ from fractions import Fraction
 from typing import Self
 
 from spn.core.distributions.base import Distribution
-from spn.core.distributions.families import Exponential
+from spn.core.distributions.families import Deterministic, Exponential
 from spn.core.errors import Diagnostic, ModelError, Severity
 from spn.core.expr.dimensions import NUMBER, Dimension, base_unit
 from spn.core.expr.nodes import ONE, Binary, BinaryOp, Exact, Node, Number
@@ -501,6 +501,8 @@ class _Elaboration:
         assert t.distribution is not None
         clauses = {c.word: c for c in t.clauses}
         distribution, speed = self.distribution(t.distribution, t, self.factor(t, clauses, "speed"))
+        if (scale := self.factor(t, clauses, "scaled")) == Number(Fraction(0)):
+            distribution, scale = Deterministic(value=Fraction(0)), ONE
         self.transitions.append(
             Timed(
                 name=t.name.text,
@@ -512,7 +514,7 @@ class _Elaboration:
                 if "memory" in clauses
                 else Memory.RESTART,
                 speed=speed,
-                scale=self.factor(t, clauses, "scaled"),
+                scale=scale,
                 transfer=self.transfer(t, clauses) if t.over else None,
                 priority=self.priority(t, clauses),
                 weight=self.factor(t, clauses, "weight"),

@@ -37,7 +37,7 @@ from spn.core.measure import (
 )
 from spn.core.model import Model
 from spn.core.net import semantics
-from spn.core.net.components import expressions
+from spn.core.net.components import list_expressions
 from spn.core.net.model import OUTPUT, Net, cached_by_net, initial_marking
 from spn.core.provenance import provenance
 from spn.core.result import Estimate, Result
@@ -58,7 +58,7 @@ def find_counters(net: Net) -> Set[str]:
     if not names:
         return names
     names -= {
-        place for t in net.transitions for node in expressions(t) for place in places_of(node)
+        place for t in net.transitions for node in list_expressions(t) for place in places_of(node)
     }
     # An arc whose multiplicity may be invalid has to stay, so that the error is still raised.
     names -= {

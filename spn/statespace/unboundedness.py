@@ -11,7 +11,7 @@ nothing, and the search continues.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import pairwise
 from typing import Protocol
@@ -20,9 +20,10 @@ import numpy as np
 
 from spn.core import budget
 from spn.core.errors import NotApplicableError, SemanticsError, SpnError, make_error
-from spn.core.expr.nodes import Node, Number, places_of
+from spn.core.expr.nodes import places_of
 from spn.core.net import semantics
-from spn.core.net.model import Marking, Timed, Transition
+from spn.core.net.components import list_expressions
+from spn.core.net.model import Marking, Transition
 from spn.core.net.semantics import Rules
 from spn.statespace.packing import Ints, Whole
 
@@ -211,18 +212,7 @@ def _reads(r: Rules, t: int, grown: frozenset[int]) -> bool:
         return True
     if any(r.capacities[g.place] is not None and g.place in grown for g in tr.outputs):
         return True
-    return any(places_of(node) & names for node in _expressions(tr.transition))
-
-
-def _expressions(t: Transition) -> Iterable[Node]:
-    yield t.weight
-    if t.guard is not None:
-        yield t.guard
-    yield from (arc.multiplicity for arc in t.arcs if not isinstance(arc.multiplicity, Number))
-    if isinstance(t, Timed):
-        yield t.speed
-        if t.transfer is not None:
-            yield t.transfer.share
+    return any(places_of(node) & names for node in list_expressions(tr.transition))
 
 
 def _flushes_any(r: Rules, t: int, grown: frozenset[int]) -> bool:

@@ -682,3 +682,11 @@ def test_invalid_marking_that_the_delays_exclude() -> None:
         timed work : job -> idle ~ det(0.7) speed 1 - #paused  measure x = throughput(work)""")
     x = spn.solve(model, seed=1, n_jobs=1).measures["x"]
     assert abs(x.value - 1 / 1.8) < 3 * x.error
+
+
+def test_zero_scale() -> None:
+    model = spn.parse(
+        """place a = 1, b  timed t : a -> b ~ lognormal(mean = 1 s, cv = 1) scaled 0
+        timed u : b -> a ~ exp(mean = 2 s)  measure x = throughput(t)"""
+    )
+    assert spn.solve(model)["x"] == pytest.approx(0.5)

@@ -43,7 +43,7 @@ def _edges(net: Net) -> Iterator[tuple[Name, Name]]:
         yield from ((("transition", first.name), ("transition", t.name)) for t in others)
 
 
-def expressions(t: Transition) -> list[Node]:
+def list_expressions(t: Transition) -> list[Node]:
     """Return all marking expressions of a transition."""
     nodes = [a.multiplicity for a in t.arcs] + [t.weight] + ([] if t.guard is None else [t.guard])
     if not isinstance(t, Immediate):
@@ -57,7 +57,9 @@ def _neighbours(t: Transition) -> Iterator[Name]:
     yield from (("transition", r) for r in t.resets)
     if not isinstance(t, Immediate) and t.transfer is not None:
         yield from (("link", link) for link in t.transfer.links)
-    yield from (("place", p) for e in expressions(t) if e is not ONE for p in sorted(places_of(e)))
+    yield from (
+        ("place", p) for e in list_expressions(t) if e is not ONE for p in sorted(places_of(e))
+    )
 
 
 def _component_roots(names: list[Name], edges: Iterator[tuple[Name, Name]]) -> dict[Name, Name]:

@@ -83,6 +83,8 @@ MARGIN = 1.1  # safety factor on the estimated sample size
 
 Estimates = Mapping[str, Estimate]
 
+Effects = tuple[Scenario, bool, dict[str, float]]  # see Estimation._scenario_effects
+
 
 def no_estimate_error(control: Control, help: str = "") -> Exception:
     """Create the error for a run that stopped before its first estimate."""
@@ -386,8 +388,9 @@ class Estimation:
         }:
             self.intervals[name] = self.intervals[name].with_width(math.inf)
         self.problems += self._diagnose_replications(sample)
-        self.problems += self._diagnose_scenarios(sample)
-        self.problems += self._diagnose_divergence(sample)
+        effects = list(self._scenario_effects(sample))
+        self.problems += self._diagnose_divergence(effects)
+        self.problems += self._diagnose_scenarios(effects)
         for problem in (p for p in self.problems if p.severity is Severity.HOPELESS):
             for name in problem.measures:
                 self._allow_for_bias(name, math.inf)
@@ -553,9 +556,7 @@ class Estimation:
                 return True
         return False
 
-    def _scenario_effects(
-        self, sample: Outcome
-    ) -> Iterator[tuple[Scenario, bool, dict[str, float]]]:
+    def _scenario_effects(self, sample: Outcome) -> Iterator[Effects]:
         """Yield each scenario, whether the sample should contain it often, and its effects.
 
         These are the changes of the measures due to all its events or, if it should be frequent,
@@ -582,14 +583,14 @@ class Estimation:
         """Return whether a bias is far below the absolute tolerance, so it only widens the interval."""
         return self._has_absolute_tolerance(name) and bias <= NEAR_ZERO / 10
 
-    def _diagnose_scenarios(self, sample: Outcome) -> Iterator[Problem]:
+    def _diagnose_scenarios(self, scenarios: Sequence[Effects]) -> Iterator[Problem]:
         """Report rare events whose rate times their effect is not small beside the precision, and
         widen the intervals by it.
         """
         for message in sorted(self.checker.search.notes):
             yield Problem(Severity.NOTE, message, frozenset(self.functions))
         minor = dict.fromkeys(self.functions, 0.0)  # total effect of the insignificant ones
-        for scenario, frequent, effects in self._scenario_effects(sample):
+        for scenario, frequent, effects in scenarios:
             moved = [x for x in effects if not frequent and self._moves_quantile(scenario, x)]
             effects.update(dict.fromkeys(moved, math.inf))
             names = [name for name, effect in effects.items() if self._is_significant(name, effect)]
@@ -618,9 +619,9 @@ class Estimation:
                 )
                 yield Problem(Severity.UNSAMPLED, message, frozenset([name]))
 
-    def _diagnose_divergence(self, sample: Outcome) -> Iterator[Problem]:
+    def _diagnose_divergence(self, scenarios: Sequence[Effects]) -> Iterator[Problem]:
         """Report means to which ever rarer token counts contribute no less than common ones."""
-        rare = [(s, x) for s, frequent, x in self._scenario_effects(sample) if not frequent]
+        rare = [(s, x) for s, frequent, x in scenarios if not frequent]
         for name in self.functions:
             for place in find_divergent_places([(s, x[name]) for s, x in rare if name in x]):
                 if place not in bounds(self.model.net).most:

@@ -12,9 +12,10 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from spn.core import budget
-from spn.core.expr.nodes import Node, Number, places_of
+from spn.core.expr.nodes import Number, places_of
 from spn.core.net import semantics
-from spn.core.net.model import Arc, ArcKind, Immediate, Marking, Net, Timed, Transition
+from spn.core.net.components import list_expressions
+from spn.core.net.model import Arc, ArcKind, Marking, Net
 from spn.solvers.deterministic.steps import TANGIBLE, State, Steps
 
 SATURATED = 10**9  # more tokens than any run removes
@@ -87,21 +88,8 @@ def saturate(s: State, places: frozenset[int]) -> State:
 def _reads(net: Net) -> frozenset[str]:
     """Return the places that any expression of the net reads."""
     return frozenset(
-        p for t in net.transitions for node in _expressions(t) for p in places_of(node)
+        p for t in net.transitions for node in list_expressions(t) for p in places_of(node)
     )
-
-
-def _expressions(t: Transition) -> list[Node]:
-    nodes: list[Node] = [
-        t.weight,
-        *([t.guard] if t.guard is not None else []),
-        *(a.multiplicity for a in t.arcs if _varies(a)),
-    ]
-    match t:
-        case Timed(speed=speed, scale=scale, transfer=transfer):
-            return [*nodes, speed, scale, *([transfer.share] if transfer is not None else [])]
-        case Immediate():
-            return nodes
 
 
 def _varies(a: Arc) -> bool:

@@ -18,6 +18,7 @@ from typing import Final
 
 from spn.core.expr.nodes import Node, places_of
 from spn.core.expr.text import to_text
+from spn.core.net.components import list_expressions
 from spn.core.net.model import Net, Timed, Transition
 from spn.viz.diagram.labels import link_lines, place_lines, transition_lines
 
@@ -220,23 +221,13 @@ def _edges(t: Transition) -> Iterator[_Edge]:
     key = ("transition", t.name)
     for a in t.arcs:
         yield _Edge((a.kind, pattern(to_text(a.multiplicity))), key, ("place", a.place))
-    for place in sorted(places_of_all(expressions(t))):
+    for place in sorted(places_of_all(list_expressions(t))):
         yield _Edge("reads", key, ("place", place))
     for other in t.resets:
         yield _Edge("resets", key, ("transition", other))
     if isinstance(t, Timed) and t.transfer:
         for n, link in enumerate(t.transfer.links):
             yield _Edge(("over", n), key, ("link", link))
-
-
-def expressions(t: Transition) -> list[Node]:
-    """Collect the marking expressions of a transition."""
-    nodes = [a.multiplicity for a in t.arcs] + [t.weight]
-    if t.guard is not None:
-        nodes.append(t.guard)
-    if isinstance(t, Timed):
-        nodes += [t.speed, t.scale] + ([t.transfer.share] if t.transfer else [])
-    return nodes
 
 
 def places_of_all(nodes: Iterable[Node]) -> set[str]:

@@ -17,9 +17,9 @@ import numpy as np
 
 from spn.core.expr.nodes import BinaryOp, Node, Tokens, balanced_tree, places_of
 from spn.core.measure import FiringRate, TimeAverage
+from spn.core.net.components import list_expressions
 from spn.core.net.model import Marking, Net, initial_marking, place_index, with_marking
 from spn.simulation.estimators.convergence.facts import INDICES, PATIENCE, NetFacts
-from spn.simulation.estimators.convergence.influence import list_expressions
 from spn.simulation.estimators.convergence.observations import END, FAR_TOKENS, repeat_net
 from spn.simulation.estimators.pilots import average_rewards
 from spn.structural.bounds import bounds

@@ -35,6 +35,7 @@ from spn.core.measure import (
     TimeAverage,
     measure_rewards,
 )
+from spn.core.net.components import list_expressions
 from spn.core.net.model import (
     INFINITE,
     INPUT,
@@ -321,21 +322,10 @@ class InfluenceGraph:
 
 def _attributes(transition: Transition) -> Iterator[Hashable]:
     """Yield all that defines a transition, except its distribution and the names it refers to."""
-    yield transition.priority, *(arc.kind for arc in transition.arcs)
+    yield transition.priority, transition.guard is None, *(arc.kind for arc in transition.arcs)
     if isinstance(transition, Timed):
         yield transition.servers, transition.memory
         if transfer := transition.transfer:
             yield transfer.cap, transfer.latency
     for node in (x for expression in list_expressions(transition) for x in walk(expression)):
         yield constant(node), getattr(node, "op", None), getattr(node, "function", None)
-
-
-def list_expressions(transition: Transition) -> list[Node]:
-    """Return the multiplicities, the guard and the other expressions of a transition."""
-    nodes = [arc.multiplicity for arc in transition.arcs]
-    nodes += transition.weight, ONE if transition.guard is None else transition.guard
-    if isinstance(transition, Timed):
-        nodes += transition.speed, transition.scale
-        if transition.transfer is not None:
-            nodes.append(transition.transfer.share)
-    return nodes
