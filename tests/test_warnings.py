@@ -68,7 +68,8 @@ def test_overrides_of_a_large_net(on, expected):
 def test_a_parameter_needs_an_effect_at_only_one_point(analysis):
     off, on = spn.parse(TEXT), spn.parse(TEXT, on=True)
     assert unused(analysis(off, {"factor": [2, 3]}, n_jobs=1)) == ["factor"]
-    assert unused(analysis([off, on], {"factor": [2, 3]}, n_jobs=1)) == []
+    assert unused(analysis(on, {"factor": [2, 3]}, n_jobs=1)) == []
+    assert unused(analysis([off, on], {"factor": [2, 3]}, n_jobs=1)) == ["factor"]
     assert unused(analysis(off, {"on": [False, True]}, params={"factor": 3}, n_jobs=1)) == []
 
 
@@ -216,3 +217,27 @@ def test_precision_is_a_fraction():
 def test_only_a_property_that_holds_is_true():
     text = TEXT + "property one : always #p == 1  property none : always #p == 0"
     assert list(map(bool, spn.solve(spn.parse(text)).properties.values())) == [True, False]
+
+
+def test_parameter_without_effect_on_one_of_two_models():
+    fixed = spn.parse(TEXT.replace("~ work", "~ if(on, work, extra)"))
+    table = spn.compare({"free": spn.parse(TEXT), "fixed": fixed}, {"mean": [0.5, 2]}, n_jobs=1)
+    assert "parameter mean has no effect with these settings in fixed" in "".join(table.notes)
+    assert unused(table) == ["mean"]
+
+
+def test_unfinished_check_is_reported(monkeypatch):
+    monkeypatch.setattr("spn.core.model.RELOAD_SECONDS", 1e-12)
+    assert "no time to check" in str(spn.solve(spn.parse(TEXT, factor=3)))
+    assert "no time to check" not in str(spn.solve(spn.parse(TEXT)))
+
+
+@pytest.mark.parametrize(("deadline", "is_beyond"), [(30, True), (6, False)])
+def test_deadline_that_runs_beside_a_measured_delay(deadline, is_beyond):
+    model = spn.parse(
+        f"""units none  place busy = 1, done, armed = 1, due
+        timed work : busy -> done ~ empirical({list(range(1, 13))})
+        timed clock : armed -> due ~ det({deadline})
+        immediate met : due, done -> busy, armed priority 2  immediate missed : due -> armed"""
+    )
+    assert ("W0403" in [w.code for w in model.warnings]) == is_beyond

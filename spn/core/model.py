@@ -257,6 +257,12 @@ UNKNOWN_PASSES = Diagnostic(
     help="leave it out if that step already includes all passes",
     severity=Severity.WARNING,
 )
+UNCHECKED_OVERRIDES = Diagnostic(
+    code="W0202",
+    message="there was no time to check that every given parameter has an effect",
+    help="try the same settings on a smaller model",
+    severity=Severity.WARNING,
+)
 
 
 @dataclass(frozen=True, eq=False)
@@ -312,22 +318,30 @@ class Override:
         return replace(self, settings=settings, model=small).has_effect is not False
 
 
-def override_warnings(groups: Iterable[Iterable[Override]]) -> list[Diagnostic]:
+def override_warnings(groups: Iterable[Iterable[Override]], share: float = 1) -> list[Diagnostic]:
     """Return W0202 if some parameters change none of the models in which they are set.
 
-    A group holds the overrides of one parameter, and is consumed until one has an effect.
+    A group holds the overrides of one parameter, and is consumed until one has an effect. The check
+    takes at most a quarter of its `share` of the remaining time.
     """
     unused: list[Override] = []
-    with suppress(budget.TimeLimitError), budget.limit(min(RELOAD_SECONDS, budget.remaining() / 4)):
-        for group in groups:
-            first, again = tee(group)
-            if not any(o.has_effect for o in first):
-                unused += [o for o in again if o.has_effect is False][:1]
-    if not unused:
+    warnings = []
+    if not (groups := list(groups)):
         return []
+    try:
+        with budget.limit(min(RELOAD_SECONDS, share * budget.remaining() / 4)):
+            for group in groups:
+                first, again = tee(group)
+                if not any(o.has_effect for o in first):
+                    unused += [o for o in again if o.has_effect is False][:1]
+    except budget.TimeLimitError:
+        warnings.append(UNCHECKED_OVERRIDES)
+    if not unused:
+        return warnings
     names, (first_unused, *others) = join_names([o.name for o in unused]), unused
     subject = f"parameters {names} have" if others else f"parameter {names} has"
     return [
+        *warnings,
         Diagnostic(
             code="W0202",
             message=f"{subject} no effect with these settings",
@@ -336,7 +350,22 @@ def override_warnings(groups: Iterable[Iterable[Override]]) -> list[Diagnostic]:
             ),
             help="check which other settings override or disable it, or leave it out",
             severity=Severity.WARNING,
-        )
+        ),
+    ]
+
+
+def describe_overrides(models: Mapping[str, Iterable[Iterable[Override]]]) -> list[str]:
+    """Return the headlines of :func:`override_warnings` for some models, given by name.
+
+    A headline names its models unless it concerns all of them.
+    """
+    owners: dict[str, list[str]] = {}
+    for name, groups in models.items():
+        for warning in override_warnings(groups, 1 / len(models)):
+            owners.setdefault(warning.headline(), []).append(name)
+    return [
+        headline if len(names) == len(models) else f"{headline} in {join_names(names)}"
+        for headline, names in owners.items()
     ]
 
 

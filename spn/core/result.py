@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, fields, is_dataclass, replace
 from numbers import Real
 from typing import Any, Literal
@@ -15,6 +15,7 @@ from spn.core.formatting import (
     count,
     duration,
     estimate,
+    join_names,
     label_note,
     label_with_unit,
     marking_text,
@@ -433,3 +434,20 @@ def value_to_json(data: object) -> Any:
             number = float(data)
             return number if math.isfinite(number) else repr(number)
     return record_to_json(data) if is_dataclass(data) and not isinstance(data, type) else str(data)
+
+
+def with_missing(result: Result, names: Sequence[str]) -> Result:
+    """Give a result the named measures in order, with NaN where a run had no estimate."""
+    if unfinished := [name for name in names if name not in result.measures]:
+        note = f"{join_names(unfinished)}: the run was stopped before the first estimate"
+        result = replace(result, converged=False, notes=(*result.notes, note))
+    confidence = next(iter(result.measures.values())).confidence
+    missing = Estimate(
+        value=math.nan,
+        kind="statistical",
+        confidence=confidence,
+        method="simulate",
+        note="no estimate",
+    )
+    measures = {name: result.measures.get(name, missing) for name in names}
+    return replace(result, measures=measures)

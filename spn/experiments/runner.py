@@ -9,6 +9,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field, fields, replace
+from itertools import starmap
 from typing import Any
 
 from spn.core import budget
@@ -28,12 +29,12 @@ from spn.core.model import (
     Model,
     Override,
     Parameter,
-    override_warnings,
+    describe_overrides,
     with_default_measures,
 )
 from spn.core.provenance import canonical, digest
 from spn.core.result import Result
-from spn.core.result_table import Coordinates, ResultTable, Row
+from spn.core.result_table import MODEL, Coordinates, ResultTable, Row
 from spn.core.version import __version__
 from spn.experiments.journal import Journal
 from spn.experiments.paired import PairedSimulation
@@ -233,11 +234,11 @@ def _list_own_values(model: ModelSource | Callable[..., Model]) -> Iterable[str]
 
 
 def describe_unused(points: Sequence[Point], nearby: Iterable[tuple[str, Point]] = ()) -> list[str]:
-    """Return a note on the given or varied parameters that have no effect at any point.
+    """Return notes on the given or varied parameters that have no effect at any point of a model.
 
     The points in `nearby` count only for the parameter that is named with them.
     """
-    users: dict[str, list[Point]] = {}
+    users: dict[str, dict[str, list[Point]]] = {}  # by model and parameter
     models = {id(p.model): p.model for p in points}
     own = {key: _list_own_values(model) for key, model in models.items()}
     given = (
@@ -247,14 +248,14 @@ def describe_unused(points: Sequence[Point], nearby: Iterable[tuple[str, Point]]
         if not isinstance(p.params.get(name), FileSetting)
     )
     for name, point in (*given, *nearby):
-        users.setdefault(name, []).append(point)
+        users.setdefault(str(point.coordinates.get(MODEL)), {}).setdefault(name, []).append(point)
 
-    def overrides(name: str) -> Iterator[Override]:
-        for point in users[name]:
+    def overrides(name: str, points: Sequence[Point]) -> Iterator[Override]:
+        for point in points:
             with suppress(ModelError):  # The table reports an invalid point.
                 yield from (o for o in point.load().overrides if o.name == name)
 
-    return [w.headline() for w in override_warnings(map(overrides, users))]
+    return describe_overrides({m: starmap(overrides, x.items()) for m, x in users.items()})
 
 
 @dataclass(frozen=True, slots=True)

@@ -23,6 +23,7 @@ from spn.core.model import (
     Model,
     Override,
     Parameter,
+    describe_overrides,
     override_warnings,
 )
 from spn.core.result import Estimate
@@ -281,7 +282,7 @@ class _Predictor:
         return self.runs[0]
 
     def warn_unused(self, counts: list[int]) -> None:
-        """Warn about each given parameter that changes none of the predicted models."""
+        """Warn about each given parameter that has no effect on the predicted models."""
         given, job = self.inputs.params, self.inputs.job
         cases = [(m, n, given) for n in reversed(counts) for m in self.mechanisms]
         cases += [(r.mechanism, r.workers, {**given, **dict(r.params)}) for r in self.runs]
@@ -289,19 +290,26 @@ class _Predictor:
         if job and "accumulation" in names and not job.shows_passes:
             self.warnings.append(f"{UNKNOWN_PASSES.message}: {UNKNOWN_PASSES.help}")
 
+        def family(mechanism: str) -> str:
+            # Bundled mechanisms share their parameters, but a user's file may override one.
+            return mechanism if mechanism.endswith(".spn") else "the bundled mechanisms"
+
         def build(mechanism: str, workers: int, params: Mapping[str, Setting]) -> Model:
             inputs = replace(self.inputs, params=params)
             return keep_throughput(configure(inputs, mechanism, workers).load())
 
-        def overrides(name: str) -> Iterator[Override]:
-            for m, n, params in cases:
+        def overrides(mechanism: str, name: str) -> Iterator[Override]:
+            for m, n, params in (case for case in cases if family(case[0]) == mechanism):
                 with suppress(ModelError):  # The table reports an invalid configuration.
                     is_given = name in params and not isinstance(params[name], FileSetting)
                     # A size also scales the recorded collectives, before any model is built.
                     if is_given and name in parameter_names(m) and not (job and name == "size"):
                         yield Override(name, params, partial(build, m, n), build(m, n, params))
 
-        self.warnings += [w.headline() for w in override_warnings(map(overrides, names))]
+        families = dict.fromkeys(family(m) for m, *_ in cases)
+        self.warnings += describe_overrides(
+            {m: map(partial(overrides, m), names) for m in families}
+        )
         for m in (m for m in self.mechanisms if m.endswith(".spn")):
             with suppress(ModelError):
                 self.warnings += _describe_unused_declarations(

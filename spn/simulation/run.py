@@ -16,7 +16,7 @@ from spn.core.keywords import strict_keywords
 from spn.core.measure import Delay, Quantile, Reward, Sojourn, atoms
 from spn.core.model import Model, check_overrides, shadowing_notes, tabulation_notes, validate_model
 from spn.core.provenance import provenance
-from spn.core.result import Estimate, Result
+from spn.core.result import Result, with_missing
 from spn.simulation.checkpoint import Identity, identity, open_checkpoint, read_seed
 from spn.simulation.control import Control, Progress, SimulationStoppedError, available_cores
 from spn.simulation.engines.protocol import StopReason
@@ -372,18 +372,12 @@ def merge_results(model: Model, results: Sequence[Result]) -> Result:
     values = {name: value for r in results for name, value in r.measures.items()}
     counts = {k: sum(r.details[k] for r in results) for k in ("firings", "replications", "batches")}
     first, notes = results[0], [n for r in results for n in r.notes]
-    if unfinished := [m.name for m in model.measures if m.name not in values]:
-        notes.append(f"{join_names(unfinished)}: the run was stopped before the first estimate")
-    confidence = next(iter(values.values())).confidence
-    missing = Estimate(
-        value=math.nan, kind="statistical", confidence=confidence, note="no estimate"
-    )
     assert first.provenance is not None
-    return replace(
+    merged = replace(
         first,
         reason="; ".join(dict.fromkeys(part for r in results for part in r.reason.split("; "))),
-        measures={m.name: values.get(m.name, missing) for m in model.measures},
-        converged=not unfinished and all(r.converged for r in results),
+        measures=values,
+        converged=all(r.converged for r in results),
         classes=next((r.classes for r in results if r.classes), ()),
         details={
             **first.details,
@@ -394,6 +388,7 @@ def merge_results(model: Model, results: Sequence[Result]) -> Result:
         seconds=sum(r.seconds for r in results),
         provenance=provenance(model, first.provenance.options, first.provenance.seed),
     )
+    return with_missing(merged, [m.name for m in model.measures])
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -108,6 +108,9 @@ class Solver(ABC):
             raise make_error(
                 LimitExceededError, "E0640", message, help="use another method"
             ) from error
+        if undefined := [name for name, e in result.measures.items() if np.isnan(e.value)]:
+            note = f"{', '.join(undefined)}: undefined (for example, division by zero)"
+            result = replace(result, notes=tuple(dict.fromkeys((note, *result.notes))))
         if not self.exact:
             measures = {
                 name: replace(e, kind="approximate", method=self.name)

@@ -15,6 +15,7 @@ from spn.core.errors import (
     Diagnostic,
     LimitExceededError,
     NotApplicableError,
+    RunInterruptedError,
     SemanticsError,
     make_error,
 )
@@ -22,7 +23,7 @@ from spn.core.keywords import check_keywords
 from spn.core.measure import Measure
 from spn.core.model import Model, check_overrides, validate_model
 from spn.core.net.model import ArcKind, Net, timed_transitions
-from spn.core.result import Result
+from spn.core.result import Result, with_missing
 from spn.solvers import components, counters, joint, simulation
 from spn.solvers.alternatives import describe_alternatives
 from spn.solvers.base import Solver, check_choice
@@ -225,9 +226,13 @@ def _simulate_remaining(model: Model, options: Mapping[str, Any], reason: str) -
         n for n in sampling.pop("precise_for", None) or () if n not in exact.measures
     ]:
         sampling["precise_for"] = precise_for
-    simulated = simulation.compute(
-        rest, reason=f"{', '.join(m.name for m in rest.measures)} simulated: {reason}", **sampling
-    )
+    reason = f"{', '.join(m.name for m in rest.measures)} simulated: {reason}"
+    try:
+        simulated = simulation.compute(rest, reason=reason, **sampling)
+    except AnalysisError as error:
+        if error.diagnostics[0].code != "E0706" or isinstance(error, RunInterruptedError):
+            raise
+        return with_missing(exact, [m.name for m in model.measures])
     return with_exact(simulated, exact, [m.name for m in model.measures])
 
 

@@ -8,9 +8,9 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from itertools import islice, product
+from itertools import chain, islice, product
 
-from spn.core.compiled.dependency import token_changes
+from spn.core.compiled.dependency import enabling_reads, token_changes
 from spn.core.distributions.arithmetic import Combination
 from spn.core.distributions.base import SAMPLES_PER_MEMBER, Distribution, largest_supported_group
 from spn.core.distributions.empirical import Empirical
@@ -126,7 +126,10 @@ def _find_far_tails(model: Model, n: int, count_draws: DrawCount) -> Iterator[tu
             subject = f"the race of {work.name} with {timer.name} extrapolates"
             yield subject, "record durations until some exceed the timeout"
             return
-    for work, timer in _find_periodic_deadlines(model.net, count_draws):
+    for work, timer in chain(
+        _find_periodic_deadlines(model.net, count_draws),
+        _find_parallel_deadlines(model.net, count_draws),
+    ):
         # A counter of heartbeats makes the deadline a multiple of the period.
         if is_beyond(work, _timeout_seconds(timer) * _count_periods(model.net, work, timer)):
             yield (
@@ -156,6 +159,24 @@ def _find_periodic_deadlines(net: Net, count_draws: DrawCount) -> Iterator[tuple
                     filled.update(arc.place for arc in t.arcs if arc.kind is ArcKind.OUTPUT)
                 elif t is not timer and not t.transfer and count_draws(t.distribution):
                     yield t, timer
+
+
+def _find_parallel_deadlines(net: Net, count_draws: DrawCount) -> Iterator[tuple[Timed, Timed]]:
+    """Yield measured delays with the timers whose token then branches on whether they have ended."""
+    readers: defaultdict[str, list[Transition]] = defaultdict(list)
+    works: dict[str, Timed] = {}  # by the places that they change
+    for t in net.transitions:
+        if not isinstance(t, Timed):
+            for arc in (a for a in t.arcs if a.kind is ArcKind.INPUT):
+                readers[arc.place].append(t)
+        elif not t.transfer and count_draws(t.distribution):
+            works |= dict.fromkeys(token_changes(t), t)
+    timers = (t for t in timed_transitions(net) if not count_draws(t.distribution))
+    for timer in islice(filter(_timeout_seconds, timers), MAX_FOLLOWED):
+        outputs = (readers[a.place] for a in timer.arcs if a.kind is ArcKind.OUTPUT)
+        for t in (t for branches in outputs if len(branches) > 1 for t in branches):
+            read = enabling_reads(t, ()) - token_changes(timer).keys()
+            yield from ((works[place], timer) for place in sorted(read & works.keys()))
 
 
 def _count_periods(net: Net, work: Timed, timer: Timed) -> int:

@@ -690,3 +690,29 @@ def test_zero_scale() -> None:
         timed u : b -> a ~ exp(mean = 2 s)  measure x = throughput(t)"""
     )
     assert spn.solve(model)["x"] == pytest.approx(0.5)
+
+
+@pytest.mark.parametrize(
+    ("measure", "expected"),
+    [
+        ("1 - (1 - P(#b > 0))^1000", 1e-15),
+        ("1 - exp(-P(#b > 0))", 1e-18),
+        ("-ln(1 - P(#b > 0))", 1e-18),
+        ("1 - P(time until #b == 1 > 2)", 2e-18),
+    ],
+)
+def test_error_covers_an_absorbed_term(measure: str, expected: float) -> None:
+    text = f"""units none  place a = 1, b  timed t : a -> b ~ exp(rate = 1e-18)
+        timed u : b -> a ~ exp(rate = 1)  measure x = {measure}"""
+    x = spn.solve(spn.parse(text)).measures["x"]
+    assert x.error is not None
+    assert abs(x.value - expected) <= x.error < 1e-12
+
+
+def test_exact_values_survive_a_simulation_without_an_estimate() -> None:
+    text = """place up = 3, down  timed fail : up -> down ~ exp(mean = 1e6 s) servers inf
+        timed fix : down -> up ~ det(1 s) servers 1
+        measure rate = throughput(fail)  measure life = quantile(0.5, time until #up == 0)"""
+    result = spn.solve(spn.parse(text), seed=1, max_firings=1e5)
+    assert result["rate"] == pytest.approx(3e-6, rel=1e-5)
+    assert math.isnan(result["life"]) and not result.converged

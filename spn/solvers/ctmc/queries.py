@@ -5,11 +5,12 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import islice
 
 import numpy as np
 
 from spn.core.errors import Diagnostic, NotApplicableError, SpnError, make_error
-from spn.core.expr.nodes import ONE, Exact, Node
+from spn.core.expr.nodes import ONE, Binary, BinaryOp, Call, Exact, Function, Node, walk
 from spn.core.formatting import DIGITS
 from spn.core.measure import (
     Delay,
@@ -32,6 +33,7 @@ from spn.solvers.markov.passage import Passage as Chain
 from spn.solvers.markov.transient import StiffnessError, transient_solution
 from spn.statespace import StateSpace
 from spn.statespace.space import Floats
+from spn.structural.symmetry.trees import rebuild_expression
 from spn.structural.token_delay import check_token_delays as untold
 
 ROUNDING = 2e-15  # relative error of a computed term, which a subtraction can expose
@@ -200,7 +202,25 @@ def propagate_error(
     # One direction can leave the domain of a function, as in sqrt(1 - p).
     perturbed = (perturb(g, -1) if math.isnan(v := perturb(g, 1)) else v for g in groups)
     error = math.fsum(abs(v - nominal) for v in perturbed if v != nominal)
+    # An intermediate result can absorb a small term, as in 1 - (1 - p)^n.
+    for inner in islice(filter(_can_absorb, islice(walk(m.body), 1, None)), MAX_PERTURBATIONS):
+        change = abs(value(_perturb_node(m.body, inner), net, values) - nominal)
+        error += change if math.isfinite(change) else 0.0
     return error if error > abs(nominal) * 10**-DIGITS or errors.keys() & terms else None
+
+
+def _can_absorb(node: Node) -> bool:
+    """Return whether a node can round to a constant although its terms are not 0."""
+    match node:
+        case Binary(op=BinaryOp.ADD | BinaryOp.SUB | BinaryOp.POW) | Call(function=Function.EXP):
+            return True
+    return False
+
+
+def _perturb_node(node: Node, target: Node) -> Node:
+    if node is target:
+        return node * (1 + math.ulp(1))
+    return rebuild_expression(node, lambda child: _perturb_node(child, target))
 
 
 def bound_error(reward: Floats, error: float) -> float:

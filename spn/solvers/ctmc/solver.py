@@ -337,11 +337,7 @@ class _Solution:
 
     def notes(self, classes: Sequence[RecurrentClass]) -> list[str]:
         own = _notes(self.first, self.steady_state, classes) if self.first is not None else []
-        return [
-            *undefined_notes({m.name: self.value(m) for m in self.model.measures}),
-            *own,
-            *self.others.notes,
-        ]
+        return [*own, *self.others.notes]
 
 
 def _measures(
@@ -440,12 +436,6 @@ def _format_count(number: int) -> str:
         if number < 10**4000
         else "very many"
     )
-
-
-def undefined_notes(measures: Mapping[str, float]) -> list[str]:
-    """Return a note that names the NaN measures, if there are any."""
-    names = [name for name, v in measures.items() if math.isnan(v)]
-    return [f"{', '.join(names)}: undefined (for example, division by zero)"] if names else []
 
 
 def _notes(

@@ -461,9 +461,6 @@ class _Solution:
             )
         if g.steps.rounded:
             yield "a quantity is irrational (a root, a logarithm): it was rounded to 17 digits"
-        undefined = [m.name for m in self.model.measures if math.isnan(self.estimate(m).value)]
-        if undefined:
-            yield f"{', '.join(undefined)}: undefined (for example, division by zero)"
 
 
 def _seconds(t: Weight, model: Model) -> str:

@@ -465,7 +465,6 @@ class _Solution:
         assert self.analysis is not None
         steady_state = self.analysis.solved
         notes = [
-            *ctmc.undefined_notes({m.name: self.value(m.body) for m in self.model.measures}),
             *recurrent_classes.notes(classes),
         ]
         if not self.others.converged:

@@ -309,9 +309,6 @@ class _Solution:
 
     def notes(self, classes: Sequence[RecurrentClass]) -> Iterator[str]:
         assert self.process is not None
-        yield from ctmc.undefined_notes(
-            {m.name: value(m.body, self.model.net, self.values) for m in self.model.measures}
-        )
         yield from recurrent_classes.notes(classes)
         if not self.results.converged or self.error >= ACCURACY:
             yield (

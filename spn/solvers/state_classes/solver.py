@@ -199,7 +199,7 @@ def _solve_clock_ages(model: Model, options: StateClassSolver) -> Result:
             "points": fine.points,
             "solver": "Nyström, dense LU",
         },
-        notes=(*_notes(recurrent, {m: v.value for m, v in measures.items()}, worst), *unused),
+        notes=(*_notes(recurrent, worst), *unused),
     )
 
 
@@ -319,10 +319,7 @@ def _class(model: Model, a: AgeClasses, c: ClassSolution) -> RecurrentClass:
     )
 
 
-def _notes(
-    classes: Sequence[RecurrentClass], values: dict[str, float], worst: float
-) -> Iterator[str]:
-    yield from ctmc.undefined_notes(values)
+def _notes(classes: Sequence[RecurrentClass], worst: float) -> Iterator[str]:
     yield from ends.notes(classes)
     if worst > ACCURACY:
         yield (

@@ -75,6 +75,7 @@ NEGLIGIBLE_CV = 0.01  # cv below which the shape of a distribution hardly matter
 # Smaller differences are not meaningful (Burnham and Anderson 2002, section 2.6).
 CRITERION_TOLERANCE = 2.0
 MAX_NAMED_BIAS = 0.05  # relative error of the mean of a requested family that gets no warning
+MAX_MOMENT_RATIO = 1.25  # between the mean squares of a fit and its sample, without a warning
 MAX_PHASES = 20
 # Very large samples are subsampled to compare the families.
 MAX_SELECTION_SIZE, SUBSAMPLE_SIZE = 1_000_000, 200_000
@@ -339,8 +340,23 @@ def _fit_auto(x: Floats, warnings: list[str], options: _FitOptions) -> Fit:
         return _fallback(x, result, options)
     distribution = match_mean(result.distribution, result.mean)
     return replace(
-        result, distribution=distribution, parameters=_parameters(distribution), matches_mean=True
+        result,
+        distribution=distribution,
+        parameters=_parameters(distribution),
+        matches_mean=True,
+        warnings=(*result.warnings, *_check_second_moment(distribution, x)),
     )
+
+
+def _check_second_moment(distribution: Distribution, x: Floats) -> list[str]:
+    """Warn if the mean square, to which the M/G/1 waiting time is proportional, is far from ``x``'s."""
+    fitted, observed = math.sqrt(distribution.variance()) / x.mean(), x.std() / x.mean()
+    if not abs(math.log((1 + fitted**2) / (1 + observed**2))) > math.log(MAX_MOMENT_RATIO):
+        return []
+    return [
+        f"the fit has a cv of {fitted:.3g}, the sample {observed:.3g}: queueing delays and barriers "
+        "depend on a tail that the sample does not determine; record more durations"
+    ]
 
 
 def _choose_matching(

@@ -11,6 +11,7 @@ import pytest
 import scipy.stats
 from hypothesis import given
 from hypothesis import strategies as st
+from scipy.stats import lognorm
 
 import spn
 from spn.core.distributions.base import Floats
@@ -493,3 +494,10 @@ def test_censoring_flags_must_have_the_index_of_the_durations() -> None:
     series = pytest.importorskip("pandas").Series(RNG(8).gamma(4, 1, 50))
     with pytest.raises(DataError, match="different indexes"):
         fit(series.sort_values(), "gamma", censored=series > 6)
+
+
+def test_fit_whose_variance_lies_beyond_the_sample() -> None:
+    levels = (np.arange(120) + 0.5) / 120
+    for sigma, is_beyond in ((0.5, False), (2.0, True)):
+        sample = np.random.default_rng(0).permutation(lognorm(sigma).ppf(levels))
+        assert ("the fit has a cv of" in str(fit(sample, samples=0).warnings)) == is_beyond
