@@ -262,3 +262,16 @@ def test_loss_of_uncommitted_work_is_no_collapse() -> None:
     result = spn.simulate(parse(text), seed=1)
     assert result.converged
     assert result["x"] == pytest.approx(1, rel=0.02)
+
+
+@pytest.mark.parametrize(("servers", "expected"), [("inf", 0.879), ("1", 100 / 103)])
+def test_damage_that_spreads_during_a_rare_delay(servers: str, expected: float) -> None:
+    """By renewal reward, x = 100 / (101 + damage). A Yule process gives 2.833 + 1e-5 * 1e6."""
+    text = f"""place hidden = 1, damage = 1 capacity 1000000  measure x = P(#damage == 0)
+        timed detect : hidden -> ~ mix(0.99999: uniform(0.5, 1.5), 0.00001: det(20))
+        timed spread : ?hidden, damage -> 2*damage ~ exp(rate = 1) servers {servers}
+        timed repair : damage, !hidden -> ~ det(1) servers 1
+        timed fail : !hidden, !damage -> hidden, damage ~ exp(mean = 100)"""
+    result = spn.simulate(parse(text), seed=1, n_jobs=1, max_firings=1e6)
+    assert result.converged == (servers == "1")
+    assert result["x"] == pytest.approx(expected, abs=2 * (result.measures["x"].error or 0))

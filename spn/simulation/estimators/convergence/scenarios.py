@@ -86,6 +86,7 @@ from spn.structural.symmetry.trees import rebuild_expression
 MAX_EVENTS = 2 * MAX_PILOTED
 MIN_TERMS = 4  # of a series whose trend is judged
 MIN_DECAY = 0.1  # power of the rate with which its terms must fall: a tail index of 1.1
+SUPERLINEAR = 4  # factor by which a backlog that compounds exceeds one that grows steadily
 
 TOO_MANY = "the net has too many rare events to examine them all; compare other initial markings"
 FIRES, STALLS = "fires", "stalls"
@@ -370,9 +371,8 @@ class ScenarioSearch:
         assert self._baseline is not None
         facts, usual = self.facts, self._baseline
         draws = usual.counters[Counter.STARTS, indices].sum()
-        spacing = 100 * part.mean() / facts.moments[facts.distribution_index[indices[0]]][0]
-        if root.repeats:
-            spacing = 2 * draws / max(1.0, usual.count)
+        stretch = part.mean() / facts.moments[facts.distribution_index[indices[0]]][0]
+        spacing = 2 * draws / max(1.0, usual.count) if root.repeats else 100 * stretch
         share = 1 / max(2.0, min(spacing, draws / MIN_RARE_EVENTS))
         try:
             outcome = self._observer.observe(mix_in(root.net, indices, part, share))
@@ -388,12 +388,28 @@ class ScenarioSearch:
         events = total / (max(1.0, outcome.count) if root.repeats else outcome.count)
         duration = part.mean() * facts.time_scale(indices[0])
         seconds = (outcome.seconds - usual.seconds) / events if root.repeats else 0.0
+        if total < MIN_RARE_EVENTS / 2 and self._has_compounded(root, outcome, indices, stretch):
+            seconds = math.inf  # The pilot has ended before the effect did.
         totals = ((outcome.totals - usual.totals) / events).tolist()
         excess = dict(zip(self._observer.rewards, totals, strict=True))
         overlap = max(1.0, drain * duration * events)  # of the backlogs in this pilot
         excess |= {r: x * overlap for r, x in excess.items() if isinstance(r, TimeAverage)}
         extent = dict.fromkeys(excess, 1.0 if root.repeats else duration * (1 + drain))
         return replace(scenario, reached=True, seconds=seconds, excess=excess, extent=extent)
+
+    def _has_compounded(
+        self, root: Observation, outcome: Observation, indices: list[int], stretch: float
+    ) -> bool:
+        """Return whether delays of `stretch` times their mean have made a backlog grow much more."""
+        assert self._baseline is not None
+        firings = (
+            root.counters[Counter.FIRINGS].sum() / root.counters[Counter.STARTS, indices].sum()
+        )
+        # Later markings of the baseline may follow such a delay themselves.
+        usual = np.max(self._baseline.markings[:2], axis=0) + firings
+        is_large = np.max(outcome.markings, axis=0) > SUPERLINEAR * max(1.0, stretch) * usual
+        places = (self.facts.net.places[p].name for p in np.flatnonzero(is_large))
+        return not self.facts.graph.consumed.isdisjoint(places)
 
     def _add_long_delays(
         self, cause: Scenario, outcome: Observation, rare: Set[int], causes: Set[int]
