@@ -188,7 +188,8 @@ class FiringChecks:
     def _check_scenarios(self, duration: float, limit: float) -> Iterator[Problem]:
         """Report events that the runs hardly ever reach, but from which they recover slowly."""
         facts = self.facts
-        for scenario in self._search.scenarios.values():
+        # Few problems are shown, and a rare firing says more than the long delays that lead to it.
+        for scenario in sorted(self._search.scenarios.values(), key=lambda s: s.key[0] == "draws"):
             observed = self._search.count_observed(scenario)
             expected, seconds = max(observed, scenario.rate * duration), scenario.seconds
             error = min(expected, math.sqrt(expected) + RULE_OF_THREE)  # of the number of events
