@@ -298,8 +298,8 @@ class _Predictor:
             inputs = replace(self.inputs, params=params)
             return keep_throughput(configure(inputs, mechanism, workers).load())
 
-        def overrides(mechanism: str, name: str) -> Iterator[Override]:
-            for m, n, params in (case for case in cases if family(case[0]) == mechanism):
+        def overrides(group: str, name: str) -> Iterator[Override]:
+            for m, n, params in (case for case in cases if family(case[0]) == group):
                 with suppress(ModelError):  # The table reports an invalid configuration.
                     is_given = name in params and not isinstance(params[name], FileSetting)
                     # A size also scales the recorded collectives, before any model is built.

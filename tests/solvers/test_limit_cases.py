@@ -716,3 +716,10 @@ def test_exact_values_survive_a_simulation_without_an_estimate() -> None:
     result = spn.solve(spn.parse(text), seed=1, max_firings=1e5)
     assert result["rate"] == pytest.approx(3e-6, rel=1e-5)
     assert math.isnan(result["life"]) and not result.converged
+
+
+def test_sum_of_rounded_terms_has_no_error() -> None:
+    text = """units none  place a = 1, b  timed t : a -> b ~ exp(rate = 1)
+        timed u : b -> a ~ exp(rate = 3)  measure x = ceil((floor(10 * E(#a)) + 1) / 2)"""
+    x = spn.solve(spn.parse(text)).measures["x"]  # E(#a) is 3/4.
+    assert (x.value, x.error) == (4, None)

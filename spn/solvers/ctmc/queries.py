@@ -10,7 +10,19 @@ from itertools import islice
 import numpy as np
 
 from spn.core.errors import Diagnostic, NotApplicableError, SpnError, make_error
-from spn.core.expr.nodes import ONE, Binary, BinaryOp, Call, Exact, Function, Node, walk
+from spn.core.expr.nodes import (
+    COMPARISONS,
+    ONE,
+    Atom,
+    Binary,
+    BinaryOp,
+    Call,
+    Exact,
+    Function,
+    Node,
+    children,
+    walk,
+)
 from spn.core.formatting import DIGITS
 from spn.core.measure import (
     Delay,
@@ -34,7 +46,7 @@ from spn.solvers.markov.transient import StiffnessError, transient_solution
 from spn.statespace import StateSpace
 from spn.statespace.space import Floats
 from spn.structural.symmetry.trees import rebuild_expression
-from spn.structural.token_delay import check_token_delays as untold
+from spn.structural.token_delay import check_token_delays
 
 ROUNDING = 2e-15  # relative error of a computed term, which a subtraction can expose
 MAX_PERTURBATIONS = 16  # further terms of a measure are perturbed together
@@ -57,7 +69,7 @@ def special_queries(model: Model) -> tuple[Special, ...]:
 
 def check_queries(model: Model) -> Iterator[Diagnostic]:
     """Yield a diagnostic for each query that exact methods do not support."""
-    yield from untold(model)
+    yield from check_token_delays(model)
     immediate = {t.name for t in model.net.transitions if isinstance(t, Immediate)}
     for atom in special_queries(model):
         match atom:
@@ -213,8 +225,18 @@ def _can_absorb(node: Node) -> bool:
     """Return whether a node can round to a constant although its terms are not 0."""
     match node:
         case Binary(op=BinaryOp.ADD | BinaryOp.SUB | BinaryOp.POW) | Call(function=Function.EXP):
-            return True
+            return not _is_discrete(node)
     return False
+
+
+def _is_discrete(node: Node) -> bool:
+    """Return whether a node uses its terms only after rounding or comparing them."""
+    match node:
+        case Call(function=Function.FLOOR | Function.CEIL):
+            return True
+        case Binary(op=op) if op in COMPARISONS or op is BinaryOp.IDIV:
+            return True
+    return not isinstance(node, Atom) and all(map(_is_discrete, children(node)))
 
 
 def _perturb_node(node: Node, target: Node) -> Node:

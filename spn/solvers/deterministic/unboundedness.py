@@ -12,10 +12,10 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from spn.core import budget
-from spn.core.expr.nodes import Number, places_of
+from spn.core.expr.nodes import places_of
 from spn.core.net import semantics
 from spn.core.net.components import list_expressions
-from spn.core.net.model import Arc, ArcKind, Marking, Net
+from spn.core.net.model import ArcKind, Marking, Net
 from spn.solvers.deterministic.steps import TANGIBLE, State, Steps
 
 SATURATED = 10**9  # more tokens than any run removes
@@ -90,7 +90,3 @@ def _reads(net: Net) -> frozenset[str]:
     return frozenset(
         p for t in net.transitions for node in list_expressions(t) for p in places_of(node)
     )
-
-
-def _varies(a: Arc) -> bool:
-    return not isinstance(a.multiplicity, Number)
