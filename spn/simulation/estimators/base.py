@@ -590,9 +590,9 @@ class Estimation:
         for message in sorted(self.checker.search.notes):
             yield Problem(Severity.NOTE, message, frozenset(self.functions))
         minor = dict.fromkeys(self.functions, 0.0)  # total effect of the insignificant ones
-        for scenario, frequent, effects in scenarios:
-            moved = [x for x in effects if not frequent and self._moves_quantile(scenario, x)]
-            effects.update(dict.fromkeys(moved, math.inf))
+        for scenario, frequent, on_means in scenarios:
+            moved = [x for x in on_means if not frequent and self._moves_quantile(scenario, x)]
+            effects = on_means | dict.fromkeys(moved, math.inf)
             names = [name for name, effect in effects.items() if self._is_significant(name, effect)]
             for name in () if frequent else effects.keys() - names:
                 minor[name] += effects[name]

@@ -18,8 +18,8 @@ from spn.core.distributions.base import Distribution
 from spn.core.distributions.mixture import Mixture
 from spn.core.distributions.uniform import Uniform
 from spn.core.errors import SpnError
-from spn.core.expr.nodes import Binary, BinaryOp, Node, as_node
-from spn.core.measure import Reward, TimeAverage
+from spn.core.expr.nodes import Binary, BinaryOp, as_node
+from spn.core.measure import FiringRate, Reward, TimeAverage
 from spn.core.net.model import ArcKind, Marking, Net, Timed, Transition, with_marking
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.protocol import Floats
@@ -205,17 +205,25 @@ def mix_in(net: Net, indices: Iterable[int], part: Distribution, share: float) -
     return replace(net, transitions=tuple(transitions))
 
 
-def find_spikes(net: Net, factors: Sequence[Node], firings: int) -> list[tuple[float, float]]:
+def find_spikes(
+    net: Net, factors: Sequence[TimeAverage | FiringRate], firings: int
+) -> list[tuple[float, float]]:
     """Return the probability and the share of the mean of each expression's unusually large values.
 
-    They are those of the two-point distribution with the same central moments over time.
+    They are those of the two-point distribution with the same central moments over time, or over
+    the firings of a transition.
     """
-    rewards = [TimeAverage(Binary(BinaryOp.POW, x, as_node(k))) for x in factors for k in (1, 2, 3)]
+    rewards = [
+        replace(x, value=Binary(BinaryOp.POW, x.value, as_node(k)))
+        for x in factors
+        for k in range(4)
+    ]
     try:
-        mean, square, cube = average_rewards(net, rewards, firings).reshape(-1, 3).T
+        moments = average_rewards(net, rewards, firings).reshape(-1, 4).T
     except SpnError:  # An expression need only be defined where its transition is enabled.
         return [(1.0, 0.0)] * len(factors)
     with np.errstate(all="ignore"):
+        mean, square, cube = moments[1:] / moments[0]
         variance = square - mean**2
         height = (cube - 3 * mean * variance - mean**3) / variance
         spikes = zip(variance / height**2, variance / height / mean, height > mean, strict=True)

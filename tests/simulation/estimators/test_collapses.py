@@ -275,3 +275,61 @@ def test_damage_that_spreads_during_a_rare_delay(servers: str, expected: float) 
     result = spn.simulate(parse(text), seed=1, n_jobs=1, max_firings=1e6)
     assert result.converged == (servers == "1")
     assert result["x"] == pytest.approx(expected, abs=2 * (result.measures["x"].error or 0))
+
+
+@pytest.mark.parametrize(
+    ("odds", "factor", "setting"),
+    [(50, 500, "scaled {}"), (1000, 1e4, "scaled {}"), (1000, 1e4, "speed 1 / {}")],
+)
+def test_rare_long_draw_on_a_rare_slow_path(odds: int, factor: float, setting: str) -> None:
+    """Draw and path are independent, so a cycle takes 1 + E(draw) E(factor) on average."""
+    text = f"""place idle = 1, choice, busy, slow  measure x = throughput(think)
+        timed think : idle -> choice ~ lognormal(mean = 1, cv = 0.1)
+        immediate usual : choice -> busy weight {odds - 1}
+        immediate detour : choice -> busy, slow
+        timed fetch : busy, flush slow -> idle ~ empirical([0.001, 100], weights = [9999, 1])
+            {setting.format(f"if(#slow > 0, {factor}, 1)")}"""
+    result = spn.simulate(parse(text), seed=1, n_jobs=1, max_firings=5e6)
+    expected = 1 / (1 + 0.0109999 * (1 + (factor - 1) / odds))
+    assert not result.converged
+    assert any("rare long delays" in note for note in result.notes)
+    assert result["x"] == pytest.approx(expected, abs=2 * (result.measures["x"].error or 0))
+
+
+@pytest.mark.parametrize(("failures", "expected"), [(1, 0.9 / (10 + 1e-3 / 8 * 0.9)), (11, 0)])
+def test_back_off_that_doubles_a_token_count(failures: int, expected: float) -> None:
+    """With failure probability p, a job waits for the sum of (2 p)^n / 2000 over n >= 1."""
+    text = f"""place ready = 1, sent, waiting, window = 1  measure x = throughput(succeed)
+        timed send : ready -> sent ~ lognormal(mean = 10, cv = 0.2)
+        immediate succeed : sent, flush window -> ready, window weight 9
+        immediate fail : sent -> waiting, #window*window weight {failures}
+        timed wait : waiting -> ready ~ uniform(0, 1e-3) scaled #window"""
+    result = spn.simulate(parse(text), seed=1, n_jobs=1, max_firings=1e6)
+    assert result.converged == (expected > 0)
+    assert result["x"] == pytest.approx(expected, abs=2 * (result.measures["x"].error or 0))
+
+
+@pytest.mark.parametrize("alpha", [2.5, 6])
+@pytest.mark.parametrize("arcs", [(", flush age", ""), ("", ", flush age")])
+def test_second_moment_of_a_flushed_counter(alpha: float, arcs: tuple[str, str]) -> None:
+    """For a period T, renewal theory gives (E(T^3) / 3 + E(T^2) / 2) / E(T)."""
+    text = f"""place running = 1, done, age  measure x = E(#age^2)
+        timed period : running{arcs[0]} -> done ~ shift(pareto(alpha = {alpha}, scale = 0.1), 10)
+        immediate restart : done{arcs[1]} -> running
+        timed tick : -> age ~ exp(rate = 1)"""
+    result = spn.simulate(parse(text), seed=1, n_jobs=1, max_firings=1e7)
+    assert result.converged == (alpha > 3)
+    if result.converged:
+        assert result["x"] == pytest.approx(39.199, abs=2 * (result.measures["x"].error or 0))
+
+
+def test_overflow_in_a_pilot_prevents_convergence() -> None:
+    """E(2^(T / 3)) is infinite for a lognormal outage T, so the true value is 0."""
+    text = """place up = 1, down, missed  measure x = P(#missed == 0)
+        timed fail : up -> down ~ exp(mean = 100)
+        timed repair : down -> up ~ lognormal(mean = 2, cv = 0.5)
+        timed miss : ?down -> missed ~ det(3)
+        timed rejoin : ?up, ?missed, flush missed -> ~ det(0.1) scaled 2^#missed"""
+    result = spn.simulate(parse(text), seed=1, n_jobs=1, max_firings=1e6)
+    assert not result.converged
+    assert result.measures["x"].error == np.inf

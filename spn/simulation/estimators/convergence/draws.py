@@ -24,7 +24,7 @@ from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import Node, places_of
 from spn.core.measure import FiringRate, TimeAverage
 from spn.core.net import semantics
-from spn.core.net.model import INFINITE, NEEDS, ArcKind, Memory, Timed
+from spn.core.net.model import NEEDS, ArcKind, Memory
 from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.convergence.facts import (
     MAX_PILOTED,
@@ -207,7 +207,7 @@ class DrawChecks:
                 seconds = active[i] / max(1.0, counters[Counter.FIRINGS, i])
                 probability = min(probability, self._repeated_probability(i, share, seconds))
             yield from self._check_sample(i, cause, probability, draws, max_growth)
-            for place, degree, measures in self._queues(transition):
+            for place, degree, measures in self._queues(i):
                 tokens = bounds(self.facts.net).most.get(place, math.inf)
                 backlog = 2 ** np.ceil(np.log2(max(1, tokens) / share))
                 probability = self._tail_probability(i, share, backlog, degree)
@@ -338,18 +338,36 @@ class DrawChecks:
             self._tails[key] = self._build_tail(distribution, backlog, degree, slowdown)
         return self._tails[key].critical_probability(self.facts.precision / 100 / time_share)
 
-    def _queues(self, transition: Timed) -> Iterator[tuple[str, int, frozenset[str]]]:
+    def _queues(self, i: int) -> Iterator[tuple[str, int, frozenset[str]]]:
         """Yield the places in which tokens wait for a transition, with the degree and the measures
         of each of their moments.
         """
-        for arc in transition.arcs if transition.servers != INFINITE else ():
+        facts, transition = self.facts, self.facts.timed[i]
+        inputs = {arc.place for arc in transition.arcs if arc.kind is ArcKind.INPUT}
+        for place in sorted(inputs | self._flushed.get(i, set())):
+            served = float(transition.servers) if place in inputs else 1.0
             if (
-                arc.kind is ArcKind.INPUT
-                and arc.place in self._averaged
-                and bounds(self.facts.net).most.get(arc.place, math.inf) > float(transition.servers)
+                place in self._averaged
+                and served < math.inf
+                and bounds(facts.net).most.get(place, math.inf) > served
             ):
-                for degree, measures in self._averaged[arc.place].items():
-                    yield arc.place, degree, frozenset(measures)
+                for degree, measures in self._averaged[place].items():
+                    yield place, degree, frozenset(measures)
+
+    @cached_property
+    def _flushed(self) -> dict[int, set[str]]:
+        """The measured places that a timed transition, or an immediate one after it, empties."""
+        facts = self.facts
+        own = [
+            {a.place for a in t.arcs if a.kind is ArcKind.FLUSH and a.place in self._averaged}
+            for t in facts.net.transitions
+        ]
+        timed = facts.timed.keys()
+        immediate = set(range(len(own))) - timed
+        return {
+            i: own[i].union(*(own[j] for j in facts.graph.followers(i, immediate) - timed))
+            for i in (timed & facts.representatives("transition") if any(own) else ())
+        }
 
     @cached_property
     def _retries(self) -> list[tuple[int, Problem]]:
@@ -387,9 +405,23 @@ class DrawChecks:
 
     @cached_property
     def _spikes(self) -> dict[int, float]:
-        """The probability of rare large values in the scale or the outputs of transitions."""
-        if not self.facts.factors:
+        """The probability of rare large values in the delays or outputs that the marking sets.
+
+        If the distribution has rare long values too, both must coincide.
+        """
+        facts = self.facts
+        factors: list[tuple[int, TimeAverage | FiringRate, float]] = [
+            (i, TimeAverage(factor), 1.0) for i, factor in facts.factors
+        ]
+        for i in sorted(facts.timed.keys() & facts.representatives("transition")):
+            t = facts.timed[i]
+            if places_of(t.scale / t.speed) and (tail := self._tail_probability(i, 1.0)) < RARE:
+                factors.append((i, FiringRate(t.name, t.scale / t.speed), tail))
+        if not factors:
             return {}
-        indices, nodes = zip(*self.facts.factors, strict=True)
-        spikes = zip(indices, find_spikes(self.facts.net, nodes, PATIENCE // 16), strict=True)
-        return {i: p for i, (p, share) in spikes if p < RARE and share > self.facts.precision / 10}
+        spikes = find_spikes(facts.net, [factor for _, factor, _ in factors], PATIENCE // 16)
+        rarest = dict[int, float]()
+        for (i, _, tail), (probability, share) in zip(factors, spikes, strict=True):
+            if probability * tail < rarest.get(i, RARE) and share > facts.precision / 10:
+                rarest[i] = probability * tail
+        return rarest

@@ -248,7 +248,16 @@ class Observer:
     @cached_property
     def _has_back_off(self) -> bool:
         """Whether a delay can grow geometrically. Without that, a power law rarely continues."""
-        return any(has_power(t.scale * t.speed) for t in self.facts.timed.values())
+        factors = (t.scale * t.speed for t in self.facts.timed.values())
+        return any(has_power(x) or places_of(x) & self._multiplied for x in factors)
+
+    @cached_property
+    def _multiplied(self) -> set[str]:
+        """The unbounded places whose count sets an output to themselves, directly or via a copy."""
+        net = self.facts.net
+        outputs = (a for t in net.transitions for a in t.arcs if a.kind is ArcKind.OUTPUT)
+        feeds = {(source, arc.place) for arc in outputs for source in places_of(arc.multiplicity)}
+        return {a for a, b in feeds if (b, a) in feeds and a not in bounds(net).most}
 
     @cached_property
     def _terms(self) -> dict[str, list[Reward]]:
@@ -310,18 +319,21 @@ class Observer:
         return dict(islice(conditions.items(), MAX_CONDITIONS))
 
     def _find_ages(self, transition: Transition) -> Iterator[Node]:
-        """Yield high values of the counters that set a rate or weight until they are flushed.
+        """Yield high values of the counters that set a rate or weight until they are reset.
 
-        A retry whose success depends on the number of attempts can have a power-law tail.
+        A retry can have a power-law tail if its success depends on the number of attempts, or if
+        each attempt multiplies the count.
         """
         if isinstance(transition, Timed) and transition.transfer:
             return  # Its speed depends on counts of flows, which are not ages.
         timing = (transition.speed, transition.scale) if isinstance(transition, Timed) else ()
         for place in sorted(
-            self._flushed & set[str]().union(*map(places_of, (transition.weight, *timing)))
+            (self._flushed | self._multiplied)
+            & set[str]().union(*map(places_of, (transition.weight, *timing)))
         ):
             most = bounds(self.facts.net).most.get(place, math.inf)
-            yield from (Tokens(place) >= age for age in AGES if age <= most)
+            ages = [2**k for k in EXPONENTS] if place in self._multiplied else AGES
+            yield from (Tokens(place) >= age for age in ages if age <= most)
 
     @cached_property
     def _flushed(self) -> set[str]:

@@ -132,6 +132,7 @@ class RareEventPilot:
         self._facts, self._counters = facts, counters
         self._firings, self._effort, self._elapsed = firings, 0, 0
         self._rng = np.random.default_rng(0)
+        self._plain_hits: list[bytes] = []  # states after the event in the last plain run
         goal, net = event, replace(net, places=(*net.places, Place(name=MARKER)))
         if isinstance(goal, int):
             net, goal = (
@@ -215,6 +216,8 @@ class RareEventPilot:
             rate = probability / (self._firings // 16)
         probability, hits = self._split(states, usual) if states else (1.0, [])
         rate *= probability
+        if self._plain_hits and not hits:  # The event leaps over levels that never lead to it.
+            rate, hits = len(self._plain_hits) / firings, self._plain_hits
         if obstacle(self._net):
             # Splitting keeps the delays that were already drawn, so it misses a very long one.
             heights = np.array([typical, largest, EVENT]) - usual + 1
@@ -256,7 +259,7 @@ class RareEventPilot:
 
     def _observe_blocks(self) -> tuple[list[float], list[float]]:
         """Return the last and the highest level of each block of a plain run."""
-        self._effort, self._elapsed = 0, 0
+        self._effort, self._elapsed, self._plain_hits = 0, 0, []
         self._start(self._net)
         ends, peaks = list[float](), list[float]()
         # Random lengths cannot match a cycle of the net.
@@ -267,6 +270,7 @@ class RareEventPilot:
             ):
                 peak = self._level()
             if peak == EVENT:
+                self._plain_hits.append(self._engine.kernel.save())
                 self._load(self._initial)
             ends.append(self._level())
             peaks.append(peak)

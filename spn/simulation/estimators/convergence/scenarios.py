@@ -41,6 +41,7 @@ from spn.core.net.enabling import unopposed_condition
 from spn.core.net.model import (
     NEEDS,
     Marking,
+    Timed,
     Transition,
     disable_transitions,
     initial_marking,
@@ -89,6 +90,7 @@ MIN_DECAY = 0.1  # power of the rate with which its terms must fall: a tail inde
 SUPERLINEAR = 4  # factor by which a backlog that compounds exceeds one that grows steadily
 
 TOO_MANY = "the net has too many rare events to examine them all; compare other initial markings"
+OVERFLOW = "E0703"
 FIRES, STALLS = "fires", "stalls"
 Key = tuple[Hashable, ...]
 Event = int | Node  # a transition that fires, or a condition that holds
@@ -158,6 +160,10 @@ def find_divergent_places(effects: Sequence[tuple[Scenario, float]]) -> Iterator
 def _count_missing_tokens(transition: Transition, marking: Mapping[str, int]) -> float:
     needs = (arc for arc in transition.arcs if arc.kind in NEEDS)
     return sum(max(0, float(constant(a.multiplicity) or 0) - marking[a.place]) for a in needs)
+
+
+def _find_timing_places(transition: Timed) -> frozenset[str]:
+    return places_of(transition.scale) | places_of(transition.speed)
 
 
 def _list_delays_if(facts: NetFacts, event: Node) -> Iterator[float]:
@@ -342,17 +348,23 @@ class ScenarioSearch:
             self._note_failure(scenario, error)
         self._pending.clear()
 
-    def _find_delays(self, root: Observation) -> Iterator[tuple[Scenario, list[int], Distribution]]:
-        """Yield the new scenarios in which some transitions draw from a rare part of a distribution."""
+    def _find_delays(
+        self, root: Observation, within: Key = ()
+    ) -> Iterator[tuple[Scenario, list[int], Distribution]]:
+        """Yield the new scenarios in which some transitions draw from a rare part of a distribution.
+
+        If the marking sets their delay, it is examined anew `within` each other scenario.
+        """
         facts, starts = self.facts, root.counters[Counter.STARTS]
         groups = ([i for i in group if starts[i]] for group in facts.random_groups)
         for indices in islice(filter(None, groups), MAX_EVENTS):
             name, kind = facts.timed[indices[0]].name, facts.distribution_index[indices[0]]
+            context = within if _find_timing_places(facts.timed[indices[0]]) else ()
             for probability, part in self._rare_delays(facts.distributions[kind]):
                 expected, seconds = probability * starts[indices].sum(), part.mean()
                 seconds *= facts.time_scale(indices[0])
                 scenario = Scenario(
-                    key=("draws", name, probability),
+                    key=("draws", name, probability, *context),
                     description=f"{name} takes {seconds:.2g} s",
                     measures=facts.affected(("transition", name)),
                     rate=float(expected / root.count),
@@ -414,14 +426,21 @@ class ScenarioSearch:
     def _add_long_delays(
         self, cause: Scenario, outcome: Observation, rare: Set[int], causes: Set[int]
     ) -> None:
-        """Add the scenarios in which a `rare` transition of another one takes unusually long."""
+        """Add the scenarios in which a transition takes unusually long within another one.
+
+        The transition is `rare`, or its delay depends on the places that the other one displaces.
+        """
         facts, counters = self.facts, outcome.counters
         draws = counters[Counter.STARTS] / outcome.count
-        for delay, indices, part in list(self._find_delays(outcome)):
-            if rare >= {*indices} and delay.rate * cause.rate > NEGLIGIBLE:
+        for delay, indices, part in list(self._find_delays(outcome, cause.key)):
+            is_slowed = any(outcome.watched & _find_timing_places(facts.timed[i]) for i in indices)
+            if (is_slowed or rare >= {*indices}) and delay.rate * cause.rate > NEGLIGIBLE:
                 share = 1 / max(1.0, draws[indices].sum())
                 net = mix_in(outcome.net, indices, part, share)
                 scenario = replace(delay, rate=delay.rate * cause.rate)
+                if is_slowed:
+                    ending = f"{facts.timed[indices[0]].name} draws a long delay"
+                    scenario = replace(scenario, description=f"{cause.description} and {ending}")
                 longer = self._observer.observe(net, causes)
                 self.scenarios[delay.key] = self._add_effect(scenario, ONE, longer)
         if self._observer.end is not None and self._observer.end[0] < math.inf:
@@ -445,6 +464,9 @@ class ScenarioSearch:
         """Note an error in a pilot. It need not be reachable, since pilots restart clocks."""
         message = error.diagnostics[0].message
         self.notes.add(f"a pilot run in which {scenario.description} failed: {message}")
+        if error.diagnostics[0].code == OVERFLOW:  # The event starts an explosive growth.
+            rate = max(scenario.rate, NEGLIGIBLE)
+            return replace(scenario, rate=rate, reached=True, seconds=math.inf)
         return scenario
 
     def _observe_baseline(self, root: Observation) -> Observation:
@@ -552,7 +574,7 @@ class ScenarioSearch:
         # Within a scenario or a replication, a rare transition with a clock may be the repair.
         waiting = set[int]() if parent.repeats else parent.rare - parent.idle
         causes = writers & facts.memoryless & waiting
-        outcome = self._observer.observe(net, causes)
+        outcome = replace(self._observer.observe(net, causes), watched=watched)
         for group in set(facts.classes[list(parent.rare - outcome.rare)].tolist()):
             self.consequences[group] = max(scenario.rate, self.consequences.get(group, 0.0))
         if outcome.count:
@@ -560,7 +582,7 @@ class ScenarioSearch:
             shares = np.where(abs(outcome.shares - parent.shares) < RARE, outcome.shares, 0.5)
             rare, idle = outcome.rare & parent.rare, self._find_idle(outcome) & parent.idle
             child = replace(outcome, rare=rare, idle=idle, shares=shares)
-            self._pending.append(replace(child, rate=scenario.rate, watched=watched))
+            self._pending.append(replace(child, rate=scenario.rate))
             self._add_long_delays(scenario, outcome, parent.rare, causes)
         if not isinstance(event, int):
             self._add_spikes(scenario, event, outcome)
