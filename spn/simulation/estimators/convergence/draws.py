@@ -344,7 +344,7 @@ class DrawChecks:
         """
         facts, transition = self.facts, self.facts.timed[i]
         inputs = {arc.place for arc in transition.arcs if arc.kind is ArcKind.INPUT}
-        for place in sorted(inputs | self._flushed.get(i, set())):
+        for place in sorted(inputs | facts.flushed_after.get(i, set())):
             served = float(transition.servers) if place in inputs else 1.0
             if (
                 place in self._averaged
@@ -353,21 +353,6 @@ class DrawChecks:
             ):
                 for degree, measures in self._averaged[place].items():
                     yield place, degree, frozenset(measures)
-
-    @cached_property
-    def _flushed(self) -> dict[int, set[str]]:
-        """The measured places that a timed transition, or an immediate one after it, empties."""
-        facts = self.facts
-        own = [
-            {a.place for a in t.arcs if a.kind is ArcKind.FLUSH and a.place in self._averaged}
-            for t in facts.net.transitions
-        ]
-        timed = facts.timed.keys()
-        immediate = set(range(len(own))) - timed
-        return {
-            i: own[i].union(*(own[j] for j in facts.graph.followers(i, immediate) - timed))
-            for i in (timed & facts.representatives("transition") if any(own) else ())
-        }
 
     @cached_property
     def _retries(self) -> list[tuple[int, Problem]]:

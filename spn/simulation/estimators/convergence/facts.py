@@ -272,6 +272,29 @@ class NetFacts:
                     factors += [(i, factor)] * own.isdisjoint(read)
         return factors
 
+    @cached_property
+    def flushed_after(self) -> dict[int, set[str]]:
+        """The places that one timed transition of each class empties, or an immediate one after it.
+
+        An input arc whose multiplicity reads its own place counts as a flush.
+        """
+        own = [
+            {
+                arc.place
+                for arc in t.arcs
+                if arc.kind is ArcKind.FLUSH
+                or (arc.kind is ArcKind.INPUT and arc.place in places_of(arc.multiplicity))
+            }
+            for t in self.net.transitions
+        ]
+        immediate = set(range(len(own))) - self.timed.keys()
+        triggers = self.timed.keys() & self.representatives("transition") if any(own) else ()
+        return {
+            i: places
+            for i in sorted(triggers)
+            if (places := {p for j in self.graph.followers(i, immediate) for p in own[j]})
+        }
+
     def mean_delay(self, i: int) -> float:
         """Return the typical seconds from the enabling to the firing of a timed transition."""
         transition = self.timed[i]

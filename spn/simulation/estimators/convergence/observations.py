@@ -358,11 +358,14 @@ class Observer:
                 yield Tokens(place) >= min(most, marking[place] + FAR_TOKENS)
                 yield Tokens(place) <= 0
 
-    def recovery(self, baseline: Observation, watched: Set[str], event: int | Node) -> Node:
+    def recovery(
+        self, baseline: Observation, watched: Set[str], event: int | Node, lost: str | None = None
+    ) -> Node:
         """Return the condition that a long run is back to its usual behaviour after an event.
 
         The `watched` places must be in their usual range, other queues near it, and the invariants
-        of the frequent firings must have their usual values.
+        of the frequent firings must have their usual values. A place that has `lost` tokens is
+        taken to be empty whenever such a firing flushes it.
         """
         facts, markings = self.facts, np.array(baseline.markings)
         parts: list[Node] = [] if isinstance(event, int) else [Unary(UnaryOp.NOT, event)]
@@ -384,7 +387,7 @@ class Observer:
         for i in np.flatnonzero(baseline.counters[Counter.FIRINGS]).tolist():
             change = all_token_changes(facts.net)[i]
             changes.append({name: k for name, k in change.items() if k is not None})
-            free.update(name for name, k in change.items() if k is None)
+            free.update(name for name, k in change.items() if k is None and name != lost)
         weights = random_invariant(facts.net, changes + [{name: 1} for name in sorted(free)])
         terms = zip(weights, facts.net.places, markings[-1].tolist(), strict=True)
         drift = [float(w) * (Tokens(p.name) - k) for w, p, k in terms if abs(w) > 1e-9]

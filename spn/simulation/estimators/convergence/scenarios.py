@@ -1,7 +1,8 @@
 """A search for behaviour that a simulation has hardly sampled, with its rate and its effect.
 
 A *scenario* starts with a rare event: a transition fires, becomes enabled or draws an unusual delay,
-a condition in an expression holds, a queue collapses, or transitions block each other.
+a condition in an expression holds, a flush loses a token, a queue collapses, or transitions block
+each other.
 A pilot reaches the event and estimates its rate. The net then
 runs from there many times, until the replication ends or, in a long run, until it has recovered. That
 gives the effect, and shows the events that are rare even within the scenario, which are examined in
@@ -66,6 +67,7 @@ from spn.simulation.estimators.convergence.facts import (
     RARE,
     NetFacts,
 )
+from spn.simulation.estimators.convergence.losses import Loss, find_losses, force_loss
 from spn.simulation.estimators.convergence.observations import (
     SELDOM,
     Observation,
@@ -198,6 +200,7 @@ class ScenarioSearch:
         self._pending: list[Observation] = []
         self._baseline: Observation | None = None
         self._pilots = 0
+        self._losses: list[Loss] = []  # that have not been examined yet
         self._stalls: list[Stall] | None = None
         self._firings: Floats = np.zeros(len(facts.net.transitions))  # of the long runs
         self._rare_delays = cache(lambda distribution: list(find_rare_delays(distribution)))
@@ -277,6 +280,7 @@ class ScenarioSearch:
         root, delays = replace(root, idle=self._find_idle(root)), list(self._find_delays(root))
         keys = {scenario.key for _, scenario, _ in self._find_events(root, root.rare)}
         if self._stalls is None:
+            self._losses = find_losses(self.facts, root.net)
             # A rare transition can end a stall, but also be a part of one.
             stalls = {
                 stall.condition: stall
@@ -287,7 +291,7 @@ class ScenarioSearch:
             }
             self._stalls = list(stalls.values())[:MAX_PILOTED]
             self.notes.update([TOO_MANY] * (len(stalls) > MAX_PILOTED))
-        has_conditions = self._observer.conditions or self._queues or self._stalls
+        has_conditions = self._observer.conditions or self._queues or self._stalls or self._losses
         if delays or keys - self.direct or (has_conditions and not self._baseline):
             self._baseline = self._observe_baseline(root)
         if self._baseline is None:
@@ -303,6 +307,9 @@ class ScenarioSearch:
             self._pending.sort(key=lambda observation: -observation.rate)
             self._expand(self._pending[0], is_root=False)
             del self._pending[0]
+        while self._losses:
+            self._examine_loss(root, self._losses[0])
+            del self._losses[0]
         while self._queues:
             self._examine_collapses(root, *self._queues[0])
             del self._queues[0]
@@ -313,6 +320,34 @@ class ScenarioSearch:
             if measures:
                 self._add_scenario(root, condition, scenario, replicas)
             del self._stalls[0]
+
+    def _examine_loss(self, root: Observation, loss: Loss) -> None:
+        """Add the scenario in which a flush removes tokens, unless the runs contain it often."""
+        assert self._baseline is not None
+        facts, i, counters = self.facts, loss.trigger, root.counters
+        name = facts.timed[i].name
+        firings = float(counters[Counter.FIRINGS, i]) or self._expected_firings(i, root)
+        expected = firings * loss.probability * facts.count_equivalent(("transition", name))
+        scenario = Scenario(
+            key=("flushes", i, loss.place),
+            description=f"{name} removes tokens from {loss.place}",
+            measures=facts.affected(("place", loss.place)),
+            rate=expected / root.count,
+        )
+        if not (scenario.measures and 0 < expected < MIN_RARE_EVENTS):
+            return
+        if not root.repeats:  # The recovery restores the token totals at the end of the baseline.
+            end = self._observer.recovery(self._baseline, {loss.place}, i, lost=loss.place)
+            net = with_marking(root.net, self._baseline.markings[-1])
+            root = replace(root, net=net, returned=end)
+        forced = force_loss(root.net, loss, self._observer.pause * loss.probability)
+        try:
+            pilot = RareEventPilot(facts, forced, i, counters, facts.pilot_length(counters))
+            if markings := pilot.reach()[1]:
+                self.scenarios[scenario.key] = self._measure_effect(root, i, scenario, markings)
+        except SpnError as error:
+            self._note_failure(scenario, error)
+        self._pending.clear()
 
     def _examine_collapses(self, root: Observation, queue: Queue, replicas: int) -> None:
         """Add a scenario for each side of a queue's usual length on which the net can linger."""
@@ -549,7 +584,13 @@ class ScenarioSearch:
                 markings = RareEventPilot(facts, facts.net, event, counters, length).reach_early()
         self._pilots += 1
         scenario = replace(scenario, rate=min(rate, parent.rate) if parent.repeats else rate)
-        i = scenario.transition
+        return self._measure_effect(parent, event, scenario, markings)
+
+    def _measure_effect(
+        self, parent: Observation, event: Event, scenario: Scenario, markings: list[Marking]
+    ) -> Scenario:
+        """Complete a scenario by running from the markings after its event, if it was reached."""
+        facts, i = self.facts, scenario.transition
         followers = set() if i is None else facts.graph.followers(i, parent.rare)
         if not markings:
             delays = [facts.mean_delay(j) for j in followers if j in facts.timed]

@@ -1,0 +1,73 @@
+"""Flushes that fire often, but rarely remove a token.
+
+Twice the interval of a converged result misses the true value with probability 1e-4.
+"""
+
+from __future__ import annotations
+
+import pytest
+
+import spn
+from tests.simulation.estimators.test_convergence import parse
+
+WORKERS = """place computing = 4, waiting, saving, disk = 1  measure x = throughput(compute)
+    timed compute : computing -> waiting ~ lognormal(mean = 1, cv = 0.3) servers inf
+    immediate start : waiting, disk -> saving
+    timed save : saving -> computing, disk ~ det(5e-3)
+"""
+
+
+@pytest.mark.parametrize(
+    "crash",
+    [
+        "timed crash : flush waiting -> ~ exp(mean = 100)",
+        "timed crash : flush waiting -> ~ det(100)",
+        "timed crash : #waiting*waiting -> ~ uniform(50, 150) servers 1",
+        """place down  timed crash : -> down ~ exp(mean = 100)
+        immediate drop : down, flush waiting ->""",
+    ],
+)
+def test_workers_that_are_lost_for_good(crash: str) -> None:
+    """Workers wait and are lost until one is left, so x is 1 / 1.005, although it starts near 4."""
+    result = spn.simulate(parse(WORKERS + crash), seed=1, n_jobs=1, max_firings=2e6)
+    assert not result.converged
+    assert any("crash removes tokens from waiting" in note for note in result.notes)
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        (
+            WORKERS + "timed crash : flush waiting -> #waiting*computing ~ exp(mean = 100)",
+            4 / 1.005,
+        ),
+        (
+            """place queue  timed arrive : -> queue ~ uniform(0.5, 1.5)
+            timed serve : queue -> ~ det(1e-3) servers 1  measure x = throughput(serve)
+            timed crash : flush queue -> ~ exp(mean = 100)""",
+            1,
+        ),
+        (
+            """place job = 1, sent  measure x = throughput(receive)
+            timed tick : job, flush sent -> sent ~ uniform(0.5, 1.5)
+            timed receive : sent -> job ~ det(1e-3)""",
+            1 / 1.001,
+        ),
+    ],
+)
+def test_harmless_flush(text: str, expected: float) -> None:
+    result = spn.simulate(parse(text), seed=1, n_jobs=1)
+    assert result.converged
+    assert result["x"] == pytest.approx(expected, abs=2 * (result.measures["x"].error or 0))
+
+
+def test_loss_that_delays_a_first_passage() -> None:
+    """The mean is 100 + 1e-5 * 1e7 = 200, but almost all replications take about 100."""
+    text = """place job = 1, sent, done  measure x = E(time until #done >= 100)
+        timed work : job -> sent ~ uniform(0.5, 1.5) servers 1
+        timed receive : sent -> job, done ~ det(1e-5) servers 1
+        timed crash : flush sent -> ~ exp(mean = 100)
+        timed restore : !job, !sent -> job ~ det(1e7)"""
+    result = spn.simulate(parse(text), seed=1, n_jobs=1, max_firings=5e6)
+    assert not result.converged
+    assert any("crash removes tokens from sent" in note for note in result.notes)
