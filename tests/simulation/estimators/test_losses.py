@@ -1,4 +1,4 @@
-"""Flushes that fire often, but rarely remove a token.
+"""Transitions that fire often, but rarely lose a token.
 
 Twice the interval of a converged result misses the true value with probability 1e-4.
 """
@@ -31,7 +31,7 @@ def test_workers_that_are_lost_for_good(crash: str) -> None:
     """Workers wait and are lost until one is left, so x is 1 / 1.005, although it starts near 4."""
     result = spn.simulate(parse(WORKERS + crash), seed=1, n_jobs=1, max_firings=2e6)
     assert not result.converged
-    assert any("crash removes tokens from waiting" in note for note in result.notes)
+    assert any("crash fires while #waiting >= 1" in note for note in result.notes)
 
 
 @pytest.mark.parametrize(
@@ -70,4 +70,27 @@ def test_loss_that_delays_a_first_passage() -> None:
         timed restore : !job, !sent -> job ~ det(1e7)"""
     result = spn.simulate(parse(text), seed=1, n_jobs=1, max_firings=5e6)
     assert not result.converged
-    assert any("crash removes tokens from sent" in note for note in result.notes)
+    assert any("crash fires while #sent >= 1" in note for note in result.notes)
+
+
+@pytest.mark.parametrize(
+    ("workers", "arcs", "rate", "is_lossy"),
+    [
+        (4, "flush b -> a", 1e6, True),
+        (4, "b, flush b -> a", 1e6, True),
+        (12, "flush b -> min(#b, 6)*a", 80, True),
+        (12, "b -> (#b < 8)*a", 60, True),
+        (4, "flush b -> #b*a", 1e6, False),
+        (12, "min(#b, 6)*b -> min(#b, 6)*a", 80, False),
+    ],
+)
+def test_batch_that_rarely_exceeds_its_limit(
+    workers: int, arcs: str, rate: float, is_lossy: bool
+) -> None:
+    model = parse(f"""place a = {workers}, b  measure x = throughput(work)
+        timed work : a -> b ~ exp(mean = 1) servers inf
+        timed batch : {arcs} ~ exp(rate = {rate}) servers 1 when #b > 0""")
+    result = spn.simulate(model, seed=1, n_jobs=1, max_firings=2e6)
+    assert result.converged != is_lossy
+    expected = spn.solve(model, method="ctmc")["x"]
+    assert result["x"] == pytest.approx(expected, abs=2 * (result.measures["x"].error or 0))

@@ -1,32 +1,101 @@
-"""Flushes that usually find their place empty, so that a common firing rarely removes a token."""
+"""Common firings that change the tokens in a new way at a rare token count.
+
+Examples are a flush that usually finds its place empty, and a batch that rarely exceeds its limit.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import replace
 from itertools import islice
 from typing import NamedTuple
 
+import numpy as np
+
 from spn.core.distributions.exponential import Exponential
 from spn.core.errors import SpnError
-from spn.core.expr.nodes import ONE, Tokens
+from spn.core.expr.evaluate import evaluate
+from spn.core.expr.nodes import ONE, Node, Tokens, places_of
 from spn.core.measure import TimeAverage
 from spn.core.net.enabling import enabling_condition
-from spn.core.net.model import ArcKind, Net, Timed
+from spn.core.net.model import NEEDS, ArcKind, Net, Timed, Transition
 from spn.simulation.estimators.convergence.facts import MAX_PILOTED, PATIENCE, NetFacts
 from spn.simulation.estimators.pilots import average_rewards
+from spn.structural.bounds import bounds
+
+MAX_TOKENS = 256  # at which the arcs of a transition are evaluated
 
 
 class Loss(NamedTuple):
-    """A timed transition whose firing empties a place, which then holds tokens with `probability`."""
+    """A timed transition whose firing has a new effect once a place holds `tokens` tokens.
+
+    `probability` is the share of its enabled time in which a pilot saw that, possibly 0.
+    """
 
     trigger: int
     place: str
-    probability: float
+    tokens: int
+    probability: float = 0.0
+
+    @property
+    def condition(self) -> Node:
+        """The condition under which the firing has that effect."""
+        return Tokens(self.place) >= self.tokens
 
 
-def _list_flushes(facts: NetFacts) -> Iterator[tuple[int, str]]:
-    """Yield the transitions that can empty a place at any moment, each with that place."""
+def find_deciding_places(transition: Transition) -> set[str]:
+    """Return the places whose token counts decide how many tokens a firing moves."""
+    flushed = {arc.place for arc in transition.arcs if arc.kind is ArcKind.FLUSH}
+    return flushed.union(*(places_of(arc.multiplicity) for arc in transition.arcs))
+
+
+def tabulate_changes(transition: Transition, place: str, limit: int) -> dict[int, dict[str, int]]:
+    """Return the token changes at each count below `limit` of the only deciding place.
+
+    Counts at which the transition cannot fire are left out.
+    """
+    table, guard = {}, transition.guard
+    for tokens in range(limit):
+        with suppress(SpnError, ArithmeticError):  # This count need not be reachable.
+            marking = {place: tokens}
+            if guard is not None and places_of(guard) == {place} and not evaluate(guard, marking):
+                continue
+            arcs = [(arc, int(evaluate(arc.multiplicity, marking))) for arc in transition.arcs]
+            if any(a.place == place and a.kind in NEEDS and n > tokens for a, n in arcs):
+                continue
+            taken = {a.place: n for a, n in arcs if a.kind is ArcKind.INPUT}
+            taken |= {a.place: tokens for a, _ in arcs if a.kind is ArcKind.FLUSH}
+            added = {a.place: n for a, n in arcs if a.kind is ArcKind.OUTPUT}
+            table[tokens] = {p: added.get(p, 0) - taken.get(p, 0) for p in taken | added}
+    return table
+
+
+def _list_thresholds(facts: NetFacts) -> Iterator[Loss]:
+    """Yield the counts above 1 whose changes are linearly independent of those at lower counts."""
+    transitions, thresholds = facts.net.transitions, dict[int, list[tuple[str, int]]]()
+    for j in facts.representatives("transition"):
+        if len(places := find_deciding_places(transitions[j])) == 1:
+            place = places.pop()
+            most = min(MAX_TOKENS, bounds(facts.net).most.get(place, MAX_TOKENS))
+            table, basis = tabulate_changes(transitions[j], place, most + 1), list[list[float]]()
+            for tokens, change in table.items():
+                row = [float(min(max(n, -(2**53)), 2**53)) for n in change.values()]
+                if any(row) and np.linalg.matrix_rank(np.array([*basis, row])) > len(basis):
+                    basis.append(row)
+                    if tokens > max(1, min(table)):
+                        thresholds.setdefault(j, []).append((place, tokens))
+            if len(thresholds) == MAX_PILOTED:
+                break
+    immediate = set(range(len(transitions))) - facts.timed.keys()
+    for i in facts.representatives("transition") if thresholds else ():
+        if i in facts.timed and not facts.timed[i].transfer:
+            for j in sorted(facts.graph.followers(i, immediate) & thresholds.keys()):
+                yield from (Loss(i, *threshold) for threshold in thresholds[j])
+
+
+def _list_flushes(facts: NetFacts) -> Iterator[Loss]:
+    """Yield the transitions that can empty a place at any moment."""
     everything = set(range(len(facts.net.transitions)))
     for i, places in facts.flushed_after.items():
         if facts.timed[i].transfer:
@@ -36,32 +105,36 @@ def _list_flushes(facts: NetFacts) -> Iterator[tuple[int, str]]:
         cycle = facts.graph.followers(i, everything) if has_minimum else ()
         arcs = (arc for j in cycle for arc in facts.net.transitions[j].arcs)
         filled = {arc.place for arc in arcs if arc.kind is ArcKind.OUTPUT}
-        yield from ((i, place) for place in sorted(places - filled))
+        yield from (Loss(i, place, 1) for place in sorted(places - filled))
 
 
 def find_losses(facts: NetFacts, net: Net) -> list[Loss]:
-    """Return the flushes whose place holds tokens for a minor part of a pilot run of `net`."""
-    flushes, rewards = list(islice(_list_flushes(facts), MAX_PILOTED)), []
-    if not flushes:
+    """Return the losses whose condition holds for a minor part of a pilot run of `net`."""
+    losses = [
+        *islice(_list_flushes(facts), MAX_PILOTED),
+        *islice(_list_thresholds(facts), MAX_PILOTED),
+    ]
+    if not losses:
         return []
-    for i, place in flushes:
-        enabled = enabling_condition(facts.timed[i], net)
-        rewards += [TimeAverage(enabled), TimeAverage(enabled & (Tokens(place) > 0))]
+    rewards = []
+    for loss in losses:
+        enabled = enabling_condition(facts.timed[loss.trigger], net)
+        rewards += [TimeAverage(enabled), TimeAverage(enabled & loss.condition)]
     try:
         shares = average_rewards(net, rewards, PATIENCE // 16).reshape(-1, 2)
     except SpnError:  # A guard need only be defined where the arcs enable its transition.
         return []
     return [
-        Loss(i, place, float(marked / enabled))
-        for (i, place), (enabled, marked) in zip(flushes, shares, strict=True)
-        if 0 < marked < enabled / 2
+        loss._replace(probability=float(marked / enabled))
+        for loss, (enabled, marked) in zip(losses, shares, strict=True)
+        if marked < enabled / 2 and (marked or loss.tokens > 1)
     ]
 
 
 def force_loss(net: Net, loss: Loss, delay: float) -> Net:
-    """Return a net whose trigger fires only while the place is marked, after about `delay` seconds."""
+    """Return a net whose trigger fires only under its condition, after about `delay` seconds."""
     transitions = list(net.transitions)
-    trigger, marked = transitions[loss.trigger], Tokens(loss.place) > 0
+    trigger, marked = transitions[loss.trigger], loss.condition
     assert isinstance(trigger, Timed)
     transitions[loss.trigger] = replace(
         trigger,

@@ -53,6 +53,11 @@ from spn.core.net.model import Arc, ArcKind, Marking, Net, Timed, Transition, pl
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.protocol import Counter, Floats, StopReason
 from spn.simulation.estimators.convergence.facts import MAX_PILOTED, PATIENCE, NetFacts
+from spn.simulation.estimators.convergence.losses import (
+    Loss,
+    find_deciding_places,
+    tabulate_changes,
+)
 from spn.structural.bounds import bounds
 
 SELDOM = 0.05  # firings per replication or scenario below which a transition counts as rare
@@ -359,13 +364,13 @@ class Observer:
                 yield Tokens(place) <= 0
 
     def recovery(
-        self, baseline: Observation, watched: Set[str], event: int | Node, lost: str | None = None
+        self, baseline: Observation, watched: Set[str], event: int | Node, loss: Loss | None = None
     ) -> Node:
         """Return the condition that a long run is back to its usual behaviour after an event.
 
         The `watched` places must be in their usual range, other queues near it, and the invariants
-        of the frequent firings must have their usual values. A place that has `lost` tokens is
-        taken to be empty whenever such a firing flushes it.
+        of the frequent firings must have their usual values. After a `loss`, these are the firings at
+        lower token counts than its own.
         """
         facts, markings = self.facts, np.array(baseline.markings)
         parts: list[Node] = [] if isinstance(event, int) else [Unary(UnaryOp.NOT, event)]
@@ -383,11 +388,15 @@ class Observer:
             # A pool with slack is no such place: one lost token changes nothing, but losses add up.
             if is_saturated and not saturation:
                 free.add(place.name)
-        changes = []
+        changes: list[dict[str, int]] = []
+        empty = loss.place if loss and loss.tokens == 1 else None
         for i in np.flatnonzero(baseline.counters[Counter.FIRINGS]).tolist():
+            if loss and find_deciding_places(t := facts.net.transitions[i]) == {loss.place}:
+                changes += tabulate_changes(t, loss.place, loss.tokens).values()
+                continue
             change = all_token_changes(facts.net)[i]
             changes.append({name: k for name, k in change.items() if k is not None})
-            free.update(name for name, k in change.items() if k is None and name != lost)
+            free.update(name for name, k in change.items() if k is None and name != empty)
         weights = random_invariant(facts.net, changes + [{name: 1} for name in sorted(free)])
         terms = zip(weights, facts.net.places, markings[-1].tolist(), strict=True)
         drift = [float(w) * (Tokens(p.name) - k) for w, p, k in terms if abs(w) > 1e-9]

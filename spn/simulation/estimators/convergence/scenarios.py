@@ -38,7 +38,7 @@ from spn.core.expr.nodes import (
 )
 from spn.core.expr.text import to_text
 from spn.core.measure import FiringRate, Reward, TimeAverage
-from spn.core.net.enabling import unopposed_condition
+from spn.core.net.enabling import enabling_condition, unopposed_condition
 from spn.core.net.model import (
     NEEDS,
     Marking,
@@ -322,28 +322,39 @@ class ScenarioSearch:
             del self._stalls[0]
 
     def _examine_loss(self, root: Observation, loss: Loss) -> None:
-        """Add the scenario in which a flush removes tokens, unless the runs contain it often."""
+        """Add the scenario of a loss of tokens, unless the runs contain it often."""
         assert self._baseline is not None
         facts, i, counters = self.facts, loss.trigger, root.counters
-        name = facts.timed[i].name
+        name, length = facts.timed[i].name, facts.pilot_length(counters)
+        replicas = facts.count_equivalent(("transition", name))
         firings = float(counters[Counter.FIRINGS, i]) or self._expected_firings(i, root)
-        expected = firings * loss.probability * facts.count_equivalent(("transition", name))
+        expected = firings * loss.probability * replicas
         scenario = Scenario(
-            key=("flushes", i, loss.place),
-            description=f"{name} removes tokens from {loss.place}",
-            measures=facts.affected(("place", loss.place)),
-            rate=expected / root.count,
+            key=("loses", i, loss.condition),
+            description=f"{name} fires while {to_text(loss.condition)}",
+            measures=facts.affected(("place", loss.place)) | facts.affected(("transition", name)),
         )
-        if not (scenario.measures and 0 < expected < MIN_RARE_EVENTS):
+        if not (scenario.measures and firings and expected < MIN_RARE_EVENTS):
             return
-        if not root.repeats:  # The recovery restores the token totals at the end of the baseline.
-            end = self._observer.recovery(self._baseline, {loss.place}, i, lost=loss.place)
-            net = with_marking(root.net, self._baseline.markings[-1])
-            root = replace(root, net=net, returned=end)
-        forced = force_loss(root.net, loss, self._observer.pause * loss.probability)
         try:
-            pilot = RareEventPilot(facts, forced, i, counters, facts.pilot_length(counters))
-            if markings := pilot.reach()[1]:
+            event = fold(loss.condition & enabling_condition(facts.timed[i], facts.net))
+            rate, starts = RareEventPilot(facts, root.net, event, counters, length).reach()
+            if not starts and not root.repeats:
+                starts = self._search_marking(root, event, scenario)
+            if not starts:
+                return
+            # At most every visit to a condition that the plain pilot has missed causes a loss.
+            expected = expected or rate * counters[Counter.FIRINGS].sum() * replicas
+            delay = RARE * min(map(facts.mean_delay, facts.timed), key=lambda x: x or math.inf)
+            forced = force_loss(with_marking(root.net, starts[0]), loss, delay)
+            if not root.repeats:  # The baseline may have lost tokens itself.
+                usual = [*self._baseline.markings, initial_marking(root.net)]
+                baseline = replace(self._baseline, markings=usual)
+                root = replace(
+                    root, returned=self._observer.recovery(baseline, {loss.place}, i, loss)
+                )
+            if markings := RareEventPilot(facts, forced, i, counters, length).reach_early():
+                scenario = replace(scenario, rate=max(NEGLIGIBLE, float(expected / root.count)))
                 self.scenarios[scenario.key] = self._measure_effect(root, i, scenario, markings)
         except SpnError as error:
             self._note_failure(scenario, error)
@@ -577,7 +588,7 @@ class ScenarioSearch:
             rate *= factor * firings
             is_stall = scenario.key[0] == STALLS and not parent.repeats
             if not markings and is_stall and not isinstance(event, int):
-                markings = self._prove_stall(parent, event, scenario)
+                markings = self._search_marking(parent, event, scenario)
                 rate = max(rate, NEGLIGIBLE) if markings else rate
             elif rate and not markings and not parent.repeats and self._is_reversible(event):
                 # What the runs have left behind may have decided their regime at the start.
@@ -637,8 +648,10 @@ class ScenarioSearch:
             return replace(scenario, seconds=1 / scenario.rate)  # until the next such event
         return scenario
 
-    def _prove_stall(self, parent: Observation, event: Node, scenario: Scenario) -> list[Marking]:
-        """Return a reachable marking of a stall that no pilot has reached, if there is one."""
+    def _search_marking(
+        self, parent: Observation, event: Node, scenario: Scenario
+    ) -> list[Marking]:
+        """Return a reachable marking of an event that no pilot has reached, if there is one."""
         verdict = search_stall(parent.net, event)
         if verdict.holds is None and verdict.untimed is False:
             verdict = search_stall(self.facts.net, event)  # Another start gives another sequence.
