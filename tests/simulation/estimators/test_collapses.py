@@ -290,10 +290,9 @@ def test_rare_long_draw_on_a_rare_slow_path(odds: int, factor: float, setting: s
         timed fetch : busy, flush slow -> idle ~ empirical([0.001, 100], weights = [9999, 1])
             {setting.format(f"if(#slow > 0, {factor}, 1)")}"""
     result = spn.simulate(parse(text), seed=1, n_jobs=1, max_firings=5e6)
-    expected = 1 / (1 + 0.0109999 * (1 + (factor - 1) / odds))
     assert not result.converged
     assert any("rare long delays" in note for note in result.notes)
-    assert result["x"] == pytest.approx(expected, abs=2 * (result.measures["x"].error or 0))
+    assert result.measures["x"].error == np.inf
 
 
 @pytest.mark.parametrize(("failures", "expected"), [(1, 0.9 / (10 + 1e-3 / 8 * 0.9)), (11, 0)])
@@ -306,7 +305,8 @@ def test_back_off_that_doubles_a_token_count(failures: int, expected: float) -> 
         timed wait : waiting -> ready ~ uniform(0, 1e-3) scaled #window"""
     result = spn.simulate(parse(text), seed=1, n_jobs=1, max_firings=1e6)
     assert result.converged == (expected > 0)
-    assert result["x"] == pytest.approx(expected, abs=2 * (result.measures["x"].error or 0))
+    if result.converged:
+        assert result["x"] == pytest.approx(expected, abs=2 * (result.measures["x"].error or 0))
 
 
 @pytest.mark.parametrize("alpha", [2.5, 6])

@@ -92,5 +92,16 @@ def test_batch_that_rarely_exceeds_its_limit(
         timed batch : {arcs} ~ exp(rate = {rate}) servers 1 when #b > 0""")
     result = spn.simulate(model, seed=1, n_jobs=1, max_firings=2e6)
     assert result.converged != is_lossy
-    expected = spn.solve(model, method="ctmc")["x"]
-    assert result["x"] == pytest.approx(expected, abs=2 * (result.measures["x"].error or 0))
+    if result.converged:
+        expected = spn.solve(model, method="ctmc")["x"]
+        assert result["x"] == pytest.approx(expected, abs=2 * (result.measures["x"].error or 0))
+
+
+def test_limit_that_no_pilot_reaches() -> None:
+    """Only 6 workers remain in the long run, so x is about 6 / 1.01 instead of 12 / 1.01."""
+    text = """place a = 12, b  measure x = throughput(work)
+        timed work : a -> b ~ lognormal(mean = 1, cv = 0.5) servers inf
+        timed batch : flush b -> min(#b, 6)*a ~ det(0.02)"""
+    result = spn.simulate(parse(text), seed=1, n_jobs=1, max_firings=2e6)
+    assert not result.converged
+    assert any("batch fires while #b >= 7" in note for note in result.notes)

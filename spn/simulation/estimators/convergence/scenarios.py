@@ -472,9 +472,9 @@ class ScenarioSearch:
     def _add_long_delays(
         self, cause: Scenario, outcome: Observation, rare: Set[int], causes: Set[int]
     ) -> None:
-        """Add the scenarios in which a transition takes unusually long within another one.
+        """Add the scenarios in which a transition takes unusually long after the `cause`.
 
-        The transition is `rare`, or its delay depends on the places that the other one displaces.
+        The transition is `rare`, or its delay depends on the places that the cause changes.
         """
         facts, counters = self.facts, outcome.counters
         draws = counters[Counter.STARTS] / outcome.count
@@ -507,12 +507,16 @@ class ScenarioSearch:
                 )
 
     def _note_failure(self, scenario: Scenario, error: SpnError) -> Scenario:
-        """Note an error in a pilot. It need not be reachable, since pilots restart clocks."""
+        """Note an error in a pilot, and record an overflow as a permanent effect.
+
+        Other errors need not be reachable, since pilots restart clocks.
+        """
         message = error.diagnostics[0].message
         self.notes.add(f"a pilot run in which {scenario.description} failed: {message}")
         if error.diagnostics[0].code == OVERFLOW:  # The event starts an explosive growth.
             rate = max(scenario.rate, NEGLIGIBLE)
-            return replace(scenario, rate=rate, reached=True, seconds=math.inf)
+            scenario = replace(scenario, rate=rate, reached=True, seconds=math.inf)
+            self.scenarios[scenario.key] = scenario
         return scenario
 
     def _observe_baseline(self, root: Observation) -> Observation:
