@@ -376,11 +376,13 @@ def quotient(
 
 
 def evaluate_measure(body: Node, leaf: Callable[[Node], float]) -> float:
-    """Evaluate a measure from its atoms; return NaN if it is undefined."""
+    """Evaluate a measure from its atoms; return NaN if it is undefined or overflows."""
     try:
-        return float(arithmetic(body, leaf))
+        result = float(arithmetic(body, leaf))
     except (UndefinedError, OverflowError):
         return math.nan
+    is_overflow = math.isinf(result) and not any(math.isinf(leaf(a)) for a in atoms(body))
+    return math.nan if is_overflow else result
 
 
 def check_measures(measures: Sequence[Measure], net: Net) -> list[Diagnostic]:

@@ -1,7 +1,7 @@
 """Accumulation of rewards. An integral is touched only when its integrand changes."""
 
 from cython import address, bint, cfunc, double, exceptval, inline, nogil, pointer, void
-from cython.cimports.libc.math import isnan
+from cython.cimports.libc.math import isfinite
 from cython.cimports.spn.kernels.common import Index, Status
 from cython.cimports.spn.kernels.state import Integral, Simulation
 from cython.cimports.spn.kernels.tables import RewardType, Transition
@@ -35,7 +35,7 @@ def integral_at(integral: Integral, time: double) -> double:
 def update_average(sim: pointer[Simulation], reward: Index) -> void:
     """Re-evaluate a rate reward in the current marking."""
     value = evaluate(address(sim.context), sim.net.rewards[reward].program)
-    if isnan(value):
+    if not isfinite(value):
         sim.status = Status.UNDEFINED
     set_integrand(sim.rewards + reward, value, sim.state.time)
 
@@ -48,7 +48,7 @@ def add_impulses(sim: pointer[Simulation], transition: pointer[Transition]) -> b
     """Add the rewards of a transition that is about to fire; False if one is undefined."""
     for reward in sim.net.indices[transition.impulses.begin : transition.impulses.end]:
         value = evaluate(address(sim.context), sim.net.rewards[reward].program)
-        if isnan(value):
+        if not isfinite(value):
             return False
         sim.rewards[reward].total += value
     return True

@@ -103,13 +103,13 @@ class Solver(ABC):
             # Comparisons and maxima can hide a NaN, so it must not arise in the first place.
             with qualify_growth(model.net), np.errstate(invalid="raise"):
                 result = self.solve_subproblem(model)
-        except (FloatingPointError, np.linalg.LinAlgError) as error:
+        except (FloatingPointError, OverflowError, np.linalg.LinAlgError) as error:
             message = f"the numbers in {self.name} exceed the floating-point range: {error}"
             raise make_error(
                 LimitExceededError, "E0640", message, help="use another method"
             ) from error
         if undefined := [name for name, e in result.measures.items() if np.isnan(e.value)]:
-            note = f"{', '.join(undefined)}: undefined (for example, division by zero)"
+            note = f"{', '.join(undefined)}: undefined (for example, division by zero or overflow)"
             result = replace(result, notes=tuple(dict.fromkeys((note, *result.notes))))
         if not self.exact:
             measures = {

@@ -7,16 +7,15 @@ from collections.abc import Mapping, Sequence
 import numpy as np
 
 from spn.core.compiled import compile_net
-from spn.core.expr.evaluate import UndefinedError
 from spn.core.expr.nodes import Node, places_of
 from spn.core.measure import FiringRate, Reward, TimeAverage
 from spn.core.net import semantics
-from spn.core.net.model import Marking, Net, transition_index
+from spn.core.net.model import Net, transition_index
 from spn.core.net.semantics import Rules
 from spn.statespace.batch import tabulate
 from spn.statespace.graph import distribution_array, graph_of
 from spn.statespace.packing import Markings, pack_markings
-from spn.statespace.rewards import Rewards
+from spn.statespace.rewards import Rewards, reward_value
 from spn.statespace.search import Canonical, Search
 from spn.statespace.space import LARGE, Floats, Graph, Ints, Limits, Rates, StateSpace, compressed
 from spn.statespace.vanishing import Passages, passages
@@ -178,14 +177,12 @@ def _firing_rates(
 
 def expression_values(r: Rules, node: Node, markings: Ints | Markings) -> Floats:
     """Evaluate an expression in each marking, with NaN where it is undefined."""
-
-    def f(m: Marking) -> float:
-        try:
-            return float(semantics.value(r, node, m))
-        except UndefinedError:
-            return float("nan")
-
-    return tabulate(markings, sorted(r.places[p] for p in places_of(node)), f)
+    read = {p: r.places[p] for p in places_of(node)}
+    return tabulate(
+        markings,
+        sorted(read.values()),
+        lambda m: reward_value(node, {p: m[k] for p, k in read.items()}),
+    )
 
 
 def state_rewards(

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import math
+import sys
 from collections.abc import Iterator, Mapping, Sequence
 from functools import cached_property
 
@@ -9,7 +11,9 @@ import numpy as np
 
 from spn.core import budget
 from spn.core.compiled import CompiledNet
-from spn.core.expr.nodes import Tokens
+from spn.core.errors import LimitExceededError, SpnError, make_error
+from spn.core.expr.evaluate import UndefinedError, evaluate
+from spn.core.expr.nodes import Node, Tokens
 from spn.core.measure import FiringRate, Reward, TimeAverage
 from spn.core.net.model import Immediate, place_index
 from spn.kernels import Explorer
@@ -17,6 +21,30 @@ from spn.statespace.packing import Markings
 from spn.statespace.space import Floats, Ints
 
 BLOCK = 4096  # states
+
+
+def _overflow_error() -> SpnError:
+    # The probability of such a marking usually underflows, so its contribution is unknown.
+    message = "an expression in a measure exceeds 1e308 in a reachable marking"
+    help = "limit it with min(…), or give its places a smaller capacity"
+    return make_error(LimitExceededError, "E0640", message, help=help)
+
+
+def _reject_overflow(values: Floats) -> Floats:
+    if np.isinf(values).any():
+        raise _overflow_error()
+    return values
+
+
+def reward_value(node: Node, tokens: Mapping[str, int]) -> float:
+    """Evaluate a measured expression; return NaN if it is undefined, and raise E0640 on overflow."""
+    try:
+        value = evaluate(node, tokens)
+    except UndefinedError:
+        return math.nan
+    if max(value, -value) > sys.float_info.max:
+        raise _overflow_error()
+    return float(value)
 
 
 class Rewards(Mapping[Reward, Floats]):
@@ -50,14 +78,14 @@ class Rewards(Mapping[Reward, Floats]):
         values = np.empty(len(self.markings))
         for kernel, words, rows in self._blocks():
             kernel.reward_rates(index, words, values[rows])
-        return values
+        return _reject_overflow(values)
 
     @cached_property
     def _immediate_rates(self) -> Floats:
         values = np.zeros((len(self.markings), len(self._immediate)))
         for kernel, words, rows in self._blocks():
             kernel.immediate_rates(np.array(self._immediate, dtype=np.int64), words, values[rows])
-        return values
+        return _reject_overflow(values)
 
     def _blocks(self) -> Iterator[tuple[Explorer, Ints, slice]]:
         """Yield a kernel with blocks of packed markings, checking the time limit in between."""

@@ -723,3 +723,38 @@ def test_sum_of_rounded_terms_has_no_error() -> None:
         timed u : b -> a ~ exp(rate = 3)  measure x = ceil((floor(10 * E(#a)) + 1) / 2)"""
     x = spn.solve(spn.parse(text)).measures["x"]  # E(#a) is 3/4.
     assert (x.value, x.error) == (4, None)
+
+
+CLOSED_QUEUE = """units none  place a = 1500, q  timed t : a -> q ~ exp(rate = 0.1) servers 1
+    timed s : q -> a ~ exp(rate = 1) servers 1  measure x = """
+
+
+@pytest.mark.parametrize("method", ["ctmc", "product-form"])
+@pytest.mark.parametrize("measure", ["E(2^#q)", "E(exp(#q))", "1 / E(9.9^#q)"])
+def test_reward_that_overflows_in_improbable_markings(method: str, measure: str) -> None:
+    with pytest.raises(AnalysisError) as caught:
+        spn.solve(spn.parse(CLOSED_QUEUE + measure), method=method)
+    assert caught.value.diagnostics[0].code == "E0640"
+
+
+def test_overflowing_reward_is_simulated_instead() -> None:
+    """E(z^#q) is 0.9 / (1 - 0.1 z). Twice the interval misses it with probability 1e-4."""
+    x = spn.solve(spn.parse(CLOSED_QUEUE + "E(2^#q)"), seed=1).measures["x"]
+    assert abs(x.value - 1.125) <= 2 * (x.error or 0) < 0.03
+
+
+@pytest.mark.parametrize("method", ["ctmc", "product-form"])
+@pytest.mark.parametrize("measure", ["E(1 / #q)", "E(ln(#q))", "exp(1e4 * E(#q))"])
+def test_undefined_measure_is_reported(method: str, measure: str) -> None:
+    result = spn.solve(spn.parse(CLOSED_QUEUE + measure), method=method)
+    assert math.isnan(result["x"])
+    assert any("undefined" in note for note in result.notes)
+
+
+@pytest.mark.parametrize("options", [{}, {"engine": "python"}])
+def test_reward_that_overflows_in_a_visited_marking(options: dict[str, str]) -> None:
+    text = """units none  place q  timed t : -> q ~ det(1)  measure x = E(2^#q)
+        timed s : 1100*q -> ~ det(0.5) servers 1"""
+    with pytest.raises(SemanticsError) as caught:
+        spn.solve(spn.parse(text), **options)
+    assert caught.value.diagnostics[0].code == "E0702"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -20,7 +21,10 @@ from spn.simulation.engines.protocol import UNLIKELY, Counter, Floats
 def evaluate_reward(r: Rules, node: Node, m: Marking) -> float:
     """Evaluate a measured expression; raise SemanticsError if it is undefined."""
     try:
-        return float(semantics.value(r, node, m))
+        value = semantics.value(r, node, m)
+        if max(value, -value) > sys.float_info.max:
+            raise UndefinedError("a number beyond 1e308")
+        return float(value)
     except UndefinedError as error:
         raise make_error(
             SemanticsError,

@@ -890,7 +890,7 @@ class Estimation:
             elif not stopped:
                 yield "the limit on firings allows no run that reaches the precision"
         if undefined := [name for name, i in self.intervals.items() if math.isnan(i.value)]:
-            yield f"{', '.join(undefined)}: undefined (for example, division by zero)"
+            yield f"{', '.join(undefined)}: undefined (for example, division by zero or overflow)"
         if self.unseen:
             yield (
                 f"{', '.join(self.unseen)}: never seen to vary in {self.control.firings:,} "

@@ -15,7 +15,6 @@ from dataclasses import dataclass, replace
 from fractions import Fraction
 
 from spn.core.errors import AnalysisError, Diagnostic, make_error
-from spn.core.expr.evaluate import evaluate
 from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import Node, constant, places_of
 from spn.core.measure import (
@@ -36,6 +35,7 @@ from spn.solvers.ctmc.queries import ROUNDING, propagate_error
 from spn.solvers.deterministic.rational_measures import exact_value
 from spn.solvers.fork_join.contention import Contention, find_contention, unsupported_transfers
 from spn.solvers.fork_join.round_times import Times, Timing, work_factor
+from spn.statespace.rewards import reward_value
 from spn.statespace.space import Limits
 from spn.structural.rounds import CODE, Phase, rounds
 
@@ -299,4 +299,4 @@ def _value(p: Reward, totals: Round, phases: Sequence[Phase]) -> float:
 
 def _before(v: Node, p: Phase) -> float:
     """Evaluate an expression in the marking just before a gate fires."""
-    return float(evaluate(v, {q: p.waiting.get(q, 0) for q in places_of(v)}))
+    return reward_value(v, {q: p.waiting.get(q, 0) for q in places_of(v)})

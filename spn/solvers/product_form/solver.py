@@ -16,8 +16,17 @@ import numpy as np
 
 from spn.core import budget
 from spn.core.errors import Diagnostic
-from spn.core.expr.evaluate import evaluate
-from spn.core.expr.nodes import Binary, BinaryOp, Node, Number, Tokens, Unary, UnaryOp, places_of
+from spn.core.expr.nodes import (
+    Binary,
+    BinaryOp,
+    Node,
+    Number,
+    Tokens,
+    Unary,
+    UnaryOp,
+    has_power,
+    places_of,
+)
 from spn.core.formatting import count
 from spn.core.measure import (
     FiringRate,
@@ -36,6 +45,7 @@ from spn.solvers.base import Solver
 from spn.solvers.ctmc.queries import ROUNDING, propagate_error
 from spn.solvers.markov.gth import gth
 from spn.solvers.product_form.convolution import MAX_WORK, Convolution, Floats, Queue, work
+from spn.statespace.rewards import reward_value
 from spn.statespace.space import Limits, Rates
 from spn.structural.stations import CODE, Chain, Network, Stage, stations
 
@@ -479,17 +489,20 @@ class _Solution:
         passing = source not in self.expressions.stages
         rest = {q: int(passing and q == source) for q in places_of(part)}
         if not places:
-            yield float(evaluate(part, rest))
+            yield reward_value(part, rest)
             return
         (place,) = places
         more = int(place == source)
         if is_tokens(part):
             yield self.mean(place, less) + more
             return
-        for n, p in enumerate(self.distribution(place, less).tolist()):
+        probabilities = self.distribution(place, less).tolist()
+        if not probabilities[-1] and has_power(part):  # An overflow can outweigh an underflow.
+            reward_value(part, {**rest, place: len(probabilities) - 1})
+        for n, p in enumerate(probabilities):
             if p > 0:
                 budget.check()
-                yield p * float(evaluate(part, {**rest, place: n + more}))
+                yield p * reward_value(part, {**rest, place: n + more})
 
 
 def _thin(held: Floats, kept: float, dropped: float) -> Floats:
