@@ -67,3 +67,22 @@ def test_paced_queue_without_spare_capacity(service: str, is_stable: bool, measu
         timed serve : q -> ~ {service}"""
     result = spn.simulate(parse(text), seed=1, max_firings=5_000_000, n_jobs=1)
     assert result.converged == is_stable
+
+
+@pytest.mark.parametrize("backlog", [2, 40])
+@pytest.mark.parametrize("load", [0.9, 1])
+def test_rare_backlog_before_a_first_passage(backlog: int, load: float) -> None:
+    """The mean is 1000 + 1e-9 backlog / (1 - load), which is infinite at load 1."""
+    text = f"""place q, running = 1, checking, done  measure x = E(time until #done > 0)
+        timed run : running -> checking ~ uniform(500, 1500)
+        immediate pass : checking -> done
+        immediate fail : checking -> {backlog}*q weight 1e-9
+        timed arrive : ?q -> q ~ exp(rate = {load})
+        timed serve : q -> ~ exp(rate = 1) servers 1
+        immediate finish : !q, !running, !checking, !done -> done"""
+    result = spn.simulate(parse(text), seed=1, n_jobs=1, max_firings=1e5)
+    assert result.converged == (load < 1)
+    if result.converged:
+        assert result["x"] == pytest.approx(1000, abs=3 * (result.measures["x"].error or 0))
+    else:
+        assert any(note.startswith("fail fires") for note in result.notes)

@@ -105,3 +105,35 @@ def test_limit_that_no_pilot_reaches() -> None:
     result = spn.simulate(parse(text), seed=1, n_jobs=1, max_firings=2e6)
     assert not result.converged
     assert any("batch fires while #b >= 7" in note for note in result.notes)
+
+
+def test_flush_after_a_transfer() -> None:
+    text = """place computing = 4, waiting, saving, disk = 1  link up(capacity = 1 MB/s)
+        timed compute : computing -> waiting ~ lognormal(mean = 1 s, cv = 0.3) servers inf
+        immediate start : waiting, disk -> saving  measure x = throughput(compute)
+        timed save : saving -> computing, disk ~ det(5 ms)
+        timed swap : flush waiting -> ~ exp(mean = 100 MB) over up servers 1"""
+    result = spn.simulate(spn.parse(text), seed=1, n_jobs=1, max_firings=2e6)
+    assert not result.converged
+    assert any("swap fires while #waiting >= 1" in note for note in result.notes)
+
+
+@pytest.mark.parametrize(
+    ("arcs", "is_lossy"),
+    [
+        ("flush b, #c*c -> (min(#b, #limit) + #c)*a", True),
+        ("flush b, flush c -> min(#b + #c, 6)*a", True),
+        ("min(#b, #limit)*b, flush c -> (min(#b, #limit) + #c)*a", False),
+        ("flush b, flush c -> (#b + #c)*a", False),
+    ],
+)
+def test_batch_that_depends_on_several_places(arcs: str, is_lossy: bool) -> None:
+    model = parse(f"""place a = 12, b, c, limit = 6  measure x = throughput(work)
+        timed work : a -> b ~ exp(mean = 1) servers inf
+        timed evaluate : a -> c ~ exp(mean = 10) servers inf
+        timed batch : {arcs} ~ erlang(4, mean = 0.02) servers 1""")
+    result = spn.simulate(model, seed=1, n_jobs=1, max_firings=2e6)
+    assert result.converged != is_lossy
+    if result.converged:
+        expected = spn.solve(model, method="ctmc")["x"]
+        assert result["x"] == pytest.approx(expected, abs=2 * (result.measures["x"].error or 0))

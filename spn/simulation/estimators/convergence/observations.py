@@ -66,6 +66,8 @@ MAX_CYCLES = 4096  # repetitions that make further blocks unnecessary
 MAX_CONDITIONS = 4 * MAX_PILOTED
 EXPONENTS = (1, 2, 3, 4, 6, 8, 10, 12, 16, 20)  # token counts at which a back-off is examined
 AGES = (100, 3000)  # token counts at which a counter of attempts is examined
+LONGEST = 8  # repetitions; at load 1 they hold less than half of the firings with probability 1e-3
+SPREAD = 20  # multiple of the median that an exponential time exceeds with probability 1e-6
 TAIL_RANKS = (12, 40, 100)
 MIN_TAIL_WEIGHT = 0.6  # 1 / index; at index 1 it is missed with a probability of about 0.1
 # Factors by which a value must grow for its rare markings to matter. Rates are often proportional to
@@ -391,8 +393,8 @@ class Observer:
         changes: list[dict[str, int]] = []
         empty = loss.place if loss and loss.tokens == 1 else None
         for i in np.flatnonzero(baseline.counters[Counter.FIRINGS]).tolist():
-            if loss and find_deciding_places(t := facts.net.transitions[i]) == {loss.place}:
-                changes += tabulate_changes(t, loss.place, loss.tokens).values()
+            if loss and loss.place in find_deciding_places(facts.net.transitions[i]):
+                changes += tabulate_changes(baseline.net, i, loss.place, loss.tokens).values()
                 continue
             change = all_token_changes(facts.net)[i]
             changes.append({name: k for name, k in change.items() if k is not None})
@@ -420,21 +422,26 @@ class Observer:
         engine = CompiledTrajectory(compile_net(net, rewards), rng, check=self.facts.check_time)
         markings, cycles, is_stuck = list[Marking](), 0.0, False
         last = 0, 0.0, engine.counters(), np.zeros(len(rewards))  # soon after the last restart
-        ends = [np.zeros(1)]  # of the repetitions
+        ends, positions = [np.zeros(1)], [0.0]  # of the repetitions, in seconds and in firings
         engine.take_log()
         # Random lengths cannot match a cycle of the net.
         for block in rng.poisson(BLOCK, math.ceil(self.patience / BLOCK)).tolist():
             self.facts.check_time()
             is_dead = engine.run(block, math.inf) is StopReason.STILL
             markings.append(engine.marking)
-            ends.append((log := engine.take_log())["time"][log["transition"] >= size])
+            log = engine.take_log()
+            ends.append(log["time"][is_end := log["transition"] >= size])
+            positions += (engine.firings - len(log) + np.flatnonzero(is_end)).tolist()
             state = engine.firings, engine.time, engine.counters(), engine.totals()
             if (restarts := state[2][Counter.FIRINGS, size:].sum()) > cycles or not repeats:
                 cycles, last = restarts, state
             if last is state or len(markings) == 1:
                 early = state[2]  # What was enabled only until now cannot end the repetition.
             is_stuck = repeats and (is_dead or 2 * last[0] < engine.firings)
-            if is_dead or (not is_stuck and (len(markings) >= MIN_BLOCKS or cycles >= MAX_CYCLES)):
+            is_long_enough = not is_stuck and (len(markings) >= MIN_BLOCKS or cycles >= MAX_CYCLES)
+            lengths = np.diff(positions if is_long_enough else [])
+            has_few_backlogs = self._has_few_backlogs(markings, lengths)
+            if is_dead or (is_long_enough and not has_few_backlogs):
                 break
         _, duration, counters, totals = state if is_stuck else last
         seconds, count = duration, cycles + is_stuck if repeats else duration or 1.0
@@ -442,7 +449,7 @@ class Observer:
             seconds += self._remaining_time(
                 counters - early, duration - last[1], causes, is_dead=is_dead
             )
-        elif (
+        elif (has_few_backlogs and lengths.max() > SPREAD * np.median(lengths)) or (
             self.end is None
             and self._has_back_off
             and may_have_infinite_mean(np.diff(np.concatenate(ends)))
@@ -462,6 +469,20 @@ class Observer:
             markings=markings,
             is_dead=is_dead,
         )
+
+    def _has_few_backlogs(self, markings: Sequence[Marking], lengths: Floats) -> bool:
+        """Return whether a few long backlogs of an unbounded queue hold most of a pilot's firings.
+
+        `lengths` are the firings of its repetitions. At load 1, the busy periods of a queue are
+        mostly short but have an infinite mean, so this stays true however long the pilot runs.
+        """
+        if self.end is not None and self.end[0] < math.inf:
+            return False
+        if 2 * np.sort(lengths)[-LONGEST:].sum() <= lengths.sum():
+            return False
+        net, ranges = self.facts.net, np.ptp(markings, axis=0)
+        queues = {net.places[p].name for p in np.flatnonzero(ranges > FAR_TOKENS / 2)}
+        return bool((queues & self.facts.graph.consumed) - bounds(net).most.keys())
 
     def _remaining_time(
         self, counters: Floats, elapsed: float, causes: Set[int], *, is_dead: bool
