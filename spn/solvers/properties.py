@@ -63,6 +63,7 @@ SHORT_RUNS_WORK = 500_000  # firings times transitions
 SHORTEST_RUN = 10  # firings per transition
 FIRST_RUNS = 100  # short runs before the long one
 CORNERS = 32  # runs in which every delay stays at one end of its range
+DEADLINES = 4  # further such runs, in which the longest delays expire early and all others late
 LONG_RUN_WORK = 200_000_000  # firings times (places + transitions)
 LONGEST_RUN = 10_000_000  # firings, all of which a counterexample lists
 SEGMENT = 1_000_000  # token counts that are examined at a time
@@ -311,6 +312,7 @@ def _plan_runs(net: Net, limits: Limits) -> list[tuple[Callable[[], Net], int]]:
         [cache(partial(favour, net, seed)) for seed in range(1 + min(CORNERS, runs // 2))]
         for favour in (favour_extremes, favour_windows)
     )
+    corners += [cache(partial(favour_extremes, net, 1, k)) for k in (*range(DEADLINES), size)]
     # Short runs come first because their counterexamples are easier to read.
     plan = [(unchanged if seed % 2 else extremes, short) for seed in range(runs)]
     plan[FIRST_RUNS:FIRST_RUNS] = [*((x, medium) for x in corners), (unchanged, long)]

@@ -64,12 +64,13 @@ def _extremes(
     return sorted(parts, key=lambda part: part.mean())
 
 
-def favour_extremes(net: Net, corner: int) -> Net:
+def favour_extremes(net: Net, corner: int, deadlines: int | None = None) -> Net:
     """Return a net whose runs are feasible in ``net``, but in which rare ones are likely.
 
     Choices get equal weights. Delays are often extreme if ``corner`` is 0. Otherwise it is the seed
     that makes each transition either always shortest or always longest. For even seeds, these
-    delays are extreme compared to all others in the net.
+    delays are extreme compared to all others in the net. If a number of ``deadlines`` is given,
+    the delays with that many largest means are shortest, and all others longest.
     """
     # The simulator rounds the lifetime of a clock of variable speed to a nearby tick. With a delay
     # at the very end of its range, that could create a tie which the net excludes. Such nets
@@ -85,6 +86,8 @@ def favour_extremes(net: Net, corner: int) -> Net:
     means = [mean for d, speed in delays if 0 < (mean := float(d.mean()) / speed) < math.inf]
     tails = (min(means) / FAR, max(means) * FAR) if means and corner and corner % 2 == 0 else ()
 
+    longest_work = [*sorted(set(means), reverse=True)[deadlines or 0 :], 0.0][0]
+
     @cache
     def extremes(distribution: Distribution, speed: float) -> list[Distribution]:
         level = 1e-7 if rounds else 1e-9
@@ -95,7 +98,9 @@ def favour_extremes(net: Net, corner: int) -> Net:
     for original in net.transitions:
         t = replace(original, weight=fold(conditional(original.weight > 0, 1, original.weight)))
         if isinstance(t, Timed) and len(parts := extremes(t.distribution, work_per_second(t))) > 1:
-            parts = [parts[-rng.integers(2)]] if corner else [t.distribution, *parts]
+            is_work = float(t.distribution.mean()) / work_per_second(t) <= longest_work
+            is_longest = rng.integers(2) if deadlines is None else is_work
+            parts = [parts[-is_longest]] if corner else [t.distribution, *parts]
             t = replace(t, distribution=Mixture(parts=tuple((1 / len(parts), d) for d in parts)))
         transitions.append(t)
     return replace(net, transitions=tuple(transitions))

@@ -291,3 +291,18 @@ def test_jobs_that_slow_each_other_down_and_end_at_a_deadline(deadline: int, fai
     result = solve(model, method="simulate", seed=1, replications=100)
     assert (result.properties["p"].holds is False) == fails
     assert result["x"] == fails
+
+
+@pytest.mark.parametrize(
+    ("deadline", "is_feasible"),
+    [("det(599 ms)", True), ("uniform(599 ms, 2 s)", True), ("uniform(600 ms, 2 s)", False)],
+)
+def test_deadline_below_the_worst_case_of_many_stages(deadline: str, is_feasible: bool) -> None:
+    """Stage i takes at most 2 i ms, so all 24 take at most 600 ms."""
+    model = parse(
+        f"""place at[i in 0..24] = i == 0  place running = 1, missed
+        timed stage[i in 1..24] : at[i - 1] -> at[i] ~ uniform(i * 1 ms, i * 2 ms)
+        immediate finish : at[24], running -> at[0], running resets timer
+        timed timer : running -> missed ~ {deadline}  property p : always #missed == 0"""
+    )
+    assert (solve(model).properties["p"].holds is False) == is_feasible
