@@ -22,9 +22,7 @@ from spn.core.distributions.shifted import Shifted
 STANDARD_ERRORS = 2.0
 MODEL_ERRORS = 3.0  # wider, because estimates of maxima are skewed to the right
 NEGLIGIBLE = 1e-3  # relative difference; a tenth of the default precision of a simulation
-# A distribution that makes the longest duration this improbable may fall short by this share.
-IMPROBABLE, SHORTFALL = 0.05, 0.1
-MAX_SHORTFALL = 0.25  # of any distribution, however noisy the sample is
+MAX_DIFFERENCE = 0.1  # relative, however noisy the sample is
 _TIME_FIELDS = ("scale", "low", "mode", "high", "mu", "sigma")
 
 
@@ -54,23 +52,18 @@ def estimate_maximum(x: Floats, k: int) -> tuple[float, float]:
 
 
 def find_mismatch(
-    distribution: Distribution,
-    x: Floats,
-    negligible: float = NEGLIGIBLE,
-    *,
-    is_strict: bool = False,
+    distribution: Distribution, x: Floats, negligible: float = NEGLIGIBLE
 ) -> str | None:
     """Describe the first expected maximum in which ``distribution`` differs from the durations
     ``x``.
 
     Group sizes double from 2 to the largest that the sample supports. Returns None if all agree
     within sampling error or the relative difference ``negligible``, and the longest duration is
-    possible under ``distribution``. If ``is_strict``, sampling error excuses at most ``SHORTFALL``.
+    possible under ``distribution``. Sampling error excuses at most ``MAX_DIFFERENCE``.
     """
     x, largest = np.sort(x), largest_supported_group(len(x))
     if (upper := float(distribution.quantile(1.0))) < x[-1] * (1 - NEGLIGIBLE):
         return f"it ends at {upper:.4g} s, before the longest duration, {x[-1]:.4g} s"
-    misses_longest = float(distribution.cdf(x[-1])) ** len(x) > 1 - IMPROBABLE
     for k in sorted({largest, *(2**i for i in range(largest.bit_length()))} - {1}):
         budget.check()
         estimate, error = estimate_maximum(x, k)
@@ -80,12 +73,8 @@ def find_mismatch(
         tolerance = min(
             STANDARD_ERRORS * error,
             MODEL_ERRORS * _influence_deviation(distribution, k) / math.sqrt(len(x)),
+            MAX_DIFFERENCE * estimate,
         )
-        # A fitted tail can be heavy enough to excuse itself, and still not explain the straggler.
-        if misses_longest or is_strict:
-            tolerance = min(tolerance, SHORTFALL * estimate)
-        if expected < estimate:
-            tolerance = min(tolerance, MAX_SHORTFALL * estimate)
         if not abs(expected - estimate) <= max(tolerance, negligible * estimate):
             return f"its expected maximum of {k} is {expected:.4g} s, the sample's {estimate:.4g} s"
     return None

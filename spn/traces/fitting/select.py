@@ -52,7 +52,7 @@ from spn.traces.fitting.goodness_of_fit import (
     steps_of,
 )
 from spn.traces.fitting.independence import independence
-from spn.traces.fitting.maxima import MAX_SHORTFALL, STANDARD_ERRORS, find_mismatch, match_mean
+from spn.traces.fitting.maxima import STANDARD_ERRORS, find_mismatch, match_mean
 from spn.traces.fitting.method_of_moments import MOMENTS, by_moments
 from spn.traces.fitting.result import Alternative, Fit
 from spn.traces.fitting.smooth import smooth
@@ -75,6 +75,7 @@ NEGLIGIBLE_CV = 0.01  # cv below which the shape of a distribution hardly matter
 # Smaller differences are not meaningful (Burnham and Anderson 2002, section 2.6).
 CRITERION_TOLERANCE = 2.0
 MAX_NAMED_BIAS = 0.05  # relative error of the mean of a requested family that gets no warning
+MAX_NAMED_MISFIT = 0.25  # the same for an expected maximum
 MAX_MOMENT_RATIO = 1.25  # between the mean squares of a fit and its sample, without a warning
 MAX_PHASES = 20
 # Very large samples are subsampled to compare the families.
@@ -188,7 +189,7 @@ def fit(  # noqa: PLR0913
     support them, and then the fewest parameters.
 
     For uncensored data, a family is skipped if it misses the mean or the expected maximum of up to
-    n / 4 durations by more than sampling error (:mod:`spn.traces.fitting.maxima`). The selected
+    n / 4 durations by more than sampling error or 10 % (:mod:`spn.traces.fitting.maxima`). The selected
     distribution is rescaled to the sample mean; fit statistics refer to it before rescaling. The
     empirical distribution is used, with a warning, if all families are skipped or the fit is poor
     (KS distance > 0.2, p < 0.01 and cv > 1 %).
@@ -368,10 +369,7 @@ def _choose_matching(
     while any(math.isfinite(a.cv) for a in remaining):
         chosen, reason = _select_family(remaining, criterion, float(x.std() / x.mean()))
         assert chosen.distribution is not None
-        # A family that ranks lower must not be allowed a larger error than a skipped one.
-        if (
-            mismatch := _compare_with_sample(chosen.distribution, x, is_strict=bool(skipped))
-        ) is None:
+        if (mismatch := _compare_with_sample(chosen.distribution, x)) is None:
             return (
                 chosen,
                 f"skipped {', '.join(skipped)}; of the rest: {reason}" if skipped else reason,
@@ -381,14 +379,12 @@ def _choose_matching(
     return None, "no family reproduces the mean and the expected maxima of the sample"
 
 
-def _compare_with_sample(
-    distribution: Distribution, x: Floats, *, is_strict: bool = False
-) -> str | None:
+def _compare_with_sample(distribution: Distribution, x: Floats) -> str | None:
     """Describe how the mean or, once that is matched, an expected maximum differs from ``x``."""
     mean = float(x.mean())
     if abs(distribution.mean() - mean) > STANDARD_ERRORS * float(x.std()) / math.sqrt(len(x)):
         return f"its mean is {distribution.mean():.4g} s, the sample's {mean:.4g} s"
-    return find_mismatch(match_mean(distribution, mean), x, is_strict=is_strict)
+    return find_mismatch(match_mean(distribution, mean), x)
 
 
 def _check_named_family(distribution: Distribution, x: Floats) -> list[str]:
@@ -397,7 +393,7 @@ def _check_named_family(distribution: Distribution, x: Floats) -> list[str]:
     if abs(distribution.mean() - x.mean()) > MAX_NAMED_BIAS * x.mean():
         mismatch = f"its mean is {distribution.mean():.4g} s, the sample's {x.mean():.4g} s"
     elif len(x) >= LEAST:
-        mismatch = find_mismatch(distribution, x, MAX_SHORTFALL)
+        mismatch = find_mismatch(distribution, x, MAX_NAMED_MISFIT)
     return [f"this family may bias throughputs: {mismatch}"] if mismatch else []
 
 

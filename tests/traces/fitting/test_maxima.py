@@ -185,3 +185,11 @@ def test_named_family_that_misses_the_mean(family: str, warns: bool) -> None:
     """A lognormal fitted to exponential data has exp(pi^2 / 12 - 0.577) = 1.28 times their mean."""
     x = np.random.default_rng(1).exponential(0.1, 200)
     assert ("may bias throughputs" in str(spn.fit(x, family, samples=0).warnings)) == warns
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_noisy_maximum_is_matched_within_ten_percent(seed):
+    """Sampling error alone would excuse a shortfall of up to 24 % for these samples."""
+    x = np.random.default_rng(seed).lognormal(0, 0.8, 32)
+    fitted = maximum(spn.fit(x, samples=0).distribution, 8).mean()
+    assert fitted == pytest.approx(estimate_maximum(np.sort(x), 8)[0], rel=0.1)
