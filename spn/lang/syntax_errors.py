@@ -448,11 +448,10 @@ def _reserved_word(m: ErrorContext) -> Diagnostic | None:
     word = m.token.text
     if m.token.kind != "word" or word not in RESERVED or not _wants_name(m):
         return None
-    return m.error(
-        "E0106",
-        f"`{word}` is a reserved word, not a name",
-        f"write `{word}` in backquotes, or choose another name",
-    )
+    help = f"write `{word}` in backquotes, or choose another name"
+    if word == "if" and m.source.text[m.token.start :].startswith("if("):
+        help = "put a computed multiplicity in parentheses, as in (if(…))*place"
+    return m.error("E0106", f"`{word}` is a reserved word, not a name", help)
 
 
 def _marks(m: ErrorContext) -> Diagnostic | None:

@@ -211,7 +211,10 @@ def _check_later_rows(
         yield line, row
     for column, seen in labels.items():
         if _flags_censoring(column, seen):
-            report(CENSORING_IGNORED, f"pass {column.text} as the option censored of a fit")
+            report(
+                CENSORING_IGNORED,
+                f'use --censored {column.text}, or censored = "{column.text}" in fit(…)',
+            )
         elif column.text.lower() in WORKER_COLUMNS and (
             later := seen - set(cells[column]) - _MISSING
         ):
