@@ -13,6 +13,7 @@ import numpy as np
 
 from spn.core.compiled.clocks import find_rounded_races
 from spn.core.errors import AnalysisError, RunInterruptedError, make_error
+from spn.core.expr.deficit import deficit
 from spn.core.expr.dimensions import NUMBER
 from spn.core.expr.nodes import Node, constant, places_of
 from spn.core.formatting import join_names
@@ -47,6 +48,7 @@ from spn.simulation.estimators.batch_means import (
 )
 from spn.simulation.estimators.convergence.checker import ConvergenceChecker
 from spn.simulation.estimators.convergence.facts import (
+    MIN_FIRINGS,
     MIN_RARE_EVENTS,
     PATIENCE,
     RULE_OF_THREE,
@@ -72,6 +74,8 @@ PRECISION = 0.01  # default relative half-width
 # default absolute half-width of probabilities, utilisations and mean token counts
 NEAR_ZERO = 0.001
 MAX_SKEWNESS = MIN_RARE_EVENTS**-0.5  # of an estimate, by Cochran's rule
+# The relative half-width of an estimate of an infinite mean falls at best as 1 / log(n).
+MAX_HEAVY_TAIL_WIDTH = 0.03
 SCENARIOS_PER_EVENT = 3  # A firing, its enabling and a condition can all describe one event.
 MAX_REPORTED = 3  # convergence problems listed in a result
 MAX_BATCH_CORRELATION = 0.3  # lag-1 autocorrelation above which batches are too short
@@ -102,13 +106,13 @@ def collect_rewards(bodies: Iterable[Node], model: Model) -> tuple[Reward, ...]:
     return tuple(dict.fromkeys(p for body in bodies for p in measure_rewards(body, model.net)))
 
 
-def _is_fraction(atom: Node) -> bool:
-    """Return whether an atom is a probability, a utilisation or the mean of a marking
-    expression.
-    """
+def _is_fraction(atom: Node, *, means: bool = True) -> bool:
+    """Return whether an atom is a probability, a utilisation or, with `means`, any ``E(…)``."""
     if isinstance(atom, Horizon):
-        return not atom.total and _is_fraction(atom.measure)
-    return isinstance(atom, Average | Utilisation) or (
+        return not atom.total and _is_fraction(atom.measure, means=means)
+    if isinstance(atom, Average):
+        return means or deficit(atom.value) is not None
+    return isinstance(atom, Utilisation) or (
         isinstance(atom, Passage | Delay) and atom.within is not None
     )
 
@@ -159,6 +163,11 @@ class Estimation:
             m.name
             for m in model.measures
             if m.dimension == NUMBER and all(map(_is_fraction, atoms(m.body)))
+        }
+        self.probabilities = {
+            m.name
+            for m in model.measures
+            if all(_is_fraction(a, means=False) for a in atoms(m.body))
         }
         self.intervals: dict[str, Interval] = {}
         self.problems: list[Problem] = []
@@ -380,14 +389,19 @@ class Estimation:
             *self._diagnose_denominators(sample),
             *self._diagnose_tails(sample),
             *self.checker.rounded_races,
-            *self._diagnose_episodes(sample),
         ]
         # Behaviour that a long run has not sampled can move its averages by any amount.
         for name in {
             name for p in self.problems if p.severity >= Severity.UNSAMPLED for name in p.measures
         }:
             self.intervals[name] = self.intervals[name].with_width(math.inf)
+        self.problems += self._diagnose_episodes(sample)
         self.problems += self._diagnose_replications(sample)
+        self.problems += [
+            Problem(Severity.UNSAMPLED, p.message, frozenset(filter(self._is_rough, p.measures)))
+            for p in self.problems
+            if p.severity is Severity.HEAVY_TAIL
+        ]
         effects = list(self._scenario_effects(sample))
         self.problems += self._diagnose_divergence(effects)
         self.problems += self._diagnose_scenarios(effects)
@@ -396,19 +410,26 @@ class Estimation:
                 self._allow_for_bias(name, math.inf)
 
     def _diagnose_episodes(self, sample: Outcome) -> Iterator[Problem]:
-        """Report and widen the intervals of time averages that vary in only a few episodes.
+        """Report estimates that rest on a few episodes, and widen those of time averages.
 
         Such a sample usually lacks the long episodes, and its variance can be far too small. The
-        skewness approaches 1 if there is a single one, which says nothing about their size.
+        skewness approaches 1 if there is a single one, which says nothing about their size. It stays
+        large if the mean is infinite.
         """
         has_window = any(isinstance(p, Horizon) and p.start is not None for p in self.rewards)
-        if not (sample.random and (sample.exposure or has_window)):
-            return
         effort = _count_own_firings(sample) or self.effort
-        for name, interval in self.intervals.items():
+        for name, interval in self.intervals.items() if sample.random else ():
             # The margin keeps a widened interval within its target.
             skewness, excess = min(1.0, abs(interval.skewness)), MARGIN * self._excess(name)
-            if skewness > MAX_SKEWNESS and 0 < excess < math.inf:
+            if not (skewness > MAX_SKEWNESS and 0 < excess < math.inf):
+                continue
+            if self._is_rough(name):
+                message = (
+                    f"a few episodes dominate {name}, so its interval is unreliable; simulate "
+                    "longer or, if its mean may be infinite, measure a quantile"
+                )
+                yield Problem(Severity.UNSAMPLED, message, frozenset([name]))
+            elif sample.exposure or has_window:
                 reliability = ((1 - skewness) / (1 - MAX_SKEWNESS)) ** 2
                 width = interval.half_width / min(1.0, max(reliability, excess))
                 self.intervals[name] = replace(interval, half_width=width)
@@ -419,6 +440,15 @@ class Estimation:
                     "smaller precision or more replications",
                     frozenset([name]),
                 )
+
+    def _is_rough(self, name: str) -> bool:
+        """Return whether a run could end with an interval too wide to exclude an infinite mean."""
+        return (
+            self.intervals[name].relative() > MAX_HEAVY_TAIL_WIDTH
+            and (self._excess(name) <= 1 or self.until is not None or self.effort >= PATIENCE)
+            and not (name in self.probabilities or self._is_negligible(name))
+            and self.options.replications is None
+        )
 
     def _diagnose_jumps(self, sample: Outcome) -> Iterator[Problem]:
         """Report rounding and comparisons that may go either way; the jackknife cannot see them."""
@@ -868,8 +898,19 @@ class Estimation:
                     f"only {sample.replications} replications finished, too few to show unusual "
                     f"outcomes; allow time for {REPLICATIONS}, or set their number"
                 )
+        problems = self.problems
+        enough = max(MIN_EFFORT / 10, MIN_FIRINGS * len(self.model.net.transitions))
+        is_short = 0 < _count_own_firings(sample) < enough
+        if (
+            is_short
+            and self._blocked(Severity.UNSAMPLED)
+            and self.checker.facts.remaining_seconds() < 0
+        ):
+            # Almost everything is rare in such a run, so naming single transitions would mislead.
+            problems = [p for p in problems if p.severity is Severity.HOPELESS]
+            yield "the run was too short to sample all transitions; allow more seconds"
         messages = list(
-            dict.fromkeys(p.message for p in sorted(self.problems, key=lambda p: -p.severity))
+            dict.fromkeys(p.message for p in sorted(problems, key=lambda p: -p.severity))
         )
         yield from messages[:MAX_REPORTED]
         if len(messages) > MAX_REPORTED:
@@ -877,7 +918,7 @@ class Estimation:
                 f"{len(messages) - MAX_REPORTED} more places or transitions have convergence "
                 "warnings"
             )
-        if not self.settled and sample.batches and not messages:
+        if not self.settled and sample.batches and not self.problems:
             correlated = any(
                 i.correlation >= MAX_BATCH_CORRELATION and i.half_width > 0
                 for i in self.intervals.values()

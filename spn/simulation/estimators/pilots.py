@@ -20,8 +20,17 @@ from spn.core.distributions.uniform import Uniform
 from spn.core.errors import SpnError
 from spn.core.expr.nodes import Binary, BinaryOp, as_node
 from spn.core.measure import FiringRate, Reward, TimeAverage
-from spn.core.net.model import ArcKind, Marking, Net, Timed, Transition, with_marking
+from spn.core.net.model import (
+    ArcKind,
+    Marking,
+    Net,
+    Timed,
+    Transition,
+    timed_transitions,
+    with_marking,
+)
 from spn.simulation.engines.compiled import CompiledTrajectory
+from spn.simulation.engines.direct import clock_rates, obstacle
 from spn.simulation.engines.protocol import Floats
 from spn.structural.bounds import bounds
 from spn.structural.incidence import constant
@@ -29,6 +38,7 @@ from spn.structural.incidence import constant
 WARM_UP = 2000  # firings
 ATTEMPTS = 400  # to push a token count further; a quarter of them may fail in a row
 MIN_BARRIER = 8  # tokens; a smaller barrier has rounds that are short compared with a batch
+REMOTE_RUN = 200_000  # firings from a very large token count
 MAX_LOG = 500_000  # firings
 NOISE = 0.02  # relative half-width of the delays of a net with jitter
 
@@ -46,7 +56,8 @@ class Excursion:
 
     ``spacing`` is the mean number of firings between changes of the place, and ``patience`` the
     number of firings that each stage may take. ``free`` says that an unbounded delay lets the count
-    go on even where the pilot fails to push it.
+    go on even where the pilot fails to push it. ``remote`` is a much larger count at which only
+    growth is looked for, or 0.
     """
 
     compiled: CompiledNet
@@ -56,6 +67,7 @@ class Excursion:
     spacing: int
     patience: int
     free: bool
+    remote: int
     check: Callable[[], None]  # may raise to stop
 
     def find_trap(self) -> int | None:
@@ -96,6 +108,33 @@ class Excursion:
                         break
                 if not self._returns(engine):
                     return marking[self.place]
+                return self._find_remote_growth(path)
+        return None
+
+    def _find_remote_growth(self, path: Sequence[Marking]) -> int | None:
+        """Return a count up to ``remote`` from which the place keeps growing, or None.
+
+        A small cost per token, such as a retry rate of 1e-5, overloads a queue only that far out.
+        """
+        net, limit = self.compiled.net, self.remote
+        is_direct = not obstacle(net)
+        if not is_direct and any(float(t.servers) > REMOTE_RUN for t in timed_transitions(net)):
+            limit = min(limit, REMOTE_RUN)  # The event queue keeps a clock for each token.
+        usual, target = start_pilot(self.compiled, WARM_UP), self.target
+        while 0 < 2 * target < limit:
+            target = min(10 * target, limit)
+            if not (marking := replace(self, target=target)._extrapolate(path)):
+                break
+            compiled = compile_net(with_marking(net, marking))
+            rates = clock_rates(compiled) if is_direct else None
+            engine = CompiledTrajectory(compiled, np.random.default_rng(0), rates, self.check)
+            counts = [m[self.place] for m in self._observe(engine, min(REMOTE_RUN, target // 4))]
+            # If the tokens cause almost all firings, a reset that would end the growth has no time.
+            if engine.time < usual.time:
+                break
+            parts = np.array_split(counts, 8)
+            if all(parts[k].max() < parts[k + 2].min() for k in range(6)):
+                return marking[self.place]
         return None
 
     def _progress(self, marking: Marking) -> float:

@@ -36,6 +36,7 @@ from spn.solvers.mean_field import fluid_limit as fluid
 from spn.solvers.mean_field.autodiff import Floats, NotSmoothError
 from spn.solvers.mean_field.fluid_limit import Correction, Fluid, IntegrationError, UnstableError
 from spn.statespace.space import Limits
+from spn.structural.bounds import bounds
 from spn.structural.symmetry.groups import symmetry
 from spn.structural.symmetry.images import TooManyImagesError
 from spn.structural.symmetry.reduce import Reduction, describe_reduction, reduction
@@ -310,6 +311,10 @@ class _Solution:
                 "the fixed point is not isolated, or attracts too slowly or not at all: no "
                 "correction for finite populations is given"
             )
+            net = self.reduced.net
+            if unbounded := [p.name for p in net.places if p.name not in bounds(net).most]:
+                self.converged = False
+                self.notes.append(f"{unbounded[0]} may have no steady state; lower the load")
             return
         if any(
             a.kind is ArcKind.INPUT and float(getattr(a.multiplicity, "value", 1)) > 1

@@ -333,3 +333,38 @@ def test_overflow_in_a_pilot_prevents_convergence() -> None:
     result = spn.simulate(parse(text), seed=1, n_jobs=1, max_firings=1e6)
     assert not result.converged
     assert result.measures["x"].error == np.inf
+
+
+@pytest.mark.parametrize(
+    "queue",
+    [
+        "place q  timed serve : q -> ~ exp(rate = 1 / (1 + 1e-4 * #q)) servers 1",
+        "place q  timed serve : q -> ~ gamma(mean = 1, cv = 0.5) scaled 1 + 1e-8 * #q servers 1",
+        "place q capacity 100000  timed serve : q -> ~ exp(rate = 1 / (1 + 1e-4 * #q)) servers 1",
+        """place q  timed serve : q -> ~ exp(rate = 1) servers 1
+        timed retry : q -> 2*q ~ exp(rate = 1e-6) servers inf""",
+    ],
+)
+def test_overload_beyond_ten_thousand_tokens(queue: str) -> None:
+    """Long queues grow for ever, or up to their capacity, although a run sees a length of about 1."""
+    model = parse(f"{queue}  timed arrive : -> q ~ exp(rate = 0.5)  measure x = E(#q)")
+    result = spn.simulate(model, seed=1, n_jobs=1, precision=0.05, max_firings=1e5)
+    assert not result.converged
+    assert any("once q holds" in note for note in result.notes)
+
+
+def test_exponential_growth_that_a_reset_ends() -> None:
+    """The population e^t of a Yule process has the mean 3 / (3 - 1) at an exponential age."""
+    model = parse("""place q = 1  timed split : q -> 2*q ~ exp(rate = 1) servers inf
+        timed reset : flush q -> q ~ exp(rate = 3)  measure x = E(#q)""")
+    assert_covers(spn.simulate(model, seed=1, n_jobs=1), 1.5)
+
+
+def test_slow_recovery_of_a_large_pool_is_not_a_second_regime() -> None:
+    """M/M/1000 at load 0.99; the mean follows from the birth-death equations."""
+    model = parse("""place q  timed arrive : -> q ~ exp(rate = 990)
+        timed serve : q -> ~ exp(rate = 1) servers 1000  measure x = E(#q)""")
+    counts = np.arange(1, 5000)
+    logarithms = np.cumsum(np.log(990 / np.minimum(counts, 1000)))
+    expected = np.average(counts, weights=np.exp(logarithms - logarithms.max()))
+    assert_covers(spn.simulate(model, seed=1, n_jobs=1, precision=0.05), float(expected))

@@ -7,6 +7,7 @@ import math
 import pytest
 
 import spn
+from spn.simulation.control import Control
 
 MODES = """
     place fast = 1, slow
@@ -537,3 +538,11 @@ def test_a_counter_beyond_its_last_threshold(steps: int) -> None:
     result = spn.simulate(spn.parse(text), seed=1, n_jobs=1)
     assert result.converged
     assert result["x"] == pytest.approx(10, abs=2 * result.measures["x"].error)
+
+
+def test_very_short_run_asks_for_time(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Control, "seconds", lambda control: control.firings / 500)
+    model = parse(SLOW_NETS["nearly decomposable"][0], 1000)
+    result = spn.simulate(model, seed=1, n_jobs=1, max_seconds=60)
+    assert not result.converged
+    assert len(result.notes) == 2 and "allow more seconds" in result.notes[1]

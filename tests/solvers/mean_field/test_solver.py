@@ -443,3 +443,11 @@ def test_distribution_sensitive_nets_are_rejected() -> None:
     for servers, measure in (("1", "throughput(u)"), ("inf", "E(#a) at 3 s")):
         with pytest.raises(AnalysisError, match="not phase-type"):
             solve(parse(text.format(servers, measure)), method="meanfield")
+
+
+@pytest.mark.parametrize(("source", "is_closed"), [("", False), ("idle", True)])
+def test_queue_at_load_one(source: str, is_closed: bool) -> None:
+    text = f"""units none  place idle = 20, q = 20  measure x = E(#q)
+        timed arrive : {source} -> q ~ exp(rate = 1) servers 1
+        timed serve : q -> {source} ~ exp(rate = 1) servers 1"""
+    assert solve(parse(text), method="meanfield").converged == is_closed

@@ -46,6 +46,7 @@ SCRAMBLES = 8  # A regime that attracts half of all markings is missed once in 2
 TEMPERING = 0.1  # exponent that makes the speeds in different markings almost equal
 PARTS = 8  # of a pilot, after as many firings again to recover
 DEVIATIONS = 3  # With independent parts, a false alarm has a probability of about 1e-6.
+FADING = 0.9  # share of an effect that may remain after a pilot, if a longer one is to be tried
 MIN_LENGTH, MAX_LENGTH = 2000, PATIENCE // 64  # firings of a pilot, unless the last one failed
 
 
@@ -69,6 +70,7 @@ class DisturbanceCheck:
     def __init__(self, facts: NetFacts) -> None:
         self.facts, self._probe = facts, Probe(facts)
         self._length, self._lasting = 0, frozenset[str]()
+        self._is_fading = False  # whether all lasting effects shrank during the last pilots
 
     def check(
         self, runs: Sequence[Activity], counters: Floats, *, scramble: bool
@@ -85,7 +87,7 @@ class DisturbanceCheck:
             lasting = self._find_lasting(length, rare.tolist(), SCRAMBLES * scramble)
             self._length, self._lasting = length, lasting
         yield Problem(
-            Severity.UNSAMPLED if firings < 2 * PATIENCE else Severity.HOPELESS,
+            Severity.UNSAMPLED if firings < 2 * PATIENCE or self._is_fading else Severity.HOPELESS,
             "the runs stay in the regime in which they start: a few improbable delays lead to "
             "another that lasts; set a horizon, and compare different initial markings",
             self._lasting,
@@ -112,6 +114,7 @@ class DisturbanceCheck:
     def _find_lasting(self, length: int, rare: list[int], scrambles: int) -> frozenset[str]:
         rng, lasting = np.random.default_rng(0), frozenset[str]()
         plain, wild = (CompiledTrajectory(x, rng, check=self.facts.check_time) for x in self._nets)
+        self._is_fading = not scrambles
         try:
             usual, start = self._measure(plain, length), plain.snapshot()
             before = plain.counters()[Counter.FIRINGS, rare]
@@ -120,10 +123,13 @@ class DisturbanceCheck:
                 wild.restore(start, draws=False)
                 wild.run(int(rng.poisson(min(length, MAX_LENGTH) / 8)), math.inf)
                 plain.restore(wild.snapshot(), draws=False)
-                changed = self._probe.has_changed(usual, self._measure(plain, length), DEVIATIONS)
+                other = self._measure(plain, length)
+                changed = self._probe.has_changed(usual, other, DEVIATIONS)
                 # What follows from a rare firing is weighed by the search for scenarios.
                 if (plain.counters()[Counter.FIRINGS, rare] == before).all():
                     lasting |= self._probe.select(changed)
+                    gaps = abs(other[:, changed] - usual[:, changed].mean(axis=0))
+                    self._is_fading &= bool((gaps[-1] < FADING * gaps[0]).all())
             for engine in islice(self._scramble(rare, rng), scrambles):
                 other = self._measure(engine, length)
                 if not engine.counters()[Counter.FIRINGS, rare].any():

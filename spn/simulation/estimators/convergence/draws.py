@@ -117,7 +117,7 @@ class DrawChecks:
                     f"{transition.name} repeats unbounded work, so work too long to be sampled can "
                     "make its mean time infinite; bound the work, or use memory restart"
                 )
-                yield self.facts.problem(i, Severity.NOTE, message)
+                yield self.facts.problem(i, Severity.HEAVY_TAIL, message)
             if math.isfinite(variance):
                 continue
             message = (
@@ -127,7 +127,7 @@ class DrawChecks:
             if counters[Counter.STARTS, i] > counters[Counter.FIRINGS, i] + pending[i]:
                 yield self.facts.problem(
                     i,
-                    Severity.NOTE,
+                    Severity.HEAVY_TAIL,
                     f"{message}; the intervals assume that its long delays are always preempted",
                 )
             else:
@@ -375,7 +375,7 @@ class DrawChecks:
                             "which can give its repetitions an infinite mean or a tail too heavy to "
                             "be sampled; give that place a capacity"
                         )
-                        retries.append((i, facts.problem(i, Severity.NOTE, message)))
+                        retries.append((i, facts.problem(i, Severity.HEAVY_TAIL, message)))
         return retries
 
     @cached_property

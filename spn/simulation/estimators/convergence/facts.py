@@ -49,10 +49,11 @@ class Severity(IntEnum):
     """The consequence of a :class:`Problem`."""
 
     NOTE = 0  # reported only
-    SUSPICION = 1  # prolongs the run to PATIENCE firings, then reported
-    UNCHECKED = 2  # time ran out during a check: the interval stands, but has not converged
-    UNSAMPLED = 3  # the run must continue
-    HOPELESS = 4  # no affordable run would resolve it
+    HEAVY_TAIL = 1  # the mean may be infinite: reported, and only a narrow interval is accepted
+    SUSPICION = 2  # prolongs the run to PATIENCE firings, then reported
+    UNCHECKED = 3  # time ran out during a check: the interval stands, but has not converged
+    UNSAMPLED = 4  # the run must continue
+    HOPELESS = 5  # no affordable run would resolve it
 
 
 @dataclass(frozen=True, slots=True)

@@ -29,6 +29,7 @@ from spn.simulation.estimators.convergence.facts import (
 from spn.simulation.estimators.pilots import NOISE, Excursion, add_jitter, average_rewards
 from spn.structural.bounds import bounds
 
+REMOTE = 10**9  # tokens at which a queue must not keep growing
 SENSITIVE = 0.05  # relative change of a measure that jitter alone does not explain
 
 
@@ -108,7 +109,8 @@ class RegimeChecks:
             ):
                 continue
             bound = bounds(self.facts.net).most.get(name)
-            if threshold is None and not dies_out and piloted.intersection(writers):
+            is_open = bound is None and math.isinf(saturation)
+            if threshold is None and not (dies_out or is_open) and piloted.intersection(writers):
                 continue  # The pilot for a rare firing has already passed the only threshold.
             sensitive = dies_out or threshold is not None
             if not sensitive and not (
@@ -119,6 +121,7 @@ class RegimeChecks:
                 continue
             largest = max(k for k in (high[p], threshold or 0, saturation) if k < math.inf)
             far = int(min(2 * largest + FAR, bound or 2**53))
+            remote = min(REMOTE, bound * 4 // 5) if bound else REMOTE
             cone = self.facts.graph.cone([("place", name)])
             usual = np.array([run.tokens[:, p] for run in runs])
             for start, target, unseen in (
@@ -133,6 +136,7 @@ class RegimeChecks:
                         check=self.facts.check_time,
                         usual=start,
                         target=target,
+                        remote=remote if target and math.isinf(saturation) else 0,
                         spacing=int(firings.sum() / changes),
                         patience=max(PATIENCE // 4, int(firings.sum())),
                         free=any(
