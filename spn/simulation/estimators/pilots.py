@@ -14,7 +14,9 @@ from itertools import combinations, islice
 import numpy as np
 
 from spn.core.compiled import CompiledNet, compile_net
+from spn.core.compiled.dependency import all_token_changes
 from spn.core.distributions.base import Distribution
+from spn.core.distributions.exponential import Exponential
 from spn.core.distributions.mixture import Mixture
 from spn.core.distributions.uniform import Uniform
 from spn.core.errors import SpnError
@@ -31,7 +33,7 @@ from spn.core.net.model import (
 )
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.direct import clock_rates, obstacle
-from spn.simulation.engines.protocol import Floats
+from spn.simulation.engines.protocol import Counter, Floats
 from spn.structural.bounds import bounds
 from spn.structural.incidence import constant
 
@@ -39,6 +41,7 @@ WARM_UP = 2000  # firings
 ATTEMPTS = 400  # to push a token count further; a quarter of them may fail in a row
 MIN_BARRIER = 8  # tokens; a smaller barrier has rounds that are short compared with a batch
 REMOTE_RUN = 200_000  # firings from a very large token count
+MIN_DRAINED = 25  # of these firings must take tokens away
 MAX_LOG = 500_000  # firings
 NOISE = 0.02  # relative half-width of the delays of a net with jitter
 
@@ -118,8 +121,13 @@ class Excursion:
         """
         net, limit = self.compiled.net, self.remote
         is_direct = not obstacle(net)
-        if not is_direct and any(float(t.servers) > REMOTE_RUN for t in timed_transitions(net)):
+        pools = [t for t in timed_transitions(net) if float(t.servers) > self.target]
+        if not all(isinstance(t.distribution, Exponential) for t in pools):
+            return None  # Their clocks would start as one cohort, and hardly any would end in time.
+        if pools and not is_direct:
             limit = min(limit, REMOTE_RUN)  # The event queue keeps a clock for each token.
+        name = net.places[self.place].name
+        drains = [i for i, own in enumerate(all_token_changes(net)) if (own.get(name) or 0) < 0]
         usual, target = start_pilot(self.compiled, WARM_UP), self.target
         while 0 < 2 * target < limit:
             target = min(10 * target, limit)
@@ -129,11 +137,17 @@ class Excursion:
             rates = clock_rates(compiled) if is_direct else None
             engine = CompiledTrajectory(compiled, np.random.default_rng(0), rates, self.check)
             counts = [m[self.place] for m in self._observe(engine, min(REMOTE_RUN, target // 4))]
-            # If the tokens cause almost all firings, a reset that would end the growth has no time.
-            if engine.time < usual.time:
+            # The run may be too short for a reset, or for the service of one huge batch.
+            if (
+                engine.time < usual.time
+                or engine.counters()[Counter.FIRINGS, drains].sum() < MIN_DRAINED
+            ):
                 break
             parts = np.array_split(counts, 8)
-            if all(parts[k].max() < parts[k + 2].min() for k in range(6)):
+            changes = np.subtract(engine.marking, marking)
+            # Growth at the expense of another place ends when that is empty, or no longer fuller.
+            is_net_growth = changes.min() > -changes[self.place] / 10
+            if is_net_growth and all(parts[k].max() < parts[k + 2].min() for k in range(6)):
                 return marking[self.place]
         return None
 

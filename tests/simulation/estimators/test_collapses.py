@@ -368,3 +368,30 @@ def test_slow_recovery_of_a_large_pool_is_not_a_second_regime() -> None:
     logarithms = np.cumsum(np.log(990 / np.minimum(counts, 1000)))
     expected = np.average(counts, weights=np.exp(logarithms - logarithms.max()))
     assert_covers(spn.simulate(model, seed=1, n_jobs=1, precision=0.05), float(expected))
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        # Processor sharing at load 0.6, by insensitivity.
+        ("timed serve : q -> ~ det(1) servers inf speed 1 / #q  measure x = E(#q)", 1.5),
+        # The longer of two queues gets no arrivals, so the other grows for a long time.
+        (
+            """place a, b  measure x = throughput(first) + throughput(second)
+            immediate left : q -> a when #a <= #b  immediate right : q -> b when #b <= #a
+            timed first : a -> ~ exp(rate = 0.4) servers 1
+            timed second : b -> ~ exp(rate = 0.4) servers 1""",
+            0.6,
+        ),
+        # The service of a huge batch outlasts a pilot.
+        (
+            """place batch  measure x = E(#batch | serve) * throughput(serve)
+            immediate start : !batch, ?q, flush q -> #q*batch
+            timed serve : ?batch, flush batch -> ~ det(1) scaled 0.5 + #batch""",
+            0.6,
+        ),
+    ],
+)
+def test_temporary_growth_of_a_very_long_queue(text: str, expected: float) -> None:
+    model = parse(f"place q  timed arrive : -> q ~ exp(rate = 0.6)  {text}")
+    assert_covers(spn.simulate(model, seed=1, n_jobs=1, precision=0.05), expected)
