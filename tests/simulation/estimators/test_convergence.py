@@ -8,6 +8,7 @@ import pytest
 
 import spn
 from spn.simulation.control import Control
+from spn.simulation.estimators.convergence.facts import NetFacts
 
 MODES = """
     place fast = 1, slow
@@ -546,3 +547,11 @@ def test_very_short_run_asks_for_time(monkeypatch: pytest.MonkeyPatch) -> None:
     result = spn.simulate(model, seed=1, n_jobs=1, max_seconds=60)
     assert not result.converged
     assert len(result.notes) == 2 and "allow more seconds" in result.notes[1]
+
+
+def test_checks_end_after_the_time_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(NetFacts, "remaining_seconds", lambda facts: -60.0)
+    model = parse("timed t : -> ~ uniform(1, 2)  measure x = throughput(t)")
+    result = spn.simulate(model, seed=1, n_jobs=1, max_firings=2e5)
+    assert not result.converged
+    assert any("checks did not finish" in note for note in result.notes)

@@ -7,6 +7,7 @@ from functools import cached_property, partial
 
 import numpy as np
 
+from spn.core import budget
 from spn.core.formatting import join_names
 from spn.simulation.control import SimulationStoppedError
 from spn.simulation.engines.protocol import Counter, Floats
@@ -23,6 +24,8 @@ from spn.simulation.estimators.convergence.places import PlaceChecks
 from spn.simulation.estimators.convergence.regimes import RegimeChecks
 from spn.simulation.estimators.convergence.scenarios import TOO_MANY, ScenarioSearch
 from spn.simulation.record import FinalState
+
+GRACE_SECONDS = 1.0  # after the time limit, to name the problems of the last sample
 
 
 class ConvergenceChecker:
@@ -51,15 +54,22 @@ class ConvergenceChecker:
         """
         counters = np.sum([run.counters for run in runs], axis=0)
         duration = sum(run.duration for run in runs)
-        problems = [
-            *self._draws.check_moments(
-                counters, MIN_RENEWALS * len(runs) * (1 + counters[Counter.CLOCK_TIME] / duration)
-            ),
-            *self._places.check_places(runs, max_growth),
-            *self._draws.check_resolution(counters, duration),
-            *self._draws.check_draws(counters, duration, len(runs), max_growth),
-            *self._places.check_switches(runs, counters),
-        ]
+        try:
+            # The first analysis of a large net's structure takes many seconds.
+            with budget.limit(max(0.0, self.facts.remaining_seconds() + GRACE_SECONDS)):
+                problems = [
+                    *self._draws.check_moments(
+                        counters,
+                        MIN_RENEWALS * len(runs) * (1 + counters[Counter.CLOCK_TIME] / duration),
+                    ),
+                    *self._places.check_places(runs, max_growth),
+                    *self._draws.check_resolution(counters, duration),
+                    *self._draws.check_draws(counters, duration, len(runs), max_growth),
+                    *self._places.check_switches(runs, counters),
+                ]
+        except budget.TimeLimitError:
+            message = "the convergence checks did not finish; allow more seconds"
+            return [Problem(Severity.UNSAMPLED, message, frozenset(self.facts.cones))]
         undersampled = self._firings.find_undersampled(runs, counters, duration)
         limit = MIN_RENEWALS * len(runs) / max_growth
         check_firings = partial(

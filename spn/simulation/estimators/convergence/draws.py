@@ -12,6 +12,7 @@ from itertools import islice, product
 
 import numpy as np
 
+from spn.core import budget
 from spn.core.compiled.clocks import MARGIN, MIN_DRAW, PEAKED, LeafRow
 from spn.core.compiled.dependency import all_token_changes
 from spn.core.distributions.base import Distribution
@@ -194,6 +195,7 @@ class DrawChecks:
                 or math.isinf(self.facts.moments[self.facts.distribution_index[i]][1])
             ):
                 continue
+            budget.check()
             if clocks > 1 and draws < MIN_RENEWALS * runs * clocks:
                 yield self.facts.problem(
                     i,

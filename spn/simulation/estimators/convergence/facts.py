@@ -14,6 +14,7 @@ from typing import Literal
 import numpy as np
 from numpy.typing import NDArray
 
+from spn.core import budget
 from spn.core.compiled import CompiledNet
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.joint import Column
@@ -153,6 +154,7 @@ class NetFacts:
 
     @cached_property
     def _colours(self) -> dict[Element, int]:
+        budget.check()
         net, labels = self.net, dict[Element, Hashable]()
         for i, t in enumerate(net.transitions):
             labels["transition", t.name] = self.families[i], self.distribution_index.get(i)
@@ -307,6 +309,7 @@ class NetFacts:
         if (t := self.timed[i]).speed is t.scale is ONE and not t.transfer:
             return 1.0
         if i not in self._time_scales:
+            budget.check()
             rules, marking = semantics.rules(self.net), self.typical_marking
             try:
                 speed = float(semantics.speed(rules, i, marking)) or 1.0

@@ -10,6 +10,7 @@ from collections.abc import Hashable, Iterable, Iterator, Mapping, Set
 from functools import cached_property
 from typing import Literal
 
+from spn.core import budget
 from spn.core.compiled.dependency import all_token_changes, changed_places, enabling_reads, reads
 from spn.core.distributions.exponential import Exponential
 from spn.core.expr.nodes import (
@@ -260,8 +261,10 @@ class InfluenceGraph:
         edges = [(source, x) for x, sources in self._sources.items() for source in sources]
         colours, count = dict(labels), 0
         for t in self._net.transitions:
+            budget.check()
             colours["transition", t.name] = labels["transition", t.name], *_attributes(t)
         for _ in range(REFINEMENTS):
+            budget.check()
             numbers = {colour: k for k, colour in enumerate(dict.fromkeys(colours.values()))}
             own = {x: numbers[colour] for x, colour in colours.items()}
             if count == len(numbers):

@@ -13,6 +13,7 @@ from numpy.typing import NDArray
 from scipy.sparse import coo_array
 from scipy.sparse.csgraph import connected_components
 
+from spn.core import budget
 from spn.core.compiled.dependency import all_token_changes
 from spn.core.expr.nodes import places_of
 from spn.core.formatting import join_names
@@ -167,6 +168,7 @@ class PlaceChecks:
             p for p, place in enumerate(net.places) if facts.measuring((), ("place", place.name))
         )
         for p in islice(measured, MAX_PILOTED):
+            budget.check()
             name = net.places[p].name
             sources = {t for t in graph.writers(name) if (changes[facts.index[t]][name] or 1) > 0}
             servers = [facts.index[t] for t in graph.writers(name) - sources]
