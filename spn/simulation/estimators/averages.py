@@ -20,6 +20,7 @@ from spn.simulation.engines.protocol import Floats
 from spn.simulation.estimators.base import Estimation
 from spn.simulation.estimators.batch_means import (
     FIRST_BATCH,
+    REPLICATIONS,
     STREAMS,
     Batches,
     ClassEstimate,
@@ -31,6 +32,7 @@ from spn.simulation.estimators.batch_means import (
     settling_length,
     until_settled,
 )
+from spn.simulation.estimators.convergence.checker import ConvergenceChecker
 from spn.simulation.estimators.convergence.facts import (
     RULE_OF_THREE,
     Problem,
@@ -104,15 +106,18 @@ class AverageEstimation(Estimation):
             self.graph.closed if self.graph is not None and not self.graph.one_long_run else None
         )
         length = required = settling_length(classes)
-        verified: list[int] = []
+        verified: list[list[int]] = []
 
         def judge(sample: Outcome) -> Sequence[float]:
             nonlocal required, verified
             assert isinstance(sample, Sample)
-            survivors = [k for k, end in enumerate(sample.ends) if not end.absorbed][:STREAMS]
             self.settling_problems = []
-            if survivors and survivors != verified:
-                required, verified = self._required_length(survivors, length), survivors
+            if (groups := self._select_regimes(sample)) != verified:
+                verified = groups
+                for group in groups:
+                    required = self._required_length(group, length)
+                    if self.settling_problems:
+                        break
             return [1.0] if self.settling_problems else self._judge(sample)
 
         sample = None
@@ -132,6 +137,22 @@ class AverageEstimation(Estimation):
                 return sample
             length, verified = required, []
 
+    def _select_regimes(self, sample: Sample) -> list[list[int]]:
+        """Return groups of replications that are not absorbed: the lowest and highest, if they differ.
+
+        Checked together, runs in different regimes would seem to have sampled each other's behaviour,
+        even if a rare event leads from one regime to the other.
+        """
+        survivors = [k for k, end in enumerate(sample.ends) if not end.absorbed][:REPLICATIONS]
+        if not survivors:
+            return []
+        rows = sample.each[survivors]
+        spreads = np.ptp(rows, axis=0) / np.maximum(abs(rows).max(axis=0), np.finfo(float).tiny)
+        if len(survivors) <= STREAMS or not spreads.max() > 2 * self.checker.facts.precision:
+            return [survivors[:STREAMS]]
+        ranked = [survivors[k] for k in np.argsort(rows[:, spreads.argmax()], kind="stable")]
+        return [ranked[:STREAMS], ranked[-STREAMS:]]
+
     def _required_length(self, numbers: Sequence[int], length: int) -> int:
         """Follow some replications until they pass the convergence checks, and return the firings
         that each needs.
@@ -140,6 +161,7 @@ class AverageEstimation(Estimation):
         never pass, since longer replications would not help.
         """
         streams = [Stream(self.simulator, k, FIRST_BATCH) for k in numbers]
+        self.checker = ConvergenceChecker(self.checker.facts)  # Its pilots depend on the regime.
         too_short = Problem(
             Severity.UNSAMPLED,
             "the replications end before they reach a steady state",

@@ -420,7 +420,7 @@ class Estimation:
         effort = _count_own_firings(sample) or self.effort
         for name, interval in self.intervals.items() if sample.random else ():
             # The margin keeps a widened interval within its target.
-            skewness, excess = min(1.0, abs(interval.skewness)), MARGIN * self._excess(name)
+            skewness, excess = min(1.0, self._skewness(sample, name)), MARGIN * self._excess(name)
             if not (skewness > MAX_SKEWNESS and 0 < excess < math.inf):
                 continue
             if self._is_rough(name):
@@ -441,12 +441,16 @@ class Estimation:
                     frozenset([name]),
                 )
 
+    def _skewness(self, sample: Outcome, name: str) -> float:
+        """Return the absolute skewness of an estimate."""
+        return abs(self.intervals[name].skewness)
+
     def _is_rough(self, name: str) -> bool:
         """Return whether a run could end with an interval too wide to exclude an infinite mean."""
         return (
             self.intervals[name].relative() > MAX_HEAVY_TAIL_WIDTH
             and (self._excess(name) <= 1 or self.until is not None or self.effort >= PATIENCE)
-            and not (name in self.probabilities or self._is_negligible(name))
+            and not (name in self.probabilities or name in self.unseen or self._is_negligible(name))
             and self.options.replications is None
         )
 

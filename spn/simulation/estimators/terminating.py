@@ -193,6 +193,16 @@ class PassageEstimation(TransientEstimation):
             if isinstance(p, Passage) and p.quantile is not None:
                 self._quantiles(p, k, sample.each[:, 1 + k])
 
+    def _skewness(self, sample: Outcome, name: str) -> float:
+        """Use single passage times, since the sums of a few groups can hide a heavy tail."""
+        assert isinstance(sample, Sample)
+        terms = self.checker.facts.terms[name]
+        times = sample.each[:, [1 + k for k in self._means() if self.rewards[k] in terms]]
+        with np.errstate(all="ignore"):  # The times can be infinite or equal.
+            centred = times - times.mean(axis=0)
+            own = (centred**3).sum(axis=0) / (centred**2).sum(axis=0) ** 1.5
+        return float(np.nanmax([super()._skewness(sample, name), *own]))
+
     def _quantiles(self, p: Passage, column: int, times: Floats) -> None:
         """Set the intervals of the measures that depend on the quantile ``p``."""
         assert p.quantile is not None
@@ -222,7 +232,7 @@ class PassageEstimation(TransientEstimation):
         if missed := np.isinf(sample.each).any(axis=1).sum():
             yield (
                 f"the condition could never be met in {missed:,} of {len(sample.each):,} "
-                "replications, so the mean time is infinite"
+                f"replications, so {'the mean' if self._means() else 'their'} time is infinite"
             )
         elif self._means() and self._can_be_missed:
             yield "with a small probability the condition is never met, so the mean time is infinite"

@@ -213,7 +213,7 @@ def _check_later_rows(
         if _flags_censoring(column, seen):
             report(
                 CENSORING_IGNORED,
-                f'use --censored {column.text}, or censored = "{column.text}" in fit(…)',
+                f"spn fit --censored {column.text} uses it, as does the argument censored of fit(…)",
             )
         elif column.text.lower() in WORKER_COLUMNS and (
             later := seen - set(cells[column]) - _MISSING

@@ -430,3 +430,17 @@ def test_improbable_start_after_which_a_queue_grows(start: str) -> None:
     assert not result.converged
     assert result.measures["length"].half_width == np.inf
     assert abs(result["rate"] - 1) < 2 * result.measures["rate"].half_width < 0.02
+
+
+@pytest.mark.parametrize("replications", [None, 20])
+def test_regimes_that_the_first_arrival_selects(replications: int | None) -> None:
+    """Two classes exclude each other. By insensitivity, x is (20 e^20 + 25 e^25) / (e^20 + e^25 - 1)
+    = 24.97, but weighting the regimes by the first arrival gives 22.8.
+    """
+    model = parse("""place a, b  measure x = throughput(finish_a) + throughput(finish_b)
+        timed admit_a : !b -> a ~ exp(rate = 20)  timed admit_b : !a -> b ~ exp(rate = 25)
+        timed finish_a : a -> ~ lognormal(mean = 1, cv = 0.5) servers inf
+        timed finish_b : b -> ~ lognormal(mean = 1, cv = 0.5) servers inf""")
+    result = spn.simulate(model, seed=4, n_jobs=1, replications=replications, max_firings=5e6)
+    assert not result.converged
+    assert any(note.startswith("admit_") for note in result.notes)

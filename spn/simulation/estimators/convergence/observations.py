@@ -322,7 +322,9 @@ class Observer:
             if len(rewards) > 1 or any(deficit(value) is None for value in values):
                 curved = (x for x in values if not linear_form(x) and deficit(x) is None)
                 rises = (c for x in curved for c in find_steep_rises(x, facts.net, STEEP_REWARD))
-                add(values, rises, name, frozenset([name]), 1)
+                grown = sorted(self._multiplied & set[str]().union(*map(places_of, values)))
+                counts = (Tokens(p) >= 2**k for p in grown for k in EXPONENTS)
+                add(values, chain(rises, counts), name, frozenset([name]), 1)
         return dict(islice(conditions.items(), MAX_CONDITIONS))
 
     def _find_ages(self, transition: Transition) -> Iterator[Node]:
