@@ -423,12 +423,12 @@ class Estimation:
             skewness, excess = min(1.0, self._skewness(sample, name)), MARGIN * self._excess(name)
             if not (skewness > MAX_SKEWNESS and 0 < excess < math.inf):
                 continue
+            unreliable = (
+                f"a few episodes dominate {name}, so its interval is unreliable; simulate longer "
+                "or, if its mean may be infinite, measure a quantile"
+            )
             if self._is_rough(name):
-                message = (
-                    f"a few episodes dominate {name}, so its interval is unreliable; simulate "
-                    "longer or, if its mean may be infinite, measure a quantile"
-                )
-                yield Problem(Severity.UNSAMPLED, message, frozenset([name]))
+                yield Problem(Severity.UNSAMPLED, unreliable, frozenset([name]))
             elif sample.exposure or has_window:
                 reliability = ((1 - skewness) / (1 - MAX_SKEWNESS)) ** 2
                 width = interval.half_width / min(1.0, max(reliability, excess))
@@ -440,6 +440,8 @@ class Estimation:
                     "smaller precision or more replications",
                     frozenset([name]),
                 )
+            elif skewness > 2 * MAX_SKEWNESS and name not in self.probabilities:
+                yield Problem(Severity.NOTE, unreliable, frozenset([name]))
 
     def _skewness(self, sample: Outcome, name: str) -> float:
         """Return the absolute skewness of an estimate."""
@@ -556,7 +558,9 @@ class Estimation:
                     f"no run shows that {s.description}, so its delay is assumed not to matter"
                 )
                 problems.append(Problem(Severity.NOTE, message, s.measures))
-        equal = frozenset(name for name, i in self.intervals.items() if i.half_width == 0)
+        equal = frozenset(
+            name for name, i in self.intervals.items() if i.half_width == 0 and i.value < math.inf
+        )
         if mean_times and equal and sample.replications < 3 * self._rule_of_three():
             message = f"all {sample.replications:,} replications agree, but may miss a rare outcome"
             problems.append(Problem(Severity.SUSPICION, message, equal))

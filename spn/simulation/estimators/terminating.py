@@ -3,20 +3,33 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from dataclasses import replace
 from functools import cached_property, partial
 
 import numpy as np
 
+from spn.core.compiled import compile_net
+from spn.core.compiled.dependency import all_token_changes
+from spn.core.errors import SpnError
 from spn.core.expr.evaluate import evaluate
 from spn.core.expr.linear import linear_form
-from spn.core.expr.nodes import Binary, BinaryOp, Node, constant
+from spn.core.expr.nodes import (
+    COMPARISONS,
+    Binary,
+    BinaryOp,
+    Node,
+    Unary,
+    UnaryOp,
+    constant,
+    places_of,
+)
 from spn.core.measure import FiringRate, Horizon, Passage, Reward, measure_rewards, ratio
 from spn.core.model import Property
 from spn.core.net import semantics
 from spn.core.net.absorbing import make_absorbing
-from spn.core.net.model import Net, with_marking
+from spn.core.net.model import Marking, Net, with_marking
 from spn.simulation.engines.protocol import Floats, StopReason
 from spn.simulation.estimators.base import SHORT_TRAJECTORY, Estimation
 from spn.simulation.estimators.batch_means import Outcome, Replications, Sample
@@ -28,6 +41,7 @@ from spn.simulation.estimators.intervals import (
     unobserved_probability_bound,
     unobserved_rate_bound,
 )
+from spn.simulation.estimators.pilots import start_pilot
 from spn.simulation.estimators.quantiles import order_statistic_interval
 from spn.simulation.estimators.recurrent_classes import closed_classes
 from spn.simulation.estimators.transient import (
@@ -39,25 +53,55 @@ from spn.simulation.estimators.transient import (
 )
 from spn.simulation.estimators.value_ranges import ValueRanges
 from spn.simulation.streams import EngineChoice, Simulator
+from spn.statespace.extremes import avoid_tiny_draws, favour_extremes
 from spn.statespace.properties import SEARCHED, decide
 from spn.statespace.space import Limits
 
+CORNERS, CORNER_FIRINGS = 12, 50_000  # improbable runs that may miss a target, and their length
 PASSAGE_REPEATS = 32  # fewer, because first passages are repeated in Python
 
 
-def _can_jump_over(net: Net, target: Node) -> bool:
-    """Return whether a run can pass an equation of a target, and then provably never returns."""
-    if not isinstance(target, Binary) or target.op not in (BinaryOp.AND, BinaryOp.EQ):
-        return False
-    if target.op is BinaryOp.AND:
-        return _can_jump_over(net, target.left) or _can_jump_over(net, target.right)
-    if not linear_form(gap := target.left - target.right):
-        return False
-    beyond = gap < 0 if evaluate(gap, {p.name: p.initial for p in net.places}) > 0 else gap > 0
-    if (marking := search_stall(net, beyond).marking) is None:
-        return False
-    stays = Property(name="beyond", claim="always", conditions=(beyond,))
-    return decide(with_marking(net, marking), [stays], Limits(states=SEARCHED))[0].untimed is True
+def _list_overshoots(net: Net, target: Node) -> Iterator[Node]:
+    """Yield conditions that hold once a run has passed one of the comparisons of a target."""
+    if isinstance(target, Binary) and target.op is BinaryOp.AND:
+        yield from (*_list_overshoots(net, target.left), *_list_overshoots(net, target.right))
+    elif isinstance(target, Binary) and linear_form(gap := target.left - target.right):
+        start = {p.name: p.initial for p in net.places}
+        if target.op is BinaryOp.EQ:
+            yield gap < 0 if evaluate(gap, start) > 0 else gap > 0
+        elif target.op in COMPARISONS and evaluate(target, start):
+            yield Unary(UnaryOp.NOT, target)
+
+
+def _find_overshoot(net: Net, beyond: Node) -> Marking | None:
+    """Return the end of a feasible but improbable run if it satisfies a condition."""
+    for corner in range(CORNERS):
+        with suppress(SpnError):
+            variant = compile_net(favour_extremes(avoid_tiny_draws(net), corner))
+            marking = start_pilot(variant, CORNER_FIRINGS, corner).marking
+            if semantics.value(semantics.rules(net), beyond, marking):
+                return marking
+    return None
+
+
+def _can_overshoot(net: Net, target: Node) -> bool | None:
+    """Return whether a run can pass a target and then provably never returns.
+
+    None means that a count which only grows may pass it, but no such run is known.
+    """
+    is_open = False
+    for beyond in _list_overshoots(net, target):
+        verdict = search_stall(net, beyond)
+        if verdict.holds:
+            continue
+        if (marking := verdict.marking or _find_overshoot(net, beyond)) is None:
+            changes = (own.get(p, 0) for own in all_token_changes(net) for p in places_of(beyond))
+            is_open |= all(k is not None and k >= 0 for k in changes)
+            continue
+        stays = Property(name="beyond", claim="always", conditions=(beyond,))
+        if decide(with_marking(net, marking), [stays], Limits(states=SEARCHED))[0].untimed:
+            return True
+    return None if is_open else False
 
 
 class TransientEstimation(Estimation):
@@ -157,7 +201,7 @@ class PassageEstimation(TransientEstimation):
         """
         rules, classes = semantics.rules(self.stopped), closed_classes(self.stopped)
         if classes is None:
-            return _can_jump_over(self.stopped, self.condition)
+            return _can_overshoot(self.stopped, self.condition)
         if all(
             c.absorbing and semantics.value(rules, self.condition, min(c.markings)) for c in classes
         ):
@@ -238,6 +282,6 @@ class PassageEstimation(TransientEstimation):
             yield "with a small probability the condition is never met, so the mean time is infinite"
         elif self._means() and self._can_be_missed is None:
             yield (
-                "all replications met the condition, but the untimed net can miss it; if the timed "
+                "all replications met the condition, but the untimed net may miss it; if the timed "
                 "net can too, the mean time is infinite"
             )

@@ -1,5 +1,7 @@
 """Infinite means, whose estimates can meet a coarse target."""
 
+import math
+
 import pytest
 
 import spn
@@ -31,3 +33,59 @@ def test_coarse_precision_accepts_a_finite_mean() -> None:
     """The count is 2^k with probability 0.8 * 0.2^k."""
     result = spn.simulate(parse(DOUBLING.format(rate=4)), seed=1, n_jobs=1, precision=0.2)
     assert_covers(result, 0.8 / (1 - 0.4))
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        """timed step : -> n ~ exp(rate = 1)  timed rival : -> m ~ exp(rate = 0.5)""",
+        """place a = 1, b  timed step : a -> b ~ lognormal(mean = 1, cv = 0.2)
+        immediate keep : b -> a, n weight 99  immediate drop : b -> a, m""",
+    ],
+)
+def test_target_that_a_rival_count_can_spoil(text: str) -> None:
+    """With a tiny probability, m reaches 100 first."""
+    model = parse(f"place n, m  {text}  measure x = E(time until (#n >= 100 and #m < 100))")
+    assert spn.simulate(model, seed=1, n_jobs=1, max_firings=1e5)["x"] == math.inf
+
+
+def test_rival_count_that_is_always_too_slow() -> None:
+    model = parse("""place n, m  measure x = E(time until (#n >= 100 and #m < 100))
+        timed step : -> n ~ uniform(0.9, 1)  timed rival : -> m ~ uniform(1.1, 1.2)""")
+    assert_covers(spn.simulate(model, seed=1, n_jobs=1), 95)
+
+
+def test_queue_that_can_jam_before_it_empties() -> None:
+    model = parse("""place q = 3  measure x = E(time until #q == 0)
+        timed arrive : -> q ~ exp(rate = 0.1)  timed serve : q -> ~ det(1) servers 1 when #q < 10""")
+    result = spn.simulate(model, seed=2, n_jobs=1, max_firings=1e5)
+    assert not result.converged
+    assert any("blocks the net" in note for note in result.notes)
+
+
+@pytest.mark.parametrize(("delay", "is_heavy"), [("lognormal", True), ("gamma", False)])
+def test_exponential_moment_of_a_queue(delay: str, is_heavy: bool) -> None:
+    model = parse(f"""place q  timed arrive : -> q ~ exp(rate = 0.3)  measure x = E(1.2^#q)
+        timed serve : q -> ~ {delay}(mean = 1, cv = 0.5) servers 1""")
+    notes = spn.simulate(model, seed=1, n_jobs=1, max_firings=2e4).notes
+    assert any("heavy tail of serve" in note for note in notes) == is_heavy
+
+
+@pytest.mark.parametrize(
+    ("delay", "can_expire"), [("lognormal(mean = 1, cv = 0.2)", True), ("uniform(0.5, 1.5)", False)]
+)
+def test_improbable_timeout_that_loses_tokens(delay: str, can_expire: bool) -> None:
+    model = parse(f"""place a = 1000, b  measure x = throughput(finish)
+        timed start : a -> b ~ {delay} servers inf  timed finish : b -> a ~ {delay} servers inf
+        timed expire : b -> ~ det(4) servers inf""")
+    notes = spn.simulate(model, seed=1, n_jobs=1).notes
+    assert any("assume that expire never fires" in note for note in notes) == can_expire
+
+
+def test_fixed_replications_of_a_product() -> None:
+    """The mean is 1, but comes from outcomes that 1,000 replications do not contain."""
+    model = parse("""place heads, tails, tossed  measure x = E(1.6^#heads * 0.4^#tails) at 100.5
+        timed toss : -> tossed ~ det(1)
+        immediate up : tossed -> heads  immediate down : tossed -> tails""")
+    notes = spn.simulate(model, seed=1, n_jobs=1, replications=1000).notes
+    assert any("interval is unreliable" in note for note in notes)

@@ -299,6 +299,7 @@ def test_infinite_moment_of_a_queue_does_not_converge(service: str, measure: str
 
 def test_unfinished_pilot_prevents_convergence(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(NetFacts, "remaining_seconds", lambda self: -1.0)
+    monkeypatch.setattr("spn.simulation.estimators.convergence.checker.GRACE_SECONDS", 60.0)
     result = spn.simulate(parse(STEP + TRIP, 8), seed=1, precision=0.03, n_jobs=1)
     assert not result.converged and "did not finish" in " ".join(result.notes)
     assert math.isfinite(result.measures["x"].error)

@@ -22,7 +22,7 @@ from spn.core.distributions.scaled import Scaled
 from spn.core.errors import SpnError
 from spn.core.expr.evaluate import evaluate
 from spn.core.expr.linear import linear_form
-from spn.core.expr.nodes import Node, places_of
+from spn.core.expr.nodes import Node, has_power, places_of
 from spn.core.measure import FiringRate, TimeAverage
 from spn.core.net import semantics
 from spn.core.net.model import NEEDS, ArcKind, Memory
@@ -38,6 +38,7 @@ from spn.simulation.estimators.convergence.facts import (
     Problem,
     Severity,
 )
+from spn.simulation.estimators.convergence.rare_events import has_heavy_tail
 from spn.simulation.estimators.convergence.tails import Tail
 from spn.simulation.estimators.pilots import find_spikes
 from spn.structural.bounds import bounds
@@ -107,6 +108,7 @@ class DrawChecks:
             for i, problem in self._retries
             if counters[[Counter.OFFERS, Counter.FIRINGS], i].any()
         )
+        yield from self._exponential_moments
         for i, transition in self.facts.timed.items():
             mean, variance = self.facts.moments[self.facts.distribution_index[i]]
             if not counters[Counter.CLOCK_TIME, i]:
@@ -355,6 +357,28 @@ class DrawChecks:
             ):
                 for degree, measures in self._averaged[place].items():
                     yield place, degree, frozenset(measures)
+
+    @cached_property
+    def _exponential_moments(self) -> list[Problem]:
+        """The measures that grow exponentially with an open queue whose delays have heavy tails.
+
+        The arrivals during one such delay have no finite exponential moment.
+        """
+        facts, problems = self.facts, []
+        for name, terms in facts.terms.items():
+            values = (p.value for p in terms if isinstance(p, TimeAverage | FiringRate))
+            degrees = (x for value in values if has_power(value) for x in _find_degrees(value))
+            queues = {place for place, degree in degrees if degree == MAX_DEGREE}
+            for t in facts.timed.values() if queues else ():
+                served = queues & {arc.place for arc in t.arcs if arc.kind is ArcKind.INPUT}
+                is_open = served - bounds(facts.net).most.keys()
+                if is_open and float(t.servers) < math.inf and has_heavy_tail(t.distribution):
+                    message = (
+                        f"the heavy tail of {t.name} can make the mean of {name} "
+                        "infinite; bound the delay or the queue"
+                    )
+                    problems.append(Problem(Severity.HEAVY_TAIL, message, frozenset([name])))
+        return problems
 
     @cached_property
     def _retries(self) -> list[tuple[int, Problem]]:

@@ -583,6 +583,8 @@ class ScenarioSearch:
         length = max(facts.pilot_length(counters), int(2 * firings / parent.count) * parent.repeats)
         if isinstance(event, int) and self._is_exposed(event, counters):
             rate = factor * self._expected_firings(event, parent)
+            if rate <= NEGLIGIBLE and not parent.repeats:
+                self._note_if_final(parent, event)
             if rate <= max(NEGLIGIBLE, 2 * self.scenarios.get(scenario.key, scenario).rate):
                 return replace(scenario, reached=rate <= NEGLIGIBLE and parent.rate == 1)
             often = boost(facts, parent.net, [event], counters / 64)
@@ -590,7 +592,9 @@ class ScenarioSearch:
         else:
             rate, markings = RareEventPilot(facts, parent.net, event, counters, length).reach()
             rate *= factor * firings
-            is_stall = scenario.key[0] == STALLS and not parent.repeats
+            # However rare, a stall decides the long run, and a mean time without a horizon.
+            is_endless = self._observer.end is None or self._observer.end[0] == math.inf
+            is_stall = scenario.key[0] == STALLS and is_endless
             if not markings and is_stall and not isinstance(event, int):
                 markings = self._search_marking(parent, event, scenario)
                 rate = max(rate, NEGLIGIBLE) if markings else rate
@@ -600,6 +604,18 @@ class ScenarioSearch:
         self._pilots += 1
         scenario = replace(scenario, rate=min(rate, parent.rate) if parent.repeats else rate)
         return self._measure_effect(parent, event, scenario, markings)
+
+    def _note_if_final(self, parent: Observation, i: int) -> None:
+        """Note a timeout that is too improbable to examine, although it would decide the long run."""
+        facts = self.facts
+        inputs = {arc.place for arc in facts.net.transitions[i].arcs if arc.kind in NEEDS}
+        rivals = (t for t in facts.timed.values() if any(arc.place in inputs for arc in t.arcs))
+        is_possible = any(np.isinf(t.distribution.quantile(1.0)) for t in rivals)
+        if is_possible and not can_recur(parent.net, i):
+            self.notes.add(
+                f"the values assume that {facts.net.transitions[i].name} never fires; a firing is "
+                "extremely improbable, but would change the net for good"
+            )
 
     def _measure_effect(
         self, parent: Observation, event: Event, scenario: Scenario, markings: list[Marking]
