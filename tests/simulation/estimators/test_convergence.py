@@ -555,3 +555,31 @@ def test_checks_end_after_the_time_limit(monkeypatch: pytest.MonkeyPatch) -> Non
     result = spn.simulate(model, seed=1, n_jobs=1, max_firings=2e5)
     assert not result.converged
     assert any("checks did not finish" in note for note in result.notes)
+
+
+HANGS = """place working = {workers}  measure x = throughput(step)
+    timed step : working -> working ~ mix(1 - {p}: lognormal(mean = 1, cv = 0.3), {p}: det({hang}))
+        servers inf"""
+
+
+def test_hangs_of_a_large_fleet_that_have_not_ended() -> None:
+    """The throughput is 4096 / 1.06, but about 4090 during the first minute."""
+    model = parse(HANGS.format(workers=4096, p=1e-4, hang=600))
+    result = spn.simulate(model, seed=1, n_jobs=1, max_firings=2e6)
+    assert not result.converged
+    assert any(note.startswith("step can take") for note in result.notes)
+
+
+def test_hangs_of_a_fleet_are_waited_for() -> None:
+    model = parse(HANGS.format(workers=1024, p=2e-3, hang=50))
+    assert_covers(spn.simulate(model, seed=1, n_jobs=1, precision=0.05), 1024 / 1.098)
+
+
+def test_huge_transfers_of_a_large_fleet_that_have_not_ended() -> None:
+    """The link is always busy, so x is 1 MB/s / 1.06 kB, but about 1000/s at first."""
+    model = spn.parse("""link up(capacity = 1 MB/s)  place w = 4096  measure x = throughput(send)
+        timed send : w -> w ~ mix(0.9999: lognormal(mean = 1 kB, cv = 0.3), 0.0001: det(600 kB))
+            over up""")
+    result = spn.simulate(model, seed=1, n_jobs=1, precision=0.05, max_firings=2e6)
+    assert not result.converged
+    assert any(note.startswith("send can take") for note in result.notes)

@@ -38,13 +38,15 @@ from spn.simulation.estimators.convergence.facts import (
     Problem,
     Severity,
 )
+from spn.simulation.estimators.convergence.losses import TAKES
 from spn.simulation.estimators.convergence.rare_events import has_heavy_tail
-from spn.simulation.estimators.convergence.tails import Tail
+from spn.simulation.estimators.convergence.tails import Tail, find_longest_relevant
 from spn.simulation.estimators.pilots import find_spikes
 from spn.structural.bounds import bounds
 
 LONG_QUEUE = 256  # tokens at which the growth of a reward is measured
 MAX_CROWDED = 0.02  # probability at one end; two such delays tie once in 2,500 races
+MIN_LIFETIMES = 8  # longest delays per run, so that their build-up fits into a warm-up
 MANY_ATTEMPTS = 10**6
 MAX_DEGREE = 4  # stands for all faster growth
 
@@ -97,6 +99,9 @@ class DrawChecks:
         self.facts = facts
         self._tails: dict[tuple[int, float, int, float], Tail] = {}
         self._build_tail = cache(Tail)
+        self._find_longest = cache(
+            lambda k: find_longest_relevant(facts.distributions[k], facts.precision / 10)
+        )
 
     def check_moments(self, counters: Floats, pending: Floats) -> Iterator[Problem]:
         """Report distributions for which the central limit theorem does not hold.
@@ -204,6 +209,8 @@ class DrawChecks:
                     Severity.UNSAMPLED,
                     f"the delays of {transition.name} are long compared with the run",
                 )
+            if clocks * self.facts.replicas[i] > MIN_RENEWALS:
+                yield from self._check_pending(i, counters, duration / runs, max_growth)
             share = min(1.0, clocks * self.facts.replicas[i])
             cause = f"{transition.name} has rare long delays"
             probability = self._tail_probability(i, share)
@@ -296,6 +303,36 @@ class DrawChecks:
                 problems.append(self.facts.problem(i, Severity.SUSPICION, message))
         return [problem for problem in problems if problem.measures]
 
+    def _check_pending(
+        self, i: int, counters: Floats, seconds: float, max_growth: float
+    ) -> Iterator[Problem]:
+        """Report long delays that runs of `seconds` have started often, but hardly seen end.
+
+        Many concurrent clocks soon draw enough of them, but their share of the clocks keeps growing
+        until the first ones end.
+        """
+        facts, t = self.facts, self.facts.timed[i]
+        if not (longest := self._find_longest(facts.distribution_index[i])):
+            return
+        # Shared links and variable speeds stretch a delay beyond its time on an idle net.
+        observed = counters[Counter.CLOCK_TIME, i] / counters[Counter.STARTS, i]
+        longest *= facts.time_scale(i) * max(1.0, observed / facts.mean_delay(i))
+        if seconds >= MIN_LIFETIMES * longest:
+            return
+        inputs = (arc.place for arc in t.arcs if arc.kind is ArcKind.INPUT)
+        for j in {j for name in (t.name, *inputs) for j in self._cancellers.get(name, ())} - {i}:
+            if j in facts.timed:
+                longest = min(longest, facts.mean_delay(j))
+            elif counters[Counter.FIRINGS, j] * facts.replicas[j] >= MIN_RENEWALS:
+                longest = min(longest, seconds / max(1.0, counters[Counter.FIRINGS, j]))
+        if (required := MIN_LIFETIMES * longest) > seconds:
+            yield facts.problem(
+                i,
+                Severity.HOPELESS if required > seconds * max_growth else Severity.UNSAMPLED,
+                f"{t.name} can take {longest:.2g} s, so runs of {seconds:.2g} s end before its long "
+                "delays have built up; simulate longer, or use an exact method",
+            )
+
     def _check_sample(
         self, i: int, cause: str, probability: float, draws: float, max_growth: float
     ) -> Iterator[Problem]:
@@ -357,6 +394,15 @@ class DrawChecks:
             ):
                 for degree, measures in self._averaged[place].items():
                     yield place, degree, frozenset(measures)
+
+    @cached_property
+    def _cancellers(self) -> dict[str, list[int]]:
+        """The transitions that reset each transition, or take tokens from each place."""
+        cancellers = defaultdict(list)
+        for j, t in enumerate(self.facts.net.transitions):
+            for name in (*t.resets, *(arc.place for arc in t.arcs if arc.kind in TAKES)):
+                cancellers[name].append(j)
+        return cancellers
 
     @cached_property
     def _exponential_moments(self) -> list[Problem]:

@@ -87,6 +87,17 @@ def find_long_parts(distribution: Distribution) -> list[LongPart]:
     return result
 
 
+def find_longest_relevant(distribution: Distribution, negligible: float) -> float:
+    """Return the value beyond which only the fraction `negligible` of the mean lies.
+
+    The result is 0 unless that value is far above the mean.
+    """
+    values, probabilities, _ = _discretise(distribution)
+    with np.errstate(all="ignore"):  # The values can overflow.
+        relevant = values[np.cumsum(values * probabilities) > negligible * distribution.mean()]
+    return float(relevant[0]) if len(relevant) and relevant[0] > LONG * distribution.mean() else 0.0
+
+
 def has_remote_mean(distribution: Distribution) -> bool:
     """Return whether the mean is infinite, or mostly due to values beyond all rare delays."""
     values, probabilities, _ = _discretise(distribution)
