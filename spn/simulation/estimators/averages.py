@@ -47,6 +47,7 @@ from spn.simulation.estimators.mixture import (
     MixtureCollector,
     NoClassReachedError,
 )
+from spn.simulation.estimators.pilots import run_improbably
 from spn.simulation.estimators.regenerative import (
     REGENERATIVE,
     NoRegenerationError,
@@ -62,6 +63,9 @@ from spn.simulation.streams import Stream
 
 class AverageEstimation(Estimation):
     """Estimates long-run averages, or averages over the horizon of the options."""
+
+    _has_sought_deadlock = False
+    _deadlock: Marking | None = None
 
     def _replications(self) -> Replications | None:
         options = self.options
@@ -256,6 +260,7 @@ class AverageEstimation(Estimation):
             if not self.terminating:
                 problems += self._allow_for_outcomes(sample)
                 problems += self._diagnose_unreached_classes(sample)
+                problems += self._diagnose_deadlock(sample)
         except SimulationStoppedError:
             message = (
                 "the check for improbable recurrent classes did not finish; allow more seconds"
@@ -283,6 +288,29 @@ class AverageEstimation(Estimation):
         else:
             message = f"the values assume that the delays keep the net out of {trap}; check this with a property"
             yield Problem(Severity.NOTE, message, frozenset(self.functions))
+
+    def _diagnose_deadlock(self, sample: Outcome) -> Iterator[Problem]:
+        """Report a large net that improbable runs stop, as when common losses exceed a quorum's slack."""
+        ends = [tuple(map(int, run.marking)) for runs in sample.activity for run in runs]
+        if isinstance(sample, Sample):
+            ends += [end.marking for end in sample.ends if not end.absorbed]
+        # Other checks may name a more specific cause, or still wait for the deadlock itself.
+        if self.graph or not (ends and sample.random) or self._blocked(Severity.UNSAMPLED):
+            return
+        net = self.model.net
+        if not self._has_sought_deadlock and self.checker.facts.graph.conflicting():
+            is_dead = partial(semantics.is_dead, semantics.rules(net))
+            # Only the first start has the true clocks, and only the second shows that the risk remains.
+            if any(map(is_dead, run_improbably(net))):
+                later = run_improbably(with_marking(net, ends[0]))
+                self._deadlock = next(filter(is_dead, later), None)
+        self._has_sought_deadlock = True
+        if self._deadlock is not None:
+            message = (
+                f"an improbable run ends in the deadlock {marking_text(net, self._deadlock)}, which "
+                "decides the long run; remove it, or set a horizon"
+            )
+            yield Problem(Severity.HOPELESS, message, frozenset(self.functions))
 
     def _allow_for_outcomes(self, sample: Outcome) -> Iterator[Problem]:
         """Widen the intervals by the effect of recurrent classes that all replications have missed.

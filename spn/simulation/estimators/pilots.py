@@ -34,6 +34,7 @@ from spn.core.net.model import (
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.direct import clock_rates, obstacle
 from spn.simulation.engines.protocol import Counter, Floats
+from spn.statespace.extremes import avoid_tiny_draws, favour_extremes
 from spn.structural.bounds import bounds
 from spn.structural.incidence import constant
 
@@ -42,6 +43,8 @@ ATTEMPTS = 400  # to push a token count further; a quarter of them may fail in a
 MIN_BARRIER = 8  # tokens; a smaller barrier has rounds that are short compared with a batch
 REMOTE_RUN = 200_000  # firings from a very large token count
 MIN_DRAINED = 25  # of these firings must take tokens away
+CORNERS, CORNER_FIRINGS = 12, 50_000  # improbable runs, and their length
+CORNER_SIZE = 400  # transitions of all these runs together
 MAX_LOG = 500_000  # firings
 NOISE = 0.02  # relative half-width of the delays of a net with jitter
 
@@ -205,6 +208,17 @@ class Excursion:
                 return True
         parts = np.array_split(levels, 8)
         return all(parts[k + 2].max() < parts[k].min() for k in (3, 4, 5))
+
+
+def run_improbably(net: Net) -> Iterator[Marking]:
+    """Yield the last markings of some feasible runs with equal weights and extreme delays.
+
+    Large nets get fewer runs, and very large ones none, since each is compiled anew.
+    """
+    for corner in range(min(CORNERS, CORNER_SIZE // max(1, len(net.transitions)))):
+        with suppress(SpnError):  # Such a run can reach a marking that is not defined.
+            variant = compile_net(favour_extremes(avoid_tiny_draws(net), corner))
+            yield start_pilot(variant, CORNER_FIRINGS, corner).marking
 
 
 def average_rewards(

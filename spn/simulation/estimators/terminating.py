@@ -4,15 +4,12 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import suppress
 from dataclasses import replace
 from functools import cached_property, partial
 
 import numpy as np
 
-from spn.core.compiled import compile_net
 from spn.core.compiled.dependency import all_token_changes
-from spn.core.errors import SpnError
 from spn.core.expr.evaluate import evaluate
 from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import (
@@ -29,7 +26,7 @@ from spn.core.measure import FiringRate, Horizon, Passage, Reward, measure_rewar
 from spn.core.model import Property
 from spn.core.net import semantics
 from spn.core.net.absorbing import make_absorbing
-from spn.core.net.model import Marking, Net, with_marking
+from spn.core.net.model import Net, with_marking
 from spn.simulation.engines.protocol import Floats, StopReason
 from spn.simulation.estimators.base import SHORT_TRAJECTORY, Estimation
 from spn.simulation.estimators.batch_means import Outcome, Replications, Sample
@@ -41,7 +38,7 @@ from spn.simulation.estimators.intervals import (
     unobserved_probability_bound,
     unobserved_rate_bound,
 )
-from spn.simulation.estimators.pilots import start_pilot
+from spn.simulation.estimators.pilots import run_improbably
 from spn.simulation.estimators.quantiles import order_statistic_interval
 from spn.simulation.estimators.recurrent_classes import closed_classes
 from spn.simulation.estimators.transient import (
@@ -53,11 +50,9 @@ from spn.simulation.estimators.transient import (
 )
 from spn.simulation.estimators.value_ranges import ValueRanges
 from spn.simulation.streams import EngineChoice, Simulator
-from spn.statespace.extremes import avoid_tiny_draws, favour_extremes
 from spn.statespace.properties import SEARCHED, decide
 from spn.statespace.space import Limits
 
-CORNERS, CORNER_FIRINGS = 12, 50_000  # improbable runs that may miss a target, and their length
 PASSAGE_REPEATS = 32  # fewer, because first passages are repeated in Python
 
 
@@ -73,28 +68,20 @@ def _list_overshoots(net: Net, target: Node) -> Iterator[Node]:
             yield Unary(UnaryOp.NOT, target)
 
 
-def _find_overshoot(net: Net, beyond: Node) -> Marking | None:
-    """Return the end of a feasible but improbable run if it satisfies a condition."""
-    for corner in range(CORNERS):
-        with suppress(SpnError):
-            variant = compile_net(favour_extremes(avoid_tiny_draws(net), corner))
-            marking = start_pilot(variant, CORNER_FIRINGS, corner).marking
-            if semantics.value(semantics.rules(net), beyond, marking):
-                return marking
-    return None
-
-
-def _can_overshoot(net: Net, target: Node) -> bool | None:
-    """Return whether a run can pass a target and then provably never returns.
+def _can_miss(net: Net, target: Node) -> bool | None:
+    """Return whether a run can stop before a target, or pass it and provably never return.
 
     None means that a count which only grows may pass it, but no such run is known.
     """
-    is_open = False
+    rules, ends, is_open = semantics.rules(net), list(run_improbably(net)), False
+    if any(semantics.is_dead(rules, m) and not semantics.value(rules, target, m) for m in ends):
+        return True
     for beyond in _list_overshoots(net, target):
         verdict = search_stall(net, beyond)
         if verdict.holds:
             continue
-        if (marking := verdict.marking or _find_overshoot(net, beyond)) is None:
+        passed = (m for m in ends if semantics.value(rules, beyond, m))
+        if (marking := verdict.marking or next(passed, None)) is None:
             changes = (own.get(p, 0) for own in all_token_changes(net) for p in places_of(beyond))
             is_open |= all(k is not None and k >= 0 for k in changes)
             continue
@@ -201,7 +188,7 @@ class PassageEstimation(TransientEstimation):
         """
         rules, classes = semantics.rules(self.stopped), closed_classes(self.stopped)
         if classes is None:
-            return _can_overshoot(self.stopped, self.condition)
+            return _can_miss(self.stopped, self.condition)
         if all(
             c.absorbing and semantics.value(rules, self.condition, min(c.markings)) for c in classes
         ):

@@ -89,3 +89,34 @@ def test_fixed_replications_of_a_product() -> None:
         immediate up : tossed -> heads  immediate down : tossed -> tails""")
     notes = spn.simulate(model, seed=1, n_jobs=1, replications=1000).notes
     assert any("interval is unreliable" in note for note in notes)
+
+
+PACKETS = """place todo = 1000, flight, ok  timed send : todo -> flight ~ uniform(1, 2) servers 1
+    immediate arrive : flight -> ok weight 0.994  immediate drop : flight -> weight 0.006"""
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        PACKETS,
+        """place running = 1000, ok
+        timed finish : running -> ok ~ lognormal(mean = 1, cv = 0.2) servers inf
+        timed crash : running -> ~ exp(mean = 1800) servers inf""",
+    ],
+    ids=["packets", "workers"],
+)
+def test_quorum_that_common_losses_can_prevent(text: str) -> None:
+    model = parse(f"{text}  measure x = E(time until #ok >= 980)")
+    assert spn.simulate(model, seed=1, n_jobs=1, max_firings=3e5)["x"] == math.inf
+
+
+@pytest.mark.parametrize("has_timeout", [False, True])
+def test_blocks_that_need_a_quorum(has_timeout: bool) -> None:
+    """Without a timeout, each block stops the net with a probability of 1.3e-6."""
+    text = (
+        f"{PACKETS}  immediate next : 980*ok, flush todo -> 1000*todo  measure x = throughput(send)"
+    )
+    text += "  immediate retry : !todo, !flight, !980*ok, flush ok -> 1000*todo" * has_timeout
+    result = spn.simulate(parse(text), seed=1, n_jobs=1)
+    assert any("ends in the deadlock" in note for note in result.notes) != has_timeout
+    assert result.converged == has_timeout
