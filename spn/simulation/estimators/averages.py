@@ -47,7 +47,7 @@ from spn.simulation.estimators.mixture import (
     MixtureCollector,
     NoClassReachedError,
 )
-from spn.simulation.estimators.pilots import run_improbably
+from spn.simulation.estimators.pilots import run_extreme_pilots
 from spn.simulation.estimators.regenerative import (
     REGENERATIVE,
     NoRegenerationError,
@@ -301,8 +301,8 @@ class AverageEstimation(Estimation):
         if not self._has_sought_deadlock and self.checker.facts.graph.conflicting():
             is_dead = partial(semantics.is_dead, semantics.rules(net))
             # Only the first start has the true clocks, and only the second shows that the risk remains.
-            if any(map(is_dead, run_improbably(net))):
-                later = run_improbably(with_marking(net, ends[0]))
+            if any(map(is_dead, run_extreme_pilots(net))):
+                later = run_extreme_pilots(with_marking(net, ends[0]))
                 self._deadlock = next(filter(is_dead, later), None)
         self._has_sought_deadlock = True
         if self._deadlock is not None:

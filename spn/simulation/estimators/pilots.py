@@ -210,7 +210,7 @@ class Excursion:
         return all(parts[k + 2].max() < parts[k].min() for k in (3, 4, 5))
 
 
-def run_improbably(net: Net) -> Iterator[Marking]:
+def run_extreme_pilots(net: Net) -> Iterator[Marking]:
     """Yield the last markings of some feasible runs with equal weights and extreme delays.
 
     Large nets get fewer runs, and very large ones none, since each is compiled anew.

@@ -38,7 +38,7 @@ from spn.simulation.estimators.intervals import (
     unobserved_probability_bound,
     unobserved_rate_bound,
 )
-from spn.simulation.estimators.pilots import run_improbably
+from spn.simulation.estimators.pilots import run_extreme_pilots
 from spn.simulation.estimators.quantiles import order_statistic_interval
 from spn.simulation.estimators.recurrent_classes import closed_classes
 from spn.simulation.estimators.transient import (
@@ -73,7 +73,7 @@ def _can_miss(net: Net, target: Node) -> bool | None:
 
     None means that a count which only grows may pass it, but no such run is known.
     """
-    rules, ends, is_open = semantics.rules(net), list(run_improbably(net)), False
+    rules, ends, is_open = semantics.rules(net), list(run_extreme_pilots(net)), False
     if any(semantics.is_dead(rules, m) and not semantics.value(rules, target, m) for m in ends):
         return True
     for beyond in _list_overshoots(net, target):

@@ -583,3 +583,14 @@ def test_huge_transfers_of_a_large_fleet_that_have_not_ended() -> None:
     result = spn.simulate(model, seed=1, n_jobs=1, precision=0.05, max_firings=2e6)
     assert not result.converged
     assert any(note.startswith("send can take") for note in result.notes)
+
+
+def test_hangs_beside_a_rival_that_is_seldom_enabled() -> None:
+    """A restart every 2 s cancels one clock of 4,096, so most hangs last their whole 600 s."""
+    restart = """place due  timed schedule : -> due ~ exp(mean = 2)
+        timed restart : due, working -> ready ~ uniform(0.01, 0.02) servers 1  place ready
+        timed start : ready -> working ~ uniform(0.01, 0.02) servers inf"""
+    model = parse(f"{HANGS.format(workers=4096, p=1e-4, hang=600)}  {restart}")
+    result = spn.simulate(model, seed=1, n_jobs=1, precision=0.05, max_firings=1e7)
+    assert not result.converged
+    assert any(note.startswith("step can take") for note in result.notes)

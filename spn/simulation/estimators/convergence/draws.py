@@ -320,11 +320,20 @@ class DrawChecks:
         if seconds >= MIN_LIFETIMES * longest:
             return
         inputs = (arc.place for arc in t.arcs if arc.kind is ArcKind.INPUT)
-        for j in {j for name in (t.name, *inputs) for j in self._cancellers.get(name, ())} - {i}:
-            if j in facts.timed:
+        rivals = {j for name in (t.name, *inputs) for j in self._cancellers.get(name, ())} - {i}
+        clock_time, firings = counters[[Counter.CLOCK_TIME, Counter.FIRINGS]]
+        for j in rivals:
+            # A timeout accompanies the clocks that it limits; an occasional rival does not.
+            if j in facts.timed and 2 * clock_time[j] >= clock_time[i]:
                 longest = min(longest, facts.mean_delay(j))
-            elif counters[Counter.FIRINGS, j] * facts.replicas[j] >= MIN_RENEWALS:
-                longest = min(longest, seconds / max(1.0, counters[Counter.FIRINGS, j]))
+            elif firings[j] * facts.replicas[j] >= MIN_RENEWALS:
+                arcs = facts.net.transitions[j].arcs
+                ends_all = t.name in facts.net.transitions[j].resets or any(
+                    arc.kind is ArcKind.FLUSH for arc in arcs
+                )
+                longest = min(
+                    longest, (seconds if ends_all else clock_time[i]) / max(1, firings[j])
+                )
         if (required := MIN_LIFETIMES * longest) > seconds:
             yield facts.problem(
                 i,
