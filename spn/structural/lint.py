@@ -636,8 +636,10 @@ def _check_ties(net: Net) -> Iterator[Diagnostic]:
             if (
                 other is not t
                 and t.weight == ONE
+                and (t.span is None or t.span != other.span)  # Replicas are meant to be equal.
                 and pair not in reported
                 and not (_returns(t, place) and _returns(other, place))
+                and not _exclusive(t, other, bounds(net))
             ):
                 reported.add(pair)
                 yield _warning(

@@ -84,6 +84,9 @@ def test_shipped_models_are_quiet(path: Path) -> None:
         ("place a = 1, b, c timed t : a -> b ~ det(1 s) timed u : a -> c ~ det(2 s)", []),
         ("place a = 1, b, c timed t : a -> b ~ det(1 s) weight 2 timed u : a -> c ~ det(1 s)", []),
         ("place a = 1, b, c timed t : a -> b ~ det(1 s) priority 2 timed u : a -> c ~ det(1 s)", []),
+        ("place a = 1, b, c, x = 1, y timed t : a, x -> b, y ~ det(1 s) "
+"timed u : a, y -> c, x ~ det(1 s) timed v : b -> a ~ det(1 s)", []),
+        ("place a = 1, b[i in 1..2] timed t[i in 1..2] : a -> b[i] ~ det(1 s)", []),
         # confusion
         ("place a = 1, b = 1, c, d, e immediate u : a -> c immediate v : b -> d weight 2 "
 "immediate w : b, c -> e", [("W0305", "v")]),
