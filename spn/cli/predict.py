@@ -12,6 +12,7 @@ from spn.cli.codes import exit_code
 from spn.cli.command import MaxSeconds, Precision, Seed, TraceCommand, Warmup, option
 from spn.cli.inputs import parse_assignments, parse_values
 from spn.cli.terminal import print_blocks, print_json, print_note, status
+from spn.core import budget
 from spn.core.errors import DataError, make_error
 
 if TYPE_CHECKING:
@@ -82,8 +83,6 @@ class Predict(TraceCommand):
         return self.max_seconds
 
     def run(self) -> int:
-        from spn.sgd.predict import predict
-
         for path in self.output or ():
             _check_output(path)
         options: dict[str, Any] = self.reader_options() | self.values(
@@ -95,11 +94,12 @@ class Predict(TraceCommand):
             "warmup",
             "seed",
             "precision",
-            "max_seconds",
         )
         if self.workers:
             options["workers"] = parse_values(self.workers)
-        with status.stage("modelling the job"):
+        with budget.limit(self.max_seconds), status.stage("modelling the job"):
+            from spn.sgd.predict import predict  # The import counts towards the time limit.
+
             prediction = predict(
                 self.files or (),
                 params=parse_assignments(self.parameter),
