@@ -20,6 +20,16 @@ def predict_step_time(path: Path, **options: str) -> float:
     return WORKERS / prediction.rows[0].measures["steps"].value
 
 
+def test_batches_that_almost_match_the_rounds(tmp_path: Path) -> None:
+    """The tokens of a barrier do not drift. An error of 3 % is more than five standard errors."""
+    times, path = np.random.default_rng(0).lognormal(-1, 0.5, 2000), tmp_path / "steps.csv"
+    np.savetxt(path, times, header="step_time_s", comments="")
+    prediction = spn.predict(path, workers=256, bandwidth=1e11, params={"size": 1000}, **QUICK)
+    slowest = np.sort(times) @ np.diff(np.linspace(0, 1, len(times) + 1) ** 256)
+    assert prediction.converged
+    assert prediction.rows[0].measures["steps"].value == pytest.approx(256 / slowest, rel=0.03)
+
+
 def write_trace(path: Path, times: Floats, operators: Floats | int = 1) -> Path:
     """Write backward passes of `times` seconds, shape (steps, passes), and short other operators."""
     events, now = [], 0.0

@@ -242,10 +242,12 @@ class PlaceChecks:
             totals = (run.tokens[:, group].sum(axis=1, keepdims=True) for run in runs)
             variance, squares, *_ = np.mean([_drift(total) for total in totals], axis=0)[:, 0]
             if squares < 2 * (1 - MAX_TOKEN_CORRELATION) * variance and variance > MIN_VARIANCE:
-                names = [self.facts.net.places[p].name for p in group[:3]]
+                names = [self.facts.net.places[p].name for p in group]
+                if self._regenerating_places(runs).issuperset(names):
+                    continue
                 yield Problem(
                     Severity.UNSAMPLED,
-                    f"the total of the tokens in {join_names(names)} still drifts: there is no "
+                    f"the total of the tokens in {join_names(names[:3])} still drifts: there is no "
                     "steady state, or reaching it takes a longer run",
                     self.facts.affected(("place", names[0])),
                 )
