@@ -71,6 +71,7 @@ class ConvergenceChecker:
             message = "the convergence checks did not finish; allow more seconds"
             return [Problem(Severity.UNSAMPLED, message, frozenset(self.facts.cones))]
         undersampled = self._firings.find_undersampled(runs, counters, duration)
+        problems += self._firings.check_affordable(undersampled, counters, max_growth)
         limit = MIN_RENEWALS * len(runs) / max_growth
         check_firings = partial(
             self._firings.check_firings, undersampled, counters, duration, limit

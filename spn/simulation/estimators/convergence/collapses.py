@@ -12,6 +12,7 @@ import math
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 
 import numpy as np
 
@@ -19,6 +20,7 @@ from spn.core.expr.nodes import BinaryOp, Node, Tokens, balanced_tree, places_of
 from spn.core.measure import FiringRate, TimeAverage
 from spn.core.net.components import list_expressions
 from spn.core.net.model import Marking, Net, initial_marking, place_index, with_marking
+from spn.simulation.engines.protocol import Floats
 from spn.simulation.estimators.convergence.facts import INDICES, PATIENCE, NetFacts
 from spn.simulation.estimators.convergence.observations import END, FAR_TOKENS, repeat_net
 from spn.simulation.estimators.pilots import average_rewards
@@ -89,25 +91,29 @@ def find_queues(facts: NetFacts) -> list[tuple[Queue, int]]:
 
 
 def find_collapse(
-    facts: NetFacts, usual: Marking, queue: Queue, sign: int, pause: float
+    facts: NetFacts, usual: Marking, queue: Queue, sign: int, pause: float, rates: Floats
 ) -> int | None:
     """Return a length of a queue from which the net is likely to collapse, or None.
 
     The length is above that in `usual` if `sign` is 1, and below if it is -1. Pilots start again
-    about `pause` seconds after they have returned.
+    about `pause` seconds after they have returned. `rates` are the usual firings per second of
+    each transition.
     """
     if sign < 0 and not queue.is_read:
         return None
     threshold = max(facts.graph.thresholds.get(name, 0) for name in queue.places.values())
     reach = int(min(FAR_TOKENS + 2 * threshold, MAX_DISTANCE))
-    distance = _find_peak(facts, usual, queue, sign * reach, pause)
+    find_peak = partial(_find_peak, facts, usual, queue, pause, rates)
+    distance = find_peak(sign * reach)
     # A replication may end long before a collapse is complete, so its beginning is the event.
-    while distance and _find_peak(facts, usual, queue, sign * (distance // 3), pause):
+    while distance and find_peak(sign * (distance // 3)):
         distance = 2 * distance // 3
     return queue.count(usual) + sign * distance if distance else None
 
 
-def _find_peak(facts: NetFacts, usual: Marking, queue: Queue, tokens: int, pause: float) -> int:
+def _find_peak(
+    facts: NetFacts, usual: Marking, queue: Queue, pause: float, usual_rates: Floats, tokens: int
+) -> int:
     """Return the distance at which the net lingers after a displacement by `tokens`, or 0."""
     start, sign = queue.count(usual), 1 if tokens > 0 else -1
     marking = displace(facts.net, usual, list(queue.places), tokens)
@@ -118,11 +124,13 @@ def _find_peak(facts: NetFacts, usual: Marking, queue: Queue, tokens: int, pause
     rewards = [TimeAverage(queue.is_beyond(start + sign * d, sign)) for d in distances.tolist()]
     net = with_marking(facts.net, marking)
     net = repeat_net(net, math.inf, queue.is_beyond(start, -sign), pause)
-    writers = () if queue.is_read else sorted(facts.graph.writers(queue.name))
+    writers = sorted({t for name in queue.places.values() for t in facts.graph.writers(name)})
     rates = [FiringRate(name) for name in (END, *writers)]
     (averages,) = average_rewards(net, [*rewards, *rates], PATIENCE // 64, check=facts.check_time)
     tail, (returns, *changes) = np.split(averages, [len(rewards)])
-    if writers and sum(changes) < MIN_TURNOVER * farthest * returns:
+    # If its length can slow the net, a queue may also linger without any firings.
+    usual_changes = usual_rates[[facts.index[t] for t in writers]].sum() if queue.is_read else 0
+    if max(sum(changes), usual_changes) < MIN_TURNOVER * farthest * returns:
         return 0  # Displaced tokens that only wait together also give a peak.
     density = -np.diff(tail, append=0) / np.diff(distances, append=farthest + 1)
     for k in np.argsort(-density).tolist():

@@ -37,6 +37,11 @@ def _describe_firings(count: float) -> str:
     )
 
 
+def _affordable_growth(counters: Floats) -> float:
+    """Return the factor by which runs can grow for the price of a few pilots."""
+    return max(1.0, PATIENCE / 4 / max(1.0, float(counters[Counter.FIRINGS].sum())))
+
+
 @dataclass(frozen=True, slots=True)
 class Undersampling:
     """Why a transition needs more firings than the ``expected`` ones, which are 0 if unknown.
@@ -115,6 +120,15 @@ class FiringChecks:
                 )
         return undersampled
 
+    def check_affordable(
+        self, undersampled: Mapping[int, Undersampling], counters: Floats, max_growth: float
+    ) -> Iterator[Problem]:
+        """Report the transitions that a somewhat longer run samples more cheaply than pilots."""
+        growth = min(max_growth, _affordable_growth(counters))
+        for i, x in undersampled.items():
+            if x.can_fire and x.expected < MIN_RARE_EVENTS <= x.expected * growth:
+                yield self.facts.problem(i, Severity.UNSAMPLED, x.message)
+
     def search_scenarios(
         self,
         runs: Sequence[Activity],
@@ -123,7 +137,7 @@ class FiringChecks:
         undersampled: Mapping[int, Undersampling],
     ) -> None:
         """Examine rare events, and the interruptions that a somewhat longer run would not sample."""
-        growth = max(1.0, PATIENCE / 4 / max(1.0, counters[Counter.FIRINGS].sum()))
+        growth = _affordable_growth(counters)
         interruptions = {
             i
             for i, x in undersampled.items()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace
-from functools import cached_property
+from functools import cache, cached_property
 from itertools import chain, count, islice
 
 import numpy as np
@@ -243,6 +243,7 @@ class Observer:
         self.facts = facts
         self.slow: set[Node] = set()
         self._scans = count()  # of the expressions of transitions
+        self._find_rises = cache(lambda x: list(find_steep_rises(x, facts.net, STEEP_DELAY)))
         self.end: tuple[float, Node | None] | None = None
         self.pause, self.patience = 0.0, PATIENCE / 4
 
@@ -355,7 +356,7 @@ class Observer:
         outputs = (arc.multiplicity for arc in transition.arcs if arc.kind is ArcKind.OUTPUT)
         for size in (conditional(speed > 0, transition.scale / speed, 0), *outputs):
             if places_of(size) and next(self._scans) < MAX_CONDITIONS:
-                for rise in find_steep_rises(size, net, STEEP_DELAY):
+                for rise in self._find_rises(size):
                     self.slow.add(condition := fold(rise & enabling_condition(transition, net)))
                     yield condition
 

@@ -383,7 +383,7 @@ class RareEventPilot:
         if not weights:
             self._engine, self._initial = plain
             return 0.0, []
-        return float(sum(weights) / count), self._renew(markings[int(np.argmax(weights))])
+        return min(1.0, sum(weights) / count), self._renew(markings[int(np.argmax(weights))])
 
     def _renew(self, marking: Marking) -> list[bytes]:
         """Return the state with this marking, whose clocks start again in every trial."""

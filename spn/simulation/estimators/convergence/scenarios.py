@@ -365,10 +365,10 @@ class ScenarioSearch:
         assert self._baseline is not None
         # Later markings of the baseline may have collapsed themselves.
         early = sorted(self._baseline.markings[:5], key=queue.count)
-        usual = early[len(early) // 2]
+        usual, rates = early[len(early) // 2], root.counters[Counter.FIRINGS] / root.duration
         for sign, verb in ((1, "rises"), (-1, "falls")):
             try:
-                tokens = find_collapse(self.facts, usual, queue, sign, self._observer.pause)
+                tokens = find_collapse(self.facts, usual, queue, sign, self._observer.pause, rates)
             except SpnError:  # The displaced marking need not be reachable.
                 continue
             if tokens is not None:
