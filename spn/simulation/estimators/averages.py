@@ -297,12 +297,12 @@ class AverageEstimation(Estimation):
         # Other checks may name a more specific cause, or still wait for the deadlock itself.
         if self.graph or not (ends and sample.random) or self._blocked(Severity.UNSAMPLED):
             return
-        net = self.model.net
+        net, check = self.model.net, self.checker.facts.check_time
         if not self._has_sought_deadlock and self.checker.facts.graph.conflicting():
             is_dead = partial(semantics.is_dead, semantics.rules(net))
             # Only the first start has the true clocks, and only the second shows that the risk remains.
-            if any(map(is_dead, run_extreme_pilots(net))):
-                later = run_extreme_pilots(with_marking(net, ends[0]))
+            if any(map(is_dead, run_extreme_pilots(net, check))):
+                later = run_extreme_pilots(with_marking(net, ends[0]), check)
                 self._deadlock = next(filter(is_dead, later), None)
         self._has_sought_deadlock = True
         if self._deadlock is not None:

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import math
+import re
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import replace
 from functools import cached_property, partial
+from itertools import islice
 from typing import Any
 
 import numpy as np
@@ -78,6 +80,7 @@ MAX_SKEWNESS = MIN_RARE_EVENTS**-0.5  # of an estimate, by Cochran's rule
 MAX_HEAVY_TAIL_WIDTH = 0.03
 SCENARIOS_PER_EVENT = 3  # A firing, its enabling and a condition can all describe one event.
 MAX_REPORTED = 3  # convergence problems listed in a result
+INDICES_AND_NUMBERS = re.compile(r"\[.*?\]|\b\d[\d.,e+-]*")
 MAX_BATCH_CORRELATION = 0.3  # lag-1 autocorrelation above which batches are too short
 MAX_STEPS = 16  # rounding to finer steps within an interval counts as continuous
 SHORT_TRAJECTORY = 50  # firings below which setting up a replication costs more than running it
@@ -120,6 +123,17 @@ def _is_fraction(atom: Node, *, means: bool = True) -> bool:
 def _count_own_firings(sample: Outcome) -> float:
     """Return the firings of the long runs in a sample, without pilots and abandoned runs."""
     return sum(run.total_firings for runs in sample.activity for run in runs)
+
+
+def _summarise(problems: Iterable[Problem]) -> Iterator[str]:
+    """Yield the most severe messages; one replica stands for all, so that other causes show."""
+    messages = dict.fromkeys(p.message for p in sorted(problems, key=lambda p: -p.severity))
+    kinds = dict[str, str]()
+    for message in messages:
+        kinds.setdefault(INDICES_AND_NUMBERS.sub("", message), message)
+    yield from islice(kinds.values(), MAX_REPORTED)
+    if hidden := len(messages) - min(len(kinds), MAX_REPORTED):
+        yield f"{hidden:,} more places or transitions have convergence warnings"
 
 
 class Estimation:
@@ -917,15 +931,7 @@ class Estimation:
             # Almost everything is rare in such a run, so naming single transitions would mislead.
             problems = [p for p in problems if p.severity is Severity.HOPELESS]
             yield "the run was too short to sample all transitions; allow more seconds"
-        messages = list(
-            dict.fromkeys(p.message for p in sorted(problems, key=lambda p: -p.severity))
-        )
-        yield from messages[:MAX_REPORTED]
-        if len(messages) > MAX_REPORTED:
-            yield (
-                f"{len(messages) - MAX_REPORTED} more places or transitions have convergence "
-                "warnings"
-            )
+        yield from _summarise(problems)
         if not self.settled and sample.batches and not self.problems:
             correlated = any(
                 i.correlation >= MAX_BATCH_CORRELATION and i.half_width > 0

@@ -44,7 +44,7 @@ MIN_BARRIER = 8  # tokens; a smaller barrier has rounds that are short compared 
 REMOTE_RUN = 200_000  # firings from a very large token count
 MIN_DRAINED = 25  # of these firings must take tokens away
 CORNERS, CORNER_FIRINGS = 12, 50_000  # improbable runs, and their length
-CORNER_SIZE = 400  # transitions of all these runs together
+CORNER_SIZE = 400  # transitions of all these runs together, unless that leaves fewer than two
 MAX_LOG = 500_000  # firings
 NOISE = 0.02  # relative half-width of the delays of a net with jitter
 
@@ -61,7 +61,7 @@ class Excursion:
     """Tests whether a token count returns to ``usual`` after it was pushed towards ``target``.
 
     ``spacing`` is the mean number of firings between changes of the place, and ``patience`` the
-    number of firings that each stage may take. ``free`` says that an unbounded delay lets the count
+    number of firings that each stage may take. ``free`` says that the count can
     go on even where the pilot fails to push it. ``remote`` is a much larger count at which only
     growth is looked for, or 0.
     """
@@ -133,7 +133,7 @@ class Excursion:
         drains = [i for i, own in enumerate(all_token_changes(net)) if (own.get(name) or 0) < 0]
         usual, target = start_pilot(self.compiled, WARM_UP), self.target
         while 0 < 2 * target < limit:
-            target = min(10 * target, limit)
+            target = min(3 * target, limit)
             if not (marking := replace(self, target=target)._extrapolate(path)):
                 break
             compiled = compile_net(with_marking(net, marking))
@@ -207,17 +207,23 @@ class Excursion:
             if levels[-1] <= 0:
                 return True
         parts = np.array_split(levels, 8)
+        # If most firings leave the count unchanged, as failed retries do, the fall is short and noisy.
+        steps = np.diff(levels[3 * len(levels) // 8 :])
+        if 2 * np.count_nonzero(steps) < len(steps) and -steps.sum() > 2.5 * np.linalg.norm(steps):
+            return True
         return all(parts[k + 2].max() < parts[k].min() for k in (3, 4, 5))
 
 
-def run_extreme_pilots(net: Net) -> Iterator[Marking]:
+def run_extreme_pilots(net: Net, check: Callable[[], None]) -> Iterator[Marking]:
     """Yield the last markings of some feasible runs with equal weights and extreme delays.
 
-    Large nets get fewer runs, and very large ones none, since each is compiled anew.
+    Large nets get fewer runs, since each is compiled anew. ``check`` may raise to stop.
     """
-    for corner in range(min(CORNERS, CORNER_SIZE // max(1, len(net.transitions)))):
+    net = avoid_tiny_draws(net)
+    for corner in range(np.clip(CORNER_SIZE // max(1, len(net.transitions)), 2, CORNERS)):
+        check()
         with suppress(SpnError):  # Such a run can reach a marking that is not defined.
-            variant = compile_net(favour_extremes(avoid_tiny_draws(net), corner))
+            variant = compile_net(favour_extremes(net, corner))
             yield start_pilot(variant, CORNER_FIRINGS, corner).marking
 
 

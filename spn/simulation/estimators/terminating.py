@@ -21,15 +21,18 @@ from spn.core.expr.nodes import (
     UnaryOp,
     constant,
     places_of,
+    walk,
 )
 from spn.core.measure import FiringRate, Horizon, Passage, Reward, measure_rewards, ratio
 from spn.core.model import Property
 from spn.core.net import semantics
 from spn.core.net.absorbing import make_absorbing
 from spn.core.net.model import Net, with_marking
+from spn.simulation.control import SimulationStoppedError
 from spn.simulation.engines.protocol import Floats, StopReason
 from spn.simulation.estimators.base import SHORT_TRAJECTORY, Estimation
 from spn.simulation.estimators.batch_means import Outcome, Replications, Sample
+from spn.simulation.estimators.convergence.facts import Problem, Severity
 from spn.simulation.estimators.convergence.scenarios import Scenario
 from spn.simulation.estimators.convergence.stalls import search_stall
 from spn.simulation.estimators.intervals import (
@@ -68,20 +71,19 @@ def _list_overshoots(net: Net, target: Node) -> Iterator[Node]:
             yield Unary(UnaryOp.NOT, target)
 
 
-def _can_miss(net: Net, target: Node) -> bool | None:
+def _can_miss(net: Net, target: Node, check: Callable[[], None]) -> bool | None:
     """Return whether a run can stop before a target, or pass it and provably never return.
 
     None means that a count which only grows may pass it, but no such run is known.
     """
-    rules, ends, is_open = semantics.rules(net), list(run_extreme_pilots(net)), False
+    rules, ends, is_open = semantics.rules(net), list(run_extreme_pilots(net, check)), False
     if any(semantics.is_dead(rules, m) and not semantics.value(rules, target, m) for m in ends):
         return True
     for beyond in _list_overshoots(net, target):
-        verdict = search_stall(net, beyond)
-        if verdict.holds:
+        marking = next((m for m in ends if semantics.value(rules, beyond, m)), None)
+        if marking is None and (verdict := search_stall(net, beyond)).holds:
             continue
-        passed = (m for m in ends if semantics.value(rules, beyond, m))
-        if (marking := verdict.marking or next(passed, None)) is None:
+        if (marking := marking or verdict.marking) is None:
             changes = (own.get(p, 0) for own in all_token_changes(net) for p in places_of(beyond))
             is_open |= all(k is not None and k >= 0 for k in changes)
             continue
@@ -166,14 +168,25 @@ class PassageEstimation(TransientEstimation):
 
     def _replications(self) -> Replications:
         self.reason = "first passages, by independent replications"
+        horizon = self._replication_end()[0]
         task = partial(
-            run_until, queries=self.rewards, condition=self.condition, stopped=self.stopped
+            run_until,
+            queries=self.rewards,
+            condition=self.condition,
+            stopped=self.stopped,
+            horizon=horizon,
         )
-        ending = self.simulator.trajectory(0).run(SHORT_TRAJECTORY, passage_horizon(self.rewards))
+        ending = self.simulator.trajectory(0).run(SHORT_TRAJECTORY, horizon)
         return self._replicate(task, 1 if ending is StopReason.FIRINGS else PASSAGE_REPEATS)
 
     def _replication_end(self) -> tuple[float, Node | None]:
-        return passage_horizon(self.rewards), self.condition
+        # A run that misses the target may never end.
+        return 0.0 if self._is_decided else passage_horizon(self.rewards), self.condition
+
+    @property
+    def _is_decided(self) -> bool:
+        """Whether all rewards are mean times that are known to be infinite."""
+        return len(self._means()) == len(self.rewards) and bool(self._can_be_missed)
 
     def _excess_rewards(self, scenario: Scenario) -> list[float]:
         """Count only mean times; a rare event changes a probability by no more than its own."""
@@ -188,7 +201,10 @@ class PassageEstimation(TransientEstimation):
         """
         rules, classes = semantics.rules(self.stopped), closed_classes(self.stopped)
         if classes is None:
-            return _can_miss(self.stopped, self.condition)
+            try:
+                return _can_miss(self.stopped, self.condition, self.checker.facts.check_time)
+            except SimulationStoppedError:
+                return None
         if all(
             c.absorbing and semantics.value(rules, self.condition, min(c.markings)) for c in classes
         ):
@@ -223,6 +239,25 @@ class PassageEstimation(TransientEstimation):
         for k, p in enumerate(self.rewards):
             if isinstance(p, Passage) and p.quantile is not None:
                 self._quantiles(p, k, sample.each[:, 1 + k])
+
+    def _diagnose_replications(self, sample: Outcome) -> list[Problem]:
+        if self._is_decided:
+            return []
+        return [*super()._diagnose_replications(sample), *self._diagnose_rare_jumps()]
+
+    def _diagnose_rare_jumps(self) -> Iterator[Problem]:
+        """Report rare firings that can skip the target; pilots try them in only a few markings."""
+        equations = (x for x in walk(self.condition) if getattr(x, "op", None) is BinaryOp.EQ)
+        places = set[str]().union(*map(places_of, equations if self._means() else ()))
+        for s in self.checker.search.scenarios.values():
+            if s.is_firing and s.rate and s.transition is not None:
+                changes = all_token_changes(self.stopped)[s.transition]
+                if any(abs(changes.get(p) or 0) > 1 for p in places):
+                    message = (
+                        f"{s.description} rarely, but can then jump over the target, which may "
+                        "take very long to meet again; use >= or <= instead of =="
+                    )
+                    yield Problem(Severity.NOTE, message, s.measures)
 
     def _skewness(self, sample: Outcome, name: str) -> float:
         """Use single passage times, since the sums of a few groups can hide a heavy tail."""
@@ -260,13 +295,16 @@ class PassageEstimation(TransientEstimation):
     def _notes(self, sample: Outcome) -> Iterable[str]:
         assert isinstance(sample, Sample)
         yield from super()._notes(sample)
-        if missed := np.isinf(sample.each).any(axis=1).sum():
+        if not self._is_decided and (missed := np.isinf(sample.each).any(axis=1).sum()):
             yield (
                 f"the condition could never be met in {missed:,} of {len(sample.each):,} "
                 f"replications, so {'the mean' if self._means() else 'their'} time is infinite"
             )
         elif self._means() and self._can_be_missed:
-            yield "with a small probability the condition is never met, so the mean time is infinite"
+            yield (
+                "some runs never meet the condition, so the mean time is infinite; measure a "
+                "quantile, or the probability of meeting it within a given time"
+            )
         elif self._means() and self._can_be_missed is None:
             yield (
                 "all replications met the condition, but the untimed net may miss it; if the timed "

@@ -236,13 +236,14 @@ def run_until(
     queries: tuple[Reward, ...],
     condition: Node,
     stopped: Net,
+    horizon: float,
     repeats: int = 1,
 ) -> Callable[[Engine], tuple[Floats, FinalState]]:
     """Return a task that runs ``repeats`` trajectories until ``condition`` holds, with one row each.
 
-    The time is infinite if the condition can no longer hold, or too late to matter.
+    The time is infinite if the condition can no longer hold, or not within ``horizon`` seconds.
     """
-    r, horizon = semantics.rules(stopped), passage_horizon(queries)
+    r = semantics.rules(stopped)
     traps = [c for c in closed_classes(stopped) or () if not c.absorbing]
     selected = [q for q in queries if isinstance(q, Passage)]
     is_target = lru_cache(lambda marking: semantics.value(r, condition, marking) != 0)

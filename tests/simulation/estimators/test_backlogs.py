@@ -86,3 +86,35 @@ def test_rare_backlog_before_a_first_passage(backlog: int, load: float) -> None:
         assert result["x"] == pytest.approx(1000, abs=3 * (result.measures["x"].error or 0))
     else:
         assert any(note.startswith("fail fires") for note in result.notes)
+
+
+SLOWED = (
+    "place worker = 1  measure x = throughput(step)  "
+    "timed step : worker -> worker ~ lognormal(mean = 0.01, cv = 0.1) scaled 1 + #used / 1e4"
+)
+
+
+@pytest.mark.parametrize(
+    ("place", "write", "collect"),
+    [
+        ("used", "uniform(0.9, 1.1)", "uniform(0.901, 1.101)"),  # x is 0, not 100
+        ("used = 5000 capacity 10000", "det(1)", "uniform(0.8, 1.204)"),  # x is 50, not 67
+        ("used = 10000 capacity 10000", "uniform(0.901, 1.101)", "det(1)"),  # x is 100, not 50
+    ],
+)
+def test_backlog_that_creeps_and_slows_a_fast_transition(
+    place: str, write: str, collect: str
+) -> None:
+    model = parse(f"""place {place}  {SLOWED}
+        timed write : -> used ~ {write}  timed collect : used -> ~ {collect} servers 1""")
+    for seed in range(3):
+        result = spn.simulate(model, seed=seed, n_jobs=1, max_firings=3e5)
+        assert not result.converged and any("used" in note for note in result.notes)
+
+
+def test_short_backlog_beside_a_fast_transition() -> None:
+    model = parse(f"""place used  {SLOWED}  timed write : -> used ~ uniform(0.9, 1.1)
+        timed collect : used -> ~ uniform(0.4, 0.6) servers 1""")
+    result = spn.simulate(model, seed=1, n_jobs=1, confidence=0.9999)
+    assert result.converged
+    assert abs(result["x"] - 100 / (1 + 0.5e-4)) < result.measures["x"].half_width

@@ -395,3 +395,27 @@ def test_slow_recovery_of_a_large_pool_is_not_a_second_regime() -> None:
 def test_temporary_growth_of_a_very_long_queue(text: str, expected: float) -> None:
     model = parse(f"place q  timed arrive : -> q ~ exp(rate = 0.6)  {text}")
     assert_covers(spn.simulate(model, seed=1, n_jobs=1, precision=0.05), expected)
+
+
+def test_failed_retries_are_no_collapse() -> None:
+    """The orbit of an M/M/1 retrial queue holds rho (lambda + rho theta) / ((1 - rho) theta) = 1
+    customer (Falin and Templeton, Retrial Queues, 1997).
+    """
+    model = spn.parse("""units none  place orbit, busy
+        timed enter : !busy -> busy ~ exp(rate = 0.5)
+        timed defer : ?busy -> orbit ~ exp(rate = 0.5)
+        timed succeed : orbit, !busy -> busy ~ exp(rate = 1) servers inf
+        timed fail : orbit, ?busy -> orbit ~ exp(rate = 1) servers inf
+        timed serve : busy -> ~ exp(rate = 1)
+        measure x = E(#orbit)""")
+    result = spn.simulate(model, seed=1, n_jobs=1, precision=0.05, confidence=0.9999)
+    assert result.converged
+    assert abs(result["x"] - 1) < result.measures["x"].half_width
+
+
+def test_distant_regime_behind_a_huge_constant() -> None:
+    """The birth-death product formula gives 6872, and the first regime has 612."""
+    model = parse("""place q  timed serve : q -> ~ exp(rate = 1) servers inf
+        timed arrive : -> q ~ exp(rate = 600 + 6500 * #q^4 / (#q^4 + 3000^4))  measure x = E(#q)""")
+    result = spn.simulate(model, seed=1, n_jobs=1, max_firings=2e6)
+    assert not result.converged and "metastable" in str(result)

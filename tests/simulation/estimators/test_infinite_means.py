@@ -120,3 +120,35 @@ def test_blocks_that_need_a_quorum(has_timeout: bool) -> None:
     result = spn.simulate(parse(text), seed=1, n_jobs=1)
     assert any("ends in the deadlock" in note for note in result.notes) != has_timeout
     assert result.converged == has_timeout
+
+
+def test_quorum_of_many_replicas() -> None:
+    """More than 12 of the 300 workers crash with a probability of 1e-7, which stops the net."""
+    text = """place ok  immediate next : 288*ok ->
+        for w in 1..300 {
+          place running[w] = 1
+          timed finish[w] : running[w] -> ok ~ lognormal(mean = 1, cv = 0.2)
+          timed crash[w] : running[w] -> ~ exp(mean = 160)
+          join next : flush running[w] -> running[w]
+        }"""
+    result = spn.simulate(parse(f"{text}  measure x = E(time until #ok >= 288)"), seed=1, n_jobs=1)
+    assert result["x"] == math.inf
+    model = parse(f"{text}  measure x = throughput(next)")
+    result = spn.simulate(model, seed=1, n_jobs=1, max_firings=1e6)
+    assert sum("crash[" in note for note in result.notes) == 1
+    assert any("ends in the deadlock" in note for note in spn.simulate(model, seed=1).notes)
+
+
+def test_runs_that_miss_the_target_never_end() -> None:
+    model = parse("""place n  timed pair : -> 2*n ~ exp(rate = 1)  timed one : -> n ~ exp(rate = 0.01)
+        measure x = E(time until #n == 50)""")
+    result = spn.simulate(model, seed=1, n_jobs=1, max_firings=1e6)
+    assert result.converged
+    assert result["x"] == math.inf
+
+
+def test_rare_jump_over_a_target_that_recurs() -> None:
+    """A jump from 99 has a probability of 1e-6 and costs 1e8, so the mean is 200, not 100."""
+    model = parse("""place n  immediate wrap : 100000000*n ->  measure x = E(time until #n == 100)
+        timed one : -> n ~ uniform(0.9, 1.1)  timed pair : -> 2*n ~ exp(rate = 1e-6)""")
+    assert "pair fires rarely, but can then jump" in str(spn.simulate(model, seed=1, n_jobs=1))

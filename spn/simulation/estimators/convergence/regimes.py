@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
 from itertools import islice
 
 import numpy as np
@@ -13,6 +14,7 @@ from spn.core.distributions.leaves import leaves
 from spn.core.errors import SpnError
 from spn.core.formatting import count
 from spn.core.measure import Special, value
+from spn.core.net.model import Timed
 from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.convergence.facts import (
@@ -26,6 +28,7 @@ from spn.simulation.estimators.convergence.facts import (
     Problem,
     Severity,
 )
+from spn.simulation.estimators.convergence.influence import InfluenceGraph
 from spn.simulation.estimators.pilots import NOISE, Excursion, add_jitter, average_rewards
 from spn.structural.bounds import bounds
 
@@ -121,11 +124,13 @@ class RegimeChecks:
                 continue
             largest = max(k for k in (high[p], threshold or 0, saturation) if k < math.inf)
             far = int(min(2 * largest + FAR, bound or 2**53))
+            # A pilot cannot get all the way back from a huge constant, such as 3000^4.
+            near = int(2 * high[p] + FAR) if far > PATIENCE // 16 else far
             remote = min(REMOTE, bound * 4 // 5) if bound else REMOTE
-            cone = self.facts.graph.cone([("place", name)])
             usual = np.array([run.tokens[:, p] for run in runs])
             for start, target, unseen in (
                 (math.ceil(usual.max()), far, high[p] < min(far, saturation)),
+                (math.ceil(usual.max()), near, near < far and high[p] < saturation),
                 # A backlog that moves between places shows only in the pool that it drains.
                 (math.floor(usual.min()), 0, low[p] > 0 and (sensitive or bound is not None)),
             ):
@@ -139,12 +144,26 @@ class RegimeChecks:
                         remote=remote if target and math.isinf(saturation) else 0,
                         spacing=int(firings.sum() / changes),
                         patience=max(PATIENCE // 4, int(firings.sum())),
-                        free=any(
-                            math.isinf(self.facts.timed[i].distribution.quantile(1.0))
-                            for i in self.facts.timed
-                            if ("transition", self.facts.timed[i].name) in cone
-                        ),
+                        free=self._can_wander(name),
                     )
+
+    def _can_wander(self, place: str) -> bool:
+        """Return whether a count can probably go on where a pilot fails to push it.
+
+        An unbounded delay allows that. Bounded ones move a count by tiny steps, which matter if its
+        value does, but does not act back on it.
+        """
+        facts = self.facts
+        cone = facts.graph.cone([("place", place)])
+        causes = [t for t in facts.net.transitions if ("transition", t.name) in cone]
+        if any(isinstance(t, Timed) and np.isinf(t.distribution.quantile(1.0)) for t in causes):
+            return True
+        return (
+            bool(place in facts.graph.thresholds or facts.measuring((), ("place", place)))
+            and place
+            not in InfluenceGraph(replace(facts.net, transitions=tuple(causes))).thresholds
+            and any(map(facts.depends_on_draws, facts.graph.writers(place)))
+        )
 
     def check_lockstep(
         self,
