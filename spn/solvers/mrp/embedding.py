@@ -15,6 +15,7 @@ from typing import Any
 
 import numpy as np
 
+from spn.core import budget
 from spn.core.errors import LimitExceededError, SpnError, make_error
 from spn.solvers.markov.direct import flow_matrix, is_singular
 from spn.solvers.markov.reduction import plan_elimination
@@ -186,8 +187,9 @@ class _System:
         basis, corrections = np.empty((MAX_VECTORS + 1, len(residual))), []
         basis[0] = residual / start
         h = np.zeros((MAX_VECTORS + 1, MAX_VECTORS))
-        y: Floats = np.zeros(0)
+        null = np.eye(1, MAX_VECTORS + 1)[0]
         for k in range(MAX_VECTORS):
+            budget.check()
             d = self.precondition(basis[k])
             corrections.append(d)
             w = self._homogeneous(d)
@@ -197,15 +199,14 @@ class _System:
                 h[: k + 1, k] += part
                 w -= np.einsum("i,ij->j", part, basis[: k + 1])
             h[k + 1, k] = math.sqrt(float(np.einsum("i,i->", w, w)))
-            right = np.zeros(k + 2)
-            right[0] = start
-            y = np.asarray(
-                np.linalg.lstsq(h[: k + 2, : k + 1], right, rcond=None)[0], dtype=np.float64
-            )
-            left = float(np.linalg.norm(right - h[: k + 2, : k + 1] @ y))
-            if left <= goal * start or h[k + 1, k] <= FLOOR * start:
+            if h[k + 1, k] <= FLOOR * start:
+                break
+            # The least residual is `start` over the norm of the left null vector of h.
+            null[k + 1] = -(null[: k + 1] @ h[: k + 1, k]) / h[k + 1, k]
+            if goal * np.linalg.norm(null) >= 1:
                 break
             basis[k + 1] = w / h[k + 1, k]
+        y = np.linalg.lstsq(h[: k + 2, : k + 1], start * np.eye(1, k + 2)[0], rcond=None)[0]
         solution = np.zeros_like(residual)
         for c, d in zip(y.tolist(), corrections, strict=True):
             solution += c * d
