@@ -132,3 +132,18 @@ def test_a_loader_that_is_always_hidden_keeps_the_lockstep() -> None:
     result = spn.simulate(spn.parse(PREFETCH.format("uniform(10 ms, 80 ms)", "")), seed=2)
     assert result.converged
     assert result["x"] == pytest.approx(10, rel=0.01)
+
+
+@pytest.mark.parametrize(("jobs", "steps"), [(48, 1000), (2, 30_000)])
+def test_independent_jobs_with_long_checkpoint_cycles(jobs: int, steps: int) -> None:
+    """The jobs start in step, so x stays near 0.98 for a long time. It is 1.01 ** -jobs."""
+    model = spn.parse(f"""units none
+        for i in 1..{jobs} {{
+          place running[i] = 1, count[i], saving[i]
+          timed step[i] : running[i] -> running[i], count[i] ~ gamma(mean = 1, cv = 0.05)
+          immediate due[i] : running[i], {steps}*count[i] -> saving[i]
+          timed save[i] : saving[i] -> running[i] ~ det({steps / 100})
+        }}
+        measure x = P(sum(#saving[i] for i in 1..{jobs}) == 0)""")
+    result = spn.simulate(model, seed=1, n_jobs=1, max_firings=2e7)
+    assert not result.converged and "fire periodically" in str(result)

@@ -105,7 +105,16 @@ class BeatCheck:
             if (i in rigid or facts.lattice_variance(i) is not None)
             and facts.affected(("transition", facts.timed[i].name))
         ]
-        length = int(min(10 * total, PATIENCE // 2))
+        # Long cycles need a longer pilot, especially if few pairs can show that phases diffuse.
+        # Rates that agree by chance do not do so in a whole family.
+        scatter = np.bincount(facts.families, deviation**2)[facts.families] / facts.replicas
+        counts = firings.sum(axis=0)[[i for i in periodic if scatter[i] < 2]]
+        counts = counts[(counts > len(runs)) & (MIN_COUNT * counts < firings.sum(axis=0).max())]
+        length = PATIENCE / 2
+        if len(counts) > 1:
+            wanted = MIN_CYCLES * np.clip(2 * MAX_PILOTED / len(counts), 1.25, 4)
+            length = max(length, wanted * total / counts.min())
+        length = int(min(10 * total, length))
         cycles = firings.sum(axis=0) * length / total
         observable = [i for i in periodic if cycles[i] >= MIN_CYCLES][:MAX_PILOTED]
         if observable[1:]:
@@ -183,15 +192,16 @@ class BeatCheck:
         length, done = int(min(length, period * CYCLES)), 0
         while done < length and len(clocks) > 1:
             self.facts.check_time()
-            firings = min(length - done, MAX_LOG if done else int(period * MIN_CYCLES) + 1)
+            firings = min(length - done, MAX_LOG, done + int(period * MIN_CYCLES) + 1)
             engine.run(firings, math.inf)
             log = engine.take_log()
             for i, earlier in clocks.items():
                 (at,) = np.nonzero(log["transition"] == i)
                 clocks[i] = np.hstack([earlier, [log["time"][at], done + at]])
-            series = {i: (_regularise(times), counts) for i, (times, counts) in clocks.items()}
-            clocks = {i: x for i, x in clocks.items() if any(map(_is_regular, series[i]))}
             done += firings
+            if done >= min(length, period * MIN_CYCLES):
+                series = {i: (_regularise(times), counts) for i, (times, counts) in clocks.items()}
+                clocks = {i: x for i, x in clocks.items() if any(map(_is_regular, series[i]))}
         units = 1.0, engine.time / (WARM_UP + done)  # seconds
         for i, j in combinations(clocks, 2):
             if self._are_consecutive(i, j):

@@ -112,7 +112,7 @@ class PlaceChecks:
         regenerating = self._regenerating_places(runs) if suspects.size else set()
         yield from self._check_populations(runs, drifting)
         yield from self._check_spare_capacity(
-            runs, growing, max_growth if long_enough else math.inf
+            runs, growing | shrinking, max_growth if long_enough else math.inf
         )
         for p in suspects:
             name = self.facts.net.places[p].name
@@ -185,7 +185,7 @@ class PlaceChecks:
         return queues
 
     def _check_spare_capacity(
-        self, runs: Sequence[Activity], growing: NDArray[np.bool_], max_growth: float
+        self, runs: Sequence[Activity], has_trend: NDArray[np.bool_], max_growth: float
     ) -> Iterator[Problem]:
         """Report an open queue whose server has hardly been idle.
 
@@ -205,7 +205,7 @@ class PlaceChecks:
             spare = max(0.0, 1 - load) * firings  # further jobs that the run could have served
             longest = max(run.extremes[1, 1, p] for run in runs)
             has_room = place.capacity is None or 2 * longest < place.capacity
-            if load > 1 - RARE and spare < MIN_FIRINGS and has_room and not growing[p]:
+            if load > 1 - RARE and spare < MIN_FIRINGS and has_room and not has_trend[p]:
                 yield Problem(
                     Severity.HOPELESS if spare < MIN_FIRINGS / max_growth else Severity.UNSAMPLED,
                     f"{t.name} is hardly ever idle, so {place.name} may keep growing too slowly for "
