@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 from spn.cli.check import diagnostic_record
 from spn.cli.codes import Code
 from spn.cli.command import AnalysisCommand, Lossy, Method, ModelFile, PreciseFor, flag, option
+from spn.cli.inputs import usage_error
 from spn.cli.terminal import echo, print_blocks, print_json, print_note, status
 from spn.core import budget
 from spn.core.source import position
@@ -58,6 +59,8 @@ class Solve(AnalysisCommand):
         return model.has_free_sweep and not (self.explain or self.cdf)
 
     def analyse(self, options: dict[str, Any]) -> int:
+        if "splitting" in options:
+            raise usage_error("splitting is an option of `spn simulate`")
         model = self.load(self.file)
         if self.explain:
             self.reject(
