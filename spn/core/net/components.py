@@ -30,7 +30,7 @@ def independent_components(net: Net) -> tuple[Net, ...]:
     return (
         (net,)
         if len(roots) < 2
-        else tuple(_subnet(net, {n for n in names if root[n] == r}) for r in roots)
+        else tuple(subnet(net, {n for n in names if root[n] == r}) for r in roots)
     )
 
 
@@ -76,7 +76,8 @@ def _component_roots(names: list[Name], edges: Iterator[tuple[Name, Name]]) -> d
     return {n: find_root(n) for n in names}
 
 
-def _subnet(net: Net, names: set[Name]) -> Net:
+def subnet(net: Net, names: set[Name]) -> Net:
+    """Return the net that consists of the named places, links and transitions."""
     return replace(
         net,
         places=tuple(p for p in net.places if ("place", p.name) in names),

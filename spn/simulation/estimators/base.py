@@ -615,13 +615,14 @@ class Estimation:
         due to one. The intervals must reflect that, in case a pilot has overestimated the rate.
         """
         exposure = sample.replications if self.terminating else sample.exposure
-        search = self.checker.search
-        for scenario in search.scenarios.values() if exposure else ():
-            if scenario.rate and search.count_observed(scenario) < MIN_RARE_EVENTS:
+        for search, measures in self.checker.list_searches() if exposure else ():
+            for scenario in search.scenarios.values():
+                if not scenario.rate or search.count_observed(scenario) >= MIN_RARE_EVENTS:
+                    continue
                 frequent, means = scenario.rate * exposure >= MIN_RARE_EVENTS, sample.averages()
                 rate = 1 / exposure if frequent else scenario.rate
                 shifted = means + rate * np.array(self._excess_rewards(scenario))
-                functions = ((name, self.functions[name]) for name in sorted(scenario.measures))
+                functions = ((x, self.functions[x]) for x in sorted(scenario.measures & measures))
                 yield scenario, frequent, {x: abs(f(shifted) - f(means)) for x, f in functions}
 
     def _is_significant(self, name: str, bias: float) -> bool:

@@ -23,6 +23,7 @@ from spn.simulation.estimators.convergence.phases import PhaseCheck
 from spn.simulation.estimators.convergence.places import PlaceChecks
 from spn.simulation.estimators.convergence.regimes import RegimeChecks
 from spn.simulation.estimators.convergence.scenarios import TOO_MANY, ScenarioSearch
+from spn.simulation.estimators.convergence.upstream import Upstream, find_upstream
 from spn.simulation.record import FinalState
 
 GRACE_SECONDS = 1.0  # after the time limit, to name the problems of the last sample
@@ -44,6 +45,7 @@ class ConvergenceChecker:
         self._disturbances = DisturbanceCheck(facts)
         self.check_replications = self._draws.check_replications
         self._endless_start: list[str] | None = None
+        self._upstream: tuple[Upstream, ConvergenceChecker] | None = None
         self.rounded_races = list(self._draws.check_races())
 
     def check_long_runs(
@@ -70,8 +72,26 @@ class ConvergenceChecker:
         except budget.TimeLimitError:
             message = "the convergence checks did not finish; allow more seconds"
             return [Problem(Severity.UNSAMPLED, message, frozenset(self.facts.cones))]
+        return self._run_pilots(runs, max_growth, estimates, problems, may_wait=True)
+
+    def _run_pilots(
+        self,
+        runs: Sequence[Activity],
+        max_growth: float,
+        estimates: Mapping[str, float],
+        problems: list[Problem],
+        *,
+        may_wait: bool,
+    ) -> list[Problem]:
+        """Add to the `problems` those of rare firings and those that pilots find.
+
+        With `may_wait`, pilots wait for the firings that a somewhat longer run would sample.
+        """
+        counters = np.sum([run.counters for run in runs], axis=0)
+        duration = sum(run.duration for run in runs)
         undersampled = self._firings.find_undersampled(runs, counters, duration)
-        problems += self._firings.check_affordable(undersampled, counters, max_growth)
+        if may_wait:
+            problems += self._firings.check_affordable(undersampled, counters, max_growth)
         limit = MIN_RENEWALS * len(runs) / max_growth
         check_firings = partial(
             self._firings.check_firings, undersampled, counters, duration, limit
@@ -81,8 +101,9 @@ class ConvergenceChecker:
             if self._has_unblocked_measure(problems):
                 self._firings.search_scenarios(runs, counters, duration, undersampled)
             if self._has_unblocked_measure([*problems, *check_firings()]):
-                judged = self.search.judged_transitions()
-                problems += self._regimes.check_traps(runs, counters[Counter.FIRINGS], judged)
+                firings, judged = counters[Counter.FIRINGS], self.search.judged_transitions()
+                slow = self._find_slow_places(firings)
+                problems += self._regimes.check_traps(runs, firings, judged, slow)
                 problems += self.masking.check(counters, duration)
                 problems += self._beats.check(runs, max_growth)
                 problems += self._regimes.check_lockstep(runs, counters, max_growth, estimates)
@@ -91,11 +112,38 @@ class ConvergenceChecker:
                 problems += self._disturbances.check(
                     runs, counters, scramble=TOO_MANY in self.search.notes
                 )
+                problems += self._check_upstream(runs, max_growth, estimates)
         except SimulationStoppedError:
             message = "the check for rare and metastable states did not finish; allow more seconds"
             problems.append(Problem(Severity.UNCHECKED, message, frozenset(self.facts.cones)))
         problems += check_firings()
         return [problem for problem in problems if problem.measures]
+
+    def _find_slow_places(self, firings: Floats) -> set[int]:
+        """Look for a slow part of the net unless one is known, and return its places."""
+        if not self._upstream and (part := find_upstream(self.facts, firings)):
+            self._upstream = part, ConvergenceChecker(part.facts)
+        return set(self._upstream[0].places if self._upstream else ())
+
+    def _check_upstream(
+        self, runs: Sequence[Activity], max_growth: float, estimates: Mapping[str, float]
+    ) -> list[Problem]:
+        """Repeat the pilots for the slow part of the net, which those of the whole hardly see."""
+        if not self._upstream:
+            return []
+        part, checker = self._upstream
+        own = {name: value for name, value in estimates.items() if name in part.contained}
+        runs = [part.restrict(run) for run in runs]
+        problems = checker._run_pilots(runs, max_growth, own, [], may_wait=False)
+        return [problem for problem in problems if problem.severity >= Severity.UNCHECKED]
+
+    def list_searches(self) -> list[tuple[ScenarioSearch, set[str]]]:
+        """Return the searches for scenarios, each with the measures whose effects it knows."""
+        searches = [(self.search, set(self.facts.cones))]
+        if self._upstream:
+            part, checker = self._upstream
+            searches += [(x, names & part.contained) for x, names in checker.list_searches()]
+        return searches
 
     def check_passage_start(self, counters: Floats, measures: frozenset[str]) -> list[Problem]:
         """Report mean first-passage times that an improbable start may make infinite."""

@@ -92,7 +92,7 @@ class NetFacts:
         net = self.net = compiled.net
         self.precision = precision
         self.graph = InfluenceGraph(net)
-        self.compiled, self._control = compiled, control
+        self.compiled, self.control = compiled, control
         self.terms = {m.name: measure_rewards(m.body, net) for m in measures}
         self._measured = {name: set(measured_elements(p, net)) for name, p in self.terms.items()}
         self.measures = measures
@@ -172,11 +172,11 @@ class NetFacts:
 
     def remaining_seconds(self) -> float:
         """Return the seconds until the time limit."""
-        return self._control.max_seconds - self._control.seconds()
+        return self.control.max_seconds - self.control.seconds()
 
     def check_time(self) -> None:
         """Raise SimulationStoppedError if the time limit has passed, which ends a pilot run."""
-        if self._control.interrupted or self.remaining_seconds() < 0:
+        if self.control.interrupted or self.remaining_seconds() < 0:
             raise SimulationStoppedError
 
     def pilot_length(self, counters: Floats) -> int:

@@ -239,10 +239,18 @@ class InfluenceGraph:
         """Return the cone of influence: the given elements and all that can affect them."""
         return _close(elements, self._sources)
 
+    def downstream(self, elements: Iterable[Element]) -> set[Element]:
+        """Return the given elements and all that they can affect."""
+        return _close(elements, self._targets)
+
+    def outlets(self, elements: Set[Element]) -> set[Element]:
+        """Return those of some elements that directly affect others."""
+        return {x for x in elements if not elements >= {*self._targets[x]}}
+
     def influenced(self, indices: Iterable[int]) -> set[int]:
         """Return the indices of these transitions and of all that they can affect."""
         transitions = self._net.transitions
-        reached = _close((("transition", transitions[i].name) for i in indices), self._targets)
+        reached = self.downstream(("transition", transitions[i].name) for i in indices)
         return {i for i, t in enumerate(transitions) if ("transition", t.name) in reached}
 
     @cached_property

@@ -57,22 +57,25 @@ class RegimeChecks:
 
     def __init__(self, facts: NetFacts) -> None:
         self.facts = facts
-        self._traps: dict[int, int] | None = None
+        self._traps: dict[int, int] = {}
+        self._examined: list[int] = []  # the place of each finished excursion
         self._jittered: dict[str, list[float]] | None = None
 
     def check_traps(
-        self, runs: Sequence[Activity], firings: Floats, piloted: set[int]
+        self, runs: Sequence[Activity], firings: Floats, piloted: set[int], skipped: set[int]
     ) -> Iterator[Problem]:
         """Report metastability: token counts that no run has reached and that do not return.
 
-        The effect of the `piloted` transitions is already known.
+        The effect of the `piloted` transitions is already known, and the `skipped` places are
+        examined elsewhere.
         """
         low, high = np.max([run.extremes[1] for run in runs], axis=0) * [[-1], [1]]
-        if self._traps is None:
-            excursions = islice(
-                self._plan_excursions(runs, firings, low, high, piloted), MAX_PILOTED
-            )
-            self._traps = {x.place: k for x in excursions if (k := x.find_trap()) is not None}
+        # A slow place becomes a candidate only when the runs have grown.
+        excursions = self._plan_excursions(runs, firings, low, high, piloted)
+        new = (x for x in excursions if x.place not in skipped and x.place not in self._examined)
+        if batch := list(islice(new, MAX_PILOTED - len(self._examined))):
+            self._traps |= {x.place: k for x in batch if (k := x.find_trap()) is not None}
+            self._examined += [x.place for x in batch]
         for p, tokens in self._traps.items():
             if not low[p] <= tokens <= high[p]:
                 name = self.facts.net.places[p].name
