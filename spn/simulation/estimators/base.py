@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import re
 import time
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import replace
 from functools import cached_property, partial
@@ -60,7 +61,12 @@ from spn.simulation.estimators.convergence.facts import (
 )
 from spn.simulation.estimators.convergence.observations import count_observations
 from spn.simulation.estimators.convergence.scenarios import Scenario, find_divergent_places
-from spn.simulation.estimators.intervals import Interval, measure_function, unobserved_rate_bound
+from spn.simulation.estimators.intervals import (
+    ROUNDING,
+    Interval,
+    measure_function,
+    unobserved_rate_bound,
+)
 from spn.simulation.estimators.magnitude import count_candidates, find_jumps, magnitude
 from spn.simulation.estimators.mixture import ClassMixture
 from spn.simulation.estimators.quantiles import QuantileInterval
@@ -90,7 +96,7 @@ MARGIN = 1.1  # safety factor on the estimated sample size
 
 Estimates = Mapping[str, Estimate]
 
-Effects = tuple[Scenario, bool, dict[str, float]]  # see Estimation._scenario_effects
+Effects = tuple[Scenario, float, dict[str, float]]  # see Estimation._scenario_effects
 
 
 def no_estimate_error(control: Control, help: str = "") -> Exception:
@@ -609,7 +615,7 @@ class Estimation:
         return False
 
     def _scenario_effects(self, sample: Outcome) -> Iterator[Effects]:
-        """Yield each scenario, whether the sample should contain it often, and its effects.
+        """Yield each scenario, its expected events in the sample, and its effects.
 
         These are the changes of the measures due to all its events or, if it should be frequent,
         due to one. The intervals must reflect that, in case a pilot has overestimated the rate.
@@ -619,11 +625,11 @@ class Estimation:
             for scenario in search.scenarios.values():
                 if not scenario.rate or search.count_observed(scenario) >= MIN_RARE_EVENTS:
                     continue
-                frequent, means = scenario.rate * exposure >= MIN_RARE_EVENTS, sample.averages()
-                rate = 1 / exposure if frequent else scenario.rate
+                expected, means = scenario.rate * exposure, sample.averages()
+                rate = 1 / exposure if expected >= MIN_RARE_EVENTS else scenario.rate
                 shifted = means + rate * np.array(self._excess_rewards(scenario))
                 functions = ((x, self.functions[x]) for x in sorted(scenario.measures & measures))
-                yield scenario, frequent, {x: abs(f(shifted) - f(means)) for x, f in functions}
+                yield scenario, expected, {x: abs(f(shifted) - f(means)) for x, f in functions}
 
     def _is_significant(self, name: str, bias: float) -> bool:
         """Return whether a bias matters beside the precision and the interval of a measure."""
@@ -642,13 +648,18 @@ class Estimation:
         """
         for message in sorted(self.checker.search.notes):
             yield Problem(Severity.NOTE, message, frozenset(self.functions))
-        minor = dict.fromkeys(self.functions, 0.0)  # total effect of the insignificant ones
-        for scenario, frequent, on_means in scenarios:
+        minor: dict[str, list[tuple[float, float, str]]] = defaultdict(
+            list
+        )  # the insignificant effects
+        for scenario, expected, on_means in scenarios:
+            frequent = expected >= MIN_RARE_EVENTS
             moved = [x for x in on_means if not frequent and self._moves_quantile(scenario, x)]
             effects = on_means | dict.fromkeys(moved, math.inf)
             names = [name for name, effect in effects.items() if self._is_significant(name, effect)]
             for name in () if frequent else effects.keys() - names:
-                minor[name] += effects[name]
+                # The sample's own variance covers the events that it is likely to contain.
+                unseen = effects[name] * math.exp(-expected / RULE_OF_THREE)
+                minor[name].append((unseen, effects[name], scenario.description))
             for name in names:
                 self._allow_for_bias(name, effects[name])
             if names := [name for name in names if not self._is_tolerated(name, effects[name])]:
@@ -661,20 +672,38 @@ class Estimation:
                     "exact method",
                     frozenset(names),
                 )
-        for name, effect in minor.items():
-            if self._is_significant(name, effect / SCENARIOS_PER_EVENT):
-                self._allow_for_bias(name, effect)
-                if self._is_tolerated(name, effect / SCENARIOS_PER_EVENT):
-                    continue
-                message = (
-                    f"many rare events together have a large effect on {name}; simulate longer, "
-                    "or use an exact method"
-                )
-                yield Problem(Severity.UNSAMPLED, message, frozenset([name]))
+        for name in (name for name in self.functions if name in minor):
+            yield from self._diagnose_minor_effects(name, minor[name])
+
+    def _diagnose_minor_effects(
+        self, name: str, effects: Sequence[tuple[float, float, str]]
+    ) -> Iterator[Problem]:
+        """Allow for rare events that are each below the precision.
+
+        Each has the part of its effect that the sample may lack, the whole, and a description.
+        An interval can be much narrower than the precision requires, as for an availability near 1.
+        """
+        unseen, total = sum(x[0] for x in effects), sum(x[1] for x in effects)
+        share, interval = total / SCENARIOS_PER_EVENT, self.intervals[name]
+        is_significant = self._is_significant(name, share)
+        if is_significant or unseen > max(interval.half_width / 4, ROUNDING * abs(interval.value)):
+            self._allow_for_bias(name, total if is_significant else unseen)
+        if is_significant and not self._is_tolerated(name, share):
+            message = (
+                f"many rare events together have a large effect on {name}; simulate longer, "
+                "or use an exact method"
+            )
+            yield Problem(Severity.UNSAMPLED, message, frozenset([name]))
+        elif unseen > interval.half_width > 0:
+            message = (
+                f"{max(effects)[2]} too rarely to be sampled, which widens the intervals; "
+                "set a smaller precision, or use an exact method"
+            )
+            yield Problem(Severity.NOTE, message, frozenset([name]))
 
     def _diagnose_divergence(self, scenarios: Sequence[Effects]) -> Iterator[Problem]:
         """Report means to which ever rarer token counts contribute no less than common ones."""
-        rare = [(s, x) for s, frequent, x in scenarios if not frequent]
+        rare = [(s, x) for s, expected, x in scenarios if expected < MIN_RARE_EVENTS]
         for name in self.functions:
             for place in find_divergent_places([(s, x[name]) for s, x in rare if name in x]):
                 if place not in bounds(self.model.net).most:

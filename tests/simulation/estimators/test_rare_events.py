@@ -460,3 +460,15 @@ def test_circuit_breaker_in_a_passage_time(failures: int, converges: bool) -> No
     assert result.converged == converges
     expected = 20 * (0.1 / 0.98 + 0.02**failures * 600)
     assert result["x"] == pytest.approx(expected, abs=2 * result.measures["x"].error)
+
+
+def test_interval_allows_for_an_outage_below_the_precision() -> None:
+    """Two independent alternating renewal processes; the pauses alone give 0.99999 ± 1e-7."""
+    model = spn.parse("""place up = 1, paused, on = 1, off  measure x = P(#up + #on == 2)
+        timed pause : up -> paused ~ uniform(50 s, 150 s)
+        timed resume : paused -> up ~ uniform(0.5 ms, 1.5 ms)
+        timed fail : on -> off ~ weibull(mean = 365 d, cv = 0.7)
+        timed repair : off -> on ~ uniform(2 h, 6 h)""")
+    result = spn.simulate(model, seed=1, n_jobs=1)
+    assert abs(result["x"] - 100 / 100.001 * 8760 / 8764) < result.measures["x"].half_width < 0.002
+    assert any("fail fires too rarely" in note for note in result.notes)
