@@ -68,6 +68,8 @@ def find_upstream(facts: NetFacts, firings: Floats) -> Upstream | None:
         if terms := _list_signals(facts, read | (outlets & facts.cones[m.name])):
             measures.append(replace(m, body=balanced_tree(BinaryOp.ADD, terms)))
     part = NetFacts(compile_net(_cut(net, inside)), measures, facts.precision, facts.control)
+    # The counts at which the rest of the net changes its behaviour matter as well.
+    part.graph.saturation, part.graph.thresholds = facts.graph.saturation, facts.graph.thresholds
     places = [place_index(net)[place.name] for place in part.net.places]
     return Upstream(part, transitions, places, contained)
 
