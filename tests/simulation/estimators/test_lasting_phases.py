@@ -147,3 +147,15 @@ def test_independent_jobs_with_long_checkpoint_cycles(jobs: int, steps: int) -> 
         measure x = P(sum(#saving[i] for i in 1..{jobs}) == 0)""")
     result = spn.simulate(model, seed=1, n_jobs=1, max_firings=2e7)
     assert not result.converged and "fire periodically" in str(result)
+
+
+def test_phases_that_decide_an_availability_near_one() -> None:
+    """The replicas pause together at first, which gives 0.99. In the long run x is 0.9999."""
+    model = spn.parse("""units none  measure x = P(#paused[1] + #paused[2] < 2)
+        for i in 1..2 {
+          place up[i] = 1, paused[i]
+          timed pause[i] : up[i] -> paused[i] ~ det(99)
+          timed resume[i] : paused[i] -> up[i] ~ mix(1 - 1e-7: det(1), 1e-7: uniform(1, 100))
+        }""")
+    result = spn.simulate(model, seed=1, n_jobs=1, max_firings=2e6)
+    assert not result.converged and "phases" in str(result)

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 import numpy as np
 from numpy.typing import NDArray
 
+from spn.core.expr.dimensions import NUMBER
 from spn.core.expr.nodes import Tokens
 from spn.core.measure import Quantile, Reward, Special, TimeAverage, value
 from spn.simulation.engines.protocol import Floats
@@ -14,6 +15,7 @@ from spn.simulation.estimators.convergence.facts import NetFacts
 from spn.simulation.estimators.convergence.influence import measured_elements
 
 MIN_CHANGE = 0.02  # relative change of a measure that counts
+MIN_COMPLEMENT = 1e-6  # far above the rounding of a probability of 1
 
 
 class Probe:
@@ -53,7 +55,11 @@ class Probe:
         """
         with np.errstate(all="ignore"):  # A part may have no firings to divide by.
             noise = deviations * np.hypot(usual.std(axis=0), other.std(axis=0))
-            least = max(MIN_CHANGE, self.facts.precision) * abs(usual.mean(axis=0))
+            size = abs(usual.mean(axis=0))
+            # A probability near 1, such as an availability, is judged by its complement.
+            is_probability = [m.dimension == NUMBER for m in self.facts.measures] & (size <= 1)
+            size = np.where(is_probability, np.clip(1 - size, MIN_COMPLEMENT, size), size)
+            least = max(MIN_CHANGE, self.facts.precision) * size
             return np.asarray(abs((other - usual).mean(axis=0)) > np.maximum(least, noise))
 
     def select(self, mask: NDArray[np.bool_]) -> frozenset[str]:
