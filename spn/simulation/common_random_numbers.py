@@ -27,7 +27,7 @@ from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.protocol import Counter, Engine, Floats
 from spn.simulation.estimators.averages import AverageEstimation
 from spn.simulation.estimators.batch_means import Outcome, Sample
-from spn.simulation.estimators.convergence.facts import Problem
+from spn.simulation.estimators.convergence.facts import MIN_RARE_EVENTS, Problem
 from spn.simulation.estimators.transient import LONG_RUN, measure_kinds
 from spn.simulation.streams import EngineChoice, Simulator
 
@@ -122,7 +122,9 @@ class PairedEstimation(AverageEstimation):
         rows, n = sample.each[:, 1:], len(sample.each)
         leave_one_out = (rows.sum(axis=0) - rows) / (n - 1)
         functions, values = self.functions.items(), self.intervals
-        effects = [(s, x) for s, frequent, x in self._scenario_effects(sample) if not frequent]
+        effects = [
+            (s, x) for s, count, x in self._scenario_effects(sample) if count < MIN_RARE_EVENTS
+        ]
         return {
             "observations": {name: [f(row) for row in rows] for name, f in functions},
             "pseudo_values": {
