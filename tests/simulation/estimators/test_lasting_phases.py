@@ -159,3 +159,28 @@ def test_phases_that_decide_an_availability_near_one() -> None:
         }""")
     result = spn.simulate(model, seed=1, n_jobs=1, max_firings=2e6)
     assert not result.converged and "phases" in str(result)
+
+
+@pytest.mark.parametrize(
+    ("cycles", "is_resonant"),
+    [
+        ([(67, 0.5), (60.000001, 0.5)], True),
+        ([(600, 120), (437, 90), (252.8447, 50)], True),
+        ([(600, 120), (437, 90), (311.3791, 50)], False),
+    ],
+)
+def test_resonance_of_constant_periods(
+    cycles: list[tuple[float, float]], is_resonant: bool
+) -> None:
+    """Periods without a large common divisor meet in all phases, so the duty cycles multiply."""
+    text = "".join(
+        f"place on{i} = 1, off{i}  timed stop{i} : on{i} -> off{i} ~ det({on}) "
+        f"timed start{i} : off{i} -> on{i} ~ det({period} - {on}) "
+        for i, (period, on) in enumerate(cycles)
+    )
+    product = " * ".join(f"#on{i}" for i in range(len(cycles)))
+    model = spn.parse(f"units none  {text}  measure x = E({product})")
+    result = spn.simulate(model, seed=1, n_jobs=1, max_firings=4e6)
+    assert ("fire periodically" in str(result)) == is_resonant != result.converged
+    if not is_resonant:
+        assert result["x"] == pytest.approx(120 / 600 * 90 / 437 * 50 / 311.3791, rel=0.02)

@@ -6,17 +6,18 @@ A period comes from constant delays, or from a counter, as for a checkpoint ever
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from fractions import Fraction
 from functools import cache
-from itertools import chain, combinations
+from itertools import chain, combinations, product
 
 import numpy as np
 
 from spn.core.compiled import CompiledNet, compile_net
 from spn.core.errors import SpnError
+from spn.core.formatting import join_names
 from spn.core.net.model import NEEDS, Memory, disable_transitions, initial_marking, with_marking
 from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.activity import Activity
@@ -43,7 +44,10 @@ MAX_HARMONIC = 32  # largest denominator of a ratio of periods
 MAX_PACED = 256  # timed transitions; a larger net takes too long to compile for several markings
 STRIDE = 12  # cycles between observations of a phase, which hides patterns of 2, 3, 4 or 6 firings
 
-Beat = tuple[int, int, float]  # two transitions, and the seconds of a cycle of their phase
+MAX_ORDERS = {2: 256, 3: 3}  # multiples in a resonance of two or three exact frequencies
+MAX_RESONANT = 8  # distinct frequencies
+
+Beat = tuple[tuple[int, ...], float]  # transitions, and the seconds of a cycle of their phase
 
 
 class BeatCheck:
@@ -68,16 +72,16 @@ class BeatCheck:
     def _describe(self, beats: Iterator[Beat]) -> Iterator[tuple[float, Problem]]:
         facts = self.facts
         cone = cache(lambda term: facts.graph.cone(measured_elements([term], facts.net)))
-        for i, j, seconds in beats:
-            a, b = facts.net.transitions[i].name, facts.net.transitions[j].name
+        for indices, seconds in beats:
+            names = [facts.net.transitions[i].name for i in indices]
             measures = frozenset(
                 name
                 for name, terms in facts.terms.items()
-                if any({("transition", a), ("transition", b)} <= cone(term) for term in terms)
+                if any({("transition", t) for t in names} <= cone(term) for term in terms)
             )
             message = (
-                f"{a} and {b} fire periodically and take about {seconds:.2g} s to drift through "
-                "one cycle; give their periods more variance, or set a horizon"
+                f"{join_names(names)} fire periodically and take about {seconds:.2g} s to drift "
+                "through one cycle; give their periods more variance, or set a horizon"
             )
             yield seconds, Problem(Severity.UNSAMPLED, message, measures)
 
@@ -126,7 +130,7 @@ class BeatCheck:
         timers = [i for i in periodic if i in constants and math.isclose(clock_time[i], 1)]
         for i, j in combinations(timers[:MAX_PILOTED], 2):
             if not {i, j} <= {*observable}:
-                yield i, j, _slip_period(facts.mean_delay(i), facts.mean_delay(j))
+                yield (i, j), _slip_period(facts.mean_delay(i), facts.mean_delay(j))
 
     def _find_paced(self, runs: Sequence[Activity]) -> Iterator[Beat]:
         """Yield the beats of constant work that random events pause or slow down together.
@@ -162,7 +166,7 @@ class BeatCheck:
                 if counts.sum() >= WARM_UP and (active := [i for i in paced if counts[i] > 1])[1:]:
                     period = WARM_UP / counts[active].min()
                     beats = self._observe(compiled, active, period, PATIENCE // 8)
-                    yield from (beat for beat in beats if beat[:2] in locked)
+                    yield from (beat for beat in beats if beat[0] in locked)
                     return
 
     def _is_counter(self, i: int) -> bool:
@@ -211,7 +215,32 @@ class BeatCheck:
                 for unit, first, second in zip(units, series[i], series[j], strict=True)
                 if _is_regular(first) and _is_regular(second)
             )
-            yield i, j, max(beats, default=0.0)
+            yield (i, j), max(beats, default=0.0)
+        yield from _find_resonances({i: times for i, (times, _) in clocks.items()})
+
+
+def _find_resonances(firing_times: Mapping[int, Floats]) -> Iterator[Beat]:
+    """Yield the slowest beat of each pair and triple of exactly periodic transitions.
+
+    A sum of multiples of their frequencies that almost vanishes is the frequency of a beat.
+    """
+    frequencies = dict[int, float]()
+    for i, times in firing_times.items():
+        gaps = np.diff(times[::STRIDE])
+        if len(gaps) > 2 and np.ptp(gaps) <= 8 * math.ulp(times[-1]) < ROUNDING * gaps.sum():
+            frequency = STRIDE / gaps.mean()
+            if not np.isclose(frequency, [*frequencies.values()], rtol=ROUNDING, atol=0).any():
+                frequencies[i] = frequency
+    fastest_first = sorted(frequencies, key=lambda i: -frequencies[i])[:MAX_RESONANT]
+    for size, order in MAX_ORDERS.items():
+        multiples = np.array([*product({*range(-order, order + 1)} - {0}, repeat=size - 1)])
+        for indices in combinations(fastest_first, size):
+            *others, slowest = (frequencies[i] for i in indices)
+            sums = multiples @ others
+            slips = abs(sums - slowest * np.round(sums / slowest))
+            slips = slips[slips > 10 * ROUNDING * abs(multiples) @ others]
+            if len(slips):
+                yield tuple(sorted(indices)), float(1 / slips.min())
 
 
 def _regularise(times: Floats) -> Floats:
