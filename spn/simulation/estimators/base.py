@@ -5,12 +5,11 @@ from __future__ import annotations
 import math
 import re
 import time
-from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import replace
 from functools import cached_property, partial
 from itertools import islice
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 
@@ -97,6 +96,14 @@ MARGIN = 1.1  # safety factor on the estimated sample size
 Estimates = Mapping[str, Estimate]
 
 Effects = tuple[Scenario, float, dict[str, float]]  # see Estimation._scenario_effects
+
+
+class MinorEffect(NamedTuple):
+    """The effect of a rare event that is below the precision, and the part that a sample may lack."""
+
+    unseen: float
+    total: float
+    description: str
 
 
 def no_estimate_error(control: Control, help: str = "") -> Exception:
@@ -648,9 +655,7 @@ class Estimation:
         """
         for message in sorted(self.checker.search.notes):
             yield Problem(Severity.NOTE, message, frozenset(self.functions))
-        minor: dict[str, list[tuple[float, float, str]]] = defaultdict(
-            list
-        )  # the insignificant effects
+        minor: dict[str, list[MinorEffect]] = {name: [] for name in self.functions}
         for scenario, expected, on_means in scenarios:
             frequent = expected >= MIN_RARE_EVENTS
             moved = [x for x in on_means if not frequent and self._moves_quantile(scenario, x)]
@@ -659,7 +664,7 @@ class Estimation:
             for name in () if frequent else effects.keys() - names:
                 # The sample's own variance covers the events that it is likely to contain.
                 unseen = effects[name] * math.exp(-expected / RULE_OF_THREE)
-                minor[name].append((unseen, effects[name], scenario.description))
+                minor[name].append(MinorEffect(unseen, effects[name], scenario.description))
             for name in names:
                 self._allow_for_bias(name, effects[name])
             if names := [name for name in names if not self._is_tolerated(name, effects[name])]:
@@ -672,18 +677,17 @@ class Estimation:
                     "exact method",
                     frozenset(names),
                 )
-        for name in (name for name in self.functions if name in minor):
+        for name in filter(minor.get, minor):
             yield from self._diagnose_minor_effects(name, minor[name])
 
     def _diagnose_minor_effects(
-        self, name: str, effects: Sequence[tuple[float, float, str]]
+        self, name: str, effects: Sequence[MinorEffect]
     ) -> Iterator[Problem]:
         """Allow for rare events that are each below the precision.
 
-        Each has the part of its effect that the sample may lack, the whole, and a description.
         An interval can be much narrower than the precision requires, as for an availability near 1.
         """
-        unseen, total = sum(x[0] for x in effects), sum(x[1] for x in effects)
+        unseen, total = sum(x.unseen for x in effects), sum(x.total for x in effects)
         share, interval = total / SCENARIOS_PER_EVENT, self.intervals[name]
         is_significant = self._is_significant(name, share)
         if is_significant or unseen > max(interval.half_width / 4, ROUNDING * abs(interval.value)):
@@ -696,7 +700,7 @@ class Estimation:
             yield Problem(Severity.UNSAMPLED, message, frozenset([name]))
         elif unseen > interval.half_width > 0:
             message = (
-                f"{max(effects)[2]} too rarely to be sampled, which widens the intervals; "
+                f"{max(effects).description} too rarely to be sampled, which widens the intervals; "
                 "set a smaller precision, or use an exact method"
             )
             yield Problem(Severity.NOTE, message, frozenset([name]))

@@ -71,11 +71,12 @@ class RegimeChecks:
         """
         low, high = np.max([run.extremes[1] for run in runs], axis=0) * [[-1], [1]]
         # A slow place becomes a candidate only when the runs have grown.
-        excursions = self._plan_excursions(runs, firings, low, high, piloted)
-        new = (x for x in excursions if x.place not in skipped and x.place not in self._examined)
-        if batch := list(islice(new, MAX_PILOTED - len(self._examined))):
-            self._traps |= {x.place: k for x in batch if (k := x.find_trap()) is not None}
-            self._examined += [x.place for x in batch]
+        done = skipped.union(self._examined)
+        places = [p for p in self.facts.representatives("place") if p not in done]
+        excursions = self._plan_excursions(runs, firings, (low, high), piloted, places)
+        batch = list(islice(excursions, MAX_PILOTED - len(self._examined)))
+        self._traps |= {x.place: k for x in batch if (k := x.find_trap()) is not None}
+        self._examined += [x.place for x in batch]
         for p, tokens in self._traps.items():
             if not low[p] <= tokens <= high[p]:
                 name = self.facts.net.places[p].name
@@ -92,12 +93,13 @@ class RegimeChecks:
         self,
         runs: Sequence[Activity],
         firings: Floats,
-        low: Floats,
-        high: Floats,
+        observed: tuple[Floats, Floats],
         piloted: set[int],
+        places: Iterable[int],
     ) -> Iterator[Excursion]:
-        """Yield excursions to the token counts outside `low` to `high` that may change behaviour."""
-        for p in self.facts.representatives("place"):
+        """Yield excursions to the token counts outside the `observed` range that may matter."""
+        low, high = observed
+        for p in places:
             name = self.facts.net.places[p].name
             threshold, saturation = (
                 self.facts.graph.thresholds.get(name),
@@ -153,8 +155,8 @@ class RegimeChecks:
     def _can_wander(self, place: str) -> bool:
         """Return whether a count can probably go on where a pilot fails to push it.
 
-        An unbounded delay allows that. Bounded ones move a count by tiny steps, which matter if its
-        value does, but does not act back on it.
+        An unbounded delay allows that. Bounded delays can also move a count, but too slowly for a
+        pilot. That is assumed if the count is read elsewhere and does not regulate itself.
         """
         facts = self.facts
         cone = facts.graph.cone([("place", place)])
