@@ -58,7 +58,7 @@ from spn.simulation.estimators.convergence.facts import (
     Problem,
     Severity,
 )
-from spn.simulation.estimators.convergence.observations import count_observations
+from spn.simulation.estimators.convergence.observations import LONGEST, count_observations
 from spn.simulation.estimators.convergence.scenarios import Scenario, find_divergent_places
 from spn.simulation.estimators.intervals import (
     ROUNDING,
@@ -424,6 +424,7 @@ class Estimation:
             self.intervals[name] = self.intervals[name].with_width(math.inf)
         self.problems += self._diagnose_episodes(sample)
         self.problems += self._diagnose_replications(sample)
+        self.problems += self._diagnose_outbreaks(sample)
         self.problems += [
             Problem(Severity.UNSAMPLED, p.message, frozenset(filter(self._is_rough, p.measures)))
             for p in self.problems
@@ -595,6 +596,23 @@ class Estimation:
         return problems + self.checker.check_replications(
             counters, duration, sample.replications, piloted, open_ended=bool(mean_times)
         )
+
+    def _diagnose_outbreaks(self, sample: Outcome) -> Iterator[Problem]:
+        """Report means up to a horizon if a few replications have made most of the firings.
+
+        Tokens that reproduce mostly die out soon, but the mean comes from the lineages that do not.
+        """
+        if not (self.terminating and isinstance(sample, Sample)) or self.is_rerun:
+            return
+        firings = np.sort(sample.firings)
+        is_skewed = len(firings) >= REPLICATIONS and 2 * firings[-LONGEST:].sum() > firings.sum()
+        means = sorted(self.functions.keys() - self.probabilities)
+        if is_skewed and means and self._replication_end()[1] is None:
+            message = (
+                f"a few replications made most of the firings, so {join_names(means)} may depend "
+                "on still rarer ones; simulate longer, or use an exact method"
+            )
+            yield Problem(Severity.UNSAMPLED, message, frozenset(means))
 
     def _replication_end(self) -> tuple[float, Node | None]:
         """Return the seconds after which a replication ends, and a condition that ends it."""

@@ -121,6 +121,7 @@ class Sample:
     activity: tuple[tuple[Activity, ...], ...] = ()  # of each long run, by recurrent class
     # of the first replications: final time and flattened counters
     mean_activity: Floats | None = None
+    firings: tuple[int, ...] = ()  # of each group of replications
     disagree: bool = False  # the long runs persistently have different means
 
     def averages(self) -> Floats:
@@ -437,6 +438,7 @@ class Replications:
             mean_activity=np.mean(
                 [a for k in range(n) if (a := self.done[k].activity) is not None], axis=0
             ),
+            firings=tuple(self.done[k].firings for k in range(n)),
             ends=tuple(self.done[k].end for k in range(n)),
             each=each,
         )

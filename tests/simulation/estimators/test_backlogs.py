@@ -118,3 +118,24 @@ def test_short_backlog_beside_a_fast_transition() -> None:
     result = spn.simulate(model, seed=1, n_jobs=1, confidence=0.9999)
     assert result.converged
     assert abs(result["x"] - 100 / (1 + 0.5e-4)) < result.measures["x"].half_width
+
+
+PREFETCH = """place free = {free}, ready = {ready}  measure x = E(#ready)
+    timed load : free -> ready ~ {load} servers 1  timed train : ready -> free ~ {train} servers 1"""
+
+
+@pytest.mark.parametrize("ready", [0, 4, 32])
+def test_buffer_that_only_rare_and_tiny_delays_fill(ready: int) -> None:
+    """The consumer is slower by 1e-6 per item, so the buffer ends up full."""
+    load, train = (f"mix(1 - {p}: det(1), {p}: det(1.01))" for p in (1e-4, 2e-4))
+    model = parse(PREFETCH.format(free=64 - ready, ready=ready, load=load, train=train))
+    for seed in (1, 2):
+        assert not spn.simulate(model, seed=seed, n_jobs=1, max_firings=1e7).converged
+
+
+def test_buffer_of_a_faster_producer_stays_full() -> None:
+    """One slot is free while it is being loaded, which is half of the time."""
+    model = parse(PREFETCH.format(free=64, ready=0, load="uniform(0.4, 0.6)", train="det(1)"))
+    result = spn.simulate(model, seed=1, n_jobs=1, confidence=0.9999)
+    assert result.converged
+    assert abs(result["x"] - 63.5) < result.measures["x"].half_width

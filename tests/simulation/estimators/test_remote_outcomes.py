@@ -3,6 +3,8 @@
 The seeds are fixed. A comparison within three half-widths has a false-alarm probability below 1e-6.
 """
 
+import math
+
 import pytest
 
 import spn
@@ -85,3 +87,25 @@ def test_retry_that_can_fail_for_ever(success: str, failure: str, is_heavy: bool
         immediate again : tried -> a, n weight {failure}""")
     result = spn.simulate(model, seed=1, n_jobs=1, precision=0.1)
     assert ("an infinite mean" in str(result.notes)) == is_heavy
+
+
+BRANCHING = """units none  place q = 1, base = 10  measure x = E(#q + #base) at {time}
+    timed split : q -> 2 * q ~ exp(rate = {rate}) servers inf
+    timed end : q -> ~ exp(rate = 1) servers inf  timed fail : base -> ~ exp(rate = 1e-6) servers inf"""
+
+
+@pytest.mark.parametrize(("rate", "time"), [(1, 100_000), (1.001, 3000)])
+def test_mean_that_comes_from_the_rare_survivors_of_a_branching_process(
+    rate: float, time: int
+) -> None:
+    """The mean of q is exp((rate - 1) time), although it is almost always 0."""
+    model = spn.parse(BRANCHING.format(rate=rate, time=time))
+    result = spn.simulate(model, seed=1, n_jobs=1, max_firings=3e6)
+    assert not result.converged
+    assert "a few replications made most of the firings" in str(result.notes)
+
+
+def test_branching_process_whose_survivors_can_be_sampled() -> None:
+    result = spn.simulate(spn.parse(BRANCHING.format(rate=1, time=30)), seed=1, confidence=0.9999)
+    assert result.converged
+    assert abs(result["x"] - 1 - 10 * math.exp(-30e-6)) < result.measures["x"].half_width

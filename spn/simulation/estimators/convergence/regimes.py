@@ -9,6 +9,7 @@ from itertools import islice
 
 import numpy as np
 
+from spn.core.compiled.dependency import all_token_changes
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.leaves import leaves
 from spn.core.errors import SpnError
@@ -110,8 +111,10 @@ class RegimeChecks:
             dies_out = low[p] > 1 and self.facts.graph.potentially_firable(
                 np.where(np.arange(len(low)) == p, 0, runs[0].marking)
             ).isdisjoint(writers)
+            # A buffer that never runs empty may have nothing that restores its usual level.
+            floats = low[p] > max(1, saturation) and self._is_level_measured(writers)
             if (
-                (saturation <= 1 and not dies_out)
+                (saturation <= 1 and not (dies_out or floats))
                 or changes < MIN_FIRINGS
                 or not self.facts.affected(("place", name))
             ):
@@ -120,7 +123,7 @@ class RegimeChecks:
             is_open = bound is None and math.isinf(saturation)
             if threshold is None and not (dies_out or is_open) and piloted.intersection(writers):
                 continue  # The pilot for a rare firing has already passed the only threshold.
-            sensitive = dies_out or threshold is not None
+            sensitive = dies_out or floats or threshold is not None
             if not sensitive and not (
                 bounds(self.facts.net).complete
                 if bound is None
@@ -151,6 +154,11 @@ class RegimeChecks:
                         patience=max(PATIENCE // 4, int(firings.sum())),
                         free=self._can_wander(name),
                     )
+
+    def _is_level_measured(self, writers: Iterable[int]) -> bool:
+        """Return whether a measure reads one of the places that some transitions change."""
+        changes = all_token_changes(self.facts.net)
+        return bool(self.facts.measuring((), *(("place", p) for i in writers for p in changes[i])))
 
     def _can_wander(self, place: str) -> bool:
         """Return whether a count can probably go on where a pilot fails to push it.
