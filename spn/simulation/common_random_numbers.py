@@ -121,7 +121,7 @@ class PairedEstimation(AverageEstimation):
         assert isinstance(sample, Sample)
         rows, n = sample.each[:, 1:], len(sample.each)
         leave_one_out = (rows.sum(axis=0) - rows) / (n - 1)
-        functions, values = self.functions.items(), self.intervals
+        functions, values = self.functions.items(), self.assessment.intervals
         effects = [
             (s, x) for s, count, x in self._scenario_effects(sample) if count < MIN_RARE_EVENTS
         ]

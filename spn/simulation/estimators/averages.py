@@ -164,6 +164,7 @@ class AverageEstimation(Estimation):
         Sets ``settling_problems`` unless ``length`` is enough. Returns ``length`` if the checks
         never pass, since longer replications would not help.
         """
+        state = self.assessment
         streams = [Stream(self.simulator, k, FIRST_BATCH) for k in numbers]
         self.checker = ConvergenceChecker(self.checker.facts)  # Its pilots depend on the regime.
         too_short = Problem(
@@ -176,12 +177,12 @@ class AverageEstimation(Estimation):
 
         def judge(sample: Outcome) -> Sequence[float]:
             nonlocal required
-            self.problems = self._diagnose_long_runs(sample)
-            if self._blocked(Severity.UNSAMPLED):
-                self.settling_problems = self.problems
+            state.problems = self._diagnose_long_runs(sample)
+            if state.blocked(Severity.UNSAMPLED):
+                self.settling_problems = state.problems
                 # The margin keeps the bias of each replication's ratio estimate small.
                 required = max(length, 4 * streams[0].firings)
-                return [1.0 if self._blocked(Severity.HOPELESS) else 2.0]
+                return [1.0 if state.blocked(Severity.UNRESOLVABLE) else 2.0]
             if streams[0].firings < 4 * length and required == length:
                 return [4.0]  # look beyond the end of the replications
             self.settling_problems = [too_short] if required > length else []
@@ -195,7 +196,7 @@ class AverageEstimation(Estimation):
             )
         except NotErgodicError:  # one of them is absorbed later
             return 4 * max(length, *(s.firings for s in streams if s.absorbed))
-        return length if self._blocked(Severity.UNSAMPLED) else required
+        return length if state.blocked(Severity.UNSAMPLED) else required
 
     def _sample_deterministic(self, sample: Outcome) -> Outcome | None:
         """Estimate a deterministic net from one long run.
@@ -284,7 +285,7 @@ class AverageEstimation(Estimation):
         # Only the first start has the true clocks, and only the second shows that the risk remains.
         if all(search_stall(x, goal).holds is False for x in (net, with_marking(net, ends[0]))):
             message = f"improbable delays can lead the net to {trap}; set a horizon, or use an exact method"
-            yield Problem(Severity.HOPELESS, message, frozenset(self.functions))
+            yield Problem(Severity.UNRESOLVABLE, message, frozenset(self.functions))
         else:
             message = f"the values assume that the delays keep the net out of {trap}; check this with a property"
             yield Problem(Severity.NOTE, message, frozenset(self.functions))
@@ -295,7 +296,11 @@ class AverageEstimation(Estimation):
         if isinstance(sample, Sample):
             ends += [end.marking for end in sample.ends if not end.absorbed]
         # Other checks may name a more specific cause, or still wait for the deadlock itself.
-        if self.graph or not (ends and sample.random) or self._blocked(Severity.UNSAMPLED):
+        if (
+            self.graph
+            or not (ends and sample.random)
+            or self.assessment.blocked(Severity.UNSAMPLED)
+        ):
             return
         net, check = self.model.net, self.checker.facts.check_time
         if not self._has_sought_deadlock and self.checker.facts.graph.conflicting():
@@ -310,7 +315,7 @@ class AverageEstimation(Estimation):
                 f"an improbable run ends in the deadlock {marking_text(net, self._deadlock)}, which "
                 "decides the long run; remove it, or set a horizon"
             )
-            yield Problem(Severity.HOPELESS, message, frozenset(self.functions))
+            yield Problem(Severity.UNRESOLVABLE, message, frozenset(self.functions))
 
     def _allow_for_outcomes(self, sample: Outcome) -> Iterator[Problem]:
         """Widen the intervals by the effect of recurrent classes that all replications have missed.
@@ -328,17 +333,17 @@ class AverageEstimation(Estimation):
                 is_undefined = math.isnan(change) and math.isfinite(f(means))
                 effects[name] = max(effects[name], math.inf if is_undefined else change)
         for name, effect in effects.items():
-            if effect > (interval := self.intervals[name]).half_width / 100:
+            if effect > (interval := self.assessment.intervals[name]).half_width / 100:
                 # The components of the variance still decide how much more to simulate.
                 wider = interval.with_width(interval.half_width + effect)
-                self.intervals[name] = replace(wider, parts=interval.parts)
-            if effect > interval.half_width and self._excess(name) > 1:
+                self.assessment.intervals[name] = replace(wider, parts=interval.parts)
+            if effect > interval.half_width and self.assessment.excess(name) > 1:
                 size = "keeps it growing" if math.isinf(effect) else "has a large effect on it"
                 message = (
                     f"{name}: the net can end in an improbable recurrent class that {size}; "
                     "simulate longer, set a horizon, or use an exact method"
                 )
-                severity = Severity.HOPELESS if math.isinf(effect) else Severity.UNSAMPLED
+                severity = Severity.UNRESOLVABLE if math.isinf(effect) else Severity.UNSAMPLED
                 yield Problem(severity, message, frozenset([name]))
 
     def _list_missed_outcomes(self, sample: Outcome) -> list[Marking]:
@@ -369,7 +374,7 @@ class AverageEstimation(Estimation):
         names = [
             name
             for name in self.options.precise_for or self.functions
-            if not self._is_negligible(name)
+            if not self.assessment.is_negligible(name)
         ]
         return [group for name in names for group in self._reward_groups.get(name, ())]
 

@@ -9,27 +9,22 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import replace
 from functools import cached_property, partial
 from itertools import islice
-from typing import Any, NamedTuple
+from typing import Any
 
 import numpy as np
 
 from spn.core.compiled.clocks import find_rounded_races
 from spn.core.errors import AnalysisError, RunInterruptedError, make_error
-from spn.core.expr.deficit import deficit
-from spn.core.expr.dimensions import NUMBER
 from spn.core.expr.nodes import Node, constant, places_of
 from spn.core.formatting import join_names
 from spn.core.measure import (
-    Average,
     Delay,
     FiringRate,
     Horizon,
     Measure,
     Passage,
-    Quantile,
     Reward,
     TimeAverage,
-    Utilisation,
     atoms,
     measure_rewards,
     ratio,
@@ -39,6 +34,7 @@ from spn.core.provenance import provenance
 from spn.core.result import Estimate, RecurrentClass, Result
 from spn.simulation.control import Control, Progress, SimulationStoppedError
 from spn.simulation.engines.protocol import Counter, StopReason
+from spn.simulation.estimators.assessment import MARGIN, Assessment
 from spn.simulation.estimators.batch_means import (
     REPLICATIONS,
     Collector,
@@ -50,40 +46,29 @@ from spn.simulation.estimators.batch_means import (
 )
 from spn.simulation.estimators.convergence.checker import ConvergenceChecker
 from spn.simulation.estimators.convergence.facts import (
+    CHECK_FIRINGS,
     MIN_FIRINGS,
     MIN_RARE_EVENTS,
-    PATIENCE,
     RULE_OF_THREE,
     NetFacts,
     Problem,
     Severity,
 )
 from spn.simulation.estimators.convergence.observations import LONGEST, count_observations
-from spn.simulation.estimators.convergence.scenarios import Scenario, find_divergent_places
-from spn.simulation.estimators.intervals import (
-    ROUNDING,
-    Interval,
-    measure_function,
-    unobserved_rate_bound,
-)
+from spn.simulation.estimators.convergence.scenarios import Scenario
+from spn.simulation.estimators.intervals import measure_function, unobserved_rate_bound
 from spn.simulation.estimators.magnitude import count_candidates, find_jumps, magnitude
 from spn.simulation.estimators.mixture import ClassMixture
-from spn.simulation.estimators.quantiles import QuantileInterval
+from spn.simulation.estimators.rare_effects import Effects, RareEffectCheck
 from spn.simulation.estimators.recurrent_classes import marking_graph
 from spn.simulation.estimators.transient import is_quantile
 from spn.simulation.estimators.value_ranges import MIN_EFFORT, ValueRanges
 from spn.simulation.options import SimulationOptions
 from spn.simulation.remote import Replicator
 from spn.simulation.streams import EngineChoice, Simulator
-from spn.structural.bounds import bounds
 
 PRECISION = 0.01  # default relative half-width
-# default absolute half-width of probabilities, utilisations and mean token counts
-NEAR_ZERO = 0.001
 MAX_SKEWNESS = MIN_RARE_EVENTS**-0.5  # of an estimate, by Cochran's rule
-# The relative half-width of an estimate of an infinite mean falls at best as 1 / log(n).
-MAX_HEAVY_TAIL_WIDTH = 0.03
-SCENARIOS_PER_EVENT = 3  # A firing, its enabling and a condition can all describe one event.
 MAX_REPORTED = 3  # convergence problems listed in a result
 INDICES_AND_NUMBERS = re.compile(r"\[.*?\]|\b\d[\d.,e+-]*")
 MAX_BATCH_CORRELATION = 0.3  # lag-1 autocorrelation above which batches are too short
@@ -91,19 +76,8 @@ MAX_STEPS = 16  # rounding to finer steps within an interval counts as continuou
 SHORT_TRAJECTORY = 50  # firings below which setting up a replication costs more than running it
 REPEATS = 64  # short trajectories that share one set-up; more if they are very short
 MIN_GROUPS = 256
-MARGIN = 1.1  # safety factor on the estimated sample size
 
 Estimates = Mapping[str, Estimate]
-
-Effects = tuple[Scenario, float, dict[str, float]]  # see Estimation._scenario_effects
-
-
-class MinorEffect(NamedTuple):
-    """The effect of a rare event that is below the precision, and the part that a sample may lack."""
-
-    unseen: float
-    total: float
-    description: str
 
 
 def no_estimate_error(control: Control, help: str = "") -> Exception:
@@ -120,17 +94,6 @@ def no_estimate_error(control: Control, help: str = "") -> Exception:
 def collect_rewards(bodies: Iterable[Node], model: Model) -> tuple[Reward, ...]:
     """Return the distinct rewards of some measure bodies, in order of appearance."""
     return tuple(dict.fromkeys(p for body in bodies for p in measure_rewards(body, model.net)))
-
-
-def _is_fraction(atom: Node, *, means: bool = True) -> bool:
-    """Return whether an atom is a probability, a utilisation or, with `means`, any ``E(…)``."""
-    if isinstance(atom, Horizon):
-        return not atom.total and _is_fraction(atom.measure, means=means)
-    if isinstance(atom, Average):
-        return means or deficit(atom.value) is not None
-    return isinstance(atom, Utilisation) or (
-        isinstance(atom, Passage | Delay) and atom.within is not None
-    )
 
 
 def _count_own_firings(sample: Outcome) -> float:
@@ -185,33 +148,18 @@ class Estimation:
             if not any(map(is_quantile, atoms(term)))  # Their intervals are mapped end by end.
         ]
         self.candidates = {m.name: max(1, count_candidates(m.body)) for m in model.measures}
-        self.units = {m.name: float(m.unit_factor) for m in model.measures}
-        self.fractions = {
-            m.name
-            for m in model.measures
-            if m.dimension == NUMBER and all(map(_is_fraction, atoms(m.body)))
-        }
-        self.probabilities = {
-            m.name
-            for m in model.measures
-            if all(_is_fraction(a, means=False) for a in atoms(m.body))
-        }
-        self.intervals: dict[str, Interval] = {}
-        self.problems: list[Problem] = []
+        self.assessment = Assessment(model.measures, options, has_own_rule=until is not None)
         # why replications are too short for long-run averages
         self.settling_problems: list[Problem] = []
         self._diagnosed: tuple[Outcome | None, object, list[Problem]] = None, None, []
         self.terminating = False  # whether replications end at a time or an event
         self.min_replications = 0
         self.is_rerun = False  # of replications whose convergence has been checked
-        self.effort = 0  # firings, plus an allowance for setting up each replication
         self.settled = False
         self.reason = ""
         self.graph = marking_graph(model.net)
         self.proofs = ValueRanges(self.graph, closed=options.horizon is None)
         self.simulator = self._simulator(engine)
-        # By measure: the rewards that were constant in the sample but need not be.
-        self.unseen: dict[str, tuple[Reward, ...]] = {}
 
     def _simulator(self, engine: EngineChoice) -> Simulator:
         return Simulator(self.model.net, self.rewards, self.options.seed, self.control, engine)
@@ -236,7 +184,7 @@ class Estimation:
             raise no_estimate_error(self.control, self._explain_no_sample())
         self._assess(sample)
         # A limit can end the run with a larger sample than the one that was last judged.
-        self.settled &= self.until is not None or self._worst() <= 1
+        self.settled &= self.until is not None or self.assessment.worst() <= 1
         # Without another target, a fixed number of replications is the target.
         self.settled |= (
             self.options.default_tolerance
@@ -247,10 +195,10 @@ class Estimation:
         return Result(
             method="simulate",
             reason=self.reason,
-            measures=self._values(),
+            measures=self.assessment.estimates(),
             converged=self.settled
             and not self.control.interrupted
-            and not self._blocked(Severity.UNCHECKED),
+            and not self.assessment.blocked(Severity.UNCHECKED),
             classes=self._classes(sample),
             details=self._details(sample),
             notes=tuple(self._notes(sample)),
@@ -309,23 +257,6 @@ class Estimation:
             "or set a horizon"
         )
 
-    def _is_negligible(self, name: str) -> bool:
-        """Return whether a measure's whole interval is within the default absolute tolerance of
-        0.
-        """
-        interval = self.intervals.get(name)
-        return (
-            interval is not None
-            and self._has_absolute_tolerance(name)
-            and abs(interval.value) + interval.half_width <= NEAR_ZERO
-        )
-
-    def _has_absolute_tolerance(self, name: str) -> bool:
-        # Small values keep their relative precision as long as that is cheap.
-        return (
-            self.options.default_tolerance and self.effort >= MIN_EFFORT and name in self.fractions
-        )
-
     def _ends(self) -> str:
         return (
             "runs may end in different recurrent classes"
@@ -338,49 +269,50 @@ class Estimation:
 
     def _judge(self, sample: Outcome) -> Sequence[float]:
         """Return the growth factor for each source of variance; at most 1 means stop."""
+        state = self.assessment
         self._assess(sample)
         if self.control.progress is not None:
             self.control.reporter.update(self._progress())
-        hopeless = self._blocked(Severity.HOPELESS) if self.effort >= MIN_EFFORT else set()
+        unresolvable = state.blocked(Severity.UNRESOLVABLE) if state.effort >= MIN_EFFORT else set()
         if (
-            self._blocked(Severity.SUSPICION if self.effort < PATIENCE else Severity.UNSAMPLED)
-            - hopeless
+            state.blocked(
+                Severity.INCONCLUSIVE if state.effort < CHECK_FIRINGS else Severity.UNSAMPLED
+            )
+            - unresolvable
         ):
             self.settled = (
-                not self._blocked(Severity.UNSAMPLED)
+                not state.blocked(Severity.UNSAMPLED)
                 and self.until is None
                 and not sample.batches
-                and self._worst() <= 1
+                and state.worst() <= 1
             )
             return [2.0]
-        if hopeless:
+        if unresolvable:
             self.settled = False
             return [
                 2.0
                 if any(
-                    self._excess(name) > 1
-                    for name in self._relevant().keys() - hopeless - self._unobserved_measures()
+                    state.excess(name) > 1
+                    for name in state.relevant().keys() - unresolvable - state.unseen.keys()
                 )
                 else 1.0
             ]
         self._check_ergodicity(sample)
         independent = all(
-            i.correlation < MAX_BATCH_CORRELATION or i.half_width == 0 or self._is_negligible(name)
-            for name, i in self._relevant().items()
+            i.correlation < MAX_BATCH_CORRELATION or i.half_width == 0 or state.is_negligible(name)
+            for name, i in state.relevant().items()
         )
         steady = independent and sample.warmed
-        is_worth_extending = sample.forgets_slowly and self.effort < PATIENCE
+        is_worth_extending = sample.forgets_slowly and state.effort < CHECK_FIRINGS
         if self.until is not None:
-            self.settled = steady and self.until(self._values())
+            self.settled = steady and self.until(state.estimates())
             return [1.0 if self.settled and not is_worth_extending else 1.6]
-        enough = (
-            not self._unobserved_measures() & set(self._relevant()) or self.effort >= MIN_EFFORT
-        )
-        self.settled = self._worst() <= 1 and steady and enough
+        enough = not state.unseen.keys() & set(state.relevant()) or state.effort >= MIN_EFFORT
+        self.settled = state.worst() <= 1 and steady and enough
         if self.settled:
             return [2.0 if is_worth_extending else 1.0]
         min_growth = 1.2 if steady and enough else 2.0
-        return self._needs(min_growth)
+        return state.plan_growth(min_growth)
 
     def _check_ergodicity(self, sample: Outcome) -> None:
         """Raise NotErgodicError if runs may end in different recurrent classes, which a few long runs
@@ -407,9 +339,10 @@ class Estimation:
 
     def _assess(self, sample: Outcome) -> None:
         """Update the intervals and the convergence problems."""
-        self.effort = self.control.firings + 10 * sample.replications
+        state = self.assessment
+        state.effort = self.control.firings + 10 * sample.replications
         self._estimate(sample)
-        self.problems = [
+        state.problems = [
             *self.settling_problems,
             *self._diagnose_long_runs(sample),
             *self._diagnose_jumps(sample),
@@ -419,23 +352,28 @@ class Estimation:
         ]
         # Behaviour that a long run has not sampled can move its averages by any amount.
         for name in {
-            name for p in self.problems if p.severity >= Severity.UNSAMPLED for name in p.measures
+            name for p in state.problems if p.severity >= Severity.UNSAMPLED for name in p.measures
         }:
-            self.intervals[name] = self.intervals[name].with_width(math.inf)
-        self.problems += self._diagnose_episodes(sample)
-        self.problems += self._diagnose_replications(sample)
-        self.problems += self._diagnose_outbreaks(sample)
-        self.problems += [
-            Problem(Severity.UNSAMPLED, p.message, frozenset(filter(self._is_rough, p.measures)))
-            for p in self.problems
+            state.intervals[name] = state.intervals[name].with_width(math.inf)
+        state.problems += self._diagnose_episodes(sample)
+        state.problems += self._diagnose_replications(sample)
+        state.problems += self._diagnose_outbreaks(sample)
+        state.problems += [
+            Problem(Severity.UNSAMPLED, p.message, frozenset(filter(state.is_rough, p.measures)))
+            for p in state.problems
             if p.severity is Severity.HEAVY_TAIL
         ]
-        effects = list(self._scenario_effects(sample))
-        self.problems += self._diagnose_divergence(effects)
-        self.problems += self._diagnose_scenarios(effects)
-        for problem in (p for p in self.problems if p.severity is Severity.HOPELESS):
+        state.problems += [
+            Problem(Severity.NOTE, note, frozenset(self.functions))
+            for note in sorted(self.checker.search.notes)
+        ]
+        rare_effects = RareEffectCheck(
+            state, self.checker.facts, "replications" if self.terminating else "s"
+        )
+        state.problems += rare_effects.check(list(self._scenario_effects(sample)))
+        for problem in (p for p in state.problems if p.severity is Severity.UNRESOLVABLE):
             for name in problem.measures:
-                self._allow_for_bias(name, math.inf)
+                state.allow_for_bias(name, math.inf)
 
     def _diagnose_episodes(self, sample: Outcome) -> Iterator[Problem]:
         """Report estimates that rest on a few episodes, and widen those of time averages.
@@ -444,45 +382,37 @@ class Estimation:
         skewness approaches 1 if there is a single one, which says nothing about their size. It stays
         large if the mean is infinite.
         """
+        state = self.assessment
         has_window = any(isinstance(p, Horizon) and p.start is not None for p in self.rewards)
-        effort = _count_own_firings(sample) or self.effort
-        for name, interval in self.intervals.items() if sample.random else ():
+        effort = _count_own_firings(sample) or state.effort
+        for name, interval in state.intervals.items() if sample.random else ():
             # The margin keeps a widened interval within its target.
-            skewness, excess = min(1.0, self._skewness(sample, name)), MARGIN * self._excess(name)
+            skewness, excess = min(1.0, self._skewness(sample, name)), MARGIN * state.excess(name)
             if not (skewness > MAX_SKEWNESS and 0 < excess < math.inf):
                 continue
             unreliable = (
                 f"a few episodes dominate {name}, so its interval is unreliable; simulate longer "
                 "or, if its mean may be infinite, measure a quantile"
             )
-            if self._is_rough(name):
+            if state.is_rough(name):
                 yield Problem(Severity.UNSAMPLED, unreliable, frozenset([name]))
             elif sample.exposure or has_window:
                 reliability = ((1 - skewness) / (1 - MAX_SKEWNESS)) ** 2
                 width = interval.half_width / min(1.0, max(reliability, excess))
-                self.intervals[name] = replace(interval, half_width=width)
+                state.intervals[name] = replace(interval, half_width=width)
                 is_enough = effort >= MIN_EFFORT and excess < reliability
                 yield Problem(
-                    Severity.NOTE if is_enough else Severity.SUSPICION,
+                    Severity.NOTE if is_enough else Severity.INCONCLUSIVE,
                     f"{name} varied in only a few episodes, so its interval is rough; set a "
                     "smaller precision or more replications",
                     frozenset([name]),
                 )
-            elif skewness > 2 * MAX_SKEWNESS and name not in self.probabilities:
+            elif skewness > 2 * MAX_SKEWNESS and name not in state.probabilities:
                 yield Problem(Severity.NOTE, unreliable, frozenset([name]))
 
     def _skewness(self, sample: Outcome, name: str) -> float:
         """Return the absolute skewness of an estimate."""
-        return abs(self.intervals[name].skewness)
-
-    def _is_rough(self, name: str) -> bool:
-        """Return whether a run could end with an interval too wide to exclude an infinite mean."""
-        return (
-            self.intervals[name].relative() > MAX_HEAVY_TAIL_WIDTH
-            and (self._excess(name) <= 1 or self.until is not None or self.effort >= PATIENCE)
-            and not (name in self.probabilities or name in self.unseen or self._is_negligible(name))
-            and self.options.replications is None
-        )
+        return abs(self.assessment.intervals[name].skewness)
 
     def _diagnose_jumps(self, sample: Outcome) -> Iterator[Problem]:
         """Report rounding and comparisons that may go either way; the jackknife cannot see them."""
@@ -498,7 +428,7 @@ class Estimation:
     def _diagnose_denominators(self, sample: Outcome) -> Iterator[Problem]:
         """Report measures that are undefined only until a transition has fired."""
         means = dict(zip(self.rewards, sample.averages(), strict=True))
-        for name in (name for name, i in self.intervals.items() if math.isnan(i.value)):
+        for name in (name for name, i in self.assessment.intervals.items() if math.isnan(i.value)):
             rates = (p for p in self.checker.facts.terms[name] if isinstance(p, FiringRate))
             missing = {p.transition for p in rates if not means[p] and self._may_vary(p, 0)}
             missing -= {  # such as a timeout that always loses its race
@@ -508,7 +438,9 @@ class Estimation:
             }
             if missing and (sample.random or not self.terminating):
                 yield Problem(
-                    Severity.UNSAMPLED if self.effort < 4 * PATIENCE else Severity.HOPELESS,
+                    Severity.UNSAMPLED
+                    if self.assessment.effort < 4 * CHECK_FIRINGS
+                    else Severity.UNRESOLVABLE,
                     f"{name} needs firings of {join_names(sorted(missing))}, but none has occurred",
                     frozenset([name]),
                 )
@@ -520,7 +452,7 @@ class Estimation:
         ):
             if observed < (required := MIN_RARE_EVENTS / min(level, 1 - level)):
                 yield Problem(
-                    Severity.UNSAMPLED if required < possible else Severity.HOPELESS,
+                    Severity.UNSAMPLED if required < possible else Severity.UNRESOLVABLE,
                     f"the quantile in {name} needs at least {required:,.0f} observations",
                     frozenset([name]),
                 )
@@ -532,7 +464,9 @@ class Estimation:
     def _diagnose_long_runs(self, sample: Outcome) -> list[Problem]:
         max_growth = self.control.max_growth(_count_own_firings(sample))
         # With several recurrent classes, no single run should agree with the estimates.
-        estimates = {k: i.value for k, i in self.intervals.items() if len(sample.activity) == 1}
+        estimates = {
+            k: i.value for k, i in self.assessment.intervals.items() if len(sample.activity) == 1
+        }
         # The last sample is assessed again for the result, and the checks visit the whole net.
         if self._diagnosed[0] is not sample or self._diagnosed[1] != (max_growth, estimates):
             problems = [
@@ -587,11 +521,13 @@ class Estimation:
                 )
                 problems.append(Problem(Severity.NOTE, message, s.measures))
         equal = frozenset(
-            name for name, i in self.intervals.items() if i.half_width == 0 and i.value < math.inf
+            name
+            for name, i in self.assessment.intervals.items()
+            if i.half_width == 0 and i.value < math.inf
         )
         if mean_times and equal and sample.replications < 3 * self._rule_of_three():
             message = f"all {sample.replications:,} replications agree, but may miss a rare outcome"
-            problems.append(Problem(Severity.SUSPICION, message, equal))
+            problems.append(Problem(Severity.INCONCLUSIVE, message, equal))
         piloted = [s.transition for s in search.scenarios.values() if s.transition is not None]
         return problems + self.checker.check_replications(
             counters, duration, sample.replications, piloted, open_ended=bool(mean_times)
@@ -606,7 +542,7 @@ class Estimation:
             return
         firings = np.sort(sample.firings)
         is_skewed = len(firings) >= REPLICATIONS and 2 * firings[-LONGEST:].sum() > firings.sum()
-        means = sorted(self.functions.keys() - self.probabilities)
+        means = sorted(self.functions.keys() - self.assessment.probabilities)
         if is_skewed and means and self._replication_end()[1] is None:
             message = (
                 f"a few replications made most of the firings, so {join_names(means)} may depend "
@@ -629,22 +565,8 @@ class Estimation:
             for reward in self.rewards
         ]
 
-    def _moves_quantile(self, scenario: Scenario, name: str) -> bool:
-        """Return whether a scenario holds a noticeable part of the tail of a long-run quantile."""
-        facts = self.checker.facts
-        for term in facts.terms[name]:
-            level = term.level if isinstance(term, Quantile) else getattr(term, "quantile", None)
-            share = scenario.rate * scenario.extent.get(count_observations(term), 0.0)
-            if level is not None and share > facts.precision * min(level, 1 - level):
-                return True
-        return False
-
     def _scenario_effects(self, sample: Outcome) -> Iterator[Effects]:
-        """Yield each scenario, its expected events in the sample, and its effects.
-
-        These are the changes of the measures due to all its events or, if it should be frequent,
-        due to one. The intervals must reflect that, in case a pilot has overestimated the rate.
-        """
+        """Yield the effects of each scenario that the sample has hardly seen."""
         exposure = sample.replications if self.terminating else sample.exposure
         for search, measures in self.checker.list_searches() if exposure else ():
             for scenario in search.scenarios.values():
@@ -654,146 +576,26 @@ class Estimation:
                 rate = 1 / exposure if expected >= MIN_RARE_EVENTS else scenario.rate
                 shifted = means + rate * np.array(self._excess_rewards(scenario))
                 functions = ((x, self.functions[x]) for x in sorted(scenario.measures & measures))
-                yield scenario, expected, {x: abs(f(shifted) - f(means)) for x, f in functions}
-
-    def _is_significant(self, name: str, bias: float) -> bool:
-        """Return whether a bias matters beside the precision and the interval of a measure."""
-        interval = self.intervals[name]
-        # The width of a measure that never varied need not meet the precision.
-        width = 0.0 if name in self.unseen and interval.value else interval.half_width
-        return bias > max(self.checker.facts.precision / 10 * abs(interval.value), width / 4)
-
-    def _is_tolerated(self, name: str, bias: float) -> bool:
-        """Return whether a bias is far below the absolute tolerance, so it only widens the interval."""
-        return self._has_absolute_tolerance(name) and bias <= NEAR_ZERO / 10
-
-    def _diagnose_scenarios(self, scenarios: Sequence[Effects]) -> Iterator[Problem]:
-        """Report rare events whose rate times their effect is not small beside the precision, and
-        widen the intervals by it.
-        """
-        for message in sorted(self.checker.search.notes):
-            yield Problem(Severity.NOTE, message, frozenset(self.functions))
-        minor: dict[str, list[MinorEffect]] = {name: [] for name in self.functions}
-        for scenario, expected, on_means in scenarios:
-            frequent = expected >= MIN_RARE_EVENTS
-            moved = [x for x in on_means if not frequent and self._moves_quantile(scenario, x)]
-            effects = on_means | dict.fromkeys(moved, math.inf)
-            names = [name for name, effect in effects.items() if self._is_significant(name, effect)]
-            for name in () if frequent else effects.keys() - names:
-                # The sample's own variance covers the events that it is likely to contain.
-                unseen = effects[name] * math.exp(-expected / RULE_OF_THREE)
-                minor[name].append(MinorEffect(unseen, effects[name], scenario.description))
-            for name in names:
-                self._allow_for_bias(name, effects[name])
-            if names := [name for name in names if not self._is_tolerated(name, effects[name])]:
-                unit = "replications" if self.terminating else "s"
-                spacing = f"only about once in {1 / scenario.rate:.2g} {unit}"
-                yield Problem(
-                    Severity.UNSAMPLED,
-                    f"{scenario.description} {'rarely' if frequent else spacing}, but "
-                    f"then has a large effect on {join_names(names)}; simulate longer, or use an "
-                    "exact method",
-                    frozenset(names),
+                yield Effects(
+                    scenario, expected, {x: abs(f(shifted) - f(means)) for x, f in functions}
                 )
-        for name in filter(minor.get, minor):
-            yield from self._diagnose_minor_effects(name, minor[name])
-
-    def _diagnose_minor_effects(
-        self, name: str, effects: Sequence[MinorEffect]
-    ) -> Iterator[Problem]:
-        """Allow for rare events that are each below the precision.
-
-        An interval can be much narrower than the precision requires, as for an availability near 1.
-        """
-        unseen, total = sum(x.unseen for x in effects), sum(x.total for x in effects)
-        share, interval = total / SCENARIOS_PER_EVENT, self.intervals[name]
-        is_significant = self._is_significant(name, share)
-        if is_significant or unseen > max(interval.half_width / 4, ROUNDING * abs(interval.value)):
-            self._allow_for_bias(name, total if is_significant else unseen)
-        if is_significant and not self._is_tolerated(name, share):
-            message = (
-                f"many rare events together have a large effect on {name}; simulate longer, "
-                "or use an exact method"
-            )
-            yield Problem(Severity.UNSAMPLED, message, frozenset([name]))
-        elif unseen > interval.half_width > 0:
-            message = (
-                f"{max(effects).description} too rarely to be sampled, which widens the intervals; "
-                "set a smaller precision, or use an exact method"
-            )
-            yield Problem(Severity.NOTE, message, frozenset([name]))
-
-    def _diagnose_divergence(self, scenarios: Sequence[Effects]) -> Iterator[Problem]:
-        """Report means to which ever rarer token counts contribute no less than common ones."""
-        rare = [(s, x) for s, expected, x in scenarios if expected < MIN_RARE_EVENTS]
-        for name in self.functions:
-            for place in find_divergent_places([(s, x[name]) for s, x in rare if name in x]):
-                if place not in bounds(self.model.net).most:
-                    message = (
-                        f"{name} may have no finite mean: the effect of the tokens in {place} grows "
-                        "about as fast as their probability falls; bound the place or its effect"
-                    )
-                    yield Problem(Severity.HOPELESS, message, frozenset([name]))
-
-    def _allow_for_bias(self, name: str, bias: float) -> None:
-        """Widen an interval by twice a bias, which pilots estimate only roughly."""
-        interval = self.intervals[name]
-        self.intervals[name] = interval.with_width(interval.half_width + 2 * bias)
-
-    def _blocked(self, severity: Severity) -> set[str]:
-        """Return the measures that must be precise and have a problem of at least this severity."""
-        names = {
-            name
-            for problem in self.problems
-            if problem.severity >= severity
-            for name in problem.measures
-        }
-        return (
-            names
-            if self.options.precise_for is None
-            else names.intersection(self.options.precise_for)
-        )
-
-    def _needs(self, min_growth: float) -> list[float]:
-        """Allocate further work to the sources in proportion to their share of the variance."""
-        factors: list[float] = []
-        for name, i in self._relevant().items():
-            excess = self._excess(name)
-            if not math.isfinite(excess) or not i.parts:
-                continue
-            total = math.fsum(p.variance for p in i.parts)
-            shares = [
-                len(i.parts) * p.variance / total if 0 < total < math.inf else 1.0 for p in i.parts
-            ]
-            required = [excess**2 * MARGIN * share for share in shares]
-            factors = [max(a, b) for a, b in zip(factors or required, required, strict=True)]
-        if not factors or any(
-            not math.isfinite(self._excess(name))
-            for name in self._relevant()
-            if name not in self._unobserved_measures()
-        ):
-            return [4.0]
-        return [max(n, min_growth) if n == max(factors) else max(n, 1.0) for n in factors]
-
-    def _unobserved_measures(self) -> set[str]:
-        """Return the measures that depend on an event that was never observed."""
-        return set(self.unseen)
 
     def _estimate(self, sample: Outcome) -> None:
+        state = self.assessment
         confidence = self.options.confidence
-        self.intervals = {}
+        state.intervals = {}
         for name, f in self.functions.items():
             # The largest of many estimates is biased, but not beyond their simultaneous intervals.
             # The square allows for a range or ratio, which selects a pair.
             level = confidence + (1 - confidence) * (1 - 1 / self.candidates[name] ** 2)
             simultaneous = sample.interval(f, level, self.magnitudes.get(name))
-            self.intervals[name] = replace(simultaneous, confidence=confidence)
+            state.intervals[name] = replace(simultaneous, confidence=confidence)
         constants = {
             p: v for k, p in enumerate(self.rewards) if (v := sample.constant(k)) is not None
         }
-        self.unseen = {}
+        state.unseen = {}
         for m in self.model.measures:
-            i = self.intervals[m.name]
+            i = state.intervals[m.name]
             if sample.random and (i.half_width == 0 or math.isnan(i.value)):
                 unobserved = tuple(
                     p
@@ -806,8 +608,8 @@ class Estimation:
                     )
                 )
                 if unobserved:
-                    self.unseen[m.name] = unobserved
-                    self.intervals[m.name] = i.with_width(
+                    state.unseen[m.name] = unobserved
+                    state.intervals[m.name] = i.with_width(
                         self._unseen_width(sample, m.name, unobserved)
                     )
             elif (
@@ -815,11 +617,11 @@ class Estimation:
                 and sample.exposure
                 and (missing := self._missing_rewards(m, constants))
             ):
-                self.intervals[m.name] = i.with_width(
+                state.intervals[m.name] = i.with_width(
                     i.half_width + self._missing_weight(sample, m.name, missing)
                 )
-            if math.isnan(i.value) and m.name not in self.unseen:
-                self.intervals[m.name] = i.with_width(0.0)
+            if math.isnan(i.value) and m.name not in state.unseen:
+                state.intervals[m.name] = i.with_width(0.0)
 
     def _missing_rewards(self, measure: Measure, constants: Mapping[Reward, float]) -> set[Reward]:
         """Return the rewards of a measure that were never earned, though they may be."""
@@ -834,7 +636,7 @@ class Estimation:
         """Return how much a few brief occurrences of the missing rewards would change a measure."""
         bounds = {
             FiringRate: RULE_OF_THREE / sample.exposure,
-            TimeAverage: RULE_OF_THREE / max(1, self.effort),
+            TimeAverage: RULE_OF_THREE / max(1, self.assessment.effort),
         }
         means, function = sample.averages(), self.functions[name]
         shift = [bounds[type(p)] / len(missing) if p in missing else 0.0 for p in self.rewards]
@@ -874,79 +676,23 @@ class Estimation:
             else math.inf
         )
 
-    def _worst(self) -> float:
-        """Return the largest ratio of a half-width to its target."""
-        doubtful = self._unobserved_measures()
-        return max(
-            (self._excess(name) for name in self._relevant() if name not in doubtful), default=0.0
-        )
-
-    def _relevant(self) -> dict[str, Interval]:
-        """Return the intervals of the measures that must meet the precision target."""
-        chosen = self.options.precise_for
-        return {name: i for name, i in self.intervals.items() if chosen is None or name in chosen}
-
-    def _excess(self, name: str) -> float:
-        """Return the ratio of a measure's half-width to its target."""
-        interval = self.intervals[name]
-        excess = self.options.excess(interval, self.units[name])
-        if self._has_absolute_tolerance(name):
-            return min(excess, interval.half_width / NEAR_ZERO)
-        return excess
-
     def _progress(self) -> Progress:
+        state = self.assessment
         return Progress(
             firings=self.control.firings,
             seconds=self.control.seconds(),
-            measures=self._values(),
-            worst=self._worst() * (self.options.precision or 1.0),
+            measures=state.estimates(),
+            worst=state.worst() * (self.options.precision or 1.0),
             precision=self.options.precision or 1.0,
             relative=self.options.precision is not None,
             measure=max(
-                (name for name in self._relevant() if name not in self.unseen),
-                key=self._excess,
+                (name for name in state.relevant() if name not in state.unseen),
+                key=state.excess,
                 default="",
             ),
         )
 
     # --- the result -------------------------------------------------------------------------------
-
-    def _values(self) -> dict[str, Estimate]:
-        return {m.name: self._value(m, self.intervals[m.name]) for m in self.model.measures}
-
-    def _value(self, m: Measure, i: Interval) -> Estimate:
-        return Estimate(
-            value=i.value,
-            kind="statistical",
-            error=math.nan if math.isnan(i.value) else i.half_width,
-            confidence=i.confidence,
-            unit=m.unit,
-            unit_factor=float(m.unit_factor),
-            samples=i.samples,
-            note=self._note(m.name, i),
-        )
-
-    def _note(self, name: str, i: Interval) -> str:
-        if any(p.severity >= Severity.UNSAMPLED and name in p.measures for p in self.problems):
-            return "not converged"
-        if name in self.unseen:
-            return "never seen to vary"
-        if isinstance(i, QuantileInterval) and i.half_width > 0:
-            return f"from {i.low / self.units[name]:.6g} to {i.high / self.units[name]:.6g}"
-        if (
-            i.near_zero
-            and i.half_width > (self.options.precision or 0.0) * abs(i.value)
-            and self._by_value(name)
-        ):
-            return "indistinguishable from 0"
-        return ""
-
-    def _by_value(self, name: str) -> bool:
-        """Return whether a measure has to meet the relative target, having missed the absolute
-        one.
-        """
-        absolute = self.options.absolute
-        return absolute is None or self.intervals[name].half_width / self.units[name] > absolute
 
     def _classes(self, sample: Outcome) -> tuple[RecurrentClass, ...]:
         """Return the recurrent classes to report."""
@@ -965,6 +711,7 @@ class Estimation:
         }
 
     def _notes(self, sample: Outcome) -> Iterable[str]:
+        state = self.assessment
         if stopped := self.control.exhausted():
             yield stopped
             if not (self.settled or sample.batches) and sample.replications < REPLICATIONS:
@@ -972,22 +719,22 @@ class Estimation:
                     f"only {sample.replications} replications finished, too few to show unusual "
                     f"outcomes; allow time for {REPLICATIONS}, or set their number"
                 )
-        problems = self.problems
+        problems = state.problems
         enough = max(MIN_EFFORT / 10, MIN_FIRINGS * len(self.model.net.transitions))
         is_short = 0 < _count_own_firings(sample) < enough
         if (
             is_short
-            and self._blocked(Severity.UNSAMPLED)
+            and state.blocked(Severity.UNSAMPLED)
             and self.checker.facts.remaining_seconds() < 0
         ):
             # Almost everything is rare in such a run, so naming single transitions would mislead.
-            problems = [p for p in problems if p.severity is Severity.HOPELESS]
+            problems = [p for p in problems if p.severity is Severity.UNRESOLVABLE]
             yield "the run was too short to sample all transitions; allow more seconds"
         yield from _summarise(problems)
-        if not self.settled and sample.batches and not self.problems:
+        if not self.settled and sample.batches and not state.problems:
             correlated = any(
                 i.correlation >= MAX_BATCH_CORRELATION and i.half_width > 0
-                for i in self.intervals.values()
+                for i in state.intervals.values()
             )
             if correlated or not sample.warmed:
                 yield (
@@ -996,11 +743,11 @@ class Estimation:
                 )
             elif not stopped:
                 yield "the limit on firings allows no run that reaches the precision"
-        if undefined := [name for name, i in self.intervals.items() if math.isnan(i.value)]:
+        if undefined := [name for name, i in state.intervals.items() if math.isnan(i.value)]:
             yield f"{', '.join(undefined)}: undefined (for example, division by zero or overflow)"
-        if self.unseen:
+        if state.unseen:
             yield (
-                f"{', '.join(self.unseen)}: never seen to vary in {self.control.firings:,} "
+                f"{', '.join(state.unseen)}: never seen to vary in {self.control.firings:,} "
                 "firings, though it may be possible; the interval assumes Poisson events, and is "
                 "infinite if no bound is known"
             )

@@ -224,10 +224,10 @@ class TokenDelayEstimation(Estimation):
         for m in self.model.measures:
             for p in measure_rewards(m.body, self.model.net):
                 if isinstance(p, Delay) and p.quantile is not None:
-                    self.intervals[m.name] = self._quantile(
+                    self.assessment.intervals[m.name] = self._quantile(
                         runs, float(p.quantile), self.functions[m.name], self.rewards.index(p)
                     )
-                    self.unseen.pop(m.name, None)
+                    self.assessment.unseen.pop(m.name, None)
 
     def _quantile_samples(self, sample: Outcome) -> Iterator[tuple[str, float, float, float]]:
         tokens = sum(len(x) for run in self.runs.pooled for x in run)

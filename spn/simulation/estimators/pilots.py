@@ -60,7 +60,7 @@ def start_pilot(compiled: CompiledNet, warm_up: int, seed: int = 0) -> CompiledT
 class Excursion:
     """Tests whether a token count returns to ``usual`` after it was pushed towards ``target``.
 
-    ``spacing`` is the mean number of firings between changes of the place, and ``patience`` the
+    ``spacing`` is the mean number of firings between changes of the place, and ``max_firings`` the
     number of firings that each stage may take. ``free`` says that the count can
     go on even where the pilot fails to push it. ``remote`` is a much larger count at which only
     growth is looked for, or 0.
@@ -71,7 +71,7 @@ class Excursion:
     usual: int
     target: int
     spacing: int
-    patience: int
+    max_firings: int
     free: bool
     remote: int
     check: Callable[[], None]  # may raise to stop
@@ -81,7 +81,7 @@ class Excursion:
         engine = start_pilot(self.compiled, WARM_UP)
         markings = list(self._observe(engine, 64 * self.spacing + WARM_UP))
         is_constant = len({marking[self.place] for marking in markings}) == 1
-        if is_constant and 1024 * self.spacing < self.patience:  # Most firings move no tokens.
+        if is_constant and 1024 * self.spacing < self.max_firings:  # Most firings move no tokens.
             return replace(self, spacing=16 * self.spacing).find_trap()
         # Batches may always end in the same phase of a cycle, so ``usual`` can be too narrow.
         extreme = max(markings, key=self._progress)
@@ -162,7 +162,7 @@ class Excursion:
 
         Returns the markings on the way, and whether progress ended early.
         """
-        rng, attempts = np.random.default_rng(0), min(ATTEMPTS, self.patience // self.spacing)
+        rng, attempts = np.random.default_rng(0), min(ATTEMPTS, self.max_firings // self.spacing)
         states = {self._progress(engine.marking): engine.marking}
         snapshots = dict.fromkeys(states, engine.snapshot())
         levels, last_record, fertile = list(states), 0, set()
@@ -202,7 +202,7 @@ class Excursion:
     def _returns(self, engine: CompiledTrajectory) -> bool:
         """Return whether the count comes back, or is clearly still on its way."""
         levels = []
-        for marking in self._observe(engine, self.patience):
+        for marking in self._observe(engine, self.max_firings):
             levels.append(self._progress(marking))
             if levels[-1] <= 0:
                 return True

@@ -56,7 +56,7 @@ MIN_TRIAL = 200
 # longest mean cycle, in firings, for which "auto" uses cycles
 FREQUENT = 50
 RARE = 1000  # the same if the user requests them
-PATIENCE = 1000  # longest cycle, relative to the mean
+CHECK_FIRINGS = 1000  # longest cycle, relative to the mean
 GROUPS = 64  # rows of the sample per run
 MAX_VANISHING = 1000  # limit of the search through vanishing markings
 
@@ -324,7 +324,10 @@ def _run_to_regeneration(
     engine: Engine, entries: RegenerationChecker, point: RegenerationPoint
 ) -> bool:
     """Fire one transition at a time until the net regenerates; return False if absorbed."""
-    before, limit = engine.marking, engine.firings + int(PATIENCE * point.every) + PATIENCE
+    before, limit = (
+        engine.marking,
+        engine.firings + int(CHECK_FIRINGS * point.every) + CHECK_FIRINGS,
+    )
     while engine.firings < limit:
         if engine.run(1, np.inf) is StopReason.STILL:
             return False
@@ -333,7 +336,7 @@ def _run_to_regeneration(
             return True
         before = after
     raise NoRegenerationError(
-        f"a run did not regenerate again in {int(PATIENCE * point.every) + PATIENCE:,} firings"
+        f"a run did not regenerate again in {int(CHECK_FIRINGS * point.every) + CHECK_FIRINGS:,} firings"
     )
 
 

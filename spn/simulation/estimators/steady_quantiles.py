@@ -192,9 +192,9 @@ class SteadyStateQuantiles(AverageEstimation):
     def _estimate(self, sample: Outcome) -> None:
         c = self.options.confidence
         shares = [sample.interval(f, c) for f in self.cuts.shares]
-        self.unseen, self.intervals = {}, {}
+        self.assessment.unseen, self.assessment.intervals = {}, {}
         for m in self.model.measures:
-            self.intervals[m.name] = self._quantile(m, shares, sample)
+            self.assessment.intervals[m.name] = self._quantile(m, shares, sample)
         self.finer = self._refine_cuts(shares)
 
     def _quantile(self, m: Measure, shares: list[Interval], sample: Outcome) -> QuantileInterval:
@@ -202,7 +202,7 @@ class SteadyStateQuantiles(AverageEstimation):
         c, n = self.options.confidence, max(s.samples for s in shares)
         if any(math.isnan(s.value) for s in shares):
             if self.given is not None and self.proofs.unseen(FiringRate(self.given), 0.0):
-                self.unseen[m.name] = (FiringRate(self.given),)
+                self.assessment.unseen[m.name] = (FiringRate(self.given),)
             return spanning_interval(math.nan, [], confidence=c, samples=n)
         at = crossing(self.cuts.at, shares, level)
         if math.isinf(at.at):
@@ -225,7 +225,7 @@ class SteadyStateQuantiles(AverageEstimation):
             and all(s.half_width == 0 and s.value in (0, 1) for s in shares)
             and self._may_change()
         ):
-            self.unseen[m.name] = (TimeAverage(self.expression),)
+            self.assessment.unseen[m.name] = (TimeAverage(self.expression),)
         return spanning_interval(
             of(at.at), ends, confidence=c, samples=n, share=relative_error, source=source
         )
@@ -238,7 +238,10 @@ class SteadyStateQuantiles(AverageEstimation):
             t = transition_index(self.model.net)[self.given]
             observed = sum(r.counters[Counter.FIRINGS, t] for runs in sample.activity for r in runs)
         for m in self.model.measures:
-            level, estimate = float(self.quantiles[m.name].level), self.intervals[m.name].value
+            level, estimate = (
+                float(self.quantiles[m.name].level),
+                self.assessment.intervals[m.name].value,
+            )
             extreme = (
                 self.support.values[-1 if level > 0.5 else 0] if self.support.complete else None
             )

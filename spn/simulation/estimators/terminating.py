@@ -232,9 +232,9 @@ class PassageEstimation(TransientEstimation):
         for m in self.model.measures:
             if infinite & set(measure_rewards(m.body, self.model.net)):
                 limit = self.functions[m.name](means)
-                self.unseen.pop(m.name, None)
-                self.intervals[m.name] = replace(
-                    self.intervals[m.name].with_width(0.0), value=limit
+                self.assessment.unseen.pop(m.name, None)
+                self.assessment.intervals[m.name] = replace(
+                    self.assessment.intervals[m.name].with_width(0.0), value=limit
                 )
         for k, p in enumerate(self.rewards):
             if isinstance(p, Passage) and p.quantile is not None:
@@ -279,10 +279,10 @@ class PassageEstimation(TransientEstimation):
         for m in self.model.measures:
             if p in measure_rewards(m.body, self.model.net):
                 transform = restrict(self.functions[m.name])
-                self.intervals[m.name] = order_statistic_interval(
+                self.assessment.intervals[m.name] = order_statistic_interval(
                     times, float(p.quantile), self.options.confidence, transform
                 )
-                self.unseen.pop(m.name, None)
+                self.assessment.unseen.pop(m.name, None)
 
     def _may_vary(self, p: Reward, value: float) -> bool:
         """Treat an observed probability of 0 or 1 as uncertain, but a constant time as exact."""

@@ -325,7 +325,7 @@ class _Split(Estimation):
     def _judge(self, sample: Outcome) -> Sequence[float]:
         """Extend the stopping rule to continue while few roots carry an estimate."""
         factors = super()._judge(sample)
-        if any(self._doubts()) or self.unseen.keys() & self._relevant():
+        if any(self._doubts()) or self.assessment.unseen.keys() & self.assessment.relevant():
             self.settled = False
             return factors if max(factors) > 1 else [2.0]
         return factors
@@ -350,20 +350,20 @@ class _Split(Estimation):
             problems = find_blind_spots(
                 self.checker.facts, counters, duration, simulator.tally.counters
             )
-            self.problems += [p for p in problems if p.measures]
+            self.assessment.problems += [p for p in problems if p.measures]
             if self.importance.favours_one_route:
                 message = (
                     "splitting follows only the nearest alternative of the event, which need not "
                     "be the most likely; define a measure for each"
                 )
-                self.problems.append(
+                self.assessment.problems.append(
                     Problem(Severity.UNCHECKED, message, frozenset(self.functions))
                 )
 
     def _doubts(self) -> Iterable[str]:
         """Yield the reasons why estimates are unreliable."""
         for m in self.model.measures:
-            if m.name in self._relevant():
+            if m.name in self.assessment.relevant():
                 columns = [k for k, p in enumerate(self._carried()) if p in self._behind(m)]
                 yield from (
                     f"{m.name}: {why}"

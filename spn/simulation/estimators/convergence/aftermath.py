@@ -18,12 +18,15 @@ from spn.core.distributions.joint import columns_of
 from spn.core.errors import SpnError
 from spn.core.net.model import Marking, disable_transitions, initial_marking, with_marking
 from spn.simulation.engines.protocol import Counter, Floats
-from spn.simulation.estimators.convergence.facts import PATIENCE, NetFacts
+from spn.simulation.estimators.convergence.facts import CHECK_FIRINGS, NetFacts
 from spn.simulation.estimators.convergence.observations import Observation
 from spn.simulation.estimators.convergence.probes import Probe
 from spn.simulation.estimators.pilots import add_jitter, average_parts, start_pilot
 
-LENGTHS = (PATIENCE // 64, PATIENCE // 8)  # firings of a pilot, and of one that confirms it
+LENGTHS = (
+    CHECK_FIRINGS // 64,
+    CHECK_FIRINGS // 8,
+)  # firings of a pilot, and of one that confirms it
 PARTS = 8
 DEVIATIONS = 1.5  # With independent parts, each pilot has a false-alarm probability of 0.0014.
 RECOVERIES = 10  # mean recovery times before a pilot measures

@@ -22,9 +22,9 @@ from spn.core.net.model import NEEDS, Memory, disable_transitions, initial_marki
 from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.convergence.facts import (
+    CHECK_FIRINGS,
     MAX_PILOTED,
     MIN_RENEWALS,
-    PATIENCE,
     RARE,
     NetFacts,
     Problem,
@@ -66,7 +66,9 @@ class BeatCheck:
         for seconds, problem in self._problems:
             if (growth := MIN_RENEWALS * seconds / runs[0].duration) > 1:
                 yield (
-                    problem if growth < max_growth else replace(problem, severity=Severity.HOPELESS)
+                    problem
+                    if growth < max_growth
+                    else replace(problem, severity=Severity.UNRESOLVABLE)
                 )
 
     def _describe(self, beats: Iterator[Beat]) -> Iterator[tuple[float, Problem]]:
@@ -114,7 +116,7 @@ class BeatCheck:
         scatter = np.bincount(facts.families, deviation**2)[facts.families] / facts.replicas
         counts = firings.sum(axis=0)[[i for i in periodic if scatter[i] < 2]]
         counts = counts[(counts > len(runs)) & (MIN_COUNT * counts < firings.sum(axis=0).max())]
-        length = PATIENCE / 2
+        length = CHECK_FIRINGS / 2
         if len(counts) > 1:
             wanted = MIN_CYCLES * np.clip(2 * MAX_PILOTED / len(counts), 1.25, 4)
             length = max(length, wanted * total / counts.min())
@@ -165,7 +167,7 @@ class BeatCheck:
                 counts = start_pilot(compiled, WARM_UP).counters()[Counter.FIRINGS]
                 if counts.sum() >= WARM_UP and (active := [i for i in paced if counts[i] > 1])[1:]:
                     period = WARM_UP / counts[active].min()
-                    beats = self._observe(compiled, active, period, PATIENCE // 8)
+                    beats = self._observe(compiled, active, period, CHECK_FIRINGS // 8)
                     yield from (beat for beat in beats if beat[0] in locked)
                     return
 

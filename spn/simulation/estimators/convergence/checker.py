@@ -156,7 +156,7 @@ class ConvergenceChecker:
             "transitions keep missing the condition, so the mean time may be infinite; use a "
             "quantile, or give the constant delays some variance"
         )
-        return [Problem(Severity.HOPELESS, message, measures)]
+        return [Problem(Severity.UNRESOLVABLE, message, measures)]
 
     def _has_unblocked_measure(self, problems: Sequence[Problem]) -> bool:
         blocked = (p.measures for p in problems if p.severity >= Severity.UNSAMPLED)

@@ -21,7 +21,7 @@ from spn.core.measure import FiringRate, TimeAverage
 from spn.core.net.components import list_expressions
 from spn.core.net.model import Marking, Net, initial_marking, place_index, with_marking
 from spn.simulation.engines.protocol import Floats
-from spn.simulation.estimators.convergence.facts import INDICES, PATIENCE, NetFacts
+from spn.simulation.estimators.convergence.facts import CHECK_FIRINGS, INDICES, NetFacts
 from spn.simulation.estimators.convergence.observations import END, FAR_TOKENS, repeat_net
 from spn.simulation.estimators.pilots import average_rewards
 from spn.structural.bounds import bounds
@@ -126,7 +126,9 @@ def _find_peak(
     net = repeat_net(net, math.inf, queue.is_beyond(start, -sign), pause)
     writers = sorted({t for name in queue.places.values() for t in facts.graph.writers(name)})
     rates = [FiringRate(name) for name in (END, *writers)]
-    (averages,) = average_rewards(net, [*rewards, *rates], PATIENCE // 64, check=facts.check_time)
+    (averages,) = average_rewards(
+        net, [*rewards, *rates], CHECK_FIRINGS // 64, check=facts.check_time
+    )
     tail, (returns, *changes) = np.split(averages, [len(rewards)])
     # If its length can slow the net, a queue may also linger without any firings.
     usual_changes = usual_rates[[facts.index[t] for t in writers]].sum() if queue.is_read else 0
@@ -161,7 +163,7 @@ def displace(net: Net, marking: Marking, places: Sequence[int], tokens: int) -> 
 
 def can_recur(net: Net, transition: int) -> bool:
     """Return whether the state equation lets a transition fire again and again."""
-    limits = [({transition: -1}, -PATIENCE)]
+    limits = [({transition: -1}, -CHECK_FIRINGS)]
     return solve_state_equation(net, initial_marking(net), {}, limits) is not None
 
 

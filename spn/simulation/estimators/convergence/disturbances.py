@@ -29,9 +29,9 @@ from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.convergence.facts import (
+    CHECK_FIRINGS,
     IMPOSSIBLE,
     MIN_RARE_EVENTS,
-    PATIENCE,
     NetFacts,
     Problem,
     Severity,
@@ -47,7 +47,7 @@ TEMPERING = 0.1  # exponent that makes the speeds in different markings almost e
 PARTS = 8  # of a pilot, after as many firings again to recover
 DEVIATIONS = 3  # With independent parts, a false alarm has a probability of about 1e-6.
 FADING = 0.9  # share of an effect that may remain after a pilot, if a longer one is to be tried
-MIN_LENGTH, MAX_LENGTH = 2000, PATIENCE // 64  # firings of a pilot, unless the last one failed
+MIN_LENGTH, MAX_LENGTH = 2000, CHECK_FIRINGS // 64  # firings of a pilot, unless the last one failed
 
 
 def widen(distribution: Distribution) -> Distribution | None:
@@ -87,7 +87,9 @@ class DisturbanceCheck:
             lasting = self._find_lasting(length, rare.tolist(), SCRAMBLES * scramble)
             self._length, self._lasting = length, lasting
         yield Problem(
-            Severity.UNSAMPLED if firings < 2 * PATIENCE or self._is_fading else Severity.HOPELESS,
+            Severity.UNSAMPLED
+            if firings < 2 * CHECK_FIRINGS or self._is_fading
+            else Severity.UNRESOLVABLE,
             "the runs stay in the regime in which they start: a few improbable delays lead to "
             "another that lasts; set a horizon, and compare different initial markings",
             self._lasting,

@@ -28,10 +28,10 @@ from spn.core.net import semantics
 from spn.core.net.model import NEEDS, ArcKind, Memory
 from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.convergence.facts import (
+    CHECK_FIRINGS,
     MAX_PILOTED,
     MIN_RARE_EVENTS,
     MIN_RENEWALS,
-    PATIENCE,
     RARE,
     RULE_OF_THREE,
     NetFacts,
@@ -141,7 +141,7 @@ class DrawChecks:
             else:
                 yield self.facts.problem(
                     i,
-                    Severity.HOPELESS,
+                    Severity.UNRESOLVABLE,
                     f"{message}, so no confidence interval is valid; bound the delay or set a "
                     "horizon",
                 )
@@ -156,7 +156,7 @@ class DrawChecks:
                     f"the delay of {transition.name} is below the time resolution of the run; "
                     "make it an immediate transition"
                 )
-                yield Problem(Severity.HOPELESS, message, self.facts.measuring([i]))
+                yield Problem(Severity.UNRESOLVABLE, message, self.facts.measuring([i]))
 
     def check_races(self) -> Iterator[Problem]:
         """Report unequal rivals whose continuous delays are often rounded to one value."""
@@ -184,7 +184,7 @@ class DrawChecks:
                 "close to an end of their range that rounding decides their race; give them a "
                 "smaller variance"
             )
-            yield facts.problem(first, Severity.HOPELESS, message)
+            yield facts.problem(first, Severity.UNRESOLVABLE, message)
 
     def check_draws(
         self, counters: Floats, duration: float, runs: int, max_growth: float
@@ -287,7 +287,7 @@ class DrawChecks:
                     severity = (
                         Severity.UNSAMPLED
                         if rate * weight > self.facts.precision / 10
-                        else Severity.SUSPICION
+                        else Severity.INCONCLUSIVE
                     )
                     problems.append(self.facts.problem(i, severity, message))
             if (
@@ -300,7 +300,7 @@ class DrawChecks:
                     f"{transition.name} is enabled but rarely or never fires; {count:,} "
                     "replications may miss its effect"
                 )
-                problems.append(self.facts.problem(i, Severity.SUSPICION, message))
+                problems.append(self.facts.problem(i, Severity.INCONCLUSIVE, message))
         return [problem for problem in problems if problem.measures]
 
     def _check_pending(
@@ -337,7 +337,7 @@ class DrawChecks:
         if (required := MIN_LIFETIMES * longest) > seconds:
             yield facts.problem(
                 i,
-                Severity.HOPELESS if required > seconds * max_growth else Severity.UNSAMPLED,
+                Severity.UNRESOLVABLE if required > seconds * max_growth else Severity.UNSAMPLED,
                 f"{t.name} can take {longest:.2g} s, so runs of {seconds:.2g} s end before its long "
                 "delays have built up; simulate longer, or use an exact method",
             )
@@ -350,7 +350,7 @@ class DrawChecks:
         if probability < RARE and expected < MIN_RARE_EVENTS:
             yield self.facts.problem(
                 i,
-                Severity.HOPELESS
+                Severity.UNRESOLVABLE
                 if expected * max_growth < MIN_RARE_EVENTS
                 else Severity.UNSAMPLED,
                 f"{cause} (probability {probability:.2g}), which {draws:,.0f} draws do not sample; "
@@ -485,7 +485,7 @@ class DrawChecks:
                 factors.append((i, FiringRate(t.name, t.scale / t.speed), tail))
         if not factors:
             return {}
-        spikes = find_spikes(facts.net, [factor for _, factor, _ in factors], PATIENCE // 16)
+        spikes = find_spikes(facts.net, [factor for _, factor, _ in factors], CHECK_FIRINGS // 16)
         rarest = dict[int, float]()
         for (i, _, tail), (probability, share) in zip(factors, spikes, strict=True):
             if probability * tail < rarest.get(i, RARE) and share > facts.precision / 10:

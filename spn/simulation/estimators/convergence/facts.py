@@ -40,7 +40,7 @@ MIN_RARE_EVENTS = 25  # Cochran's rule n > 25 skewness^2, applied to a rare even
 RARE = 0.01  # more probable values of a distribution need no special attention
 RULE_OF_THREE = 3.0  # 95 % upper bound on the expected number of events if none was observed
 IMPOSSIBLE = 1e-12  # probability below which a timeout is taken never to expire
-PATIENCE = 4_000_000  # firings spent on a suspicion before it is reported
+CHECK_FIRINGS = 4_000_000  # firings spent on an inconclusive check before it is reported
 MAX_PILOTED = 16  # places, and periodic transitions, that pilot runs examine
 FAR = 10_000  # tokens by which a pilot displaces a place, beyond twice any threshold
 INDICES = re.compile(r"\[.*?\]")
@@ -51,10 +51,10 @@ class Severity(IntEnum):
 
     NOTE = 0  # reported only
     HEAVY_TAIL = 1  # the mean may be infinite: reported, and only a narrow interval is accepted
-    SUSPICION = 2  # prolongs the run to PATIENCE firings, then reported
+    INCONCLUSIVE = 2  # prolongs the run to CHECK_FIRINGS firings, then reported
     UNCHECKED = 3  # time ran out during a check: the interval stands, but has not converged
     UNSAMPLED = 4  # the run must continue
-    HOPELESS = 5  # no affordable run would resolve it
+    UNRESOLVABLE = 5  # no affordable run would resolve it
 
 
 @dataclass(frozen=True, slots=True)
@@ -181,7 +181,7 @@ class NetFacts:
 
     def pilot_length(self, counters: Floats) -> int:
         """Return the firings of a plain pilot run, given the counters of the runs so far."""
-        return int(np.clip(counters[Counter.FIRINGS].sum() / 4, PATIENCE // 16, PATIENCE))
+        return int(np.clip(counters[Counter.FIRINGS].sum() / 4, CHECK_FIRINGS // 16, CHECK_FIRINGS))
 
     def problem(self, i: int, severity: Severity, message: str) -> Problem:
         """Create a problem for the measures that transition `i` can affect."""

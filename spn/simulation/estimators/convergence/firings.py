@@ -12,10 +12,10 @@ from spn.core.net.model import Memory
 from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.convergence.facts import (
+    CHECK_FIRINGS,
     MIN_FIRINGS,
     MIN_RARE_EVENTS,
     MIN_RENEWALS,
-    PATIENCE,
     RARE,
     RULE_OF_THREE,
     NetFacts,
@@ -39,7 +39,7 @@ def _describe_firings(count: float) -> str:
 
 def _affordable_growth(counters: Floats) -> float:
     """Return the factor by which runs can grow for the price of a few pilots."""
-    return max(1.0, PATIENCE / 4 / max(1.0, float(counters[Counter.FIRINGS].sum())))
+    return max(1.0, CHECK_FIRINGS / 4 / max(1.0, float(counters[Counter.FIRINGS].sum())))
 
 
 @dataclass(frozen=True, slots=True)
@@ -186,7 +186,7 @@ class FiringChecks:
                 if scenario.rate:
                     later = facts.graph.followers(i, undersampled.keys()) - {i}
                     measures = facts.measuring(later, ("transition", name))
-                    yield Problem(Severity.SUSPICION, x.message, measures)
+                    yield Problem(Severity.INCONCLUSIVE, x.message, measures)
             elif (
                 x.is_interruption
                 or facts.classes[i] not in explained
@@ -194,10 +194,12 @@ class FiringChecks:
             ):
                 expected = x.expected or (scenario.rate * duration if scenario else 0.0)
                 severity = (
-                    Severity.HOPELESS if (expected or RULE_OF_THREE) < limit else Severity.UNSAMPLED
+                    Severity.UNRESOLVABLE
+                    if (expected or RULE_OF_THREE) < limit
+                    else Severity.UNSAMPLED
                 )
                 can_fire = x.can_fire or (x.is_interruption and expected)
-                yield facts.problem(i, severity if can_fire else Severity.SUSPICION, x.message)
+                yield facts.problem(i, severity if can_fire else Severity.INCONCLUSIVE, x.message)
 
     def _check_scenarios(self, duration: float, limit: float) -> Iterator[Problem]:
         """Report events that the runs hardly ever reach, but from which they recover slowly."""
@@ -228,7 +230,7 @@ class FiringChecks:
                 frequency = f"only about once in {duration / expected:.2g} s"
                 frequency = "very rarely" if scenario.rate == NEGLIGIBLE else frequency
                 yield Problem(
-                    Severity.HOPELESS if expected < limit else Severity.UNSAMPLED,
+                    Severity.UNRESOLVABLE if expected < limit else Severity.UNSAMPLED,
                     f"{scenario.description} {frequency}, but the effect {effect}; "
                     "set a horizon, or use an exact method",
                     scenario.measures,

@@ -21,7 +21,7 @@ from spn.core.expr.nodes import ONE, Node, Tokens, constant, places_of
 from spn.core.measure import TimeAverage
 from spn.core.net.enabling import enabling_condition
 from spn.core.net.model import NEEDS, ArcKind, Net, Timed, Transition, place_index
-from spn.simulation.estimators.convergence.facts import MAX_PILOTED, PATIENCE, NetFacts
+from spn.simulation.estimators.convergence.facts import CHECK_FIRINGS, MAX_PILOTED, NetFacts
 from spn.simulation.estimators.pilots import average_rewards
 from spn.structural.bounds import bounds
 
@@ -139,7 +139,7 @@ def find_losses(facts: NetFacts, net: Net) -> list[Loss]:
         enabled = enabling_condition(facts.timed[loss.trigger], net)
         rewards += [TimeAverage(enabled), TimeAverage(enabled & loss.condition)]
     try:
-        shares = average_rewards(net, rewards, PATIENCE // 16).reshape(-1, 2)
+        shares = average_rewards(net, rewards, CHECK_FIRINGS // 16).reshape(-1, 2)
     except SpnError:  # A guard need only be defined where the arcs enable its transition.
         return []
     return [

@@ -24,10 +24,10 @@ from spn.core.net.model import Net, Timed
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.convergence.facts import (
+    CHECK_FIRINGS,
     MAX_PILOTED,
     MIN_FIRINGS,
     MIN_RARE_EVENTS,
-    PATIENCE,
     RARE,
     RULE_OF_THREE,
     NetFacts,
@@ -199,5 +199,5 @@ class MaskingCheck:
         """Return the sums of ``ROWS`` over some transitions, and the seconds of a pilot."""
         rng = np.random.default_rng(0)
         engine = CompiledTrajectory(compile_net(net), rng, check=self.facts.check_time)
-        engine.run(PATIENCE // 16, math.inf)
+        engine.run(CHECK_FIRINGS // 16, math.inf)
         return [*engine.counters()[np.ix_(ROWS, indices)].sum(axis=1), engine.time]

@@ -52,7 +52,7 @@ from spn.core.net.enabling import enabling_condition
 from spn.core.net.model import Arc, ArcKind, Marking, Net, Timed, Transition, place_index
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.protocol import Counter, Floats, StopReason
-from spn.simulation.estimators.convergence.facts import MAX_PILOTED, PATIENCE, NetFacts
+from spn.simulation.estimators.convergence.facts import CHECK_FIRINGS, MAX_PILOTED, NetFacts
 from spn.simulation.estimators.convergence.losses import (
     Loss,
     find_deciding_places,
@@ -235,7 +235,7 @@ class Observer:
         Mean seconds between the end of a repetition and the next.
     slow : set of Node
         Those of the `conditions` under which a transition has a huge delay or output.
-    patience : float
+    max_firings : float
         Firings after which a repetition counts as unfinished.
     """
 
@@ -245,7 +245,7 @@ class Observer:
         self._scans = count()  # of the expressions of transitions
         self._find_rises = cache(lambda x: list(find_steep_rises(x, facts.net, STEEP_DELAY)))
         self.end: tuple[float, Node | None] | None = None
-        self.pause, self.patience = 0.0, PATIENCE / 4
+        self.pause, self.max_firings = 0.0, CHECK_FIRINGS / 4
 
     def find_rare(self, counters: Floats, threshold: float) -> set[int]:
         """Return the transitions whose class has fewer firings than the threshold."""
@@ -428,7 +428,7 @@ class Observer:
         ends, positions = [np.zeros(1)], [0.0]  # of the repetitions, in seconds and in firings
         engine.take_log()
         # Random lengths cannot match a cycle of the net.
-        for block in rng.poisson(BLOCK, math.ceil(self.patience / BLOCK)).tolist():
+        for block in rng.poisson(BLOCK, math.ceil(self.max_firings / BLOCK)).tolist():
             self.facts.check_time()
             is_dead = engine.run(block, math.inf) is StopReason.STILL
             markings.append(engine.marking)

@@ -15,7 +15,7 @@ from spn.core.errors import SpnError
 from spn.core.measure import Reward
 from spn.core.net.model import Marking, with_marking
 from spn.simulation.engines.protocol import Counter, Floats, StopReason
-from spn.simulation.estimators.convergence.facts import MAX_PILOTED, PATIENCE, NetFacts
+from spn.simulation.estimators.convergence.facts import CHECK_FIRINGS, MAX_PILOTED, NetFacts
 from spn.simulation.estimators.pilots import WARM_UP, average_parts, start_pilot
 from spn.statespace.extremes import favour_extremes, favour_windows
 
@@ -46,7 +46,7 @@ def find_outcomes(facts: NetFacts) -> list[Marking]:
 def measure_outcome(facts: NetFacts, marking: Marking, rewards: Sequence[Reward]) -> Floats:
     """Return the long-run averages of rewards from a marking; infinite for those that keep growing."""
     engine = start_pilot(compile_net(with_marking(facts.net, marking), rewards), 0)
-    parts = average_parts(engine, PATIENCE // 64, PARTS, facts.check_time)
+    parts = average_parts(engine, CHECK_FIRINGS // 64, PARTS, facts.check_time)
     if engine.run(1, math.inf) is StopReason.STILL:
         return engine.rates()
     sizes = np.abs(parts)
@@ -63,8 +63,8 @@ def find_endless_start(facts: NetFacts, counters: Floats) -> list[str]:
     """
     net, starts = facts.net, counters[Counter.STARTS]
     single = [i for group in facts.random_groups for i in group if 0 < starts[i] < 2]
-    firings = max(PATIENCE // 64, int(LONGER * counters[Counter.FIRINGS].sum()))
-    if not single or len(facts.rigid) < 2 or firings > PATIENCE:
+    firings = max(CHECK_FIRINGS // 64, int(LONGER * counters[Counter.FIRINGS].sum()))
+    if not single or len(facts.rigid) < 2 or firings > CHECK_FIRINGS:
         return []
     transitions, aimed = list(net.transitions), favour_windows(net, 0).transitions
     for i in single:

@@ -27,10 +27,10 @@ from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.convergence.disturbances import DEVIATIONS, PARTS
 from spn.simulation.estimators.convergence.facts import (
+    CHECK_FIRINGS,
     IMPOSSIBLE,
     INDICES,
     MIN_RARE_EVENTS,
-    PATIENCE,
     RARE,
     NetFacts,
     Problem,
@@ -85,7 +85,7 @@ class PhaseCheck:
             self._sensitive = self._find_sensitive(movable)
         names = dict.fromkeys(INDICES.sub("", self.facts.timed[i].name) for i in phases.rigid)
         yield Problem(
-            Severity.UNSAMPLED if phases.growth < max_growth else Severity.HOPELESS,
+            Severity.UNSAMPLED if phases.growth < max_growth else Severity.UNRESOLVABLE,
             f"the clocks of {join_names(list(names)[:3])} keep their initial phases, which rare or "
             "small random delays change very slowly; set a horizon, or give the delays more variance",
             self._sensitive,
@@ -116,13 +116,13 @@ class PhaseCheck:
             return
         busiest = max(phases.rigid, key=lambda i: clocks[i] * facts.replicas[i])
         cycles = firings[busiest] * facts.replicas[busiest] / clocks.sum()
-        cycle = min(firings.sum() / cycles, PATIENCE / PILOT_CYCLES)  # in firings
+        cycle = min(firings.sum() / cycles, CHECK_FIRINGS / PILOT_CYCLES)  # in firings
         length = int(cycle * PILOT_CYCLES * max(1, firings.sum() / cycle / PILOT_CYCLES // 16))
         if length >= 1.5 * self._length:
             self._length, self._lasting = length, self._compare_with_dispersed(phases.rigid, length)
-        is_early = firings.sum() < max(2 * PATIENCE, MAX_CYCLES * cycle)
+        is_early = firings.sum() < max(2 * CHECK_FIRINGS, MAX_CYCLES * cycle)
         yield Problem(
-            Severity.UNSAMPLED if is_early or phases.growth < MAX_GROWTH else Severity.HOPELESS,
+            Severity.UNSAMPLED if is_early or phases.growth < MAX_GROWTH else Severity.UNRESOLVABLE,
             f"the clocks of {INDICES.sub('', facts.timed[busiest].name)} start together and disperse "
             "very slowly; set a horizon, or give the delays more variance",
             self._lasting,
@@ -244,8 +244,10 @@ class PhaseCheck:
     def _find_sensitive(self, rigid: Sequence[int]) -> frozenset[str]:
         """Return the measures that shifts change by as much whether they are rare or frequent."""
         try:
-            usual = self._measure(self.facts.net, PATIENCE // 16)
-            rare, frequent = (self._measure(self._shift(rigid, p), PATIENCE // 16) for p in SHIFTS)
+            usual = self._measure(self.facts.net, CHECK_FIRINGS // 16)
+            rare, frequent = (
+                self._measure(self._shift(rigid, p), CHECK_FIRINGS // 16) for p in SHIFTS
+            )
         except SpnError:  # With other phases, the net may reach markings that are not defined.
             return frozenset()
         is_lasting = 3 * abs((rare - usual).mean(axis=0)) > abs((frequent - usual).mean(axis=0))

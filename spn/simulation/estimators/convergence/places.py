@@ -21,9 +21,9 @@ from spn.core.net.model import ArcKind, Transition, place_index
 from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.convergence.facts import (
+    CHECK_FIRINGS,
     MAX_PILOTED,
     MIN_FIRINGS,
-    PATIENCE,
     RARE,
     NetFacts,
     Problem,
@@ -78,14 +78,14 @@ class PlaceChecks:
     def check_switches(self, runs: Sequence[Activity], counters: Floats) -> Iterator[Problem]:
         """Report permanent changes that no run has made; however rare, they decide the long run."""
         marking = np.max([run.marking for run in runs], axis=0)
-        patient = sum(run.total_firings for run in runs) < PATIENCE
+        may_continue = sum(run.total_firings for run in runs) < CHECK_FIRINGS
         for name in (self.facts.net.places[p].name for p in self._switches if not marking[p]):
             writers = {self.facts.index[t] for t in self.facts.graph.writers(name)}
             for i in sorted(writers & self.facts.graph.potentially_firable(marking)):
                 # The other checks judge a transition that has been enabled.
                 if not counters[[Counter.CLOCK_TIME, Counter.OFFERS], i].any():
                     yield Problem(
-                        Severity.UNSAMPLED if patient else Severity.HOPELESS,
+                        Severity.UNSAMPLED if may_continue else Severity.UNRESOLVABLE,
                         f"{self.facts.net.transitions[i].name} never fired, but would mark {name} "
                         "permanently; set a horizon, or use an exact method",
                         self.facts.affected(("place", name)),
@@ -105,7 +105,7 @@ class PlaceChecks:
         ]
         # Growth may end when another place runs empty or reaches a threshold.
         may_end = (shrinking | (growing & ~saturated)).any()
-        long_enough = sum(run.total_firings for run in runs) >= PATIENCE
+        long_enough = sum(run.total_firings for run in runs) >= CHECK_FIRINGS
         suspects = np.flatnonzero(
             drifting & (growing | shrinking | self._exploring(runs, drifting))
         )
@@ -138,7 +138,7 @@ class PlaceChecks:
                     and variance[p] > max_growth * tolerance**2
                     and name not in bounds(self.facts.net).most
                 ):
-                    yield Problem(Severity.HOPELESS, message, direct)
+                    yield Problem(Severity.UNRESOLVABLE, message, direct)
                 continue
             message = (
                 f"the token count of {name} keeps growing (now "
@@ -149,7 +149,7 @@ class PlaceChecks:
                 yield Problem(Severity.NOTE, message, affected)
                 affected = direct
             yield Problem(
-                Severity.HOPELESS if long_enough and not may_end else Severity.UNSAMPLED,
+                Severity.UNRESOLVABLE if long_enough and not may_end else Severity.UNSAMPLED,
                 message,
                 affected,
             )
@@ -207,7 +207,9 @@ class PlaceChecks:
             has_room = place.capacity is None or 2 * longest < place.capacity
             if load > 1 - RARE and spare < MIN_FIRINGS and has_room and not has_trend[p]:
                 yield Problem(
-                    Severity.HOPELESS if spare < MIN_FIRINGS / max_growth else Severity.UNSAMPLED,
+                    Severity.UNRESOLVABLE
+                    if spare < MIN_FIRINGS / max_growth
+                    else Severity.UNSAMPLED,
                     f"{t.name} is hardly ever idle, so {place.name} may keep growing too slowly for "
                     "the run to show it; lower the load, or set a horizon",
                     facts.measuring((), ("place", place.name)),

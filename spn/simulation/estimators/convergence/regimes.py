@@ -19,11 +19,11 @@ from spn.core.net.model import Timed
 from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.convergence.facts import (
+    CHECK_FIRINGS,
     FAR,
     MAX_PILOTED,
     MIN_FIRINGS,
     MIN_RENEWALS,
-    PATIENCE,
     RARE,
     NetFacts,
     Problem,
@@ -82,8 +82,8 @@ class RegimeChecks:
             if not low[p] <= tokens <= high[p]:
                 name = self.facts.net.places[p].name
                 yield Problem(
-                    Severity.HOPELESS
-                    if sum(run.total_firings for run in runs) >= PATIENCE
+                    Severity.UNRESOLVABLE
+                    if sum(run.total_firings for run in runs) >= CHECK_FIRINGS
                     else Severity.UNSAMPLED,
                     f"the runs are in a metastable state: once {name} holds {count(tokens, 'token')}, it "
                     "does not return to its usual range; set a horizon, or use an exact method",
@@ -133,7 +133,7 @@ class RegimeChecks:
             largest = max(k for k in (high[p], threshold or 0, saturation) if k < math.inf)
             far = int(min(2 * largest + FAR, bound or 2**53))
             # A pilot cannot get all the way back from a huge constant, such as 3000^4.
-            near = int(2 * high[p] + FAR) if far > PATIENCE // 16 else far
+            near = int(2 * high[p] + FAR) if far > CHECK_FIRINGS // 16 else far
             remote = min(REMOTE, bound * 4 // 5) if bound else REMOTE
             usual = np.array([run.tokens[:, p] for run in runs])
             for start, target, unseen in (
@@ -151,7 +151,7 @@ class RegimeChecks:
                         target=target,
                         remote=remote if target and math.isinf(saturation) else 0,
                         spacing=int(firings.sum() / changes),
-                        patience=max(PATIENCE // 4, int(firings.sum())),
+                        max_firings=max(CHECK_FIRINGS // 4, int(firings.sum())),
                         free=self._can_wander(name),
                     )
 
@@ -212,8 +212,8 @@ class RegimeChecks:
             ):
                 yield Problem(
                     Severity.UNSAMPLED
-                    if firings.sum() < 2 * PATIENCE and max_growth > 1
-                    else Severity.HOPELESS,
+                    if firings.sum() < 2 * CHECK_FIRINGS and max_growth > 1
+                    else Severity.UNRESOLVABLE,
                     "the runs stay in lockstep, which small or rare random delays break very slowly: "
                     f"with {100 * NOISE:g} % jitter, {name} is {mean:.3g} instead of {estimates[name]:.3g}; "
                     "give the delays more variance, or set a horizon",

@@ -239,7 +239,7 @@ class ScenarioSearch:
         firings = counters[Counter.FIRINGS]
         self._observer.end = horizon, end
         self._observer.pause = duration / max(1.0, firings.sum()) / 1000
-        self._observer.patience = max(self._observer.patience, 8 * firings.sum())
+        self._observer.max_firings = max(self._observer.max_firings, 8 * firings.sum())
         root = Observation(
             net=repeat_net(self.facts.net, *self._observer.end, self._observer.pause),
             repeats=True,

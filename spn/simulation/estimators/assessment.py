@@ -1,0 +1,199 @@
+"""The current intervals and convergence problems of a simulation, compared with its target."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+
+from spn.core.expr.deficit import deficit
+from spn.core.expr.dimensions import NUMBER
+from spn.core.expr.nodes import Node
+from spn.core.measure import Average, Delay, Horizon, Measure, Passage, Reward, Utilisation, atoms
+from spn.core.result import Estimate
+from spn.simulation.estimators.convergence.facts import CHECK_FIRINGS, Problem, Severity
+from spn.simulation.estimators.intervals import Interval
+from spn.simulation.estimators.quantiles import QuantileInterval
+from spn.simulation.estimators.value_ranges import MIN_EFFORT
+from spn.simulation.options import SimulationOptions
+
+# default absolute half-width of probabilities, utilisations and mean token counts
+NEAR_ZERO = 0.001
+# The relative half-width of an estimate of an infinite mean falls at best as 1 / log(n).
+MAX_HEAVY_TAIL_WIDTH = 0.03
+MARGIN = 1.1  # safety factor on the estimated sample size
+
+
+def _is_fraction(atom: Node, *, means: bool = True) -> bool:
+    """Return whether an atom is a probability, a utilisation or, with `means`, any ``E(…)``."""
+    if isinstance(atom, Horizon):
+        return not atom.total and _is_fraction(atom.measure, means=means)
+    if isinstance(atom, Average):
+        return means or deficit(atom.value) is not None
+    return isinstance(atom, Utilisation) or (
+        isinstance(atom, Passage | Delay) and atom.within is not None
+    )
+
+
+class Assessment:
+    """What is known about the measures after the latest sample.
+
+    Parameters
+    ----------
+    measures : sequence of Measure
+        The measures that are estimated together.
+    options : SimulationOptions
+        They set the target half-widths.
+    has_own_rule : bool
+        Whether the caller's stopping rule replaces that target.
+
+    Attributes
+    ----------
+    intervals : dict of str to Interval
+        By measure, in base units.
+    problems : list of Problem
+        The reasons to doubt them.
+    unseen : dict of str to tuple of Reward
+        By measure, the rewards that were constant in the sample but need not be.
+    effort : int
+        Firings so far, plus an allowance for setting up each replication.
+    probabilities : set of str
+        The measures that consist of probabilities and utilisations.
+    """
+
+    def __init__(
+        self, measures: Sequence[Measure], options: SimulationOptions, *, has_own_rule: bool
+    ) -> None:
+        self.measures, self.options, self.has_own_rule = measures, options, has_own_rule
+        self.intervals: dict[str, Interval] = {}
+        self.problems: list[Problem] = []
+        self.unseen: dict[str, tuple[Reward, ...]] = {}
+        self.effort = 0
+        self.probabilities = {
+            m.name for m in measures if all(_is_fraction(a, means=False) for a in atoms(m.body))
+        }
+        self._fractions = {
+            m.name
+            for m in measures
+            if m.dimension == NUMBER and all(map(_is_fraction, atoms(m.body)))
+        }
+        self._units = {m.name: float(m.unit_factor) for m in measures}
+
+    def relevant(self) -> dict[str, Interval]:
+        """Return the intervals of the measures that must meet the precision target."""
+        chosen = self.options.precise_for
+        return {name: i for name, i in self.intervals.items() if chosen is None or name in chosen}
+
+    def excess(self, name: str) -> float:
+        """Return the ratio of a measure's half-width to its target."""
+        interval = self.intervals[name]
+        excess = self.options.excess(interval, self._units[name])
+        if self.has_absolute_tolerance(name):
+            return min(excess, interval.half_width / NEAR_ZERO)
+        return excess
+
+    def worst(self) -> float:
+        """Return the largest ratio of a half-width to its target."""
+        return max(
+            (self.excess(name) for name in self.relevant() if name not in self.unseen), default=0.0
+        )
+
+    def blocked(self, severity: Severity) -> set[str]:
+        """Return the measures that must be precise and have a problem of at least this severity."""
+        names = {
+            name
+            for problem in self.problems
+            if problem.severity >= severity
+            for name in problem.measures
+        }
+        return (
+            names
+            if self.options.precise_for is None
+            else names.intersection(self.options.precise_for)
+        )
+
+    def has_absolute_tolerance(self, name: str) -> bool:
+        """Return whether the default absolute tolerance applies to a measure."""
+        # Small values keep their relative precision as long as that is cheap.
+        return (
+            self.options.default_tolerance and self.effort >= MIN_EFFORT and name in self._fractions
+        )
+
+    def is_negligible(self, name: str) -> bool:
+        """Return whether a measure's whole interval is within the absolute tolerance of 0."""
+        interval = self.intervals.get(name)
+        return (
+            interval is not None
+            and self.has_absolute_tolerance(name)
+            and abs(interval.value) + interval.half_width <= NEAR_ZERO
+        )
+
+    def is_rough(self, name: str) -> bool:
+        """Return whether a run could end with an interval too wide to exclude an infinite mean."""
+        return (
+            self.intervals[name].relative() > MAX_HEAVY_TAIL_WIDTH
+            and (self.excess(name) <= 1 or self.has_own_rule or self.effort >= CHECK_FIRINGS)
+            and not (name in self.probabilities or name in self.unseen or self.is_negligible(name))
+            and self.options.replications is None
+        )
+
+    def allow_for_bias(self, name: str, bias: float) -> None:
+        """Widen an interval by twice a bias, which pilots estimate only roughly."""
+        interval = self.intervals[name]
+        self.intervals[name] = interval.with_width(interval.half_width + 2 * bias)
+
+    def plan_growth(self, min_growth: float) -> list[float]:
+        """Allocate further work to the sources in proportion to their share of the variance."""
+        factors: list[float] = []
+        for name, i in self.relevant().items():
+            excess = self.excess(name)
+            if not math.isfinite(excess) or not i.parts:
+                continue
+            total = math.fsum(p.variance for p in i.parts)
+            shares = [
+                len(i.parts) * p.variance / total if 0 < total < math.inf else 1.0 for p in i.parts
+            ]
+            required = [excess**2 * MARGIN * share for share in shares]
+            factors = [max(a, b) for a, b in zip(factors or required, required, strict=True)]
+        if not factors or any(
+            not math.isfinite(self.excess(name))
+            for name in self.relevant()
+            if name not in self.unseen
+        ):
+            return [4.0]
+        return [max(n, min_growth) if n == max(factors) else max(n, 1.0) for n in factors]
+
+    def estimates(self) -> dict[str, Estimate]:
+        """Return the estimate of each measure."""
+        return {m.name: self._estimate(m, self.intervals[m.name]) for m in self.measures}
+
+    def _estimate(self, m: Measure, i: Interval) -> Estimate:
+        return Estimate(
+            value=i.value,
+            kind="statistical",
+            error=math.nan if math.isnan(i.value) else i.half_width,
+            confidence=i.confidence,
+            unit=m.unit,
+            unit_factor=float(m.unit_factor),
+            samples=i.samples,
+            note=self._note(m.name, i),
+        )
+
+    def _note(self, name: str, i: Interval) -> str:
+        if any(p.severity >= Severity.UNSAMPLED and name in p.measures for p in self.problems):
+            return "not converged"
+        if name in self.unseen:
+            return "never seen to vary"
+        if isinstance(i, QuantileInterval) and i.half_width > 0:
+            return f"from {i.low / self._units[name]:.6g} to {i.high / self._units[name]:.6g}"
+        if (
+            i.near_zero
+            and i.half_width > (self.options.precision or 0.0) * abs(i.value)
+            and self._by_value(name)
+        ):
+            return "indistinguishable from 0"
+        return ""
+
+    def _by_value(self, name: str) -> bool:
+        """Return whether a measure has missed the absolute target, so the relative one applies."""
+        absolute = self.options.absolute
+        return absolute is None or self.intervals[name].half_width / self._units[name] > absolute
