@@ -11,10 +11,12 @@ from __future__ import annotations
 import heapq
 from collections.abc import Iterator
 
+import numpy as np
+
 from spn.core import budget
 from spn.core.expr.nodes import ONE
 from spn.core.expr.nodes import constant as constant_value
-from spn.core.net.model import ArcKind, Net, Timed, Transition, cached_by_net
+from spn.core.net.model import ArcKind, Net, Timed, Transition, cached_by_net, place_index
 from spn.structural.incidence import constant
 
 MAX_SHOWN = 12  # transitions of a circuit
@@ -86,6 +88,37 @@ def regenerates_at(net: Net, barrier: str) -> bool:
 
 
 @cached_by_net
+@cached_by_net
+def count_steps_across(net: Net) -> int:
+    """Return about how many steps a delay needs to reach the most remote transition and return.
+
+    A step is an initially marked place on the way, so a ring of n workers that wait for their
+    neighbours needs n, and a net with a barrier only a few. The net need not be a marked graph.
+    """
+    from scipy.sparse import csr_array
+    from scipy.sparse.csgraph import dijkstra
+
+    index, size = place_index(net), len(net.places) + len(net.transitions)
+    lengths: dict[tuple[int, int], float] = {}
+    for i, t in enumerate(net.transitions, len(net.places)):
+        for arc in t.arcs:
+            place = net.places[p := index[arc.place]]
+            # A length of 0 would count as a missing arc.
+            lengths[(i, p) if arc.kind is ArcKind.OUTPUT else (p, i)] = 1e-9 + (
+                arc.kind is not ArcKind.OUTPUT and place.initial > 0
+            )
+            if place.capacity is not None:  # Room passes in the other direction.
+                lengths.setdefault((p, i) if arc.kind is ArcKind.OUTPUT else (i, p), 0.5)
+    if not lengths:
+        return 0
+    sources, targets = np.array(list(lengths)).T
+    weights = np.fromiter(lengths.values(), dtype=np.float64)
+    graph = csr_array((weights, (sources, targets)), shape=(size, size))
+    starts = np.linspace(len(net.places), size - 1, 5).astype(np.intp)
+    trips = np.add(dijkstra(graph, indices=starts), dijkstra(graph.T, indices=starts))
+    return round(float(trips[np.isfinite(trips)].max()))
+
+
 def is_live_marked_graph(net: Net) -> bool:
     """Return whether a net is a strongly connected marked graph with a token on every circuit."""
     graph = precedence_graph(net)

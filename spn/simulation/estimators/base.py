@@ -103,7 +103,8 @@ def _count_own_firings(sample: Outcome) -> float:
 
 def _summarise(problems: Iterable[Problem]) -> Iterator[str]:
     """Yield the most severe messages; one replica stands for all, so that other causes show."""
-    messages = dict.fromkeys(p.message for p in sorted(problems, key=lambda p: -p.severity))
+    reported = (p for p in problems if p.severity >= Severity.NOTE)
+    messages = dict.fromkeys(p.message for p in sorted(reported, key=lambda p: -p.severity))
     kinds = dict[str, str]()
     for message in messages:
         kinds.setdefault(INDICES_AND_NUMBERS.sub("", message), message)
@@ -355,6 +356,7 @@ class Estimation:
             name for p in state.problems if p.severity >= Severity.UNSAMPLED for name in p.measures
         }:
             state.intervals[name] = state.intervals[name].with_width(math.inf)
+        self._allow_for_drift(sample)
         state.problems += self._diagnose_episodes(sample)
         state.problems += self._diagnose_replications(sample)
         state.problems += self._diagnose_outbreaks(sample)
@@ -374,6 +376,15 @@ class Estimation:
         for problem in (p for p in state.problems if p.severity is Severity.UNRESOLVABLE):
             for name in problem.measures:
                 state.allow_for_bias(name, math.inf)
+
+    def _allow_for_drift(self, sample: Outcome) -> None:
+        """Widen each interval by the largest relative bias of its problems."""
+        state = self.assessment
+        biased = [p for p in state.problems if p.bias]
+        for name in {name for p in biased for name in p.measures}:
+            terms = self.magnitudes.get(name)
+            size = abs(terms(sample.averages()) if terms else state.intervals[name].value)
+            state.allow_for_bias(name, size * max(p.bias for p in biased if name in p.measures))
 
     def _diagnose_episodes(self, sample: Outcome) -> Iterator[Problem]:
         """Report estimates that rest on a few episodes, and widen those of time averages.
@@ -731,7 +742,11 @@ class Estimation:
             problems = [p for p in problems if p.severity is Severity.UNRESOLVABLE]
             yield "the run was too short to sample all transitions; allow more seconds"
         yield from _summarise(problems)
-        if not self.settled and sample.batches and not state.problems:
+        if (
+            not self.settled
+            and sample.batches
+            and not any(p.severity >= Severity.NOTE for p in state.problems)
+        ):
             correlated = any(
                 i.correlation >= MAX_BATCH_CORRELATION and i.half_width > 0
                 for i in state.intervals.values()

@@ -45,7 +45,7 @@ from spn.simulation.parallel import ReplicationRunner, extend
 from spn.simulation.record import FinalState
 from spn.simulation.remote import Task
 from spn.simulation.streams import Simulator, Stream, check_distinct_streams, generator
-from spn.structural.marked_graph import regenerates_at
+from spn.structural.marked_graph import count_steps_across, regenerates_at
 
 STREAMS = 4
 BATCHES = 64
@@ -306,6 +306,8 @@ class Batches:
             return None
         runs = [np.array(s.rows[:n]) for s in self.streams]
         cut = self._cut([self._watched(run) for run in runs])
+        if self._is_spreading():
+            cut = max(cut, n // 4)
         groups = [regroup(run[cut:], GROUPS) for run in runs if n - cut >= GROUPS]
         if not groups:
             return None
@@ -331,6 +333,17 @@ class Batches:
             activity=(self.summarise(cut),),
             disagree=self._disagreed >= 4,
         )
+
+    def _is_spreading(self) -> bool:
+        """Return whether random delays may not yet have spread through a long chain or ring.
+
+        Until then the throughput approaches its limit like a power law, too slowly for MSER to see
+        it. That takes about length^1.5 steps (Kardar, Parisi and Zhang, Phys. Rev. Lett. 56, 1986).
+        """
+        net, first = self.simulator.net, self.streams[0]
+        if self.warmup is not None or not first.drew:
+            return False
+        return first.firings < len(net.transitions) * math.pow(count_steps_across(net), 1.5)
 
     def _watched(self, run: Floats) -> Floats:
         if self.watched is None:

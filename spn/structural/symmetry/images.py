@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
+from spn.core import budget
 from spn.core.expr.nodes import Node, Tokens
 from spn.core.measure import FiringRate, LinkRate, Reward, RunningClocks, TimeAverage
 from spn.structural.symmetry.facts import Keys, Name, expression
@@ -25,6 +26,7 @@ def images(p: Reward, groups: Sequence[Group]) -> tuple[Reward, ...]:
     orbit = {_key(p, keys): p}
     todo = [p]
     while todo:
+        budget.check()
         q = todo.pop()
         for names in renamings:
             r = rename_reward(q, names)

@@ -12,6 +12,7 @@ from collections.abc import Callable, Sequence
 import numpy as np
 from numpy.typing import NDArray
 
+from spn.core import budget
 from spn.core.net.model import Net, place_index
 from spn.structural.symmetry.groups import Group
 
@@ -63,6 +64,7 @@ def _least_rotation(rank: Ints, step: int) -> Ints:
     best = np.broadcast_to(base, rank.shape).copy()
     least = rank.copy()
     for shift in range(step, n, step):
+        budget.check()
         order = (base + shift) % n
         rotated = rank[:, order]
         differs = rotated != least

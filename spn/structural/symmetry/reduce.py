@@ -206,10 +206,15 @@ def _orbit_means(
 
     result: dict[Reward, Terms] = {}
     averaged: set[Reward] = set()
+    orbits: dict[Reward, tuple[Reward, ...]] = {}
     for p, weighted in terms.items():
+        budget.check()
         new: list[tuple[float, Reward]] = []
         for f, q in weighted:
-            orbit = images(q, groups)
+            if q not in orbits:  # The members of an orbit share it.
+                members = images(q, groups)
+                orbits |= dict.fromkeys(members, members)
+            orbit = orbits[q]
             new += [(f / len(orbit), r) for r in orbit]
             if len(orbit) > 1:
                 averaged.add(p)

@@ -139,3 +139,21 @@ def test_buffer_of_a_faster_producer_stays_full() -> None:
     result = spn.simulate(model, seed=1, n_jobs=1, confidence=0.9999)
     assert result.converged
     assert abs(result["x"] - 63.5) < result.measures["x"].half_width
+
+
+@pytest.mark.parametrize("slowdown", [0.002, 0.005])
+@pytest.mark.parametrize(
+    ("measure", "expected"),
+    [("throughput(load)", 1.0), ("throughput(load) - throughput(train)", 0.0)],
+)
+def test_producer_of_a_slowly_filling_buffer(
+    slowdown: float, measure: str, expected: float
+) -> None:
+    """Once the buffer is full, the producer has the rate of the consumer."""
+    load, train = (f"lognormal(mean = {mean}, cv = 0.02)" for mean in (1 - slowdown, 1))
+    text = PREFETCH.format(free=1024, ready=0, load=load, train=train)
+    model = parse(text.replace("E(#ready)", measure))
+    for seed in (1, 2, 3):
+        result = spn.simulate(model, seed=seed, n_jobs=1, confidence=0.9999)
+        assert result.converged
+        assert abs(result["x"] - expected) < result.measures["x"].half_width

@@ -1,9 +1,13 @@
-"""Large marked graphs that regenerate at a barrier need fewer rounds."""
+"""Large marked graphs need fewer rounds if they regenerate at a barrier, and more if they are rings.
 
+The seeds are fixed. A comparison has a false-alarm probability of at most 0.001.
+"""
+
+import numpy as np
 import pytest
 
 import spn
-from spn.structural.marked_graph import regenerates_at
+from spn.structural.marked_graph import count_steps_across, regenerates_at
 
 FORK_JOIN = """units none
     param n : count = 1100
@@ -47,3 +51,30 @@ def test_independent_rounds_are_not_grouped(extra, batches):
     estimate = result.measures["answer"]
     assert result.converged and result.details["batches"] == batches
     assert abs(estimate.value - ROUND_TIME) < 2 * estimate.half_width
+
+
+RING = """units none  param n : count = {n}  place left[i in 1..n] = 1, right[i in 1..n] = 1, own[i in 1..n] = 1
+    timed step[i in 1..n] : left[i], right[i], own[i]
+        -> own[i], left[i mod n + 1], right[(i + n - 2) mod n + 1] ~ gamma(mean = 1, cv = 0.3)
+    measure x = sum(throughput(step[i]) for i in 1..n) / n"""
+
+
+@pytest.mark.parametrize("n", [4, 64])
+def test_steps_across_a_ring(n: int) -> None:
+    assert count_steps_across(spn.parse(RING.format(n=n)).net) == n
+
+
+def test_large_ring_slows_down_long_after_its_start() -> None:
+    """The reference is the max-plus recursion of the ring, whose error is about 1e-4."""
+    n, warm_up, steps = 1024, 10_000, 40_000
+    rng, ends, progress = np.random.default_rng(0), np.zeros(n), []
+    for length in (warm_up, steps):
+        for _ in range(length):
+            ends = np.max([ends, np.roll(ends, 1), np.roll(ends, -1)], axis=0)
+            ends += rng.gamma(1 / 0.09, 0.09, n)
+        progress.append(ends.mean())
+    model = spn.parse(RING.format(n=n))
+    for seed in (2, 4):
+        result = spn.simulate(model, seed=seed, confidence=0.999)
+        assert result.converged
+        assert abs(result["x"] - steps / np.ptp(progress)) < result.measures["x"].half_width

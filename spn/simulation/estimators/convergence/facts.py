@@ -49,6 +49,7 @@ INDICES = re.compile(r"\[.*?\]")
 class Severity(IntEnum):
     """The consequence of a :class:`Problem`."""
 
+    BIAS = -1  # only widens the intervals
     NOTE = 0  # reported only
     HEAVY_TAIL = 1  # the mean may be infinite: reported, and only a narrow interval is accepted
     INCONCLUSIVE = 2  # prolongs the run to CHECK_FIRINGS firings, then reported
@@ -59,11 +60,12 @@ class Severity(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Problem:
-    """A reason to doubt the estimates of the named ``measures``."""
+    """A reason to doubt the estimates of the named ``measures``, and their relative ``bias``."""
 
     severity: Severity
     message: str
     measures: frozenset[str]
+    bias: float = 0.0
 
 
 def family_labels(names: Iterable[str]) -> NDArray[np.intp]:
@@ -126,6 +128,11 @@ class NetFacts:
     def classes(self) -> NDArray[np.intp]:
         """One integer per transition, equal for replicas that have the same role in the net."""
         return np.array([self._colours["transition", t.name] for t in self.net.transitions])
+
+    @cached_property
+    def place_classes(self) -> NDArray[np.intp]:
+        """The same for places."""
+        return np.array([self._colours["place", p.name] for p in self.net.places])
 
     def representatives(self, kind: Literal["place", "transition"]) -> list[int]:
         """Return the index of one place or transition of each class, one of each family first."""

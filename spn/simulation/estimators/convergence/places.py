@@ -125,11 +125,11 @@ class PlaceChecks:
                     f"the token count of {name} still drifts: there is no steady state, or "
                     "reaching it takes a longer run"
                 )
-                yield Problem(
-                    Severity.UNSAMPLED,
-                    message,
-                    affected if shrinking[p] or not self._is_balanced(int(p), runs) else direct,
-                )
+                if shrinking[p] or not self._is_balanced(int(p), runs):
+                    yield Problem(Severity.UNSAMPLED, message, affected)
+                else:
+                    yield Problem(Severity.UNSAMPLED, message, direct)
+                    yield Problem(Severity.BIAS, message, affected, self._imbalance(int(p), runs))
                 # Each run is so far about one observation of a count that wanders.
                 tolerance = self.facts.precision * np.mean([run.tokens[:, p] for run in runs])
                 if (
@@ -298,6 +298,12 @@ class PlaceChecks:
         return self.facts.graph.saturation[name] <= 1 and bool(
             sum(np.ptp(run.tokens[:, p]) for run in runs) < self.facts.precision * flow / 2
         )
+
+    def _imbalance(self, p: int, runs: Sequence[Activity]) -> float:
+        """Return the relative difference between the inflow and outflow of a place and its replicas."""
+        replicas = self.facts.place_classes == self.facts.place_classes[p]
+        change = sum((run.tokens[-1] - run.tokens[0])[replicas].mean() for run in runs)
+        return float(abs(change) / (self._count_changes(p, runs) / 2))
 
     def _exploring(
         self, runs: Sequence[Activity], drifting: NDArray[np.bool_]
