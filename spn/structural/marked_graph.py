@@ -116,7 +116,7 @@ def count_steps_across(net: Net) -> int:
     graph = csr_array((weights, (sources, targets)), shape=(size, size))
     starts = np.linspace(len(net.places), size - 1, 5).astype(np.intp)
     trips = np.add(dijkstra(graph, indices=starts), dijkstra(graph.T, indices=starts))
-    return round(float(trips[np.isfinite(trips)].max()))
+    return round(float(np.nan_to_num(trips[:, len(net.places) :], posinf=0).max()))
 
 
 def is_live_marked_graph(net: Net) -> bool:

@@ -110,7 +110,7 @@ def _summarise(problems: Iterable[Problem]) -> Iterator[str]:
         kinds.setdefault(INDICES_AND_NUMBERS.sub("", message), message)
     yield from islice(kinds.values(), MAX_REPORTED)
     if hidden := len(messages) - min(len(kinds), MAX_REPORTED):
-        yield f"{hidden:,} more places or transitions have convergence warnings"
+        yield f"further convergence warnings about places or transitions: {hidden:,}"
 
 
 class Estimation:

@@ -353,8 +353,9 @@ class DrawChecks:
                 Severity.UNRESOLVABLE
                 if expected * max_growth < MIN_RARE_EVENTS
                 else Severity.UNSAMPLED,
-                f"{cause} (probability {probability:.2g}), which {draws:,.0f} draws do not sample; "
-                f"that takes about {MIN_RARE_EVENTS / probability:.1g}, so bound the delay if you can",
+                f"{cause} (probability {probability:.2g}); sampling them takes about "
+                f"{MIN_RARE_EVENTS / probability:,.0f} draws, but the run had {draws:,.0f}; simulate "
+                "longer, or bound the delay",
             )
 
     def _repeated_probability(self, i: int, time_share: float, seconds: float) -> float:
