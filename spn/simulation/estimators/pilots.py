@@ -40,6 +40,7 @@ from spn.structural.incidence import constant
 
 WARM_UP = 2000  # firings
 ATTEMPTS = 400  # to push a token count further; a quarter of them may fail in a row
+MAX_SPACING = 1000  # firings between changes of a count, up to which a pilot tries longer steps
 MIN_BARRIER = 8  # tokens; a smaller barrier has rounds that are short compared with a batch
 REMOTE_RUN = 200_000  # firings from a very large token count
 MIN_DRAINED = 25  # of these firings must take tokens away
@@ -81,7 +82,7 @@ class Excursion:
         engine = start_pilot(self.compiled, WARM_UP)
         markings = list(self._observe(engine, 64 * self.spacing + WARM_UP))
         is_constant = len({marking[self.place] for marking in markings}) == 1
-        if is_constant and 1024 * self.spacing < self.max_firings:  # Most firings move no tokens.
+        if is_constant and self.spacing < MAX_SPACING:  # Most firings move no tokens.
             return replace(self, spacing=16 * self.spacing).find_trap()
         # Batches may always end in the same phase of a cycle, so ``usual`` can be too narrow.
         extreme = max(markings, key=self._progress)

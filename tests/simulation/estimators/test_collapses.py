@@ -419,3 +419,21 @@ def test_distant_regime_behind_a_huge_constant() -> None:
         timed arrive : -> q ~ exp(rate = 600 + 6500 * #q^4 / (#q^4 + 3000^4))  measure x = E(#q)""")
     result = spn.simulate(model, seed=1, n_jobs=1, max_firings=2e6)
     assert not result.converged and "metastable" in str(result)
+
+
+BATCHES = """units none  place q, batch, idle = 1  measure x = throughput(serve)
+    timed arrive : -> q ~ exp(rate = 1)
+    immediate start : idle, {size} * q -> {size} * batch when #q > 0
+    timed serve : flush batch, ?batch -> idle ~ det(0.3) scaled {cost}"""
+
+
+def test_unlimited_batch_with_a_quadratic_cost() -> None:
+    """Beyond 66 jobs, each batch is larger than the last on average."""
+    model = spn.parse(BATCHES.format(size="#q", cost="1 + #batch^2 / 20"))
+    assert "grows faster than its batch" in str(spn.simulate(model, seed=1).notes)
+
+
+@pytest.mark.parametrize(("size", "cost"), [("#q", "#batch"), ("min(#q, 8)", "1 + #batch^2 / 20")])
+def test_stable_batch_server_has_no_notes(size: str, cost: str) -> None:
+    result = spn.simulate(spn.parse(BATCHES.format(size=size, cost=cost)), seed=1)
+    assert result.converged and not result.notes

@@ -114,6 +114,7 @@ class DrawChecks:
             if counters[[Counter.OFFERS, Counter.FIRINGS], i].any()
         )
         yield from self._exponential_moments
+        yield from self._growing_batches
         for i, transition in self.facts.timed.items():
             mean, variance = self.facts.moments[self.facts.distribution_index[i]]
             if not counters[Counter.CLOCK_TIME, i]:
@@ -434,6 +435,29 @@ class DrawChecks:
                         "infinite; bound the delay or the queue"
                     )
                     problems.append(Problem(Severity.HEAVY_TAIL, message, frozenset([name])))
+        return problems
+
+    @cached_property
+    def _growing_batches(self) -> list[Problem]:
+        """The delays that grow faster than the batch which they serve, if its size has no limit.
+
+        The arrivals during a long enough batch then form a still larger one.
+        """
+        facts, problems = self.facts, []
+        arcs = (a for t in facts.net.transitions for a in t.arcs if a.kind is ArcKind.OUTPUT)
+        sources = (
+            (a.place, places_of(a.multiplicity)) for a in arcs if linear_form(a.multiplicity)
+        )
+        copied = {place for place, read in sources if read and read - bounds(facts.net).most.keys()}
+        for i, flushed in facts.flushed_after.items():
+            t = facts.timed[i]
+            for place, degree in _find_degrees(t.scale / t.speed):
+                if degree > 1 and place in flushed & copied and place not in bounds(facts.net).most:
+                    message = (
+                        f"the delay of {t.name} grows faster than its batch in {place}, so a large "
+                        "enough backlog would grow for ever; limit the size of the batch"
+                    )
+                    problems.append(facts.problem(i, Severity.NOTE, message))
         return problems
 
     @cached_property

@@ -18,7 +18,10 @@ from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import (
     Binary,
     BinaryOp,
+    Call,
+    Function,
     Node,
+    Number,
     Tokens,
     Unary,
     UnaryOp,
@@ -41,6 +44,7 @@ from spn.core.net.model import (
 )
 from spn.simulation.estimators.convergence.collapses import solve_state_equation
 from spn.simulation.estimators.convergence.facts import INDICES, MAX_PILOTED, NetFacts
+from spn.simulation.estimators.convergence.losses import TAKES
 from spn.statespace import space
 from spn.statespace.properties import Verdict, decide
 from spn.structural.incidence import constant, incidence
@@ -86,6 +90,8 @@ def find_stalls(facts: NetFacts, marking: Marking, rare: Set[int]) -> Iterator[S
             classes.setdefault(key, []).append(siphon)
     rows = incidence(net).by_place() if classes else []
     for siphon, *others in classes.values():
+        if _is_trap(net, {resource: least[resource] for resource in siphon}):
+            continue
         limits = [(Counter[int](), -1 - spare[resource]) for resource in siphon]
         for (total, _), resource in zip(limits, siphon, strict=True):
             for p, weight in resource:
@@ -107,6 +113,35 @@ def search_stall(net: Net, condition: Node) -> Verdict:
     never = Property(name="stall", claim="always", conditions=(Unary(UnaryOp.NOT, condition),))
     (verdict,) = decide(net, [never], space.Limits(states=MAX_STATES))
     return verdict
+
+
+def _is_trap(net: Net, least: Mapping[Resource, int]) -> bool:
+    """Return whether each firing that takes tokens from some places leaves enough in one of them.
+
+    The state equation cannot show this if multiplicities vary, as for a batch server.
+    """
+    amounts = {r[0][0]: amount for r, amount in least.items() if len(r) == 1 == r[0][1]}
+    if len(amounts) < len(least):
+        return False
+    for t in net.transitions:
+        arcs = [arc for arc in t.arcs if arc.place in amounts]
+        if any(arc.kind in TAKES for arc in arcs):
+            needs, outputs = _find_needs(t, {}, {}), (a for a in arcs if a.kind is ArcKind.OUTPUT)
+            if all(_least_value(a.multiplicity, needs) < amounts[a.place] for a in outputs):
+                return False
+    return True
+
+
+def _least_value(multiplicity: Node, needs: Mapping[Resource, int]) -> float:
+    """Return a lower bound of a multiplicity in the markings that meet some needs."""
+    match multiplicity:
+        case Number(value=number):
+            return float(number)
+        case Tokens(place=place):
+            return needs.get(((place, 1),), 0)
+        case Call(function=Function.MIN, arguments=arguments):
+            return min(_least_value(x, needs) for x in arguments)
+    return 0
 
 
 def _gain(resource: Resource, changes: Changes) -> int:
