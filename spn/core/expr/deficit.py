@@ -6,6 +6,8 @@ smaller one counts for ``or``.
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import (
     COMPARISONS,
@@ -16,6 +18,7 @@ from spn.core.expr.nodes import (
     Node,
     Unary,
     UnaryOp,
+    balanced_tree,
     call,
     conditional,
     equal,
@@ -34,6 +37,13 @@ _OPPOSITE = {
 def deficit(condition: Node) -> Node | None:
     """Return the token deficit of a condition, or None for a numeric expression."""
     match condition:
+        case (
+            Binary(op=BinaryOp.LE | BinaryOp.LT, left=Call(function=Function.MAX) as extreme)
+            | Binary(op=BinaryOp.GE | BinaryOp.GT, left=Call(function=Function.MIN) as extreme)
+        ):
+            # Each argument must meet the limit, and progress of any of them counts.
+            parts: list[Node] = [replace(condition, left=x) for x in extreme.arguments]
+            return deficit(balanced_tree(BinaryOp.AND, parts))
         case Binary(op=op) if op in COMPARISONS:
             return fold(_comparison_deficit(condition))
         case Binary(op=BinaryOp.AND | BinaryOp.OR as op, left=a, right=b):

@@ -437,3 +437,31 @@ def test_unlimited_batch_with_a_quadratic_cost() -> None:
 def test_stable_batch_server_has_no_notes(size: str, cost: str) -> None:
     result = spn.simulate(spn.parse(BATCHES.format(size=size, cost=cost)), seed=1)
     assert result.converged and not result.notes
+
+
+REPLICAS = """units none  place up[i in 1..5] = 1, down[i in 1..5], q capacity 20
+    timed fail[i in 1..5] : up[i] -> down[i] ~ exp(rate = 0.003)
+    timed copy[i in 1..5] : down[i] -> up[i] ~ lognormal(mean = 1, cv = 0.5) {copy}
+    timed arrive : -> q ~ exp(rate = 10)  timed drop : q -> ~ exp(rate = 0.1) servers inf
+    timed serve : q -> ~ exp(rate = 20) servers 1 {serve}  measure x = throughput(serve)"""
+
+
+@pytest.mark.parametrize(
+    "needs_a_replica",
+    [
+        "when any(#up[j] > 0 for j in 1..5)",
+        "when not all(#down[j] > 0 for j in 1..5)",
+        "when max(#up[j] for j in 1..5) > 0",
+        "when sum(if(#up[j] > 0, 1, 0) for j in 1..5) >= 2",
+        "speed min(1, sum(#up[j] for j in 1..5))",
+    ],
+)
+def test_loss_of_all_replicas_behind_a_nonlinear_guard(needs_a_replica: str) -> None:
+    """The throughput is 0 if a copy needs a replica. Otherwise the loss is too rare to matter."""
+    fatal = spn.parse(REPLICAS.format(copy=needs_a_replica, serve=needs_a_replica))
+    result = spn.simulate(fatal, seed=1, max_firings=2e6)
+    assert not result.converged and "the marking blocks" in str(result.notes)
+    result = spn.simulate(spn.parse(REPLICAS.format(copy="", serve=needs_a_replica)), seed=1)
+    weights = np.cumprod([1, *(10 / (20 + 0.1 * k) for k in range(1, 21))])  # of the queue alone
+    assert result.converged
+    assert abs(result["x"] - 20 * (1 - 1 / weights.sum())) < 2 * result.measures["x"].error

@@ -18,7 +18,7 @@ from spn.core.distributions.uniform import Uniform
 from spn.core.errors import SpnError
 from spn.core.expr.deficit import deficit
 from spn.core.expr.evaluate import evaluate, fold
-from spn.core.expr.linear import linear_form
+from spn.core.expr.linear import find_inequalities, linear_form
 from spn.core.expr.nodes import (
     COMPARISONS,
     ONE,
@@ -49,7 +49,7 @@ from spn.core.measure import (
     measure_rewards,
 )
 from spn.core.net.enabling import enabling_condition
-from spn.core.net.model import Arc, ArcKind, Marking, Net, Timed, Transition, place_index
+from spn.core.net.model import NEEDS, Arc, ArcKind, Marking, Net, Timed, Transition, place_index
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.protocol import Counter, Floats, StopReason
 from spn.simulation.estimators.convergence.facts import CHECK_FIRINGS, MAX_PILOTED, NetFacts
@@ -59,6 +59,7 @@ from spn.simulation.estimators.convergence.losses import (
     tabulate_changes,
 )
 from spn.structural.bounds import bounds
+from spn.structural.symmetry.facts import operands
 
 SELDOM = 0.05  # firings per replication or scenario below which a transition counts as rare
 BLOCK, MIN_BLOCKS = 4000, 64  # firings between looks at a run, and their number
@@ -235,6 +236,8 @@ class Observer:
         Mean seconds between the end of a repetition and the next.
     slow : set of Node
         Those of the `conditions` under which a transition has a huge delay or output.
+    blocking : set of Node
+        Those under which a nonlinear guard or rate blocks a transition.
     max_firings : float
         Firings after which a repetition counts as unfinished.
     """
@@ -242,6 +245,7 @@ class Observer:
     def __init__(self, facts: NetFacts) -> None:
         self.facts = facts
         self.slow: set[Node] = set()
+        self.blocking: set[Node] = set()
         self._scans = count()  # of the expressions of transitions
         self._find_rises = cache(lambda x: list(find_steep_rises(x, facts.net, STEEP_DELAY)))
         self.end: tuple[float, Node | None] | None = None
@@ -310,9 +314,10 @@ class Observer:
             expressions = [t.weight, *(arc.multiplicity for arc in t.arcs), *self._find_ages(t)]
             if isinstance(t, Timed):
                 expressions += [t.speed, t.scale, *self._find_extremes(t, marking)]
+            slow = self._find_slow_markings(t) if isinstance(t, Timed) else ()
             add(
                 expressions,
-                self._find_slow_markings(t) if isinstance(t, Timed) else (),
+                chain(slow, self._find_guards(t)),
                 t.name,
                 facts.affected(("transition", t.name)),
                 facts.count_equivalent(("transition", t.name)),
@@ -327,6 +332,23 @@ class Observer:
                 counts = (Tokens(p) >= 2**k for p in grown for k in EXPONENTS)
                 add(values, chain(rises, counts), name, frozenset([name]), 1)
         return dict(islice(conditions.items(), MAX_CONDITIONS))
+
+    def _find_guards(self, t: Transition) -> Iterator[Node]:
+        """Yield the conditions under which a nonlinear guard fails, or such a rate or output is 0."""
+        inputs = {arc.place for arc in t.arcs if arc.kind in NEEDS}
+
+        def size_if_empty(x: Node) -> float:
+            return evaluate_size(x, {p: int(p in inputs) for p in places_of(x)})
+
+        parts = [] if t.guard is None else operands(t.guard, BinaryOp.AND)
+        outputs = (arc.multiplicity for arc in t.arcs if arc.kind is ArcKind.OUTPUT)
+        factors = filter(places_of, (t.speed if isinstance(t, Timed) else t.weight, *outputs))
+        parts += [x > 0 for x in factors if size_if_empty(x) == 0]
+        for part in parts:
+            # A part of a guard need only be defined where the earlier ones hold.
+            if size_if_empty(part) < math.inf and not any(find_inequalities(part)):
+                self.blocking.add(condition := Unary(UnaryOp.NOT, part))
+                yield condition
 
     def _find_ages(self, transition: Transition) -> Iterator[Node]:
         """Yield high values of the counters that set a rate or weight until they are reset.

@@ -823,7 +823,15 @@ class ScenarioSearch:
         for (condition, (owner, measures, replicas)), share in zip(
             self._observer.conditions.items(), run.shares, strict=False
         ):
-            if min(share, 1 - share) < RARE:
+            if condition in self._observer.blocking:
+                if share < RARE and not self._is_impossible(TimeAverage(condition)):
+                    scenario = Scenario(
+                        key=(STALLS, condition),
+                        description=f"the marking blocks {owner}",
+                        measures=measures,
+                    )
+                    yield condition, scenario, replicas
+            elif min(share, 1 - share) < RARE:
                 event = condition if share < RARE else Unary(UnaryOp.NOT, condition)
                 if self._is_impossible(TimeAverage(event)):
                     continue

@@ -7,16 +7,13 @@ how often, is left to the search for scenarios.
 
 from __future__ import annotations
 
-import math
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence, Set
-from fractions import Fraction
 from typing import NamedTuple
 
 from spn.core.compiled.dependency import all_token_changes
-from spn.core.expr.linear import linear_form
+from spn.core.expr.linear import find_inequalities
 from spn.core.expr.nodes import (
-    Binary,
     BinaryOp,
     Call,
     Function,
@@ -53,7 +50,6 @@ from spn.structural.siphons import minimal_siphons
 
 LIMITS = Limits(most=4 * MAX_PILOTED, seconds=0.1)
 MAX_STATES = 200_000
-_SIGNS = {BinaryOp.GE: 1, BinaryOp.GT: 1, BinaryOp.LE: -1, BinaryOp.LT: -1}
 # A weighted sum of token counts, of which a transition needs a least value. Room has weight -1.
 Resource = tuple[tuple[str, int], ...]
 Changes = Mapping[str, int | None]  # of the token counts by a firing; None if variable
@@ -152,9 +148,9 @@ def _find_needs(
     transition: Transition, changes: Changes, capacities: Mapping[str, int]
 ) -> dict[Resource, int]:
     """Return the least value of each resource with which a transition can fire."""
-    needs = [] if transition.guard is None else list(_find_inequalities(transition.guard))
-    if isinstance(transition, Timed) and places_of(transition.speed):
-        needs += _find_inequalities(transition.speed > 0)
+    needs = [] if transition.guard is None else list(find_inequalities(transition.guard))
+    if places_of(rate := transition.speed if isinstance(transition, Timed) else transition.weight):
+        needs += find_inequalities(rate > 0)
     for arc in transition.arcs:
         if (tokens := constant(arc)) and arc.kind in NEEDS:
             needs.append((((arc.place, 1),), tokens))
@@ -164,22 +160,6 @@ def _find_needs(
         if name in capacities and change and change > 0:
             needs.append((((name, -1),), change - capacities[name]))
     return dict(sorted(needs))  # The largest need of each resource comes last.
-
-
-def _find_inequalities(guard: Node) -> Iterator[tuple[Resource, int]]:
-    """Yield the linear inequalities that a guard requires, with coprime integer weights."""
-    if isinstance(guard, Binary) and guard.op is BinaryOp.AND:
-        yield from (*_find_inequalities(guard.left), *_find_inequalities(guard.right))
-    elif isinstance(guard, Binary) and guard.op in _SIGNS:
-        weights, offset = linear_form(_SIGNS[guard.op] * (guard.left - guard.right)) or ({}, 0)
-        if weights := {place: weight for place, weight in weights.items() if weight}:
-            scale = Fraction(
-                math.lcm(*(w.denominator for w in weights.values())),
-                math.gcd(*(w.numerator for w in weights.values())),
-            )
-            is_strict = guard.op in (BinaryOp.GT, BinaryOp.LT)
-            least = math.floor(-offset * scale) + 1 if is_strict else math.ceil(-offset * scale)
-            yield tuple(sorted((p, int(w * scale)) for p, w in weights.items())), least
 
 
 def _find_siphons(
