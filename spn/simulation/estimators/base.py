@@ -15,6 +15,7 @@ import numpy as np
 
 from spn.core.compiled.clocks import find_rounded_races
 from spn.core.errors import AnalysisError, RunInterruptedError, make_error
+from spn.core.expr.deficit import deficit
 from spn.core.expr.nodes import Node, constant, places_of
 from spn.core.formatting import join_names
 from spn.core.measure import (
@@ -34,7 +35,7 @@ from spn.core.provenance import provenance
 from spn.core.result import Estimate, RecurrentClass, Result
 from spn.simulation.control import Control, Progress, SimulationStoppedError
 from spn.simulation.engines.protocol import Counter, StopReason
-from spn.simulation.estimators.assessment import MARGIN, Assessment
+from spn.simulation.estimators.assessment import MARGIN, NEAR_ZERO, Assessment
 from spn.simulation.estimators.batch_means import (
     REPLICATIONS,
     Collector,
@@ -348,6 +349,7 @@ class Estimation:
             *self._diagnose_long_runs(sample),
             *self._diagnose_jumps(sample),
             *self._diagnose_denominators(sample),
+            *self._diagnose_unseen(sample),
             *self._diagnose_tails(sample),
             *self.checker.rounded_races,
         ]
@@ -453,6 +455,31 @@ class Estimation:
                     if self.assessment.effort < 4 * CHECK_FIRINGS
                     else Severity.UNRESOLVABLE,
                     f"{name} needs firings of {join_names(sorted(missing))}, but none has occurred",
+                    frozenset([name]),
+                )
+
+    def _diagnose_unseen(self, sample: Outcome) -> Iterator[Problem]:
+        """Report measures that magnify a probability which was always 0 or 1, as 1 / P(…) does."""
+        state, means = self.assessment, sample.averages()
+        for name, unseen in state.unseen.items():
+            events = [
+                isinstance(p, TimeAverage) and p in unseen and deficit(p.value) is not None
+                for p in self.rewards
+            ]
+            if not any(events):
+                continue
+            shift = (
+                np.where(events, 1 - 2 * means, 0) * RULE_OF_THREE / max(MIN_EFFORT, state.effort)
+            )
+            usual, changed = (self.functions[name](x) for x in (means, means + shift))
+            tolerance = max(NEAR_ZERO, self.checker.facts.precision * abs(usual))
+            if math.isfinite(changed) and not abs(changed - usual) < tolerance:
+                yield Problem(
+                    Severity.UNSAMPLED
+                    if state.effort < 4 * CHECK_FIRINGS
+                    else Severity.UNRESOLVABLE,
+                    f"{name} depends strongly on a condition that never changed; use an exact "
+                    "method, or measure its probability by splitting",
                     frozenset([name]),
                 )
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -95,7 +96,7 @@ def read(
     Raises
     ------
     DataError
-        If a file is missing (E0801), damaged or of unknown format (E0802), or empty (E0803), or a
+        If a file is missing or repeated (E0801), damaged or of unknown format (E0802), or empty (E0803), or a
         table has ambiguous columns or units (E0806) or a non-numeric cell (E0807).
 
     Examples
@@ -109,6 +110,10 @@ def read(
     if pattern is not None:
         options["pattern"] = pattern
     paths = [path] if isinstance(path, str | Path) else list(path)
+    for file, times in Counter(Path(file).resolve() for file in paths).items():
+        if times > 1:
+            message = f"{file} is named {times} times, so its records would be counted repeatedly"
+            raise make_error(DataError, "E0801", message, help="name each file once")
     sources = (source for file in paths for source in open_sources(file))
     traces = [trace for source in sources for trace in _read(source, options)]
     if not traces:

@@ -184,3 +184,19 @@ def test_resonance_of_constant_periods(
     assert ("fire periodically" in str(result)) == is_resonant != result.converged
     if not is_resonant:
         assert result["x"] == pytest.approx(120 / 600 * 90 / 437 * 50 / 311.3791, rel=0.02)
+
+
+PAUSES = """place a = 1, paused_a, b = 1, paused_b, down
+timed run_a : a -> paused_a ~ det(1000 s - {pause})  timed resume_a : paused_a -> a ~ det({pause})
+timed run_b : b -> paused_b ~ det(1000 s - {pause})  timed resume_b : paused_b -> b ~ det({pause})
+timed crash : b -> down ~ exp(mean = {mtbf})  timed boot : down -> b ~ det(60 s)
+measure x = E(if(#paused_a + #paused_b > 0, 200, 100))"""
+
+
+@pytest.mark.parametrize("mtbf", ["365 d", "36500 d"])
+@pytest.mark.parametrize("pause", [2, 10, 100])
+def test_pauses_that_coincide_until_a_rare_crash(pause: int, mtbf: str) -> None:
+    """In the long run they are independent, although a pilot may contain a crash and a run none."""
+    model = spn.parse(PAUSES.format(pause=f"{pause} s", mtbf=mtbf))
+    result = spn.simulate(model, seed=2, max_firings=1e6)
+    assert abs(result["x"] - (200 - 100 * (1 - pause / 1000) ** 2)) < result.measures["x"].error

@@ -109,3 +109,13 @@ def test_branching_process_whose_survivors_can_be_sampled() -> None:
     result = spn.simulate(spn.parse(BRANCHING.format(rate=1, time=30)), seed=1, confidence=0.9999)
     assert result.converged
     assert abs(result["x"] - 1 - 10 * math.exp(-30e-6)) < result.measures["x"].half_width
+
+
+@pytest.mark.parametrize(
+    ("measure", "converged"),
+    [("P(#q == 40)", True), ("1 / P(#q == 40)", False), ("1 + 1e12 * P(#q == 40)", False)],
+)
+def test_measure_that_magnifies_an_unseen_probability(measure: str, converged: bool) -> None:
+    model = spn.parse(f"""units none  place q capacity 40  measure x = {measure}
+        timed arrive : -> q ~ exp(rate = 1)  timed serve : q -> ~ exp(rate = 2) servers 1""")
+    assert spn.simulate(model, seed=1, max_firings=3e6).converged == converged

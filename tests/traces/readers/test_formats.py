@@ -663,3 +663,9 @@ def test_arbitrary_bytes_never_crash(
         read(put(tmp_path, content))
     except DataError as error:
         assert error.diagnostics[0].code in ("E0802", "E0803", "E0806", "E0807")
+
+
+def test_file_that_is_named_twice(tmp_path: Path) -> None:
+    (path := tmp_path / "steps.csv").write_text("duration_ms\n120\n135\n")
+    with pytest.raises(DataError, match="is named 2 times"):
+        read([path, tmp_path / ".." / tmp_path.name / "steps.csv"])

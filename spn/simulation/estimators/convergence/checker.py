@@ -107,7 +107,7 @@ class ConvergenceChecker:
                 problems += self.masking.check(counters, duration)
                 problems += self._beats.check(runs, max_growth)
                 problems += self._regimes.check_lockstep(runs, counters, max_growth, estimates)
-                problems += self.phases.check(runs, counters, max_growth)
+                problems += self.phases.check(runs, counters, max_growth, estimates)
                 problems += self.phases.check_cohort(runs, counters)
                 problems += self._disturbances.check(
                     runs, counters, scramble=TOO_MANY in self.search.notes
@@ -135,7 +135,11 @@ class ConvergenceChecker:
         own = {name: value for name, value in estimates.items() if name in part.contained}
         runs = [part.restrict(run) for run in runs]
         problems = checker._run_pilots(runs, max_growth, own, [], may_wait=False)
-        return [problem for problem in problems if problem.severity >= Severity.UNCHECKED]
+        return [
+            problem
+            for problem in problems
+            if problem.severity >= Severity.UNCHECKED or problem.bias
+        ]
 
     def list_searches(self) -> list[tuple[ScenarioSearch, set[str]]]:
         """Return the searches for scenarios, each with the measures whose effects it knows."""

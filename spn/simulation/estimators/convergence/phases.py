@@ -21,7 +21,7 @@ from spn.core.distributions.uniform import Uniform
 from spn.core.errors import SpnError
 from spn.core.expr.nodes import places_of
 from spn.core.formatting import join_names
-from spn.core.net.model import Net, initial_marking
+from spn.core.net.model import Net, disable_transitions, initial_marking
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.activity import Activity
@@ -70,26 +70,40 @@ class PhaseCheck:
     def __init__(self, facts: NetFacts) -> None:
         self.facts, self._probe = facts, Probe(facts)
         self._slack = SlackSearch(facts).find
-        self._sensitive: frozenset[str] | None = None
+        self._pilots: list[Floats] | None = None
         self._length, self._lasting = 0, frozenset[str]()  # of the latest pilots for a cohort
 
     def check(
-        self, runs: Sequence[Activity], counters: Floats, max_growth: float
+        self,
+        runs: Sequence[Activity],
+        counters: Floats,
+        max_growth: float,
+        estimates: Mapping[str, float],
     ) -> Iterator[Problem]:
         """Report the measures that depend on phases which have not yet mixed."""
         phases = next((x for x in self._list_persistent(runs, counters) if x.shifting), None)
         if phases is None:
             return
-        if self._sensitive is None:
-            movable = sorted(self.facts.graph.influenced(phases.shifting) & {*phases.rigid})
-            self._sensitive = self._find_sensitive(movable)
+        if self._pilots is None:
+            self._pilots = self._run_pilots(phases, counters)
+        if not self._pilots:
+            return
+        # The plain pilot may have been shifted when the runs have not, or the other way round.
+        usual = self._probe.insert(self._pilots[0], estimates)
+        change = self._find_lasting_change(usual, *self._pilots[1:])
         names = dict.fromkeys(INDICES.sub("", self.facts.timed[i].name) for i in phases.rigid)
+        message = (
+            f"the clocks of {join_names(list(names)[:3])} keep their initial phases, which rare or "
+            "small random delays change very slowly; set a horizon, or give the delays more variance"
+        )
         yield Problem(
             Severity.UNSAMPLED if phases.growth < max_growth else Severity.UNRESOLVABLE,
-            f"the clocks of {join_names(list(names)[:3])} keep their initial phases, which rare or "
-            "small random delays change very slowly; set a horizon, or give the delays more variance",
-            self._sensitive,
+            message,
+            self._probe.select(self._probe.is_large(usual, change)),
         )
+        for m, x, size in zip(self.facts.measures, change, abs(usual.mean(axis=0)), strict=True):
+            if x and size:
+                yield Problem(Severity.BIAS, message, frozenset([m.name]), float(x / size))
 
     def check_cohort(self, runs: Sequence[Activity], counters: Floats) -> Iterator[Problem]:
         """Report the measures that differ between many clocks that start together or apart.
@@ -241,20 +255,25 @@ class PhaseCheck:
             for run in runs
         )
 
-    def _find_sensitive(self, rigid: Sequence[int]) -> frozenset[str]:
-        """Return the measures that shifts change by as much whether they are rare or frequent."""
+    def _run_pilots(self, phases: Phases, counters: Floats) -> list[Floats]:
+        """Return the measures without shifts, and with rare and frequent ones; none on an error."""
+        movable = sorted(self.facts.graph.influenced(phases.shifting) & {*phases.rigid})
+        unseen = [i for i in phases.shifting if not counters[Counter.FIRINGS, i]]
+        nets = (
+            disable_transitions(self.facts.net, unseen),
+            *(self._shift(movable, p) for p in SHIFTS),
+        )
         try:
-            usual = self._measure(self.facts.net, CHECK_FIRINGS // 16)
-            rare, frequent = (
-                self._measure(self._shift(rigid, p), CHECK_FIRINGS // 16) for p in SHIFTS
-            )
+            return [self._measure(net, CHECK_FIRINGS // 16) for net in nets]
         except SpnError:  # With other phases, the net may reach markings that are not defined.
-            return frozenset()
-        is_lasting = 3 * abs((rare - usual).mean(axis=0)) > abs((frequent - usual).mean(axis=0))
-        # Few shifts give a noisy average, so the significance comes from the frequent ones.
-        differs = partial(self._probe.has_changed, usual)
-        changed = differs(rare, 5) | (differs(frequent, 5) & differs(rare, 1))
-        return self._probe.select(is_lasting & changed)
+            return []
+
+    def _find_lasting_change(self, usual: Floats, rare: Floats, frequent: Floats) -> Floats:
+        """Return the changes that shifts cause whether they are rare or frequent, else 0."""
+        find = partial(self._probe.find_change, usual)
+        # Few shifts give a noisy average, so the significance can come from the frequent ones.
+        change = np.where(find(frequent, 5) > 0, find(rare, 1), find(rare, 5))
+        return np.where(3 * change > find(frequent, 0), change, 0.0)
 
     def _shift(self, rigid: Sequence[int], probability: float) -> Net:
         """Return the net in which each of these delays is sometimes random, with the same mean."""

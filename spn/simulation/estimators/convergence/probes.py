@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 import numpy as np
 from numpy.typing import NDArray
@@ -14,7 +14,6 @@ from spn.simulation.engines.protocol import Floats
 from spn.simulation.estimators.convergence.facts import NetFacts
 from spn.simulation.estimators.convergence.influence import measured_elements
 
-MIN_CHANGE = 0.02  # relative change of a measure that counts
 MIN_COMPLEMENT = 1e-6  # far above the rounding of a probability of 1
 
 
@@ -49,18 +48,32 @@ class Probe:
             ]
         )
 
-    def has_changed(self, usual: Floats, other: Floats, deviations: float) -> NDArray[np.bool_]:
-        """Return a mask of the measures whose means differ by more than the precision, and by
-        more than a number of standard `deviations` of the parts.
-        """
+    def find_change(self, usual: Floats, other: Floats, deviations: float) -> Floats:
+        """Return the differences of the means, or 0 within some standard `deviations` of the parts."""
         with np.errstate(all="ignore"):  # A part may have no firings to divide by.
+            change = abs((other - usual).mean(axis=0))
             noise = deviations * np.hypot(usual.std(axis=0), other.std(axis=0))
-            size = abs(usual.mean(axis=0))
-            # A probability near 1, such as an availability, is judged by its complement.
-            is_probability = [m.dimension == NUMBER for m in self.facts.measures] & (size <= 1)
-            size = np.where(is_probability, np.clip(1 - size, MIN_COMPLEMENT, size), size)
-            least = max(MIN_CHANGE, self.facts.precision) * size
-            return np.asarray(abs((other - usual).mean(axis=0)) > np.maximum(least, noise))
+            return np.where(change > noise, change, 0.0)
+
+    def is_large(self, usual: Floats, change: Floats) -> NDArray[np.bool_]:
+        """Return a mask of the changes that exceed half the precision."""
+        size = abs(usual.mean(axis=0))
+        # A probability near 1, such as an availability, is judged by its complement.
+        is_probability = [m.dimension == NUMBER for m in self.facts.measures] & (size <= 1)
+        size = np.where(is_probability, np.clip(1 - size, MIN_COMPLEMENT, size), size)
+        return np.asarray(change > self.facts.precision / 2 * size)
+
+    def has_changed(self, usual: Floats, other: Floats, deviations: float) -> NDArray[np.bool_]:
+        """Return a mask of the measures whose change is significant and large."""
+        return self.is_large(usual, self.find_change(usual, other, deviations))
+
+    def insert(self, values: Floats, estimates: Mapping[str, float]) -> Floats:
+        """Replace the values of the measures that need no stand-in by their estimates."""
+        values = values.copy()
+        for k, m in enumerate(self.facts.measures):
+            if m.name in estimates and m.name not in self._proxies:
+                values[:, k] = estimates[m.name]
+        return values
 
     def select(self, mask: NDArray[np.bool_]) -> frozenset[str]:
         """Return the names of the measures in a mask."""
