@@ -280,8 +280,9 @@ class AnalysisCommand(ModelCommand):
                 raise usage_error(f"{name} has its own flag and cannot be set with -O")
         if options.pop("lossy", False):
             self.lossy = True
-        if "until" in options and "cdf" not in self.typed:
-            raise usage_error("until has no effect without `spn solve --cdf`")
+        for name in ("until", "points"):
+            if name in options and "cdf" not in self.typed:
+                raise usage_error(f"{name} has no effect without `spn solve --cdf`")
         options |= self.values(
             "seed", "precision", "precise_for", "horizon", "replications", "checkpoint"
         )

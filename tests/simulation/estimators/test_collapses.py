@@ -465,3 +465,30 @@ def test_loss_of_all_replicas_behind_a_nonlinear_guard(needs_a_replica: str) -> 
     weights = np.cumprod([1, *(10 / (20 + 0.1 * k) for k in range(1, 21))])  # of the queue alone
     assert result.converged
     assert abs(result["x"] - 20 * (1 - 1 / weights.sum())) < 2 * result.measures["x"].error
+
+
+BACKLOG = """units none  place q capacity {room}, backlog  measure x = throughput(serve)
+    timed serve : q -> ~ exp(rate = 1 / (1 + {cost} * #backlog)) servers 1  {arrivals}"""
+ARRIVE = "timed arrive : -> backlog ~ exp(rate = 0.5)"
+RETRIES = """timed arrive : -> q ~ exp(rate = 0.5)
+    timed reject : -> backlog ~ exp(rate = 0.5) when #q == 30
+    timed retry : backlog -> q ~ exp(rate = 0.1) servers inf"""
+
+
+@pytest.mark.parametrize(
+    ("arrivals", "cost", "converged"),
+    [
+        (f"{ARRIVE}  immediate admit : backlog -> q", 0.02, False),
+        (f"{ARRIVE}  timed admit : backlog -> q ~ exp(rate = 10) servers 1", 0.02, False),
+        (RETRIES, 0.02, False),
+        (RETRIES, 0.005, True),  # once in 6e37 s
+    ],
+)
+def test_collapse_of_a_backlog_behind_a_full_buffer(
+    arrivals: str, cost: float, converged: bool
+) -> None:
+    """Beyond 1 / cost waiting jobs, the server is slower than the arrivals."""
+    model = spn.parse(BACKLOG.format(room=30, cost=cost, arrivals=arrivals))
+    result = spn.simulate(model, seed=1, max_firings=2e6)
+    assert result.converged == converged
+    assert "backlog rises to" in str(result.notes)

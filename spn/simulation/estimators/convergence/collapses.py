@@ -16,6 +16,7 @@ from functools import partial
 
 import numpy as np
 
+from spn.core.compiled import compile_net
 from spn.core.expr.nodes import BinaryOp, Node, Tokens, balanced_tree, places_of
 from spn.core.measure import FiringRate, TimeAverage
 from spn.core.net.components import list_expressions
@@ -23,7 +24,7 @@ from spn.core.net.model import Marking, Net, initial_marking, place_index, with_
 from spn.simulation.engines.protocol import Floats
 from spn.simulation.estimators.convergence.facts import CHECK_FIRINGS, INDICES, NetFacts
 from spn.simulation.estimators.convergence.observations import END, FAR_TOKENS, repeat_net
-from spn.simulation.estimators.pilots import average_rewards
+from spn.simulation.estimators.pilots import average_rewards, start_pilot
 from spn.structural.bounds import bounds
 from spn.structural.incidence import incidence
 from spn.structural.lp import minimum
@@ -31,6 +32,7 @@ from spn.structural.lp import minimum
 MIN_DISTANCE, MAX_DISTANCE = 6, 2000  # tokens between the usual count and a collapse
 GROWTH = 1.3  # of the distances at which time is recorded
 VALLEY = 3  # A concave function cannot be this much lower at this fraction of the distance.
+SAMPLES = 8  # markings of a collapsed net that show which buffers are full
 MIN_TURNOVER = 8  # firings per displaced token until a queue returns, if it causes more work
 
 
@@ -109,6 +111,25 @@ def find_collapse(
     while distance and find_peak(sign * (distance // 3)):
         distance = 2 * distance // 3
     return queue.count(usual) + sign * distance if distance else None
+
+
+def find_full_buffers(facts: NetFacts, usual: Marking, queue: Queue, tokens: int) -> list[Node]:
+    """Return the conditions on other places that are steadily fuller once a queue has `tokens`.
+
+    A backlog behind a buffer grows only when that is full, so a pilot must fill the buffer first.
+    """
+    distance = tokens - queue.count(usual)
+    if (marking := displace(facts.net, usual, list(queue.places), 2 * distance)) is None:
+        return []
+    engine, markings = start_pilot(compile_net(with_marking(facts.net, marking)), 0), []
+    for _ in range(SAMPLES):
+        facts.check_time()
+        engine.run(2 * abs(distance) + FAR_TOKENS, math.inf)
+        markings.append(engine.marking)
+    low, high = np.min(markings, axis=0), np.max(markings, axis=0)
+    is_full = (low - usual >= MIN_DISTANCE) & (2 * (high - low) < low - usual)
+    places = (p for p in np.flatnonzero(is_full).tolist() if p not in queue.places)
+    return [Tokens(facts.net.places[p].name) >= int(low[p]) for p in places]
 
 
 def _find_peak(

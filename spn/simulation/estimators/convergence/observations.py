@@ -52,7 +52,7 @@ from spn.core.net.enabling import enabling_condition
 from spn.core.net.model import NEEDS, Arc, ArcKind, Marking, Net, Timed, Transition, place_index
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.protocol import Counter, Floats, StopReason
-from spn.simulation.estimators.convergence.facts import CHECK_FIRINGS, MAX_PILOTED, NetFacts
+from spn.simulation.estimators.convergence.facts import CHECK_FIRINGS, MAX_PILOTED, RARE, NetFacts
 from spn.simulation.estimators.convergence.losses import (
     Loss,
     find_deciding_places,
@@ -471,6 +471,12 @@ class Observer:
         _, duration, counters, totals = state if is_stuck else last
         seconds, count = duration, cycles + is_stuck if repeats else duration or 1.0
         if is_stuck:
+            if self._has_growing_queue(markings):  # It outruns an exit that is hardly ever enabled.
+                active = self.facts.active_time(counters - early)[:size]
+                causes = {
+                    *causes,
+                    *(i for i in self.facts.timed if active[i] < RARE * (duration - last[1])),
+                }
             seconds += self._remaining_time(
                 counters - early, duration - last[1], causes, is_dead=is_dead
             )
@@ -494,6 +500,12 @@ class Observer:
             markings=markings,
             is_dead=is_dead,
         )
+
+    def _has_growing_queue(self, markings: Sequence[Marking]) -> bool:
+        """Return whether a place that can lose tokens has gained many in each eighth of a pilot."""
+        steps = np.diff(markings[:: max(1, len(markings) // 8)], axis=0)
+        growing = np.flatnonzero((steps > FAR_TOKENS).all(axis=0)) if len(steps) else ()
+        return any(self.facts.net.places[p].name in self.facts.graph.consumed for p in growing)
 
     def _has_few_backlogs(self, markings: Sequence[Marking], lengths: Floats) -> bool:
         """Return whether a few long backlogs of an unbounded queue hold most of a pilot's firings.

@@ -33,6 +33,7 @@ from spn.core.expr.nodes import (
     Unary,
     UnaryOp,
     as_node,
+    balanced_tree,
     constant,
     places_of,
 )
@@ -58,6 +59,7 @@ from spn.simulation.estimators.convergence.collapses import (
     Queue,
     can_recur,
     find_collapse,
+    find_full_buffers,
     find_queues,
 )
 from spn.simulation.estimators.convergence.facts import (
@@ -93,7 +95,7 @@ SUPERLINEAR = 4  # factor by which a backlog that compounds exceeds one that gro
 
 TOO_MANY = "the net has too many rare events to examine them all; compare other initial markings"
 OVERFLOW = "E0703"
-FIRES, STALLS = "fires", "stalls"
+FIRES, STALLS, COLLAPSES = "fires", "stalls", "collapses"
 Key = tuple[Hashable, ...]
 Event = int | Node  # a transition that fires, or a condition that holds
 
@@ -369,12 +371,15 @@ class ScenarioSearch:
         for sign, verb in ((1, "rises"), (-1, "falls")):
             try:
                 tokens = find_collapse(self.facts, usual, queue, sign, self._observer.pause, rates)
+                buffers = (
+                    [] if tokens is None else find_full_buffers(self.facts, usual, queue, tokens)
+                )
             except SpnError:  # The displaced marking need not be reachable.
                 continue
             if tokens is not None:
-                event = queue.is_beyond(tokens, sign)
+                event = balanced_tree(BinaryOp.AND, [queue.is_beyond(tokens, sign), *buffers])
                 scenario = Scenario(
-                    key=("holds", event),
+                    key=(COLLAPSES, event),
                     description=f"{queue.name} {verb} to {tokens} tokens",
                     measures=self.facts.affected(("place", min(queue.places.values()))),
                 )
@@ -591,16 +596,24 @@ class ScenarioSearch:
             markings = RareEventPilot(facts, often, event, counters, length).reach()[1]
         else:
             rate, markings = RareEventPilot(facts, parent.net, event, counters, length).reach()
+            kind, is_remote = scenario.key[0], 0 < rate < NEGLIGIBLE
             rate *= factor * firings
-            # However rare, a stall decides the long run, and a mean time without a horizon.
-            is_endless = self._observer.end is None or self._observer.end[0] == math.inf
-            is_stall = scenario.key[0] == STALLS and is_endless
-            if not markings and is_stall and not isinstance(event, int):
-                markings = self._search_marking(parent, event, scenario)
-                rate = max(rate, NEGLIGIBLE) if markings else rate
-            elif rate and not markings and not parent.repeats and self._is_reversible(event):
+            is_open = rate and not (markings or parent.repeats)
+            if is_open and kind != STALLS and self._is_reversible(event):
                 # What the runs have left behind may have decided their regime at the start.
                 markings = RareEventPilot(facts, facts.net, event, counters, length).reach_early()
+            # However rare, a stall decides the long run, and a mean time without a horizon. So does
+            # a collapse that pilots cannot approach.
+            is_endless = self._observer.end is None or self._observer.end[0] == math.inf
+            is_decisive = is_endless and (kind == STALLS or (kind == COLLAPSES and not is_remote))
+            if is_decisive and not markings and not isinstance(event, int):
+                markings = self._search_marking(parent, event, scenario)
+                rate = max(rate, NEGLIGIBLE) if markings else rate
+            elif is_endless and kind == COLLAPSES and not markings:
+                self.notes.add(
+                    f"the values assume that it never happens that {scenario.description}; this is "
+                    "extremely improbable, but the net would stay there for long"
+                )
         self._pilots += 1
         scenario = replace(scenario, rate=min(rate, parent.rate) if parent.repeats else rate)
         return self._measure_effect(parent, event, scenario, markings)
