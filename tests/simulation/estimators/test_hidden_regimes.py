@@ -444,3 +444,25 @@ def test_regimes_that_the_first_arrival_selects(replications: int | None) -> Non
     result = spn.simulate(model, seed=4, n_jobs=1, replications=replications, max_firings=5e6)
     assert not result.converged
     assert any(note.startswith("admit_") for note in result.notes)
+
+
+GRID = """units none  place a[i in 0..7, j in 0..7]  measure x = throughput(end[0, 0])
+    timed start[i in 0..7, j in 0..7] : !a[i, j], !a[(i + 1) mod 8, j], !a[(i + 7) mod 8, j],
+        !a[i, (j + 1) mod 8], !a[i, (j + 7) mod 8] -> a[i, j] ~ exp(rate = 20)
+    timed end[i in 0..7, j in 0..7] : a[i, j] -> ~ exp(rate = 1)"""
+
+
+def test_grid_of_senders_that_settles_into_a_checkerboard() -> None:
+    """With this seed, all runs favour the same half. By symmetry, x is below 0.5, and not 0.95."""
+    model = spn.parse(GRID)
+    result = spn.simulate(model, seed=4, max_firings=2e6)
+    assert not result.converged and "much more often than its equal" in str(result.notes)
+
+
+@pytest.mark.parametrize("holding", ["exp(mean = 1)", "det(1)"])
+def test_lock_that_a_crowd_of_holders_practically_never_releases(holding: str) -> None:
+    """By symmetry x is 50, but the classes alternate only about once in exp(100) seconds."""
+    model = spn.parse(f"""units none  place a = 100, b  measure x = throughput(leave_a)
+        timed enter_a : !b -> a ~ exp(rate = 100)  timed leave_a : a -> ~ {holding} servers inf
+        timed enter_b : !a -> b ~ exp(rate = 100)  timed leave_b : b -> ~ {holding} servers inf""")
+    assert "never happens that enter_b is enabled" in str(spn.simulate(model, seed=1).notes)

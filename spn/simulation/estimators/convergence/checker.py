@@ -68,6 +68,7 @@ class ConvergenceChecker:
                     *self._draws.check_resolution(counters, duration),
                     *self._draws.check_draws(counters, duration, len(runs), max_growth),
                     *self._places.check_switches(runs, counters),
+                    *self._regimes.check_symmetry(counters[Counter.FIRINGS]),
                 ]
         except budget.TimeLimitError:
             message = "the convergence checks did not finish; allow more seconds"

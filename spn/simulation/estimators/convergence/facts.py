@@ -160,14 +160,25 @@ class NetFacts:
         return collections.Counter(self._colours.values())
 
     @cached_property
-    def _colours(self) -> dict[Element, int]:
+    def symmetric_classes(self) -> NDArray[np.intp] | None:
+        """Like `classes`, but regardless of the measures; None if the refinement is incomplete."""
+        colours, is_complete = self.graph.classify({x: (x[0], y) for x, y in self._labels.items()})
+        classes = [colours["transition", t.name] for t in self.net.transitions]
+        return np.array(classes) if is_complete else None
+
+    @cached_property
+    def _labels(self) -> dict[Element, Hashable]:
         budget.check()
         net, labels = self.net, dict[Element, Hashable]()
         for i, t in enumerate(net.transitions):
             labels["transition", t.name] = self.families[i], self.distribution_index.get(i)
         for place, family in zip(net.places, self.place_families, strict=True):
             labels["place", place.name] = family, place.initial, place.capacity
-        labels |= {("link", link.name): link.capacity for link in net.links}
+        return labels | {("link", link.name): link.capacity for link in net.links}
+
+    @cached_property
+    def _colours(self) -> dict[Element, int]:
+        net, labels = self.net, self._labels
         readers = collections.Counter(x for elements in self._measured.values() for x in elements)
         weights = collections.defaultdict(set)  # the constants that measures apply to each element
         for measure in self.measures:
@@ -175,7 +186,7 @@ class NetFacts:
                 weights[element].add(number)
         return self.graph.classify(
             {x: (x[0], readers[x], frozenset(weights[x]), y) for x, y in labels.items()}
-        )
+        )[0]
 
     def remaining_seconds(self) -> float:
         """Return the seconds until the time limit."""

@@ -261,10 +261,11 @@ class InfluenceGraph:
                 targets[source].append(target)
         return targets
 
-    def classify(self, labels: Mapping[Element, Hashable]) -> dict[Element, int]:
+    def classify(self, labels: Mapping[Element, Hashable]) -> tuple[dict[Element, int], bool]:
         """Return a number per element that is equal if their labels and surroundings are.
 
-        This is colour refinement, which separates a replica that differs from the others.
+        This is colour refinement, which separates a replica that differs from the others. The
+        second result says whether it has finished, so that remote differences count too.
         """
         edges = [(source, x) for x, sources in self._sources.items() for source in sources]
         colours, count = dict(labels), 0
@@ -276,14 +277,14 @@ class InfluenceGraph:
             numbers = {colour: k for k, colour in enumerate(dict.fromkeys(colours.values()))}
             own = {x: numbers[colour] for x, colour in colours.items()}
             if count == len(numbers):
-                break
+                return own, True
             count = len(numbers)
             around: dict[Element, list[int]] = {x: [] for x in own}
             for source, x in edges:
                 around[x].append(own[source])
                 around[source].append(~own[x])
             colours = {x: (own[x], *sorted(around[x])) for x in own}
-        return own
+        return own, False
 
     def followers(self, first: int, among: Set[int]) -> set[int]:
         """Return `first` and the transitions that its tokens reach through those in `among`."""

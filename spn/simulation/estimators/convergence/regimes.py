@@ -8,6 +8,7 @@ from dataclasses import replace
 from itertools import islice
 
 import numpy as np
+from numpy.typing import NDArray
 
 from spn.core.compiled.dependency import all_token_changes
 from spn.core.distributions.base import Distribution
@@ -51,6 +52,15 @@ def _noise(distribution: Distribution) -> float:
     if squared_cv < RARE**2 or constant_share > 1 - RARE:
         return min(squared_cv, 1 - constant_share)
     return 1.0
+
+
+def _find_uneven(labels: NDArray[np.intp], firings: Floats) -> list[NDArray[np.intp]]:
+    """Return the groups of transitions of which one fired often, and another a tenth as often."""
+    most, least = np.zeros(labels.max(initial=0) + 1), np.full(labels.max(initial=0) + 1, np.inf)
+    np.maximum.at(most, labels, firings)
+    np.minimum.at(least, labels, firings)
+    uneven = np.flatnonzero(most > np.maximum(MIN_FIRINGS, 10 * least))
+    return [np.flatnonzero(labels == label) for label in uneven[:MAX_PILOTED]]
 
 
 class RegimeChecks:
@@ -177,6 +187,27 @@ class RegimeChecks:
             not in InfluenceGraph(replace(facts.net, transitions=tuple(causes))).thresholds
             and any(map(facts.depends_on_draws, facts.graph.writers(place)))
         )
+
+    def check_symmetry(self, firings: Floats) -> Iterator[Problem]:
+        """Report equal replicas that fire at very different rates, if measures tell them apart.
+
+        Their rates agree in the long run, so the runs are in one of several regimes, as when a grid
+        of senders that silence their neighbours settles into a checkerboard.
+        """
+        facts = self.facts
+        if not _find_uneven(facts.families, firings) or facts.symmetric_classes is None:
+            return
+        for members in _find_uneven(facts.symmetric_classes, firings):
+            if len(set(facts.classes[members])) > 1:
+                most, least = (
+                    facts.net.transitions[members[k]].name
+                    for k in (firings[members].argmax(), firings[members].argmin())
+                )
+                message = (
+                    f"{most} fires much more often than its equal {least}, so the runs stay in one "
+                    "of several regimes; measure the average of all replicas, or set a horizon"
+                )
+                yield facts.problem(facts.index[most], Severity.UNSAMPLED, message)
 
     def check_lockstep(
         self,

@@ -85,6 +85,7 @@ from spn.simulation.estimators.pilots import mix_in
 from spn.simulation.estimators.recurrent_classes import marking_graph
 from spn.simulation.estimators.value_ranges import ValueRanges
 from spn.simulation.remote import OBSERVED
+from spn.statespace.properties import untimed_net
 from spn.structural.bounds import bounds
 from spn.structural.symmetry.trees import rebuild_expression
 
@@ -614,9 +615,25 @@ class ScenarioSearch:
                     f"the values assume that it never happens that {scenario.description}; this is "
                     "extremely improbable, but the net would stay there for long"
                 )
+            elif is_open and not markings and scenario.transition is not None:
+                self._note_if_lasting(parent, event, scenario)
         self._pilots += 1
         scenario = replace(scenario, rate=min(rate, parent.rate) if parent.repeats else rate)
         return self._measure_effect(parent, event, scenario, markings)
+
+    def _note_if_lasting(self, parent: Observation, event: Event, scenario: Scenario) -> None:
+        """Note an enabling that is too improbable to approach, if the net would not recover."""
+        if isinstance(event, int):
+            event = fold(unopposed_condition(self.facts.net.transitions[event], self.facts.net))
+        verdict, pending = search_stall(untimed_net(parent.net), event), list(self._pending)
+        if verdict.holds is False and verdict.marking:
+            scenario = replace(scenario, rate=NEGLIGIBLE)
+            if self._measure_effect(parent, event, scenario, [verdict.marking]).seconds == math.inf:
+                self.notes.add(
+                    f"the values assume that it never happens that {scenario.description}; this is "
+                    "extremely improbable, but the net would not return from it"
+                )
+        self._pending = pending
 
     def _note_if_final(self, parent: Observation, i: int) -> None:
         """Note a timeout that is too improbable to examine, although it would decide the long run."""
