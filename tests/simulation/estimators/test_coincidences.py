@@ -71,7 +71,7 @@ def test_congestion_collapse_of_a_closed_net(interference: str) -> None:
     assert spn.solve(model, method="ctmc")["x"] < 0.004
     result = spn.simulate(model, seed=1, n_jobs=1)
     assert not result.converged
-    assert any("metastable" in note for note in result.notes)
+    assert any("metastable" in note or "q rises to" in note for note in result.notes)
 
 
 def test_backlog_that_moves_between_places() -> None:

@@ -60,7 +60,7 @@ def test_queue_that_can_jam_before_it_empties() -> None:
         timed arrive : -> q ~ exp(rate = 0.1)  timed serve : q -> ~ det(1) servers 1 when #q < 10""")
     result = spn.simulate(model, seed=2, n_jobs=1, max_firings=1e5)
     assert not result.converged
-    assert any("blocks the net" in note for note in result.notes)
+    assert any("q rises to" in note for note in result.notes)
 
 
 @pytest.mark.parametrize(("delay", "is_heavy"), [("lognormal", True), ("gamma", False)])

@@ -18,7 +18,7 @@ REQUESTS = """place client = 1  measure x = throughput(request)
         (  # Service is slower than the arrivals beyond 200 tokens, so x is 0.
             """place q  timed arrive : -> q ~ exp(rate = 0.2)
             timed serve : q -> ~ det(1) speed 1 / (1 + #q / 50)""",
-            "once q holds",
+            "q rises to",
         ),
         (  # The two timers start together, but rare waits slowly move them apart.
             """place q

@@ -705,7 +705,9 @@ class ScenarioSearch:
         verdict = search_stall(parent.net, event)
         if verdict.holds is None and verdict.untimed is False:
             verdict = search_stall(self.facts.net, event)  # Another start gives another sequence.
-        if verdict.holds is None:
+        # A displaced marking says little about a count that variable multiplicities may limit.
+        changes = (own.get(p, 0) for own in all_token_changes(parent.net) for p in places_of(event))
+        if verdict.holds is None and not (scenario.key[0] == COLLAPSES and None in changes):
             self.notes.add(
                 f"the values assume that it never happens that {scenario.description}; no run "
                 "shows this, but it could not be excluded"
