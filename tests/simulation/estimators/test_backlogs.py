@@ -157,3 +157,15 @@ def test_producer_of_a_slowly_filling_buffer(
         result = spn.simulate(model, seed=seed, n_jobs=1, confidence=0.9999)
         assert result.converged
         assert abs(result["x"] - expected) < result.measures["x"].half_width
+
+
+@pytest.mark.parametrize(("stages", "room", "sink"), [(8, 1024, 1.5), (20, 100, 1.05)])
+def test_backpressure_that_travels_up_a_chain(stages: int, room: int, sink: float) -> None:
+    """The buffers are finite, so the source ends up with the rate of the sink."""
+    model = parse(f"""place q[i in 1..{stages}] capacity {room}  measure x = throughput(source)
+        timed source : -> q[1] ~ lognormal(mean = 1, cv = 0.1)
+        timed stage[i in 2..{stages}] : q[i - 1] -> q[i] ~ lognormal(mean = 0.5, cv = 0.1) servers 1
+        timed sink : q[{stages}] -> ~ lognormal(mean = {sink}, cv = 0.1) servers 1""")
+    result = spn.simulate(model, seed=1, confidence=0.9999)
+    assert result.converged
+    assert abs(result["x"] - 1 / sink) < result.measures["x"].half_width

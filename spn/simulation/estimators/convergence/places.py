@@ -36,6 +36,7 @@ from spn.structural.incidence import constant
 
 # about 0 for a stationary series, 0.87 for a random walk, 0.98 for a trend
 MAX_TOKEN_CORRELATION = 0.65
+LATE_RANGE = 4  # growth of a range after the first quarter of a run; 2 for a random walk
 MIN_VARIANCE = 1.0  # of a total of tokens; single ones that come and go are judged as firings
 
 
@@ -323,4 +324,6 @@ class PlaceChecks:
             places = np.flatnonzero(families == family)
             changes = np.array([self._count_changes(p, runs) for p in places.tolist()])
             exploring[places] = alone[places] & (changes < RARE * changes.max())
-        return np.asarray(exploring)
+        # Nor is it a replica if all runs see it fill or drain late, as the buffers of a chain do.
+        early, whole = np.sum([run.extremes for run in runs], axis=2).transpose(1, 0, 2)
+        return np.asarray(exploring | (whole > LATE_RANGE * (early + 1)).all(axis=0))
