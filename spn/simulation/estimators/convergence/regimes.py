@@ -122,9 +122,9 @@ class RegimeChecks:
                 np.where(np.arange(len(low)) == p, 0, runs[0].marking)
             ).isdisjoint(writers)
             # A buffer that never runs empty may have nothing that restores its usual level.
-            floats = low[p] > max(1, saturation) and self._is_level_measured(writers)
+            never_empties = low[p] > max(1, saturation) and self._is_level_measured(writers)
             if (
-                (saturation <= 1 and not (dies_out or floats))
+                (saturation <= 1 and not (dies_out or never_empties))
                 or changes < MIN_FIRINGS
                 or not self.facts.affected(("place", name))
             ):
@@ -133,7 +133,7 @@ class RegimeChecks:
             is_open = bound is None and math.isinf(saturation)
             if threshold is None and not (dies_out or is_open) and piloted.intersection(writers):
                 continue  # The pilot for a rare firing has already passed the only threshold.
-            sensitive = dies_out or floats or threshold is not None
+            sensitive = dies_out or never_empties or threshold is not None
             if not sensitive and not (
                 bounds(self.facts.net).complete
                 if bound is None

@@ -599,8 +599,8 @@ class ScenarioSearch:
             rate, markings = RareEventPilot(facts, parent.net, event, counters, length).reach()
             kind, is_remote = scenario.key[0], 0 < rate < NEGLIGIBLE
             rate *= factor * firings
-            is_open = rate and not (markings or parent.repeats)
-            if is_open and kind != STALLS and self._is_reversible(event):
+            was_approached = rate and not (markings or parent.repeats)
+            if was_approached and kind != STALLS and self._is_reversible(event):
                 # What the runs have left behind may have decided their regime at the start.
                 markings = RareEventPilot(facts, facts.net, event, counters, length).reach_early()
             # However rare, a stall decides the long run, and a mean time without a horizon. So does
@@ -613,9 +613,9 @@ class ScenarioSearch:
             elif is_endless and kind == COLLAPSES and not markings:
                 self.notes.add(
                     f"the values assume that it never happens that {scenario.description}; this is "
-                    "extremely improbable, but the net would stay there for long"
+                    "extremely improbable, but the net would recover very slowly"
                 )
-            elif is_open and not markings and scenario.transition is not None:
+            elif was_approached and not markings and scenario.transition is not None:
                 self._note_if_lasting(parent, event, scenario)
         self._pilots += 1
         scenario = replace(scenario, rate=min(rate, parent.rate) if parent.repeats else rate)
