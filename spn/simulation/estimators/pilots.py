@@ -6,7 +6,7 @@ Pilots have a fixed seed and take no part in the estimates.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import combinations, islice
@@ -268,10 +268,10 @@ def add_jitter(net: Net, indices: Iterable[int]) -> Net:
     return replace(net, transitions=tuple(transitions))
 
 
-def mix_in(net: Net, indices: Iterable[int], part: Distribution, share: float) -> Net:
-    """Return the net in which some timed transitions draw a `share` of their delays from `part`."""
+def mix_in(net: Net, parts: Mapping[int, Distribution], share: float) -> Net:
+    """Return the net in which some timed transitions draw a `share` of their delays from `parts`."""
     transitions = list(net.transitions)
-    for i in indices:
+    for i, part in parts.items():
         t = transitions[i]
         assert isinstance(t, Timed)
         mixture = Mixture(parts=((1 - share, t.distribution), (share, part)))

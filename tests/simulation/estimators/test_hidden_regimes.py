@@ -452,9 +452,10 @@ GRID = """units none  place a[i in 0..7, j in 0..7]  measure x = throughput(end[
     timed end[i in 0..7, j in 0..7] : a[i, j] -> ~ exp(rate = 1)"""
 
 
-def test_grid_of_senders_that_settles_into_a_checkerboard() -> None:
+@pytest.mark.parametrize("start", ["0", "(i + j) mod 2 == 0"])
+def test_grid_of_senders_that_settles_into_a_checkerboard(start: str) -> None:
     """With this seed, all runs favour the same half. By symmetry, x is below 0.5, and not 0.95."""
-    model = spn.parse(GRID)
+    model = spn.parse(GRID.replace("j in 0..7]", f"j in 0..7] = {start}", 1))
     result = spn.simulate(model, seed=4, max_firings=2e6)
     assert not result.converged and "much more often than its equal" in str(result.notes)
 
@@ -466,3 +467,24 @@ def test_lock_that_a_crowd_of_holders_practically_never_releases(holding: str) -
         timed enter_a : !b -> a ~ exp(rate = 100)  timed leave_a : a -> ~ {holding} servers inf
         timed enter_b : !a -> b ~ exp(rate = 100)  timed leave_b : b -> ~ {holding} servers inf""")
     assert "never happens that enter_b is enabled" in str(spn.simulate(model, seed=1).notes)
+
+
+def test_a_transition_that_only_observes_a_queue_does_not_trap_it() -> None:
+    """The second moment of an M/M/1 queue at half load is 3. False-alarm probability 1e-4."""
+    model = spn.parse("""units none  place q  measure x = throughput(scan)
+        timed arrive : -> q ~ exp(rate = 0.5)  timed serve : q -> ~ exp(rate = 1) servers 1
+        timed scan : -> ~ exp(rate = 0.01 * #q^2)""")
+    result = spn.simulate(model, seed=1, precision=0.03)
+    assert result.converged
+    assert result["x"] == pytest.approx(0.03, abs=2 * result.measures["x"].error)
+
+
+def test_a_cold_cache_is_only_a_warm_up() -> None:
+    """Each entry is cached for 10 / 11 of the time. False-alarm probability 1e-4."""
+    model = spn.parse("""units none  place cold = 20000, warm  measure x = throughput(hit)
+        timed miss : cold -> warm ~ exp(rate = #cold / 200)
+        timed evict : warm -> cold ~ exp(rate = #warm / 2000)
+        timed hit : -> ~ exp(rate = #warm / 200)""")
+    result = spn.simulate(model, seed=1)
+    assert result.converged
+    assert result["x"] == pytest.approx(1000 / 11, abs=2 * result.measures["x"].error)

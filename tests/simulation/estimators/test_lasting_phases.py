@@ -200,3 +200,61 @@ def test_pauses_that_coincide_until_a_rare_crash(pause: int, mtbf: str) -> None:
     model = spn.parse(PAUSES.format(pause=f"{pause} s", mtbf=mtbf))
     result = spn.simulate(model, seed=2, max_firings=1e6)
     assert abs(result["x"] - (200 - 100 * (1 - pause / 1000) ** 2)) < result.measures["x"].error
+
+
+BATCHES = """units none  place record, jobs
+timed source : -> record ~ det(1)  timed cron : -> jobs ~ det(4)
+timed serve : jobs -> ~ uniform(0.2, 0.4) servers 1
+measure x = sojourn(jobs)
+"""
+PACK = "immediate pack : 4 * record -> jobs\n"
+EXTRA = "timed extra : -> record ~ exp(mean = {})\n"
+# A batch meets the periodic job in one of its four phases, and then one of the two waits.
+MEETING, MIXED = 0.3 + 0.3 / 2, 0.3 + 0.3 / 8
+
+
+@pytest.mark.parametrize(
+    "counter",
+    [
+        PACK + EXTRA.format(1e7),
+        PACK + "timed extra : -> record ~ det(1e7)",
+        PACK + "timed restart : flush record -> ~ exp(mean = 1e7)",
+        "place kept  immediate pack : 4 * kept -> jobs\n"
+        "immediate keep : record -> kept weight 1e7  immediate drop : record -> weight 1",
+        "place room = 4, kept  immediate keep : record, room -> kept\n"
+        "immediate pack : 4 * kept -> jobs, 4 * room\n" + EXTRA.format(1e7),
+        "place turn[i in 0..3] = i == 0\n"
+        "immediate deal[i in 0..2] : record, turn[i] -> turn[i + 1]\n"
+        "immediate last : record, turn[3] -> turn[0], jobs\n" + EXTRA.format(1e7),
+    ],
+)
+def test_a_counter_that_a_rare_token_shifts_against_a_timer(counter: str) -> None:
+    result = spn.simulate(spn.parse(BATCHES + counter), seed=1, max_firings=2e6)
+    assert not result.converged
+    assert "keep their initial phases" in str(result)
+
+
+@pytest.mark.parametrize(
+    ("rest", "expected"),
+    [
+        ("", MEETING),
+        (EXTRA.format(1e3), MIXED),
+        ("timed extra : -> jobs ~ exp(mean = 1e7)", MEETING),
+    ],
+)
+def test_a_counter_that_is_shifted_often_or_never(rest: str, expected: float) -> None:
+    """False-alarm probability 1e-4 per case."""
+    result = spn.simulate(spn.parse(BATCHES + PACK + rest), seed=1)
+    assert result.converged
+    assert result["x"] == pytest.approx(expected, abs=2 * result.measures["x"].error)
+
+
+def test_periodic_steps_that_wait_for_a_large_buffer() -> None:
+    text = """units none  place replay capacity 1000000, learner = 1
+    timed act : -> replay ~ exp(rate = 1000)
+    timed learn : learner -> learner ~ det(0.01) when #replay >= 900000
+    timed log : -> ~ det(0.1)
+    measure x = throughput(learn) + throughput(log)"""
+    result = spn.simulate(spn.parse(text), seed=1)
+    assert result.converged
+    assert result["x"] == pytest.approx(110, rel=1e-3)

@@ -355,7 +355,7 @@ class DrawChecks:
                 if expected * max_growth < MIN_RARE_EVENTS
                 else Severity.UNSAMPLED,
                 f"{cause} (probability {probability:.2g}); sampling them takes about "
-                f"{MIN_RARE_EVENTS / probability:,.0f} draws, but the run had {draws:,.0f}; simulate "
+                f"{MIN_RARE_EVENTS / probability:.2g} draws, but the run had {draws:.2g}; simulate "
                 "longer, or bound the delay",
             )
 

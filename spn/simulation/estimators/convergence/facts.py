@@ -33,6 +33,7 @@ from spn.simulation.estimators.convergence.influence import (
     measured_elements,
 )
 from spn.simulation.estimators.convergence.lattices import residual_variance
+from spn.structural.bounds import bounds
 
 MIN_FIRINGS = 200  # of a slow transition and its replicas together: its rate is then known to 7 %
 MIN_RENEWALS = 4  # per run, of each replica and each running clock
@@ -161,8 +162,20 @@ class NetFacts:
 
     @cached_property
     def symmetric_classes(self) -> NDArray[np.intp] | None:
-        """Like `classes`, but regardless of the measures; None if the refinement is incomplete."""
-        colours, is_complete = self.graph.classify({x: (x[0], y) for x, y in self._labels.items()})
+        """Like `classes`, but regardless of the measures and of the tokens that the net can move.
+
+        None if the refinement is incomplete.
+        """
+        labels, limits = dict(self._labels), bounds(self.net)
+        totals = collections.defaultdict(list)
+        for flow in limits.flows:
+            for name in flow.weights:
+                totals[name].append(flow.total)
+        is_live = len(self.graph.potentially_firable(initial_marking(self.net))) == len(self.index)
+        for place, family in zip(self.net.places, self.place_families, strict=True):
+            if limits.complete and is_live and place.name in self.graph.consumed:
+                labels["place", place.name] = family, place.capacity, *sorted(totals[place.name])
+        colours, is_complete = self.graph.classify({x: (x[0], y) for x, y in labels.items()})
         classes = [colours["transition", t.name] for t in self.net.transitions]
         return np.array(classes) if is_complete else None
 

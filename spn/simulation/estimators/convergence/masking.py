@@ -127,7 +127,7 @@ class MaskingCheck:
         Other clocks run for about `usual` seconds.
         """
         seconds = part.delay.mean() * self.facts.time_scale(indices[0])
-        variant = partial(mix_in, self._net, indices, part.delay)
+        variant = partial(mix_in, self._net, dict.fromkeys(indices, part.delay))
         try:
             starts, firings, clock_time, duration = self._observe(variant(1.0), indices)
         except SpnError:  # Many long delays may lead to an undefined marking.

@@ -378,8 +378,9 @@ class Observer:
         outputs = (arc.multiplicity for arc in transition.arcs if arc.kind is ArcKind.OUTPUT)
         for size in (conditional(speed > 0, transition.scale / speed, 0), *outputs):
             if places_of(size) and next(self._scans) < MAX_CONDITIONS:
+                enabled = enabling_condition(transition, net)
                 for rise in self._find_rises(size):
-                    self.slow.add(condition := fold(rise & enabling_condition(transition, net)))
+                    self.slow.add(condition := fold(rise if enabled is ONE else rise & enabled))
                     yield condition
 
     def _find_extremes(self, transition: Timed, marking: Mapping[str, int]) -> Iterator[Node]:

@@ -7,8 +7,9 @@ of them. A pilot in which a few constant delays are made random shows whether th
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from fractions import Fraction
 from functools import partial
 
 import numpy as np
@@ -16,18 +17,19 @@ import numpy as np
 from spn.core.compiled import compile_net
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.joint import columns_of
-from spn.core.distributions.mixture import Mixture
+from spn.core.distributions.scaled import Scaled
 from spn.core.distributions.uniform import Uniform
 from spn.core.errors import SpnError
 from spn.core.expr.nodes import places_of
 from spn.core.formatting import join_names
-from spn.core.net.model import Net, disable_transitions, initial_marking
+from spn.core.net.model import ArcKind, Net, disable_transitions, initial_marking, with_marking
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.convergence.disturbances import DEVIATIONS, PARTS
 from spn.simulation.estimators.convergence.facts import (
     CHECK_FIRINGS,
+    FAR,
     IMPOSSIBLE,
     INDICES,
     MIN_RARE_EVENTS,
@@ -38,12 +40,16 @@ from spn.simulation.estimators.convergence.facts import (
 )
 from spn.simulation.estimators.convergence.probes import Probe
 from spn.simulation.estimators.convergence.slack import SlackSearch
-from spn.simulation.estimators.pilots import average_parts, average_rewards, count_inputs
+from spn.simulation.estimators.convergence.timeouts import is_timeout
+from spn.simulation.estimators.pilots import average_parts, average_rewards, count_inputs, mix_in
+from spn.structural.bounds import bounds
+from spn.structural.incidence import constant
 
 SHIFTS = (1e-3, 1e-2)  # probabilities with which the two pilots shift a delay
 MIN_COHORT = 8  # concurrent clocks; fewer often meet by chance, so their start is not unusual
 MAX_COHORT_CV = 0.1  # A more variable delay disperses a cohort visibly within the shortest run.
 MAX_GROWTH = 16  # of the runs, worth waiting for if it mixes the phases
+MIN_DIVISOR = 1.25  # tokens that reach a counter for each that it passes on
 PILOT_CYCLES = 16
 MAX_CYCLES = 8000  # of all runs together, after which a lasting cohort is reported
 
@@ -56,6 +62,7 @@ class Phases:
     shifting: set[int]  # can still fire
     initial: set[int]  # cannot fire again
     growth: float  # of the runs, after which the phases would have mixed
+    counted: Sequence[int] = ()  # feed a counter that a rare firing shifts by whole periods
 
 
 def _is_mostly_constant(distribution: Distribution) -> bool:
@@ -81,11 +88,12 @@ class PhaseCheck:
         estimates: Mapping[str, float],
     ) -> Iterator[Problem]:
         """Report the measures that depend on phases which have not yet mixed."""
-        phases = next((x for x in self._list_persistent(runs, counters) if x.shifting), None)
+        candidates = (self._add_counted(x, counters) for x in self._list_persistent(runs, counters))
+        phases = next((x for x in candidates if x.shifting or x.counted), None)
         if phases is None:
             return
         if self._pilots is None:
-            self._pilots = self._run_pilots(phases, counters)
+            self._pilots = self._run_pilots(phases, counters, runs[0])
         if not self._pilots:
             return
         # The plain pilot may have been shifted when the runs have not, or the other way round.
@@ -245,6 +253,39 @@ class PhaseCheck:
         initial = (random - firable) & facts.graph.potentially_firable(initial_marking(facts.net))
         return Phases(rigid, random & firable, initial, required / max(mixing, RARE))
 
+    def _add_counted(self, phases: Phases, counters: Floats) -> Phases:
+        """Add the periodic transitions that feed a counter to which a rare firing adds or denies a token.
+
+        A counter passes on every n-th token, as in batching and round-robin dispatch.
+        """
+        facts, graph, firings = self.facts, self.facts.graph, counters[Counter.FIRINGS]
+        branches = set(np.flatnonzero(RARE * counters[Counter.OFFERS] > firings).tolist())
+        # The places of an invariant are resources that their users share, not streams of tokens.
+        resources = {place for flow in bounds(facts.net).flows for place in flow.weights}
+        divisors = {}
+        for j in set(np.flatnonzero(firings >= MIN_RARE_EVENTS).tolist()) - branches:
+            arcs = (a for a in facts.net.transitions[j].arcs if a.kind is not ArcKind.OUTPUT)
+            streams = {a.place for a in arcs if a.place not in resources or constant(a) != 1}
+            writers = [facts.index[name] for place in streams for name in graph.writers(place)]
+            if (divisor := firings[writers].max(initial=0) / firings[j]) > MIN_DIVISOR:
+                divisors[j] = divisor
+        required = MIN_RARE_EVENTS * max(divisors.values(), default=0.0)
+        clocks = (i for i in facts.timed if counters[Counter.CLOCK_TIME, i] and i not in divisors)
+        rare = {
+            i: expected
+            for i in (*branches, *(i for i in clocks if not is_timeout(facts, i, counters)))
+            if (expected := facts.expected_firings(i, counters)) < required
+        }
+        cone = graph.cone(
+            ("transition", facts.net.transitions[j].name)
+            for j in graph.influenced(rare).intersection(divisors)
+        )
+        feeding = {i for name, i in facts.index.items() if ("transition", name) in cone}
+        if not (counted := sorted(feeding.intersection(phases.rigid).difference(rare))):
+            return phases
+        growth = required / max(RARE, sum(rare[i] for i in feeding.intersection(rare)))
+        return replace(phases, counted=counted, growth=min(phases.growth, growth))
+
     def _never_waits(self, i: int, runs: Sequence[Activity]) -> bool:
         """Return whether each delay of a constant source has followed the last without a pause."""
         facts, t = self.facts, self.facts.timed[i]
@@ -255,16 +296,21 @@ class PhaseCheck:
             for run in runs
         )
 
-    def _run_pilots(self, phases: Phases, counters: Floats) -> list[Floats]:
+    def _run_pilots(self, phases: Phases, counters: Floats, run: Activity) -> list[Floats]:
         """Return the measures without shifts, and with rare and frequent ones; none on an error."""
         movable = sorted(self.facts.graph.influenced(phases.shifting) & {*phases.rigid})
         unseen = [i for i in phases.shifting if not counters[Counter.FIRINGS, i]]
         nets = (
             disable_transitions(self.facts.net, unseen),
-            *(self._shift(movable, p) for p in SHIFTS),
+            *(self._shift(movable, p, {*phases.counted} - {*movable}) for p in SHIFTS),
         )
+        # A pilot is too short to fill a large buffer, so it then starts where a run has ended.
+        marking, saturation = initial_marking(self.facts.net), self.facts.graph.saturation
+        is_read = [saturation[place.name] > 0 for place in self.facts.net.places]
+        if (abs(run.marking - marking)[is_read] > FAR).any():
+            marking = tuple(map(int, run.marking))
         try:
-            return [self._measure(net, CHECK_FIRINGS // 16) for net in nets]
+            return [self._measure(with_marking(net, marking), CHECK_FIRINGS // 16) for net in nets]
         except SpnError:  # With other phases, the net may reach markings that are not defined.
             return []
 
@@ -275,15 +321,14 @@ class PhaseCheck:
         change = np.where(find(frequent, 5) > 0, find(rare, 1), find(rare, 5))
         return np.where(3 * change > find(frequent, 0), change, 0.0)
 
-    def _shift(self, rigid: Sequence[int], probability: float) -> Net:
-        """Return the net in which each of these delays is sometimes random, with the same mean."""
-        transitions = list(self.facts.net.transitions)
-        for i in rigid:
-            t = self.facts.timed[i]
-            random = Uniform(low=0.0, high=2 * t.distribution.mean())
-            parts = (1 - probability, t.distribution), (probability, random)
-            transitions[i] = replace(t, distribution=Mixture(parts=parts))
-        return replace(self.facts.net, transitions=tuple(transitions))
+    def _shift(self, rigid: Sequence[int], probability: float, skipping: Iterable[int] = ()) -> Net:
+        """Return the net in which some delays are sometimes random, and others skip a period."""
+        timed = self.facts.timed
+        unusual: dict[int, Distribution] = {
+            i: Uniform(low=0.0, high=2 * timed[i].distribution.mean()) for i in rigid
+        }
+        unusual |= {i: Scaled(distribution=timed[i].distribution, by=Fraction(2)) for i in skipping}
+        return mix_in(self.facts.net, unusual, probability)
 
     def _measure(self, net: Net, firings: int) -> Floats:
         """Return the measures in the last four of five parts of a run, shape (4, measures)."""

@@ -10,13 +10,15 @@ from itertools import islice
 import numpy as np
 from numpy.typing import NDArray
 
+from spn.core.compiled import compile_net
 from spn.core.compiled.dependency import all_token_changes
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.leaves import leaves
 from spn.core.errors import SpnError
+from spn.core.expr.nodes import places_of
 from spn.core.formatting import count
 from spn.core.measure import Special, value
-from spn.core.net.model import Timed
+from spn.core.net.model import Timed, disable_transitions
 from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.activity import Activity
 from spn.simulation.estimators.convergence.facts import (
@@ -86,7 +88,7 @@ class RegimeChecks:
         places = [p for p in self.facts.representatives("place") if p not in done]
         excursions = self._plan_excursions(runs, firings, (low, high), piloted, places)
         batch = list(islice(excursions, MAX_PILOTED - len(self._examined)))
-        self._traps |= {x.place: k for x in batch if (k := x.find_trap()) is not None}
+        self._traps |= {x.place: k for x in batch if (k := self._find_trap(x)) is not None}
         self._examined += [x.place for x in batch]
         for p, tokens in self._traps.items():
             if not low[p] <= tokens <= high[p]:
@@ -99,6 +101,22 @@ class RegimeChecks:
                     "does not return to its usual range; set a horizon, or use an exact method",
                     self.facts.affected(("place", name)),
                 )
+
+    def _find_trap(self, excursion: Excursion) -> int | None:
+        """Return the trap of an excursion, unless mere observers have used up its firings."""
+        if (tokens := excursion.find_trap()) is None:
+            return None
+        net, name = self.facts.net, self.facts.net.places[excursion.place].name
+        cone = self.facts.graph.cone([("place", name)])
+        observers = [
+            i
+            for i, t in self.facts.timed.items()
+            if ("transition", t.name) not in cone and name in places_of(t.scale / t.speed)
+        ]
+        if not observers:
+            return tokens
+        compiled = compile_net(disable_transitions(net, observers))
+        return replace(excursion, compiled=compiled).find_trap()
 
     def _plan_excursions(
         self,

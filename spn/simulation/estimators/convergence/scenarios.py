@@ -95,6 +95,7 @@ MIN_DECAY = 0.1  # power of the rate with which its terms must fall: a tail inde
 SUPERLINEAR = 4  # factor by which a backlog that compounds exceeds one that grows steadily
 
 TOO_MANY = "the net has too many rare events to examine them all; compare other initial markings"
+IMPROBABLE = "this is extremely improbable, but the net would"
 OVERFLOW = "E0703"
 FIRES, STALLS, COLLAPSES = "fires", "stalls", "collapses"
 Key = tuple[Hashable, ...]
@@ -439,7 +440,7 @@ class ScenarioSearch:
         spacing = 2 * draws / max(1.0, usual.count) if root.repeats else 100 * stretch
         share = 1 / max(2.0, min(spacing, draws / MIN_RARE_EVENTS))
         try:
-            outcome = self._observer.observe(mix_in(root.net, indices, part, share))
+            outcome = self._observer.observe(mix_in(root.net, dict.fromkeys(indices, part), share))
             drain = 0.0 if root.repeats else estimate_drain_factor(facts, root, indices)
         except SpnError as error:
             return self._note_failure(scenario, error)
@@ -488,7 +489,7 @@ class ScenarioSearch:
             is_slowed = any(outcome.watched & _find_timing_places(facts.timed[i]) for i in indices)
             if (is_slowed or rare >= {*indices}) and delay.rate * cause.rate > NEGLIGIBLE:
                 share = 1 / max(1.0, draws[indices].sum())
-                net = mix_in(outcome.net, indices, part, share)
+                net = mix_in(outcome.net, dict.fromkeys(indices, part), share)
                 scenario = replace(delay, rate=delay.rate * cause.rate)
                 if is_slowed:
                     ending = f"{facts.timed[indices[0]].name} draws a long delay"
@@ -586,7 +587,7 @@ class ScenarioSearch:
         """Complete a scenario with its rate and its effect."""
         facts, counters = self.facts, parent.counters
         factor, firings = parent.rate * replicas / parent.count, counters[Counter.FIRINGS].sum()
-        length = max(facts.pilot_length(counters), int(2 * firings / parent.count) * parent.repeats)
+        length = self._length(parent)
         if isinstance(event, int) and self._is_exposed(event, counters):
             rate = factor * self._expected_firings(event, parent)
             if rate <= NEGLIGIBLE and not parent.repeats:
@@ -597,43 +598,67 @@ class ScenarioSearch:
             markings = RareEventPilot(facts, often, event, counters, length).reach()[1]
         else:
             rate, markings = RareEventPilot(facts, parent.net, event, counters, length).reach()
-            kind, is_remote = scenario.key[0], 0 < rate < NEGLIGIBLE
-            rate *= factor * firings
-            was_approached = rate and not (markings or parent.repeats)
-            if was_approached and kind != STALLS and self._is_reversible(event):
-                # What the runs have left behind may have decided their regime at the start.
-                markings = RareEventPilot(facts, facts.net, event, counters, length).reach_early()
-            # However rare, a stall decides the long run, and a mean time without a horizon. So does
-            # a collapse that pilots cannot approach.
-            is_endless = self._observer.end is None or self._observer.end[0] == math.inf
-            is_decisive = is_endless and (kind == STALLS or (kind == COLLAPSES and not is_remote))
-            if is_decisive and not markings and not isinstance(event, int):
-                markings = self._search_marking(parent, event, scenario)
+            is_remote, rate = 0 < rate < NEGLIGIBLE, rate * factor * firings
+            if not markings:
+                markings = self._search_unreached(parent, event, scenario, rate, remote=is_remote)
                 rate = max(rate, NEGLIGIBLE) if markings else rate
-            elif is_endless and kind == COLLAPSES and not markings:
-                self.notes.add(
-                    f"the values assume that it never happens that {scenario.description}; this is "
-                    "extremely improbable, but the net would recover very slowly"
-                )
-            elif was_approached and not markings and scenario.transition is not None:
-                self._note_if_lasting(parent, event, scenario)
         self._pilots += 1
         scenario = replace(scenario, rate=min(rate, parent.rate) if parent.repeats else rate)
         return self._measure_effect(parent, event, scenario, markings)
 
-    def _note_if_lasting(self, parent: Observation, event: Event, scenario: Scenario) -> None:
-        """Note an enabling that is too improbable to approach, if the net would not recover."""
-        if isinstance(event, int):
-            event = fold(unopposed_condition(self.facts.net.transitions[event], self.facts.net))
-        verdict, pending = search_stall(untimed_net(parent.net), event), list(self._pending)
-        if verdict.holds is False and verdict.marking:
+    def _search_unreached(
+        self, parent: Observation, event: Event, scenario: Scenario, rate: float, *, remote: bool
+    ) -> list[Marking]:
+        """Return markings after an event that no pilot has reached, if it matters however rare.
+
+        `rate` is an upper bound. A `remote` event is too improbable to prevent convergence, so a
+        lasting effect only gets a note.
+        """
+        facts, kind = self.facts, scenario.key[0]
+        was_approached = rate and not parent.repeats
+        if was_approached and kind != STALLS and self._is_reversible(event):
+            # What the runs have left behind may have decided their regime at the start. If the net
+            # soon leaves it, as it does an empty cache, it was only part of the warm-up.
+            pilot = RareEventPilot(facts, facts.net, event, parent.counters, self._length(parent))
+            if (markings := pilot.reach_early()) and (
+                kind == COLLAPSES
+                or self._measure_recovery(parent, event, scenario, markings) > parent.duration
+            ):
+                return markings
+        is_endless = self._observer.end is None or self._observer.end[0] == math.inf
+        if is_endless and kind == COLLAPSES and remote:
+            self._note_assumption(scenario, f"{IMPROBABLE} recover very slowly")
+        elif is_endless and kind in (STALLS, COLLAPSES) and not isinstance(event, int):
+            return self._search_marking(parent, event, scenario)
+        elif was_approached and scenario.transition is not None:
+            if isinstance(event, int):
+                event = fold(unopposed_condition(facts.net.transitions[event], facts.net))
+            verdict = search_stall(untimed_net(parent.net), event)
+            markings = [verdict.marking] if verdict.holds is False and verdict.marking else []
+            if markings and self._measure_recovery(parent, event, scenario, markings) == math.inf:
+                self._note_assumption(scenario, f"{IMPROBABLE} not return from it")
+        return []
+
+    def _length(self, run: Observation) -> int:
+        """Return the firings of a pilot that approaches an event, at least two repetitions."""
+        per_repetition = run.counters[Counter.FIRINGS].sum() / run.count if run.repeats else 0
+        return max(self.facts.pilot_length(run.counters), int(2 * per_repetition))
+
+    def _measure_recovery(
+        self, parent: Observation, event: Event, scenario: Scenario, markings: list[Marking]
+    ) -> float:
+        """Return the seconds until the net has recovered from an event, and record nothing."""
+        records = list(self._pending), dict(self.scenarios), dict(self.consequences)
+        try:
             scenario = replace(scenario, rate=NEGLIGIBLE)
-            if self._measure_effect(parent, event, scenario, [verdict.marking]).seconds == math.inf:
-                self.notes.add(
-                    f"the values assume that it never happens that {scenario.description}; this is "
-                    "extremely improbable, but the net would not return from it"
-                )
-        self._pending = pending
+            return self._measure_effect(parent, event, scenario, markings).seconds
+        finally:
+            self._pending, self.scenarios, self.consequences = records
+
+    def _note_assumption(self, scenario: Scenario, reason: str) -> None:
+        self.notes.add(
+            f"the values assume that it never happens that {scenario.description}; {reason}"
+        )
 
     def _note_if_final(self, parent: Observation, i: int) -> None:
         """Note a timeout that is too improbable to examine, although it would decide the long run."""
@@ -708,10 +733,7 @@ class ScenarioSearch:
         # A displaced marking says little about a count that variable multiplicities may limit.
         changes = (own.get(p, 0) for own in all_token_changes(parent.net) for p in places_of(event))
         if verdict.holds is None and not (scenario.key[0] == COLLAPSES and None in changes):
-            self.notes.add(
-                f"the values assume that it never happens that {scenario.description}; no run "
-                "shows this, but it could not be excluded"
-            )
+            self._note_assumption(scenario, "no run shows this, but it could not be excluded")
         return [verdict.marking] if verdict.holds is False and verdict.marking else []
 
     def _is_reversible(self, event: Event) -> bool:
