@@ -14,13 +14,18 @@ from spn.core.expr.nodes import (
     Binary,
     BinaryOp,
     Call,
+    Conditional,
     Function,
     Node,
+    Number,
     Unary,
     UnaryOp,
+    as_node,
     balanced_tree,
     call,
+    children,
     conditional,
+    constant,
     equal,
 )
 
@@ -47,14 +52,69 @@ def deficit(condition: Node) -> Node | None:
         case Binary(op=op) if op in COMPARISONS:
             return fold(_comparison_deficit(condition))
         case Binary(op=BinaryOp.AND | BinaryOp.OR as op, left=a, right=b):
-            left, right = deficit(a), deficit(b)
-            if left is None or right is None:
-                return None
+            left, right = (_operand_deficit(x) for x in (a, b))
             return fold(left + right if op is BinaryOp.AND else call("min", left, right))
         case Unary(op=UnaryOp.NOT, operand=x):
             opposite = _negate(x)
             return None if opposite is None else deficit(opposite)
     return None
+
+
+def nonzero_condition(value: Node) -> Node:
+    """Return the condition that a non-negative expression is not 0, with a deficit that can guide.
+
+    For ``max(0, #q - 12)`` this is ``#q - 12 > 0``, whose deficit falls with every token.
+    """
+    match value:
+        case Binary(op=BinaryOp.MUL, left=a, right=b) if _is_non_negative(a) or _is_non_negative(b):
+            return _combine(BinaryOp.AND, [nonzero_condition(a), nonzero_condition(b)])
+        case Binary(op=BinaryOp.ADD, left=a, right=b) if _is_non_negative(value):
+            return _combine(BinaryOp.OR, [nonzero_condition(a), nonzero_condition(b)])
+        case Binary(op=BinaryOp.DIV | BinaryOp.POW as op, left=a, right=b) if _is_non_negative(
+            a
+        ) and (op is BinaryOp.DIV or (constant(b) or 0) > 0):
+            return nonzero_condition(a)
+        case Binary(op=BinaryOp.IDIV, left=a, right=b) if _is_non_negative(b):
+            return a >= b
+        case Call(function=Function.FLOOR, arguments=(x,)):
+            return x >= 1
+        case Call(function=Function.MAX | Function.MIN as function, arguments=arguments):
+            junction = BinaryOp.OR if function is Function.MAX else BinaryOp.AND
+            return _combine(junction, [nonzero_condition(x) for x in arguments])
+        case Call(function=Function.SQRT | Function.CEIL, arguments=(x,)):
+            return nonzero_condition(x)
+        case Conditional(test=test, then=a, otherwise=b) if deficit(test) is not None:
+            cases = (test, a), (Unary(UnaryOp.NOT, test), b)
+            parts = [_combine(BinaryOp.AND, [c, nonzero_condition(x)]) for c, x in cases]
+            return _combine(BinaryOp.OR, parts)
+    return fold(value if deficit(value) is not None else value > 0)
+
+
+def _is_non_negative(x: Node) -> bool:
+    """Return whether the form of an expression excludes negative values."""
+    match x:
+        case Binary(op=BinaryOp.SUB) | Unary(op=UnaryOp.NEGATE) | Call(function=Function.LN):
+            return False
+        case Call(function=Function.MAX, arguments=arguments):
+            return any(map(_is_non_negative, arguments))
+    return deficit(x) is not None or (
+        (constant(x) or 0) >= 0 and all(map(_is_non_negative, children(x)))
+    )
+
+
+def _combine(op: BinaryOp, conditions: list[Node]) -> Node:
+    """Join conditions with ``and`` or ``or``, leaving out constants."""
+    decisive = op is BinaryOp.OR
+    if any(bool(x.value) == decisive for x in conditions if isinstance(x, Number)):
+        return as_node(int(decisive))
+    variable: list[Node] = [x for x in conditions if not isinstance(x, Number)]
+    return balanced_tree(op, variable) if variable else as_node(int(not decisive))
+
+
+def _operand_deficit(x: Node) -> Node:
+    """Return the deficit of an operand of ``and`` or ``or``, which may be a constant."""
+    own = deficit(x)
+    return conditional(x, 0, 1) if own is None else own
 
 
 def _comparison_deficit(c: Binary) -> Node:

@@ -6,6 +6,7 @@ These are used for rewards and distance functions, and are tested against
 
 from __future__ import annotations
 
+from spn.core.expr.deficit import nonzero_condition
 from spn.core.expr.nodes import (
     ONE,
     Binary,
@@ -19,6 +20,7 @@ from spn.core.expr.nodes import (
     balanced_tree,
     call,
     conditional,
+    places_of,
 )
 from spn.core.net.model import INFINITE, Arc, ArcKind, Net, Timed, Transition
 
@@ -31,9 +33,10 @@ def enabling_condition(t: Transition, net: Net) -> Node:
 
 
 def unopposed_condition(t: Transition, net: Net) -> Node:
-    """Return the condition that a transition is enabled and no immediate one takes its tokens first.
+    """Return the condition that a transition can fire and no immediate one takes its tokens first.
 
-    Conditions that it shares with such a rival are left out of the rival's, so that
+    It must be enabled, with a positive speed or weight.
+    Conditions that it shares with a rival are left out of the rival's, so that
     :func:`spn.core.expr.deficit.deficit` measures the distance to markings in which it can fire.
     """
     terms = _enabling_terms(t, net)
@@ -44,7 +47,8 @@ def unopposed_condition(t: Transition, net: Net) -> Node:
         if is_first and not isinstance(rival, Timed) and needed & _inputs(rival).keys():
             further = [x for x in _enabling_terms(rival, net) if x not in terms]
             obstacles += [Unary(UnaryOp.NOT, _conjunction(further))] * bool(further)
-    return _conjunction(terms + obstacles)
+    progress = nonzero_condition(t.speed if isinstance(t, Timed) else t.weight)
+    return _conjunction(terms + [progress] * bool(places_of(progress)) + obstacles)
 
 
 def _conjunction(terms: list[Node]) -> Node:

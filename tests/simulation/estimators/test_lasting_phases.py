@@ -258,3 +258,13 @@ def test_periodic_steps_that_wait_for_a_large_buffer() -> None:
     result = spn.simulate(spn.parse(text), seed=1)
     assert result.converged
     assert result["x"] == pytest.approx(110, rel=1e-3)
+
+
+def test_a_rare_value_that_changes_a_parity() -> None:
+    """The two clocks coincide only until the first delay of 2, and for half the time in the end."""
+    text = """units none  place a = 1, b, c = 1, d  measure x = P(#a == 1 and #c == 1)
+    timed tick : a -> b ~ det(1)  timed tock : b -> a ~ det(1)  timed go : c -> d ~ det(1)
+    timed back : d -> c ~ empirical([1, 3, 5, 2], weights = [4e6, 3e6, 3e6, 1])"""
+    result = spn.simulate(spn.parse(text), seed=1, max_firings=2e6)
+    assert not result.converged
+    assert "keep their initial phases" in str(result)

@@ -66,7 +66,7 @@ class FiringChecks:
     ) -> dict[int, Undersampling]:
         """Return the transitions that fired too rarely for their effect to be known."""
         facts, active = self.facts, self.facts.active_time(counters)
-        firings, offers = counters[Counter.FIRINGS], counters[Counter.OFFERS]
+        firings, offers, starts = counters[[Counter.FIRINGS, Counter.OFFERS, Counter.STARTS]]
         required = np.maximum(MIN_FIRINGS / facts.replicas, MIN_RENEWALS * len(runs))
         if not (indices := np.flatnonzero(firings < required).tolist()):
             return {}
@@ -109,6 +109,11 @@ class FiringChecks:
                     is_interruption &= bool(occupied < significant * duration / 10)
                 undersampled[i] = Undersampling(
                     message, expected, can_fire=True, is_interruption=is_interruption
+                )
+            elif (active[i] or offers[i]) and RARE * (starts[i] + offers[i]) > firings[i] + 1:
+                message = f"{name} {fired} in {starts[i] + offers[i]:,.0f} races or choices"
+                undersampled[i] = Undersampling(
+                    message, expected, can_fire=expected > 0, is_interruption=True
                 )
             elif i in long_delays:
                 message = (

@@ -52,6 +52,14 @@ def residual_variance(distribution: Distribution) -> float | None:
     typical = means[np.searchsorted(np.cumsum(weights), LEVELS)]
     if not (math.isfinite(means.sum()) and (step := find_step(typical))):
         return None
-    offsets = np.round(means / step - np.rint(means / step), 12)  # without rounding errors
-    squares = float(weights @ np.minimum(offsets**2 + variances / step / step, 1 / 12))
-    return squares * step * step if squares < TOLERANCE**2 else None
+
+    def measure_distance(origin: float, step: float) -> float:
+        positions = (means - origin) / step
+        offsets = np.round(positions - np.rint(positions), 12)  # without rounding errors
+        return float(weights @ np.minimum(offsets**2 + variances / step / step, 1 / 12)) * step**2
+
+    if (variance := measure_distance(0.0, step)) >= (TOLERANCE * step) ** 2:
+        return None
+    # Common values such as 1, 3 and 5 keep a parity too, which a rare 2 changes.
+    spacing = int(np.gcd.reduce(np.rint((typical - typical[0]) / step).astype(np.int64)))
+    return max(variance, measure_distance(typical[0], spacing * step)) if spacing > 1 else variance

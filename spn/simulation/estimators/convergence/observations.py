@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace
 from functools import cache, cached_property
 from itertools import chain, count, islice
@@ -11,7 +11,7 @@ from itertools import chain, count, islice
 import numpy as np
 
 from spn.core.compiled import compile_net
-from spn.core.compiled.dependency import all_token_changes
+from spn.core.compiled.dependency import all_token_changes, token_changes
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.exponential import Exponential
 from spn.core.distributions.uniform import Uniform
@@ -52,7 +52,13 @@ from spn.core.net.enabling import enabling_condition
 from spn.core.net.model import NEEDS, Arc, ArcKind, Marking, Net, Timed, Transition, place_index
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.protocol import Counter, Floats, StopReason
-from spn.simulation.estimators.convergence.facts import CHECK_FIRINGS, MAX_PILOTED, RARE, NetFacts
+from spn.simulation.estimators.convergence.facts import (
+    CHECK_FIRINGS,
+    IMPOSSIBLE,
+    MAX_PILOTED,
+    RARE,
+    NetFacts,
+)
 from spn.simulation.estimators.convergence.losses import (
     Loss,
     find_deciding_places,
@@ -60,6 +66,7 @@ from spn.simulation.estimators.convergence.losses import (
 )
 from spn.structural.bounds import bounds
 from spn.structural.symmetry.facts import operands
+from spn.structural.symmetry.trees import rebuild_expression
 
 SELDOM = 0.05  # firings per replication or scenario below which a transition counts as rare
 BLOCK, MIN_BLOCKS = 4000, 64  # firings between looks at a run, and their number
@@ -129,6 +136,13 @@ def find_conditions(expression: Node, marking: Mapping[str, int]) -> Iterator[No
             ):
                 for place in sorted(places_of(power)):
                     yield from (Tokens(place) >= marking[place] + k for k in EXPONENTS)
+
+
+def assume(expression: Node, values: Mapping[Node, Node]) -> Node:
+    """Return an expression in which some conditions are replaced by their values."""
+    if expression in values:
+        return values[expression]
+    return rebuild_expression(expression, lambda child: assume(child, values))
 
 
 def find_steep_rises(expression: Node, net: Net, factor: float) -> Iterator[Node]:
@@ -238,6 +252,8 @@ class Observer:
         Those of the `conditions` under which a transition has a huge delay or output.
     blocking : set of Node
         Those under which a nonlinear guard or rate blocks a transition.
+    onsets : dict of Node to int
+        Those under which a transition becomes enabled or much more likely, with its index.
     max_firings : float
         Firings after which a repetition counts as unfinished.
     """
@@ -246,6 +262,7 @@ class Observer:
         self.facts = facts
         self.slow: set[Node] = set()
         self.blocking: set[Node] = set()
+        self.onsets: dict[Node, int] = {}
         self._scans = count()  # of the expressions of transitions
         self._find_rises = cache(lambda x: list(find_steep_rises(x, facts.net, STEEP_DELAY)))
         self.end: tuple[float, Node | None] | None = None
@@ -317,7 +334,7 @@ class Observer:
             slow = self._find_slow_markings(t) if isinstance(t, Timed) else ()
             add(
                 expressions,
-                chain(slow, self._find_guards(t)),
+                chain(slow, self._find_guards(t), self._find_onsets(i, conditions)),
                 t.name,
                 facts.affected(("transition", t.name)),
                 facts.count_equivalent(("transition", t.name)),
@@ -349,6 +366,25 @@ class Observer:
             if size_if_empty(part) < math.inf and not any(find_inequalities(part)):
                 self.blocking.add(condition := Unary(UnaryOp.NOT, part))
                 yield condition
+
+    def _find_onsets(self, i: int, known: Container[Node]) -> Iterator[Node]:
+        """Yield the new token counts at which a nonlinear rate, weight or enabling rises steeply.
+
+        Splitting cannot follow an expression such as ``max(#q, 12) - 12`` while it is flat.
+        """
+        net, t = self.facts.net, self.facts.net.transitions[i]
+        values = [t.speed / t.scale if isinstance(t, Timed) and not t.transfer else t.weight]
+        parts = [] if t.guard is None else operands(t.guard, BinaryOp.AND)
+        if not all(any(find_inequalities(part)) for part in parts) or any(
+            places_of(arc.multiplicity) for arc in t.arcs if arc.kind is not ArcKind.OUTPUT
+        ):
+            values.append(enabling_condition(t, net))
+        # The small term makes a rise from 0 finite, and hides those among negligible values.
+        for value in (x for x in values if not linear_form(fold(x))):
+            if next(self._scans) < MAX_CONDITIONS:
+                for rise in (x for x in self._find_rises(value + IMPOSSIBLE) if x not in known):
+                    self.onsets[rise] = i
+                    yield rise
 
     def _find_ages(self, transition: Transition) -> Iterator[Node]:
         """Yield high values of the counters that set a rate or weight until they are reset.
@@ -416,15 +452,27 @@ class Observer:
             # A pool with slack is no such place: one lost token changes nothing, but losses add up.
             if is_saturated and not saturation:
                 free.add(place.name)
-        changes: list[dict[str, int]] = []
+        changes, has_assumed = list[dict[str, int]](), False
         empty = loss.place if loss and loss.tokens == 1 else None
+        truths = zip(self.conditions, baseline.shares.tolist(), strict=True)
+        usual = {condition: as_node(int(x)) for condition, x in truths if x in (0, 1)}
         for i in np.flatnonzero(baseline.counters[Counter.FIRINGS]).tolist():
             if loss and loss.place in find_deciding_places(facts.net.transitions[i]):
                 changes += tabulate_changes(baseline.net, i, loss.place, loss.tokens).values()
                 continue
-            change = all_token_changes(facts.net)[i]
+            if None in (change := all_token_changes(facts.net)[i]).values():
+                # An arc whose condition never changes is constant. Vanishing markings can hide a
+                # change from the shares, but not its effect from the markings.
+                t = facts.net.transitions[i]
+                arcs = (
+                    replace(a, multiplicity=fold(assume(a.multiplicity, usual))) for a in t.arcs
+                )
+                if (own := token_changes(replace(t, arcs=tuple(arcs)))) != change:
+                    change, has_assumed = own, True
             changes.append({name: k for name, k in change.items() if k is not None})
             free.update(name for name, k in change.items() if k is None and name != empty)
+        for step in np.diff(markings, axis=0) if has_assumed else ():
+            changes.append({facts.net.places[p].name: step[p] for p in np.flatnonzero(step)})
         weights = random_invariant(facts.net, changes + [{name: 1} for name in sorted(free)])
         terms = zip(weights, facts.net.places, markings[-1].tolist(), strict=True)
         drift = [float(w) * (Tokens(p.name) - k) for w, p, k in terms if abs(w) > 1e-9]

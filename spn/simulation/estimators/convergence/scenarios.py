@@ -74,6 +74,7 @@ from spn.simulation.estimators.convergence.observations import (
     SELDOM,
     Observation,
     Observer,
+    assume,
     evaluate_size,
     repeat_net,
 )
@@ -87,7 +88,6 @@ from spn.simulation.estimators.value_ranges import ValueRanges
 from spn.simulation.remote import OBSERVED
 from spn.statespace.properties import untimed_net
 from spn.structural.bounds import bounds
-from spn.structural.symmetry.trees import rebuild_expression
 
 MAX_EVENTS = 2 * MAX_PILOTED
 MIN_TERMS = 4  # of a series whose trend is judged
@@ -174,16 +174,13 @@ def _find_timing_places(transition: Timed) -> frozenset[str]:
 
 def _list_delays_if(facts: NetFacts, event: Node) -> Iterator[float]:
     """Yield the mean seconds that the delays which depend on a condition take if it holds."""
-
-    def assume(node: Node) -> Node:
-        if event in (node, Unary(UnaryOp.NOT, node)):
-            return as_node(int(node == event))
-        return rebuild_expression(node, assume)
-
+    values: dict[Node, Node] = {event: ONE}
+    if isinstance(event, Unary) and event.op is UnaryOp.NOT:
+        values[event.operand] = as_node(0)
     tokens = {p.name: k for p, k in zip(facts.net.places, facts.typical_marking, strict=True)}
     for i, t in facts.timed.items():
-        if places_of(factor := t.scale / t.speed) and assume(factor) != factor:
-            usual, rare = (evaluate_size(x, tokens) for x in (factor, assume(factor)))
+        if places_of(factor := t.scale / t.speed) and (assumed := assume(factor, values)) != factor:
+            usual, rare = (evaluate_size(x, tokens) for x in (factor, assumed))
             if rare < math.inf:
                 yield facts.mean_delay(i) * rare / (usual or 1.0)
 
@@ -829,9 +826,9 @@ class ScenarioSearch:
         return starts * expiry_probability(facts, i, run.net, counters, run.duration)
 
     def _find_idle(self, run: Observation) -> set[int]:
-        """Return the rare transitions that hardly ever have a running clock."""
-        clock_time = run.counters[Counter.CLOCK_TIME]
-        return {i for i in run.rare if clock_time[i] <= RARE * run.duration / 4}
+        """Return the rare transitions that hardly ever have a clock with a positive speed."""
+        active = self.facts.active_time(run.counters)
+        return {i for i in run.rare if active[i] <= RARE * run.duration / 4}
 
     def _find_events(
         self, run: Observation, obstacles: Set[int]
@@ -853,7 +850,7 @@ class ScenarioSearch:
                 FiringRate(t.name)
             ):
                 continue
-            opportunities = counters[[Counter.STARTS, Counter.OFFERS], i].sum()
+            opportunities = counters[[Counter.STARTS, Counter.OFFERS], i].sum() * bool(exposed)
             if not (
                 run.repeats
                 or run.interruptions & {*members}
@@ -868,7 +865,7 @@ class ScenarioSearch:
             )
             if exposed or i not in facts.timed:
                 yield i, scenario, len(members)
-            if i in facts.timed and i in run.idle:
+            if i in facts.timed and i in run.idle and (run.repeats or opportunities < MIN_FIRINGS):
                 # The wait can be the effect, even if the transition is preempted.
                 enabled = replace(
                     scenario, key=("enabled", facts.classes[i]), description=f"{t.name} is enabled"
@@ -885,6 +882,10 @@ class ScenarioSearch:
                         measures=measures,
                     )
                     yield condition, scenario, replicas
+            elif condition in self._observer.onsets and (
+                share >= RARE or self._observer.onsets[condition] not in run.rare
+            ):
+                continue
             elif min(share, 1 - share) < RARE:
                 event = condition if share < RARE else Unary(UnaryOp.NOT, condition)
                 if self._is_impossible(TimeAverage(event)):

@@ -1,0 +1,112 @@
+"""Failures that only a rare marking, or the end of a short race, makes possible.
+
+Each ends the work for much longer than the time between two failures, so a run that has not seen one
+is wrong by far more than its interval.
+"""
+
+from __future__ import annotations
+
+from itertools import product
+
+import pytest
+
+import spn
+from spn.core.expr.deficit import deficit
+from spn.core.expr.evaluate import evaluate
+from spn.core.net.enabling import unopposed_condition
+
+QUEUE = """units none  place q capacity 30, w = 1, z, down, alarm, one = 1
+timed arrive : -> q ~ exp(rate = 0.3)  timed serve : q -> ~ exp(rate = 1) servers 1
+timed work : w -> z ~ gamma(mean = 1, cv = 0.3)  immediate resume : z -> w
+timed repair : down -> w ~ det(1e9)
+measure x = throughput(work)
+"""
+OVERLOADS = [
+    "max(0, #q - 12)",
+    "#q div 13",
+    "max(#q, 12) - 12",
+    "1e-15 + max(0, #q - 12)",
+    "(#q / 13)^40",
+]
+
+
+def assert_names(text: str, cause: str) -> None:
+    result = spn.simulate(spn.parse(text), seed=1, max_firings=2e5)
+    assert not result.converged
+    assert any(cause in note and "but the effect" in note for note in result.notes)
+
+
+@pytest.mark.parametrize("overload", OVERLOADS)
+@pytest.mark.parametrize(
+    "failure",
+    ["timed fail : w -> down ~ exp(rate = {})", "immediate fail : z -> down weight {}"],
+)
+def test_a_rate_or_weight_that_rises_in_a_long_queue(failure: str, overload: str) -> None:
+    assert_names(QUEUE + failure.format(overload), "fail")
+
+
+@pytest.mark.parametrize(
+    "failure",
+    [
+        "timed fail : w -> down ~ det(0.1) speed max(0, #q - 12)",
+        "timed fail : w, !max(1, #q - 11) * one -> down ~ exp(rate = 1)",
+        "timed fail : -> max(0, #q - 12) * alarm ~ det(1)  immediate stop : alarm, w -> down",
+    ],
+)
+def test_other_forms_of_an_overload(failure: str) -> None:
+    assert_names(QUEUE + failure, "fail")
+
+
+def test_a_weight_that_needs_all_replicas_down() -> None:
+    text = """units none  place up[i in 1..3] = 1, down[i in 1..3], w = 4, z
+    timed crash[i in 1..3] : up[i] -> down[i] ~ exp(mean = 500)
+    timed boot[i in 1..3] : down[i] -> up[i] ~ lognormal(mean = 1, cv = 0.3)
+    timed work : w -> z ~ lognormal(mean = 1, cv = 0.1) servers inf
+    immediate resume : z -> w  immediate lose : z -> weight #down[1] * #down[2] * #down[3]
+    measure x = throughput(work)"""
+    assert_names(text, "lose")
+
+
+@pytest.mark.parametrize("window", ["det(1e-7)", "exp(mean = 1e-7)"])
+def test_a_crash_during_a_short_commit(window: str) -> None:
+    """It occurs once in 1e7 s, and the note must say so."""
+    text = f"""units none  place w = 1, z, degraded
+    timed work : w -> z ~ gamma(mean = 1, cv = 0.3)  timed commit : z -> w ~ {window}
+    timed crash : z -> degraded ~ exp(mean = 1)  timed crawl : degraded -> degraded ~ exp(mean = 2)
+    measure x = throughput(work) + throughput(crawl)"""
+    result = spn.simulate(spn.parse(text), seed=1, max_firings=2e5)
+    assert not result.converged
+    (note,) = (note for note in result.notes if note.startswith("crash fires only about once in"))
+    assert float(note.split()[6]) == pytest.approx(1e7, rel=0.1)
+
+
+def test_a_pool_that_grows_when_all_workers_are_busy() -> None:
+    """It ends with 12 workers, and the throughput is then half as high again."""
+    text = """units none  place w = 8, busy  measure x = throughput(work)
+    timed work : w -> busy ~ exp(rate = 1) servers inf
+    timed push : busy -> (if(#w == 0 and #busy < 12, 2, 1)) * w ~ exp(rate = 10) servers inf"""
+    assert_names(text, "#w == 0")
+
+
+@pytest.mark.parametrize(
+    "rate",
+    [
+        "max(0, #a - 2) * #b",
+        "(#a - 2) * (#a - 2) * (#b div 3)",
+        "min(#a, #b)^2 / (1 + #a)",
+        "floor(#a / 2) + sqrt(max(0, #b - 3))",
+        "if(#a > 2 or #b > 0, ceil(#a / 7), 0)",
+        "2^#a",
+        "(#a == #b) * 3",
+    ],
+)
+def test_the_deficit_of_a_transition_is_0_exactly_where_its_rate_is_positive(rate: str) -> None:
+    net = spn.parse(f"units none  place a, b  timed t : -> a, b ~ exp(rate = {rate})").net
+    (transition,) = net.transitions
+    condition = unopposed_condition(transition, net)
+    distance = deficit(condition)
+    for a, b in product(range(6), repeat=2):
+        marking = {"a": a, "b": b}
+        is_positive = evaluate(transition.speed, marking) > 0  # type: ignore[union-attr]
+        assert bool(evaluate(condition, marking)) == is_positive
+        assert distance is None or (evaluate(distance, marking) == 0) == is_positive
