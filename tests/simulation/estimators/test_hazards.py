@@ -9,11 +9,13 @@ from __future__ import annotations
 from itertools import product
 
 import pytest
+from scipy import stats
 
 import spn
 from spn.core.expr.deficit import deficit
 from spn.core.expr.evaluate import evaluate
 from spn.core.net.enabling import unopposed_condition
+from spn.simulation.estimators.convergence.timeouts import estimate_timeout_rate
 
 QUEUE = """units none  place q capacity 30, w = 1, z, down, alarm, one = 1
 timed arrive : -> q ~ exp(rate = 0.3)  timed serve : q -> ~ exp(rate = 1) servers 1
@@ -55,6 +57,11 @@ def test_a_rate_or_weight_that_rises_in_a_long_queue(failure: str, overload: str
 )
 def test_other_forms_of_an_overload(failure: str) -> None:
     assert_names(QUEUE + failure, "fail")
+
+
+def test_a_usual_branch_whose_weight_vanishes() -> None:
+    text = QUEUE.replace("resume : z -> w", "resume : z -> w weight max(0, 13 - #q)")
+    assert_names(text + "immediate fail : z -> down weight 1e-20", "resume")
 
 
 def test_a_weight_that_needs_all_replicas_down() -> None:
@@ -110,3 +117,29 @@ def test_the_deficit_of_a_transition_is_0_exactly_where_its_rate_is_positive(rat
         is_positive = evaluate(transition.speed, marking) > 0  # type: ignore[union-attr]
         assert bool(evaluate(condition, marking)) == is_positive
         assert distance is None or (evaluate(distance, marking) == 0) == is_positive
+
+
+def watchdog(stages: int, probability: float) -> spn.Model:
+    """Return a cycle of normal delays whose total exceeds a deadline with this probability."""
+    deadline = stats.norm(stages, 0.1 * stages**0.5).isf(probability)
+    return spn.parse(f"""units none  place s[i in 0..{stages - 1}] = i == 0, up = 1, down
+    timed watchdog : up -> down ~ det({deadline:.4f})  timed restart : down -> up ~ det(1e5)
+    timed stage[i in 0..{stages - 2}] : s[i], ?up -> s[i + 1] ~ normal(mean = 1, sd = 0.1)
+    timed last : s[{stages - 1}] -> s[0] ~ normal(mean = 1, sd = 0.1) resets watchdog
+    measure x = throughput(last)""")
+
+
+@pytest.mark.parametrize("stages", range(2, 10))
+@pytest.mark.parametrize("probability", [1e-6, 1e-8])
+def test_the_rate_of_a_timeout_is_not_far_underestimated(stages: int, probability: float) -> None:
+    """The pilots have fixed seeds, and each number of stages gives them other extremes."""
+    net = watchdog(stages, probability).net
+    rate = estimate_timeout_rate(net, [0], 0.7, 250_000, lambda: None)
+    assert 0.1 < rate * stages / probability < 1000
+
+
+def test_a_watchdog_over_two_stages() -> None:
+    """Restarts take a tenth of the time that the steps do."""
+    result = spn.simulate(watchdog(2, 2e-6), seed=1, max_firings=2e5)
+    assert not result.converged
+    assert abs(result["x"] - 1 / 2.2) < result.measures["x"].error

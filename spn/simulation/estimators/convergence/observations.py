@@ -385,6 +385,9 @@ class Observer:
                 for rise in (x for x in self._find_rises(value + IMPOSSIBLE) if x not in known):
                     self.onsets[rise] = i
                     yield rise
+        # A branch whose weight vanishes leaves the choice to its rivals.
+        if places_of(t.weight) and next(self._scans) < MAX_CONDITIONS:
+            yield from self._find_rises(1 / (t.weight + IMPOSSIBLE))
 
     def _find_ages(self, transition: Transition) -> Iterator[Node]:
         """Yield high values of the counters that set a rate or weight until they are reset.

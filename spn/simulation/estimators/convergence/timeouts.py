@@ -7,11 +7,11 @@ from bisect import bisect_left
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from fractions import Fraction
-from functools import cache
+from functools import cache, lru_cache
 
 import numpy as np
 
-from spn.core.compiled import compile_net
+from spn.core.compiled import CompiledNet, compile_net
 from spn.core.distributions.scaled import Scaled
 from spn.core.expr.nodes import Number
 from spn.core.net.model import ArcKind, Net, Timed
@@ -27,6 +27,7 @@ from spn.simulation.estimators.convergence.facts import (
 from spn.simulation.estimators.convergence.rare_events import BLOCKS, extrapolate_tail
 
 STEPS = 256  # shortened deadlines among which a bisection searches
+SHORT_RUNS = 4  # the one with the mildest extreme counts
 
 
 def estimate_timeout_rate(
@@ -39,16 +40,19 @@ def estimate_timeout_rate(
     """
     factors = np.geomspace(min(shortest, 0.9), 1.0, STEPS).tolist()
 
-    @cache
-    def time_without_expiry(step: int, length: int) -> float:
+    @lru_cache(maxsize=1)
+    def shorten(step: int) -> CompiledNet:
         transitions = list(net.transitions)
         for i in timeouts:
             t = transitions[i]
             assert isinstance(t, Timed)
             shortened = Scaled(distribution=t.distribution, by=Fraction(factors[step]))
             transitions[i] = replace(t, distribution=shortened)
-        compiled = compile_net(replace(net, transitions=tuple(transitions)))
-        engine = CompiledTrajectory(compiled, np.random.default_rng(0), check=check)
+        return compile_net(replace(net, transitions=tuple(transitions)))
+
+    @cache
+    def time_without_expiry(step: int, length: int, seed: int) -> float:
+        engine = CompiledTrajectory(shorten(step), np.random.default_rng(seed), check=check)
         while engine.firings < length:
             check()
             stop = engine.run(firings // BLOCKS, math.inf)
@@ -58,16 +62,19 @@ def estimate_timeout_rate(
                 break
         return engine.time
 
-    def find_safe_step(length: int, low: int) -> int:
-        steps = range(STEPS - 1)
-        return bisect_left(steps, True, low, key=lambda k: time_without_expiry(k, length) > 0)
+    def find_safe_step(length: int, low: int, runs: int) -> int:
+        def is_safe(step: int) -> bool:
+            return any(time_without_expiry(step, length, seed) > 0 for seed in range(runs))
 
-    typical = find_safe_step(firings // BLOCKS, 0)
-    largest = find_safe_step(firings, typical)
+        return bisect_left(range(STEPS - 1), True, low, key=is_safe)
+
+    # A single short run can contain the extreme of the long one, which would make the tail seem steep.
+    typical = find_safe_step(firings // BLOCKS, 0, SHORT_RUNS)
+    largest = find_safe_step(firings, typical, 1)
     # If the slightest shortening makes it fire at once, the timeout always loses a tie.
     below = typical if typical == STEPS - 1 else max(0, typical - 1)
     expected = extrapolate_tail(*np.log([factors[below], factors[largest], 1.0]))
-    seconds = time_without_expiry(largest, firings)
+    seconds = time_without_expiry(largest, firings, 0)
     return expected / seconds if seconds else math.inf
 
 
