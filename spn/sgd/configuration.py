@@ -245,13 +245,18 @@ def canonical_name(mechanism: str) -> str:
     return mechanism if name.endswith(".spn") else _SYNONYMS.get(name, name)
 
 
+def list_mechanisms() -> list[str]:
+    """Return the names of the mechanisms in the library."""
+    files = (folder("models") / "sgd").glob("*.spn")
+    return sorted({canonical_name(file.stem) for file in files} - {"traced"})
+
+
 def mechanism_file(mechanism: str) -> Path:
     """Return the model file of a library mechanism or of the user's own."""
     if mechanism.endswith(".spn"):
         return find(mechanism)
     shipped = folder("models") / "sgd"
-    names = sorted({canonical_name(file.stem) for file in shipped.glob("*.spn")} - {"traced"})
-    if mechanism not in names:
+    if mechanism not in (names := list_mechanisms()):
         notes = [f"give a .spn file or one of {', '.join(names)}"]
         raise make_error(
             ModelError,

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import inspect
 import math
 import os
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field, fields, replace
 from functools import partial
 from itertools import product
 from typing import Any, Literal
@@ -17,6 +18,7 @@ from spn.core import budget
 from spn.core.distributions.base import Floats
 from spn.core.errors import DataError, ModelError, RunInterruptedError, make_error, suggest
 from spn.core.formatting import count, join_names
+from spn.core.keywords import check_keywords
 from spn.core.model import (
     UNKNOWN_PASSES,
     FileSetting,
@@ -42,6 +44,7 @@ from spn.sgd.configuration import (
     find_own_means,
     find_unequal_inputs,
     keep_throughput,
+    list_mechanisms,
     mechanism_file,
     parameter_names,
 )
@@ -132,6 +135,9 @@ def predict(  # noqa: PLR0913
     >>> round(table["step_time"][0], 3)
     0.4
     """
+    keywords = (x.name for kind in (Context, Simulation) for x in fields(kind))
+    allowed = {*inspect.signature(predict).parameters, *_READER_OPTIONS, *keywords}
+    check_keywords(options, allowed - {"options"}, "predict")
     require(detail in ("fine", "coarse"), "detail", "fine or coarse", detail)
     level = options.pop("confidence", accuracy.CONFIDENCE)
     require(level == accuracy.CONFIDENCE, "confidence", "0.9 for prediction intervals", level)
@@ -216,7 +222,10 @@ class _Predictor:
         for name in params:
             if name not in declared:
                 message = f"{name} is not a parameter of {' or '.join(self.mechanisms)}"
-                raise make_error(ModelError, "E0212", message, help=suggest(name, declared))
+                help = suggest(name, declared)
+                if owners := [m for m in list_mechanisms() if name in parameter_names(m)]:
+                    help = f"it belongs to other mechanisms, such as {join_names(owners[:3])}"
+                raise make_error(ModelError, "E0212", message, help=help)
             if lacking := [m for m in self.mechanisms if name not in parameter_names(m)]:
                 self.warnings.append(
                     f"there is no parameter {name} in {', '.join(lacking)}, so it affects only the "

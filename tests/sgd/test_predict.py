@@ -1,6 +1,7 @@
 """Predictions from synthetic traces, against the closed form of the job that they show."""
 
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -176,3 +177,16 @@ def test_sharding_divides_the_update_but_the_measured_one_is_listed(tmp_path):
     prediction = predict(write_job(tmp_path), mechanism="zero1", workers=10, bandwidth=1e15)
     assert prediction["step_time"][0] == pytest.approx(0.121, rel=0.01)
     assert inputs_of(prediction)["update"] == (pytest.approx(0.01), "measured")
+
+
+@pytest.mark.parametrize(
+    ("options", "advice"),
+    [
+        ({"bandwith": "1 GB/s"}, "did you mean bandwidth"),
+        ({"size": "1 MB"}, 'pass params={"size"'),
+        ({"params": {"period": 8}}, "belongs to other mechanisms, such as diloco and local-sgd"),
+    ],
+)
+def test_a_misplaced_option_gets_advice(options: dict[str, Any], advice: str) -> None:
+    with pytest.raises(spn.SpnError, match=advice):
+        spn.predict(**{"params": {"compute": "300 ms", "size": "1 MB"}, **options})
