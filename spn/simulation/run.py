@@ -15,7 +15,7 @@ from spn.core.formatting import join_names
 from spn.core.keywords import strict_keywords
 from spn.core.measure import Delay, Quantile, Reward, Sojourn, atoms
 from spn.core.model import Model, check_overrides, shadowing_notes, tabulation_notes, validate_model
-from spn.core.provenance import provenance
+from spn.core.provenance import digest, provenance
 from spn.core.result import Result, with_missing
 from spn.simulation.checkpoint import Identity, identity, open_checkpoint, read_seed
 from spn.simulation.control import Control, Progress, SimulationStoppedError, available_cores
@@ -51,6 +51,7 @@ from spn.simulation.options import (
 from spn.simulation.rounding import add_rounding_error
 from spn.simulation.streams import EngineChoice, Simulator, fresh_seed
 from spn.structural.constant_measures import substitute_constant_averages
+from spn.structural.cyclic_counters import wrap_cyclic_counters
 from spn.structural.lint import lint_built_model
 from spn.structural.token_delay import expand_mean_delays, is_mean
 
@@ -210,11 +211,14 @@ def simulate(  # noqa: PLR0913
         backend=backend,
     )
     estimate = partial(_estimate, options=options, until=until, engine=engine)
+    wrapped = wrap_cyclic_counters(model)
     try:
-        result = _estimate_each_kind(model, estimate, make_control, max_seconds, max_firings)
+        result = _estimate_each_kind(wrapped, estimate, make_control, max_seconds, max_firings)
     finally:
         if store is not None:
             store.record.write()
+    if wrapped is not model and result.provenance:
+        result = replace(result, provenance=replace(result.provenance, digest=digest(model)))
     notes = (
         *option_notes,
         *tabulation_notes(model),

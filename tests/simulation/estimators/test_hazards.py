@@ -143,3 +143,33 @@ def test_a_watchdog_over_two_stages() -> None:
     result = spn.simulate(watchdog(2, 2e-6), seed=1, max_firings=2e5)
     assert not result.converged
     assert abs(result["x"] - 1 / 2.2) < result.measures["x"].error
+
+
+@pytest.mark.parametrize(
+    ("step", "probability"),
+    [
+        ("normal(mean = 1, sd = 0.07)", stats.norm(1, 0.07).cdf(0.6)),
+        ("gamma(mean = 1, cv = 0.1)", stats.gamma(100, scale=0.01).cdf(0.6)),
+        ("mix(1 - 1e-7 : det(1), 1e-7 : det(0.5))", 1e-7),
+    ],
+)
+def test_a_short_step_that_overtakes_a_write(step: str, probability: float) -> None:
+    """Nothing in the marking announces it, and the recovery consists of many ordinary firings."""
+    text = f"""units none  place w = 1, done, writing, lost, redone  measure x = throughput(step)
+    timed step : w -> done ~ {step}  timed write : writing -> ~ det(0.6) servers 1
+    immediate next : done, !writing -> w, writing  immediate clash : done, writing -> 1e7 * lost
+    timed redo : lost -> redone ~ det(1) servers 1  immediate resume : 1e7 * redone -> w"""
+    result = spn.simulate(spn.parse(text), seed=1, max_firings=1e5)
+    assert not result.converged
+    note = next(note for note in result.notes if note.startswith("clash fires only about once in"))
+    assert 0.1 < float(note.split()[6]) * probability < 10
+
+
+def test_a_penalty_on_the_difference_of_two_queues() -> None:
+    text = """units none  place a capacity 15, b capacity 15
+    timed fill_a : -> a ~ exp(rate = 1)  timed drain_a : a -> ~ exp(rate = 2) servers 1
+    timed fill_b : -> b ~ exp(rate = 2)  timed drain_b : b -> ~ exp(rate = 1) servers 1
+    measure x = E(#b + 1e9 * max(0, #a - #b - 12))"""
+    result = spn.simulate(model := spn.parse(text), seed=1, max_firings=2e5)
+    assert not result.converged
+    assert abs(result["x"] - spn.solve(model, "ctmc")["x"]) < result.measures["x"].error

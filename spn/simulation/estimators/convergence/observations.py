@@ -16,7 +16,7 @@ from spn.core.distributions.base import Distribution
 from spn.core.distributions.exponential import Exponential
 from spn.core.distributions.uniform import Uniform
 from spn.core.errors import SpnError
-from spn.core.expr.deficit import deficit
+from spn.core.expr.deficit import deficit, nonzero_condition
 from spn.core.expr.evaluate import evaluate, fold
 from spn.core.expr.linear import find_inequalities, linear_form
 from spn.core.expr.nodes import (
@@ -124,12 +124,17 @@ def count_observations(reward: Reward) -> Reward:
 def find_conditions(expression: Node, marking: Mapping[str, int]) -> Iterator[Node]:
     """Yield the conditions under which an expression may have an unusual value.
 
-    These are its comparisons and their combinations, and higher token counts in an exponent.
+    These are its comparisons and their combinations, higher token counts in an exponent, and the
+    onset of a term such as ``max(0, #a - #b - 10)``, which no single place need reveal.
     """
     for node in walk(expression):
         match node:
             case Binary(op=op) if op in COMPARISONS or op in (BinaryOp.AND, BinaryOp.OR):
                 yield node
+            case Binary(op=BinaryOp.ADD):
+                for term in (x for x in (node.left, node.right) if len(places_of(x)) > 1):
+                    if (onset := nonzero_condition(term)) != (term > 0) and places_of(onset):
+                        yield from [onset] * (not linear_form(term))
             case (
                 Binary(op=BinaryOp.POW, right=power)
                 | Call(function=Function.EXP, arguments=(power,))

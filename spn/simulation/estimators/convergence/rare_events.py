@@ -17,6 +17,8 @@ from spn.core.compiled import compile_net
 from spn.core.compiled.dependency import changed_places
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.exponential import Exponential
+from spn.core.distributions.joint import columns_of
+from spn.core.errors import SpnError
 from spn.core.expr.deficit import deficit
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import Node, Tokens, conditional, places_of
@@ -36,7 +38,8 @@ from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.direct import clock_rates, obstacle
 from spn.simulation.engines.protocol import Counter, Floats, StopReason
 from spn.simulation.estimators.absorption import memoryless_rate
-from spn.simulation.estimators.convergence.facts import RARE, NetFacts
+from spn.simulation.estimators.convergence.facts import RARE, RULE_OF_THREE, NetFacts
+from spn.simulation.estimators.convergence.tails import spread_tails
 from spn.structural.symmetry.trees import map_expression
 
 BLOCKS = 256  # parts of a plain pilot run
@@ -47,6 +50,8 @@ MAX_MARKINGS = 3  # that represent an event
 RESTART_COST = 50  # firings that take as long as one call of the kernel
 FORCED = 0.25  # expected forced firings per trial
 MAX_SPREAD = 0.5  # levels by which the peaks of an equivalent net may be higher
+INVERSE_VARIANCES = (0.06, 0.1, 0.15, 0.22, 0.32, 0.45, 0.6, 0.8)  # of normal scores in pilots
+MIN_HITS = 5  # of such a pilot
 MARKER = "<fired>"  # a place that no model can name
 EVENT = 1  # the level of the event
 
@@ -166,7 +171,42 @@ class RareEventPilot:
                 self._net = net
             if markings:
                 return rate, markings
-        return bounds[0], []
+        return (bounds[0], []) if bounds[0] else self._reach_by_extreme_draws()
+
+    def _reach_by_extreme_draws(self) -> tuple[float, list[Marking]]:
+        """Reach an event that needs unusually short or long delays, but no unusual marking first.
+
+        With normal scores that are s times larger, the logarithm of its rate is almost linear in
+        1 / s^2 (scaled-sigma sampling: Sun et al., IEEE Trans. CAD 34(7), 2015).
+        """
+        facts, net = self._facts, self._net
+        groups = [g for g in facts.random_groups if not columns_of(facts.timed[g[0]].distribution)]
+        points, markings = list[tuple[float, float]](), list[Marking]()
+        for inverse in INVERSE_VARIANCES if groups and obstacle(facts.net) else ():
+            transitions = list(net.transitions)
+            for group in groups:
+                spread = spread_tails(facts.timed[group[0]].distribution, inverse**-0.5)
+                for i in group:
+                    if (t := cast(Timed, transitions[i])).distribution is facts.timed[
+                        i
+                    ].distribution:
+                        transitions[i] = replace(t, distribution=spread)
+            self._net = replace(net, transitions=tuple(transitions))
+            try:
+                self._observe_blocks()
+            except SpnError:  # Extreme delays can be rounded, and lead to an undefined marking.
+                break
+            finally:
+                self._net = net
+            if len(self._plain_hits) < MIN_HITS:
+                break
+            points.append((inverse, math.log(len(self._plain_hits) / max(1, self._elapsed))))
+            markings = self._list_markings(self._plain_hits)
+        if len(points) < 2:
+            return 0.0, []
+        inverses, logs = np.transpose(points[-3:])
+        slope, intercept = np.polyfit(inverses, logs, 1)
+        return min(math.exp(slope + intercept), RULE_OF_THREE / self._firings), markings
 
     def reach_early(self) -> list[Marking]:
         """Return the marking after the event if one of many short runs has it, else nothing."""
@@ -226,11 +266,14 @@ class RareEventPilot:
         if not hits:
             at_ceiling = largest == typical and probability * MAX_TRIALS > 1
             return 0.0 if at_ceiling else rate, []
+        return rate, self._list_markings(hits)
+
+    def _list_markings(self, states: Sequence[bytes]) -> list[Marking]:
         markings = []
-        for state in hits:
+        for state in states:
             self._load(state)
             markings.append(self._engine.marking[:-1])
-        return rate, list(dict.fromkeys(markings))[:MAX_MARKINGS]
+        return list(dict.fromkeys(markings))[:MAX_MARKINGS]
 
     def _start(self, net: Net) -> None:
         compiled = compile_net(net, [self._reward])

@@ -6,15 +6,18 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 import numpy as np
+from scipy.special import ndtr
 
 from spn.core.distributions.base import Distribution, Floats
 from spn.core.distributions.empirical import Empirical
+from spn.core.distributions.histogram import Histogram
 from spn.core.distributions.leaves import leaves
 
 # Survival probabilities that delimit the cells of a discretised continuous distribution.
 CELL_EDGES = np.concatenate([np.linspace(1.0, 0.2, 9), np.geomspace(0.1, 1e-14, 40)])
 COMMON = 1e-4  # survival probability of values that every run contains
 BAND_EDGES = np.geomspace(1e-11, 0.01, 7)  # survival probabilities between parts of a tail
+SCORES = np.linspace(-7, 7, 57)  # of a standard normal distribution, down to a probability of 1e-12
 FAR_ABOVE = 30  # multiple of the mean that an exponential delay exceeds with probability 1e-13
 LONG = 3  # multiple of the median beyond which a delay counts as a stall
 MAX_EXPONENT = 100.0  # prevents overflow
@@ -63,6 +66,18 @@ def find_rare_delays(distribution: Distribution) -> Iterator[tuple[float, Empiri
             weights = probabilities[cells] / probabilities[cells].sum()
             part = Empirical(values=tuple(values[cells].tolist()), weights=tuple(weights.tolist()))
             yield float(probabilities[cells].sum()), part
+
+
+def spread_tails(distribution: Distribution, factor: float) -> Distribution:
+    """Return a distribution with the same values, whose normal scores are `factor` times larger."""
+    masses = np.diff(ndtr(np.concatenate([[-np.inf], SCORES[1:-1], [np.inf]]) / factor))
+    if any(leaf.distribution.atoms() for leaf in leaves(distribution)):
+        values = distribution.quantile(ndtr((SCORES[1:] + SCORES[:-1]) / 2))
+        return Empirical(values=tuple(values.tolist()), weights=tuple(masses.tolist()))
+    edges = distribution.quantile(ndtr(SCORES))
+    is_wide = np.diff(edges) > 0  # The far quantiles of a bounded delay are rounded to its ends.
+    merged = np.bincount(np.maximum(0, np.cumsum(is_wide) - 1), masses).astype(np.float64)
+    return Histogram(edges=np.append(edges[0], edges[1:][is_wide]), masses=merged)
 
 
 class LongPart(NamedTuple):
