@@ -173,3 +173,25 @@ def test_a_penalty_on_the_difference_of_two_queues() -> None:
     result = spn.simulate(model := spn.parse(text), seed=1, max_firings=2e5)
     assert not result.converged
     assert abs(result["x"] - spn.solve(model, "ctmc")["x"]) < result.measures["x"].error
+
+
+@pytest.mark.parametrize("seed", [1, 2])
+@pytest.mark.parametrize("rate", ["#s * #i / 20", "2.5 * #i - #i^2 / 20"])
+def test_an_epidemic_that_rarely_dies_out(rate: str, seed: int) -> None:
+    """The rate is also 0 when all are infected, which is likelier but harmless. The mean is 4.4."""
+    text = f"""place i = 25, s = 25  measure x = E(#i)
+    timed infect : s -> i ~ exp(rate = ({rate}) / 1 s) servers 1
+    timed recover : i -> s ~ exp(mean = 1 s) servers inf
+    timed arrive : s -> i ~ exp(mean = 1e7 s) servers 1"""
+    result = spn.simulate(spn.parse(text), seed=seed, max_firings=1e6)
+    assert not result.converged
+    assert "but the effect lasts" in str(result.notes)
+
+
+def test_a_pool_with_rare_long_jobs_has_one_regime() -> None:
+    """Its warm-up outlasts a short pilot. Little's law; false-alarm probability 1e-4."""
+    text = """units none  place q  measure x = E(#q)  timed arrive : -> q ~ exp(rate = 100)
+    timed work : q -> ~ mix(0.999 : det(1), 0.001 : det(1000)) servers inf"""
+    result = spn.simulate(spn.parse(text), seed=1, precision=0.03)
+    assert result.converged
+    assert result["x"] == pytest.approx(199.9, abs=2 * result.measures["x"].error)

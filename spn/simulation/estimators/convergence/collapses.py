@@ -94,23 +94,23 @@ def find_queues(facts: NetFacts) -> list[tuple[Queue, int]]:
 
 def find_collapse(
     facts: NetFacts, usual: Marking, queue: Queue, sign: int, pause: float, rates: Floats
-) -> int | None:
-    """Return a length of a queue from which the net is likely to collapse, or None.
+) -> list[int]:
+    """Return the lengths of a queue at which a collapse begins and is complete, if there is one.
 
-    The length is above that in `usual` if `sign` is 1, and below if it is -1. Pilots start again
+    They are above that in `usual` if `sign` is 1, and below if it is -1. Pilots start again
     about `pause` seconds after they have returned. `rates` are the usual firings per second of
     each transition.
     """
     if sign < 0 and not queue.is_read:
-        return None
+        return []
     threshold = max(facts.graph.thresholds.get(name, 0) for name in queue.places.values())
     reach = int(min(FAR_TOKENS + 2 * threshold, MAX_DISTANCE))
     find_peak = partial(_find_peak, facts, usual, queue, pause, rates)
-    distance = find_peak(sign * reach)
+    distance = peak = find_peak(sign * reach)
     # A replication may end long before a collapse is complete, so its beginning is the event.
     while distance and find_peak(sign * (distance // 3)):
         distance = 2 * distance // 3
-    return queue.count(usual) + sign * distance if distance else None
+    return [queue.count(usual) + sign * d for d in sorted({distance, peak}) if d]
 
 
 def find_full_buffers(facts: NetFacts, usual: Marking, queue: Queue, tokens: int) -> list[Node]:

@@ -80,10 +80,12 @@ class DisturbanceCheck:
         With `scramble`, further pilots start from markings in which many places are displaced.
         """
         firings = sum(run.total_firings for run in runs)
-        length = max(MIN_LENGTH, int(firings / 16))
-        length = length if self._lasting else min(length, MAX_LENGTH)
-        if length >= (1.5 if self._lasting else 4) * self._length and self._nets:
-            rare = np.flatnonzero(counters[Counter.FIRINGS] * self.facts.replicas < MIN_RARE_EVENTS)
+        longest = max(MIN_LENGTH, int(firings / 16))
+        rare = np.flatnonzero(counters[Counter.FIRINGS] * self.facts.replicas < MIN_RARE_EVENTS)
+        while self._nets:  # An effect that outlasts a short pilot is confirmed by a long one.
+            length = longest if self._lasting else min(longest, MAX_LENGTH)
+            if length < (1.5 if self._lasting else 4) * self._length:
+                break
             lasting = self._find_lasting(length, rare.tolist(), SCRAMBLES * scramble)
             self._length, self._lasting = length, lasting
         yield Problem(

@@ -27,6 +27,7 @@ from spn.core.expr.nodes import (
     Call,
     Function,
     Node,
+    Number,
     Tokens,
     Unary,
     UnaryOp,
@@ -60,6 +61,7 @@ from spn.simulation.estimators.convergence.facts import (
     NetFacts,
 )
 from spn.simulation.estimators.convergence.losses import (
+    MAX_DECIDING,
     Loss,
     find_deciding_places,
     tabulate_changes,
@@ -148,6 +150,20 @@ def assume(expression: Node, values: Mapping[Node, Node]) -> Node:
     if expression in values:
         return values[expression]
     return rebuild_expression(expression, lambda child: assume(child, values))
+
+
+def list_requirements(condition: Node | None) -> list[Node]:
+    """Return the parts of a condition that must all hold, also the factors of ``#a * #b > 0``.
+
+    A pilot would otherwise find only the likeliest way in which it fails, which may be harmless.
+    """
+    match condition:
+        case Binary(op=BinaryOp.AND, left=left, right=right):
+            return [*list_requirements(left), *list_requirements(right)]
+        case Binary(op=BinaryOp.GT, left=value, right=Number(value=0)):
+            if len(parts := operands(nonzero_condition(value), BinaryOp.AND)) <= MAX_DECIDING:
+                return list(parts)
+    return [] if condition is None else [condition]
 
 
 def find_steep_rises(expression: Node, net: Net, factor: float) -> Iterator[Node]:
@@ -362,11 +378,10 @@ class Observer:
         def size_if_empty(x: Node) -> float:
             return evaluate_size(x, {p: int(p in inputs) for p in places_of(x)})
 
-        parts = [] if t.guard is None else operands(t.guard, BinaryOp.AND)
         outputs = (arc.multiplicity for arc in t.arcs if arc.kind is ArcKind.OUTPUT)
         factors = filter(places_of, (t.speed if isinstance(t, Timed) else t.weight, *outputs))
-        parts += [x > 0 for x in factors if size_if_empty(x) == 0]
-        for part in parts:
+        positive = [x > 0 for x in factors if size_if_empty(x) == 0]
+        for part in chain.from_iterable(map(list_requirements, [t.guard, *positive])):
             # A part of a guard need only be defined where the earlier ones hold.
             if size_if_empty(part) < math.inf and not any(find_inequalities(part)):
                 self.blocking.add(condition := Unary(UnaryOp.NOT, part))

@@ -369,14 +369,12 @@ class ScenarioSearch:
         usual, rates = early[len(early) // 2], root.counters[Counter.FIRINGS] / root.duration
         for sign, verb in ((1, "rises"), (-1, "falls")):
             try:
-                tokens = find_collapse(self.facts, usual, queue, sign, self._observer.pause, rates)
-                buffers = (
-                    [] if tokens is None else find_full_buffers(self.facts, usual, queue, tokens)
-                )
+                lengths = find_collapse(self.facts, usual, queue, sign, self._observer.pause, rates)
+                buffers = {k: find_full_buffers(self.facts, usual, queue, k) for k in lengths}
             except SpnError:  # The displaced marking need not be reachable.
                 continue
-            if tokens is not None:
-                event = balanced_tree(BinaryOp.AND, [queue.is_beyond(tokens, sign), *buffers])
+            for tokens, full in buffers.items():
+                event = balanced_tree(BinaryOp.AND, [queue.is_beyond(tokens, sign), *full])
                 scenario = Scenario(
                     key=(COLLAPSES, event),
                     description=f"{queue.name} {verb} to {tokens} tokens",
@@ -384,6 +382,10 @@ class ScenarioSearch:
                 )
                 parent = replace(root, returned=queue.is_beyond(queue.count(usual), -sign))
                 self._add_scenario(parent, event, scenario, replicas)
+                # If the net soon recovers from the beginning, its pilots have missed the collapse.
+                outcome = self.scenarios.get(scenario.key, scenario)
+                if root.repeats or not outcome.reached or outcome.seconds > root.duration:
+                    break
 
     def _add_scenario(
         self, root: Observation, event: Node, scenario: Scenario, replicas: int

@@ -42,6 +42,7 @@ from spn.core.net.model import (
 from spn.simulation.estimators.convergence.collapses import solve_state_equation
 from spn.simulation.estimators.convergence.facts import INDICES, MAX_PILOTED, NetFacts
 from spn.simulation.estimators.convergence.losses import TAKES
+from spn.simulation.estimators.convergence.observations import list_requirements
 from spn.statespace import space
 from spn.statespace.properties import Verdict, decide
 from spn.structural.incidence import constant, incidence
@@ -148,9 +149,10 @@ def _find_needs(
     transition: Transition, changes: Changes, capacities: Mapping[str, int]
 ) -> dict[Resource, int]:
     """Return the least value of each resource with which a transition can fire."""
-    needs = [] if transition.guard is None else list(find_inequalities(transition.guard))
+    parts = list_requirements(transition.guard)
     if places_of(rate := transition.speed if isinstance(transition, Timed) else transition.weight):
-        needs += find_inequalities(rate > 0)
+        parts += list_requirements(rate > 0)
+    needs = [need for part in parts for need in find_inequalities(part)]
     for arc in transition.arcs:
         if (tokens := constant(arc)) and arc.kind in NEEDS:
             needs.append((((arc.place, 1),), tokens))
