@@ -195,3 +195,23 @@ def test_a_pool_with_rare_long_jobs_has_one_regime() -> None:
     result = spn.simulate(spn.parse(text), seed=1, precision=0.03)
     assert result.converged
     assert result["x"] == pytest.approx(199.9, abs=2 * result.measures["x"].error)
+
+
+@pytest.mark.parametrize(
+    "attempt",
+    [
+        "timed send[i] : try[i] -> sent[i] ~ uniform(0.5, 1.5)\n"
+        "immediate ack[i] : sent[i] -> try[1] weight 9  immediate lose[i] : sent[i] -> try[i + 1]",
+        "timed ack[i] : try[i] -> try[1] ~ exp(rate = 0.9)\n"
+        "timed lose[i] : try[i] -> try[i + 1] ~ exp(rate = 0.1)",
+    ],
+)
+@pytest.mark.parametrize("attempts", [9, 14])
+def test_a_failover_after_a_chain_of_retries(attempts: int, attempt: str) -> None:
+    """Each attempt has its own places, and the middle ones look like replicas of each other."""
+    text = f"""units none  place try[i in 1..{attempts + 1}] = i == 1, sent[i in 1..{attempts}]
+    place primary = 1  for i in 1..{attempts} {{ {attempt} }}
+    timed fail_over : try[{attempts + 1}], flush primary -> try[1] ~ exp(mean = 1)
+    measure x = throughput(ack[1]) * (1 + E(#primary))"""
+    result = spn.simulate(spn.parse(text), seed=1, max_firings=2e5)
+    assert not result.converged

@@ -143,8 +143,8 @@ class InfluenceGraph:
     saturation : dict of str to float
         For each place, the token count above which further tokens change no transition's
         behaviour; infinite if there is no such count.
-    consumed : set of str
-        The places that can lose a token.
+    consumed, filled : set of str
+        The places that can lose a token, and those that can gain one.
     thresholds : dict of str to float
         For each place that an expression or a multiple test or inhibitor arc reads, the largest
         constant that appears there. It is 0 for a queue in which each token has a deadline.
@@ -162,6 +162,12 @@ class InfluenceGraph:
         self._outputs: list[list[str]] = []
         changes = all_token_changes(net)
         self.consumed = {p for own in changes for p, k in own.items() if k is None or k < 0}
+        self.filled = {
+            arc.place
+            for t, own in zip(net.transitions, changes, strict=True)
+            for arc in t.arcs
+            if arc.kind is OUTPUT and arc.place in own and (own[arc.place] or 1) > 0
+        }
         for index, transition in enumerate(net.transitions):
             self._add_arcs(index, transition)
             self._add_sources(transition, changes[index], capped)

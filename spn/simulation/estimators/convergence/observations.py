@@ -104,6 +104,7 @@ class Observation:
     totals: Floats = field(default_factory=lambda: np.zeros(0))  # of the rewards, per repetition
     shares: Floats = field(default_factory=lambda: np.zeros(0))  # of time, for each condition
     markings: Sequence[Marking] = ()
+    is_stuck: bool = False  # whether the last repetition took most of the run and did not end
     is_dead: bool = False  # whether no transition can fire at the end
     watched: frozenset[str] = frozenset()  # places that are displaced until the net has recovered
     returned: Node | None = None  # the condition of that recovery, if it is known in advance
@@ -570,6 +571,7 @@ class Observer:
             totals=averages[: len(self.rewards)] * (seconds if seconds < math.inf else 0) / count,
             shares=averages[len(self.rewards) :],
             markings=markings,
+            is_stuck=is_stuck,
             is_dead=is_dead,
         )
 

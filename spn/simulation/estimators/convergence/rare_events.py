@@ -14,17 +14,28 @@ from typing import cast
 import numpy as np
 
 from spn.core.compiled import compile_net
-from spn.core.compiled.dependency import changed_places
+from spn.core.compiled.dependency import all_token_changes, changed_places
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.exponential import Exponential
 from spn.core.distributions.joint import columns_of
 from spn.core.errors import SpnError
 from spn.core.expr.deficit import deficit
 from spn.core.expr.evaluate import fold
-from spn.core.expr.nodes import Node, Tokens, conditional, places_of
+from spn.core.expr.linear import find_inequalities
+from spn.core.expr.nodes import (
+    BinaryOp,
+    Node,
+    Tokens,
+    as_node,
+    balanced_tree,
+    call,
+    conditional,
+    places_of,
+)
 from spn.core.measure import TimeAverage
 from spn.core.net.enabling import unopposed_condition
 from spn.core.net.model import (
+    NEEDS,
     Arc,
     ArcKind,
     Marking,
@@ -38,7 +49,13 @@ from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.direct import clock_rates, obstacle
 from spn.simulation.engines.protocol import Counter, Floats, StopReason
 from spn.simulation.estimators.absorption import memoryless_rate
-from spn.simulation.estimators.convergence.facts import RARE, RULE_OF_THREE, NetFacts
+from spn.simulation.estimators.convergence.facts import (
+    MAX_PILOTED,
+    MIN_FIRINGS,
+    RARE,
+    RULE_OF_THREE,
+    NetFacts,
+)
 from spn.simulation.estimators.convergence.tails import spread_tails
 from spn.structural.symmetry.trees import map_expression
 
@@ -52,6 +69,7 @@ FORCED = 0.25  # expected forced firings per trial
 MAX_SPREAD = 0.5  # levels by which the peaks of an equivalent net may be higher
 INVERSE_VARIANCES = (0.06, 0.1, 0.15, 0.22, 0.32, 0.45, 0.6, 0.8)  # of normal scores in pilots
 MIN_HITS = 5  # of such a pilot
+MAX_PATH = 256  # places that lead a token to the event
 MARKER = "<fired>"  # a place that no model can name
 EVENT = 1  # the level of the event
 
@@ -112,6 +130,33 @@ def _list_levels(net: Net, goal: Node) -> Iterator[Node]:
     yield map_expression(level, lambda x: batch.multiplicity if x.place == batch.place else x)
 
 
+def _measure_path(facts: NetFacts, place: str, firings: Floats) -> Node:
+    """Return the firings that bring the nearest token to a place along a path that is rarely used.
+
+    The stages of a chain, such as one place per retry, all have the same token deficit.
+    """
+    changes = all_token_changes(facts.net)
+
+    def find_producers(name: str) -> list[int]:
+        writers = (facts.index[t] for t in facts.graph.writers(name))
+        return sorted(i for i in writers if (changes[i][name] or 1) > 0)
+
+    def count_arrivals(name: str) -> float:
+        # A place without producers, such as a switch, holds its tokens all the time.
+        return float(firings[find_producers(name)].sum()) if find_producers(name) else math.inf
+
+    distances, path = {place: 0}, [place]
+    for name in islice(path, MAX_PATH):  # grows during the loop
+        for i in find_producers(name) if count_arrivals(name) < MIN_FIRINGS else ():
+            needs = [a.place for a in facts.net.transitions[i].arcs if a.kind in NEEDS]
+            if needs and (scarcest := min(needs, key=count_arrivals)) not in distances:
+                distances[scarcest] = distances[name] + 1
+                path.append(scarcest)
+    if (longest := distances[path[-1]]) < 2:
+        return as_node(0)
+    return call("min", *(conditional(Tokens(p) > 0, distances[p], longest + 1) for p in path))
+
+
 class RareEventPilot:
     """Reaches an event by fixed-effort splitting, and forces improbable firings where that stalls.
 
@@ -146,9 +191,12 @@ class RareEventPilot:
             )
         occurred = Tokens(MARKER) > 0 if isinstance(event, int) else event
         self._net = net
-        self._rewards = [
-            TimeAverage(conditional(occurred, EVENT, x)) for x in _list_levels(net, goal)
-        ]
+        levels, firings_so_far = list(_list_levels(net, goal)), counters[Counter.FIRINGS]
+        needed = {p for terms, _ in find_inequalities(goal) for p, weight in terms if weight > 0}
+        paths = (_measure_path(facts, p, firings_so_far) for p in sorted(needed)[:MAX_PILOTED])
+        if detours := list(filter(places_of, paths)):
+            levels.append(levels[0] - balanced_tree(BinaryOp.ADD, detours))
+        self._rewards = [TimeAverage(conditional(occurred, EVENT, x)) for x in levels]
 
     def reach(self) -> tuple[float, list[Marking]]:
         """Return the events per firing of the net, and a few markings just after one.
@@ -171,7 +219,8 @@ class RareEventPilot:
                 self._net = net
             if markings:
                 return rate, markings
-        return (bounds[0], []) if bounds[0] else self._reach_by_extreme_draws()
+        bound = bounds[0] or bounds[-1]
+        return (bound, []) if bound else self._reach_by_extreme_draws()
 
     def _reach_by_extreme_draws(self) -> tuple[float, list[Marking]]:
         """Reach an event that needs unusually short or long delays, but no unusual marking first.

@@ -739,9 +739,10 @@ class ScenarioSearch:
         """Return whether an event is a condition on bounded counts that can rise and fall."""
         if isinstance(event, int):
             return False
-        net = self.facts.net
-        filled = {p for own in all_token_changes(net) for p, k in own.items() if k is None or k > 0}
-        return places_of(event) <= filled & self.facts.graph.consumed & bounds(net).most.keys()
+        graph = self.facts.graph
+        return (
+            places_of(event) <= graph.filled & graph.consumed & bounds(self.facts.net).most.keys()
+        )
 
     def _is_ratchet(self, i: int, marking: Marking) -> bool:
         """Return whether a firing raises a count that never falls and still changes the behaviour."""
@@ -798,9 +799,9 @@ class ScenarioSearch:
         """Complete a scenario by comparing its outcome with the baseline."""
         assert self._baseline is not None
         seconds = outcome.seconds - (self._baseline.seconds if self._observer.end else 0.0)
-        if seconds == math.inf:
+        if seconds == math.inf or self._has_switched(outcome):
             recoveries = math.inf if outcome.is_dead else outcome.count
-            return replace(scenario, reached=True, seconds=seconds, recoveries=recoveries)
+            return replace(scenario, reached=True, seconds=math.inf, recoveries=recoveries)
         totals = outcome.totals - self._baseline.totals * (1.0 if self._observer.end else seconds)
         excess = dict(zip(self._observer.rewards, totals.tolist(), strict=True))
         tokens = {place.name: place.initial for place in outcome.net.places}
@@ -811,6 +812,19 @@ class ScenarioSearch:
         earned = zip(excess, outcome.totals, self._baseline.totals, strict=True)
         extent = {reward: float(total / usual) for reward, total, usual in earned if usual}
         return replace(scenario, reached=True, seconds=seconds, excess=excess, extent=extent)
+
+    def _has_switched(self, outcome: Observation) -> bool:
+        """Return whether a long run is stuck with a usually constant count that cannot return."""
+        assert self._baseline is not None
+        if self._observer.end or not outcome.is_stuck:
+            return False
+        graph, usual = self.facts.graph, np.array(self._baseline.markings)
+        change = (outcome.markings[-1] - usual[0]) * (np.ptp(usual, axis=0) == 0)
+        moved = ((self.facts.net.places[p].name, change[p]) for p in np.flatnonzero(change))
+        return any(
+            graph.saturation[name] and name not in (graph.consumed if k > 0 else graph.filled)
+            for name, k in moved
+        )
 
     def _is_exposed(self, i: int, counters: Floats) -> bool:
         """Return whether a transition has had a running clock, or has been an unlikely branch."""
