@@ -40,7 +40,7 @@ def explain(net: Net, m: Marking, t: int, rewards: Sequence[Reward]) -> SpnError
     return make_error(
         AnalysisError,
         "E0703",
-        "a token count reached 2^53, or another quantity overflowed, in marking "
+        "a token count or another quantity is too large for double precision in marking "
         f"{semantics.marking_text(net, m)}",
         help="the net may be unbounded, or a delay, rate, multiplicity or operand of mod may be too large",
     )

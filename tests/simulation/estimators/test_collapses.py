@@ -418,7 +418,7 @@ def test_distant_regime_behind_a_huge_constant() -> None:
     model = parse("""place q  timed serve : q -> ~ exp(rate = 1) servers inf
         timed arrive : -> q ~ exp(rate = 600 + 6500 * #q^4 / (#q^4 + 3000^4))  measure x = E(#q)""")
     result = spn.simulate(model, seed=1, n_jobs=1, max_firings=2e6)
-    assert not result.converged and "metastable" in str(result)
+    assert not result.converged and "the effect may be permanent" in str(result)
 
 
 BATCHES = """units none  place q, batch, idle = 1  measure x = throughput(serve)

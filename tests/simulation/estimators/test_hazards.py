@@ -215,3 +215,24 @@ def test_a_failover_after_a_chain_of_retries(attempts: int, attempt: str) -> Non
     measure x = throughput(ack[1]) * (1 + E(#primary))"""
     result = spn.simulate(spn.parse(text), seed=1, max_firings=2e5)
     assert not result.converged
+
+
+@pytest.mark.parametrize(
+    ("heartbeat", "limit"), [("gamma(mean = 1, cv = 0.5)", 6), ("exp(mean = 1)", 14)]
+)
+def test_a_failover_after_missed_heartbeats(heartbeat: str, limit: int) -> None:
+    """By symmetry each mode lasts half the time, so the throughput is 0.75 and not 1."""
+    text = f"""units none  place primary = 1, standby, missed, client = 1
+    timed heartbeat : flush missed -> ~ {heartbeat}  timed check : -> missed ~ det(1)
+    immediate fail_over : {limit} * missed, primary -> standby
+    immediate fail_back : {limit} * missed, standby -> primary
+    timed request : client -> client ~ lognormal(mean = 1, cv = 0.3) scaled 1 + #standby
+    measure x = throughput(request)"""
+    assert_names(text, "fail_over")
+
+
+def test_a_magnified_excess_that_was_always_0() -> None:
+    """The exact value is 1.66."""
+    text = """units none  place q capacity 400  measure x = 1 + 1e6 * E(max(#q - 70, 0))
+    timed arrive : -> q ~ exp(rate = 0.8)  timed serve : q -> ~ exp(rate = 1) servers 1"""
+    assert not spn.simulate(spn.parse(text), seed=1, max_firings=2e6).converged

@@ -162,7 +162,7 @@ def list_requirements(condition: Node | None) -> list[Node]:
         case Binary(op=BinaryOp.AND, left=left, right=right):
             return [*list_requirements(left), *list_requirements(right)]
         case Binary(op=BinaryOp.GT, left=value, right=Number(value=0)):
-            if len(parts := operands(nonzero_condition(value), BinaryOp.AND)) <= MAX_DECIDING:
+            if 1 < len(parts := operands(nonzero_condition(value), BinaryOp.AND)) <= MAX_DECIDING:
                 return list(parts)
     return [] if condition is None else [condition]
 
@@ -365,11 +365,12 @@ class Observer:
             values = [r.value for r in rewards if isinstance(r, TimeAverage | FiringRate)]
             # A probability on its own is reported as never seen, instead of being left out.
             if len(rewards) > 1 or any(deficit(value) is None for value in values):
-                curved = (x for x in values if not linear_form(x) and deficit(x) is None)
+                curved = [x for x in values if not linear_form(x) and deficit(x) is None]
+                hinges = (nonzero_condition(x) for x in curved if isinstance(x, Call))
                 rises = (c for x in curved for c in find_steep_rises(x, facts.net, STEEP_REWARD))
                 grown = sorted(self._multiplied & set[str]().union(*map(places_of, values)))
                 counts = (Tokens(p) >= 2**k for p in grown for k in EXPONENTS)
-                add(values, chain(rises, counts), name, frozenset([name]), 1)
+                add(values, chain(rises, counts, hinges), name, frozenset([name]), 1)
         return dict(islice(conditions.items(), MAX_CONDITIONS))
 
     def _find_guards(self, t: Transition) -> Iterator[Node]:

@@ -220,10 +220,13 @@ class RareEventPilot:
             if markings:
                 return rate, markings
         bound = bounds[0] or bounds[-1]
-        return (bound, []) if bound else self._reach_by_extreme_draws()
+        if 0 < bound < NEGLIGIBLE:
+            return bound, []
+        rate, markings = self._reach_by_extreme_draws()
+        return (min(rate, bound or rate), markings) if markings else (bound, [])
 
     def _reach_by_extreme_draws(self) -> tuple[float, list[Marking]]:
-        """Reach an event that needs unusually short or long delays, but no unusual marking first.
+        """Reach an event that needs unusually short or long delays, which splitting cannot cause.
 
         With normal scores that are s times larger, the logarithm of its rate is almost linear in
         1 / s^2 (scaled-sigma sampling: Sun et al., IEEE Trans. CAD 34(7), 2015).

@@ -382,10 +382,13 @@ class ScenarioSearch:
                 )
                 parent = replace(root, returned=queue.is_beyond(queue.count(usual), -sign))
                 self._add_scenario(parent, event, scenario, replicas)
-                # If the net soon recovers from the beginning, its pilots have missed the collapse.
+                # If the net soon recovers from the beginning, its pilots may have missed the
+                # collapse. If it also recovers from the whole, the peak was noise.
                 outcome = self.scenarios.get(scenario.key, scenario)
                 if root.repeats or not outcome.reached or outcome.seconds > root.duration:
                     break
+                if tokens != lengths[0]:
+                    del self.scenarios[scenario.key]
 
     def _add_scenario(
         self, root: Observation, event: Node, scenario: Scenario, replicas: int
