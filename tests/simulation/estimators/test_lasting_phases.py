@@ -268,3 +268,12 @@ def test_a_rare_value_that_changes_a_parity() -> None:
     result = spn.simulate(spn.parse(text), seed=1, max_firings=2e6)
     assert not result.converged
     assert "keep their initial phases" in str(result)
+
+
+@pytest.mark.parametrize("step", ["empirical([0.999, 1, 1.001])", "normal(mean = 1, sd = 0.002)"])
+def test_intervals_allow_for_a_cohort_that_is_spreading(step: str) -> None:
+    """Independent workers; with 95 % coverage, the false-alarm probability is 4e-4 per case."""
+    model = spn.parse(f"""units none  place a = 32, b  measure x = throughput(work)
+    timed work : a -> b ~ {step} servers inf  timed rest : b -> a ~ det(0.5) servers inf""")
+    estimates = [spn.simulate(model, seed=seed, n_jobs=1).measures["x"] for seed in range(8)]
+    assert sum(abs(x.value - 32 / 1.5) <= x.error for x in estimates) >= 5

@@ -120,8 +120,6 @@ class PhaseCheck:
         faster than its random delays alone would.
         """
         facts, firings = self.facts, counters[Counter.FIRINGS]
-        if self._length and not self._lasting:
-            return
         is_narrow = [variance < (MAX_COHORT_CV * mean) ** 2 for mean, variance in facts.moments]
         # The other values of a mostly constant delay may be whole cycles, which disperse nothing.
         jumps = [
@@ -132,6 +130,9 @@ class PhaseCheck:
         narrow = [i for i in facts.timed if is_narrow[facts.distribution_index[i]] or i in jumping]
         clocks = counters[Counter.CLOCK_TIME] / sum(run.duration for run in runs)
         if (size := clocks[narrow].sum()) < MIN_COHORT or self._has_barrier(narrow, size):
+            return
+        yield from self._allow_for_dispersion(runs, firings, clocks, narrow)
+        if self._length and not self._lasting:
             return
         phases = self._find_persistent(runs, counters, narrow, dict.fromkeys(jumping, 0.0))
         if phases is None or not phases.shifting:
@@ -149,6 +150,28 @@ class PhaseCheck:
             "very slowly; set a horizon, or give the delays more variance",
             self._lasting,
         )
+
+    def _allow_for_dispersion(
+        self, runs: Sequence[Activity], firings: Floats, clocks: Floats, narrow: Sequence[int]
+    ) -> Iterator[Problem]:
+        """Report the bias of runs that end at the same position in a cohort that is spreading.
+
+        Its last member falls behind as the maximum of random walks does, which is much more than the
+        error of their mean.
+        """
+        facts, size = self.facts, float(clocks.sum())
+        variance = sum(
+            firings[i] * facts.moments[k][1] * facts.time_scale(i) ** 2
+            for i, k in facts.distribution_index.items()
+            if firings[i]
+        )
+        spread, seconds = math.sqrt(variance / size / len(runs)), runs[0].duration
+        busiest = max(narrow, key=lambda i: clocks[i] * facts.replicas[i])
+        cycles = firings[busiest] * facts.replicas[busiest] / size / len(runs)
+        if 0 < (lag := spread * math.sqrt(2 * math.log(size))) * cycles < seconds / 2:
+            measures = facts.affected(("transition", facts.timed[busiest].name))
+            # The intervals grow by twice a bias.
+            yield Problem(Severity.BIAS, "a cohort is still spreading", measures, lag / seconds / 2)
 
     def _has_barrier(self, periodic: Sequence[int], clocks: float) -> bool:
         """Return whether a transition gathers most of these clocks, so that they stay together."""
