@@ -154,7 +154,7 @@ class PhaseCheck:
     def _allow_for_dispersion(
         self, runs: Sequence[Activity], firings: Floats, clocks: Floats, narrow: Sequence[int]
     ) -> Iterator[Problem]:
-        """Report the bias of runs that end at the same position in a cohort that is spreading.
+        """Report the bias of runs that end at the same position in a dispersing cohort.
 
         Its last member falls behind as the maximum of random walks does, which is much more than the
         error of their mean.
@@ -171,7 +171,9 @@ class PhaseCheck:
         if 0 < (lag := spread * math.sqrt(2 * math.log(size))) * cycles < seconds / 2:
             measures = facts.affected(("transition", facts.timed[busiest].name))
             # The intervals grow by twice a bias.
-            yield Problem(Severity.BIAS, "a cohort is still spreading", measures, lag / seconds / 2)
+            yield Problem(
+                Severity.BIAS, "a cohort is still dispersing", measures, lag / seconds / 2
+            )
 
     def _has_barrier(self, periodic: Sequence[int], clocks: float) -> bool:
         """Return whether a transition gathers most of these clocks, so that they stay together."""
@@ -277,7 +279,7 @@ class PhaseCheck:
         return Phases(rigid, random & firable, initial, required / max(mixing, RARE))
 
     def _add_counted(self, phases: Phases, counters: Floats) -> Phases:
-        """Add the periodic transitions that feed a counter to which a rare firing adds or denies a token.
+        """Add the periodic transitions that feed a counter which a rare firing shifts.
 
         A counter passes on every n-th token, as in batching and round-robin dispatch.
         """

@@ -239,9 +239,9 @@ class RareEventPilot:
             for group in groups:
                 spread = spread_tails(facts.timed[group[0]].distribution, inverse**-0.5)
                 for i in group:
-                    if (t := cast(Timed, transitions[i])).distribution is facts.timed[
-                        i
-                    ].distribution:
+                    t = cast(Timed, transitions[i])
+                    # A delay that the scenario has replaced is a part of that scenario.
+                    if t.distribution is facts.timed[i].distribution:
                         transitions[i] = replace(t, distribution=spread)
             self._net = replace(net, transitions=tuple(transitions))
             try:

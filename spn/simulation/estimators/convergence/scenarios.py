@@ -589,7 +589,7 @@ class ScenarioSearch:
         """Complete a scenario with its rate and its effect."""
         facts, counters = self.facts, parent.counters
         factor, firings = parent.rate * replicas / parent.count, counters[Counter.FIRINGS].sum()
-        length = self._length(parent)
+        length = self._pilot_length(parent)
         if isinstance(event, int) and self._is_exposed(event, counters):
             rate = factor * self._expected_firings(event, parent)
             if rate <= NEGLIGIBLE and not parent.repeats:
@@ -621,7 +621,9 @@ class ScenarioSearch:
         if was_approached and kind != STALLS and self._is_reversible(event):
             # What the runs have left behind may have decided their regime at the start. If the net
             # soon leaves it, as it does an empty cache, it was only part of the warm-up.
-            pilot = RareEventPilot(facts, facts.net, event, parent.counters, self._length(parent))
+            pilot = RareEventPilot(
+                facts, facts.net, event, parent.counters, self._pilot_length(parent)
+            )
             if (markings := pilot.reach_early()) and (
                 kind == COLLAPSES
                 or self._measure_recovery(parent, event, scenario, markings) > parent.duration
@@ -641,7 +643,7 @@ class ScenarioSearch:
                 self._note_assumption(scenario, f"{IMPROBABLE} not return from it")
         return []
 
-    def _length(self, run: Observation) -> int:
+    def _pilot_length(self, run: Observation) -> int:
         """Return the firings of a pilot that approaches an event, at least two repetitions."""
         per_repetition = run.counters[Counter.FIRINGS].sum() / run.count if run.repeats else 0
         return max(self.facts.pilot_length(run.counters), int(2 * per_repetition))
