@@ -39,7 +39,7 @@ def wrap_cyclic_counters(model: Model) -> Model:
     priority = 1 + max((t.priority for t in net.transitions), default=0)
     wraps = [
         Immediate(
-            name=f"<reset of {place}>",
+            name=f"the wrap-around of {place}",
             arcs=(Arc(place=place, kind=INPUT, multiplicity=as_node(period)),),
             priority=priority,
         )

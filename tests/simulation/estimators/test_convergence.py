@@ -255,6 +255,16 @@ def test_rare_event_with_a_short_detour_is_ignored(rare: str) -> None:
     assert_covers(spn.simulate(model, seed=1, max_firings=3e5), 0.5)
 
 
+@pytest.mark.parametrize("alpha", [0.5, 0.525, 1, 1.5])
+def test_race_of_heavy_tails(alpha: float) -> None:
+    """The minimum of two Pareto delays is one with twice the index, here with a mean of 1.5."""
+    delay = f"pareto(alpha = {alpha}, scale = 1)"
+    result = spn.simulate(parse(f"{CYCLE}{delay}  timed hedge : a -> b ~ {delay}"), seed=1)
+    assert result.converged == (alpha > 1)
+    if result.converged:
+        assert_covers(result, 1 / 2.5)
+
+
 def test_heavy_tail_cut_off_by_a_timeout_converges() -> None:
     """E[min(X, 100)] = 3 - 2 / sqrt(100) for this Pareto distribution."""
     assert_covers(

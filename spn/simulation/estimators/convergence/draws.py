@@ -40,7 +40,11 @@ from spn.simulation.estimators.convergence.facts import (
 )
 from spn.simulation.estimators.convergence.losses import TAKES
 from spn.simulation.estimators.convergence.rare_events import has_heavy_tail
-from spn.simulation.estimators.convergence.tails import Tail, find_longest_relevant
+from spn.simulation.estimators.convergence.tails import (
+    Tail,
+    estimate_tail_index,
+    find_longest_relevant,
+)
 from spn.simulation.estimators.pilots import find_spikes
 from spn.structural.bounds import bounds
 
@@ -48,6 +52,7 @@ LONG_QUEUE = 256  # tokens at which the growth of a reward is measured
 MAX_CROWDED = 0.02  # probability at one end; two such delays tie once in 2,500 races
 MIN_LIFETIMES = 8  # longest delays per run, so that their build-up fits into a warm-up
 MANY_ATTEMPTS = 10**6
+MIN_TAIL_INDEX = 2.001  # for a finite variance, with a margin for rounding
 MAX_DEGREE = 4  # stands for all faster growth
 
 
@@ -133,7 +138,8 @@ class DrawChecks:
                 f"the distribution of {transition.name} has an infinite "
                 f"{'variance' if math.isfinite(mean) else 'mean'}"
             )
-            if counters[Counter.STARTS, i] > counters[Counter.FIRINGS, i] + pending[i]:
+            is_preempted = counters[Counter.STARTS, i] > counters[Counter.FIRINGS, i] + pending[i]
+            if is_preempted and self._estimate_race_index(i, counters) > MIN_TAIL_INDEX:
                 yield self.facts.problem(
                     i,
                     Severity.HEAVY_TAIL,
@@ -304,6 +310,23 @@ class DrawChecks:
                 problems.append(self.facts.problem(i, Severity.INCONCLUSIVE, message))
         return [problem for problem in problems if problem.measures]
 
+    def _find_rivals(self, i: int) -> set[int]:
+        """Return the other transitions that reset a timed transition or take its input tokens."""
+        t = self.facts.timed[i]
+        inputs = (arc.place for arc in t.arcs if arc.kind is ArcKind.INPUT)
+        return {j for name in (t.name, *inputs) for j in self._cancellers.get(name, ())} - {i}
+
+    def _estimate_race_index(self, i: int, counters: Floats) -> float:
+        """Return the tail index of the shortest of a delay and its rivals; inf if it is unknown.
+
+        The survival functions of independent delays multiply, so their indices add up.
+        """
+        timed = self.facts.timed
+        race = {i, *(j for j in self._find_rivals(i) if counters[Counter.FIRINGS, j])}
+        if len(race) == 1 or any(j not in timed or timed[j].servers != 1 for j in race):
+            return math.inf
+        return sum(estimate_tail_index(timed[j].distribution) for j in race)
+
     def _check_pending(
         self, i: int, counters: Floats, seconds: float, max_growth: float
     ) -> Iterator[Problem]:
@@ -320,10 +343,8 @@ class DrawChecks:
         longest *= facts.time_scale(i) * max(1.0, observed / facts.mean_delay(i))
         if seconds >= MIN_LIFETIMES * longest:
             return
-        inputs = (arc.place for arc in t.arcs if arc.kind is ArcKind.INPUT)
-        rivals = {j for name in (t.name, *inputs) for j in self._cancellers.get(name, ())} - {i}
         clock_time, firings = counters[[Counter.CLOCK_TIME, Counter.FIRINGS]]
-        for j in rivals:
+        for j in self._find_rivals(i):
             # A timeout accompanies the clocks that it limits; an occasional rival does not.
             if j in facts.timed and 2 * clock_time[j] >= clock_time[i]:
                 longest = min(longest, facts.mean_delay(j))

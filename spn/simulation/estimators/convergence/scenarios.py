@@ -95,7 +95,6 @@ MIN_DECAY = 0.1  # power of the rate with which its terms must fall: a tail inde
 SUPERLINEAR = 4  # factor by which a backlog that compounds exceeds one that grows steadily
 
 TOO_MANY = "the net has too many rare events to examine them all; compare other initial markings"
-IMPROBABLE = "this is extremely improbable, but the net would"
 OVERFLOW = "E0703"
 FIRES, STALLS, COLLAPSES = "fires", "stalls", "collapses"
 Key = tuple[Hashable, ...]
@@ -631,7 +630,9 @@ class ScenarioSearch:
                 return markings
         is_endless = self._observer.end is None or self._observer.end[0] == math.inf
         if is_endless and kind == COLLAPSES and remote:
-            self._note_assumption(scenario, f"{IMPROBABLE} recover very slowly")
+            self._note_assumption(
+                scenario, "this is extremely improbable, but the net would recover very slowly"
+            )
         elif is_endless and kind in (STALLS, COLLAPSES) and not isinstance(event, int):
             return self._search_marking(parent, event, scenario)
         elif was_approached and scenario.transition is not None:
@@ -640,7 +641,9 @@ class ScenarioSearch:
             verdict = search_stall(untimed_net(parent.net), event)
             markings = [verdict.marking] if verdict.holds is False and verdict.marking else []
             if markings and self._measure_recovery(parent, event, scenario, markings) == math.inf:
-                self._note_assumption(scenario, f"{IMPROBABLE} not return from it")
+                self._note_assumption(
+                    scenario, "no run shows this, but its effect would be permanent"
+                )
         return []
 
     def _pilot_length(self, run: Observation) -> int:

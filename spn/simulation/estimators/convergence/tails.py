@@ -113,6 +113,13 @@ def find_longest_relevant(distribution: Distribution, negligible: float) -> floa
     return float(relevant[0]) if len(relevant) and relevant[0] > LONG * distribution.mean() else 0.0
 
 
+def estimate_tail_index(distribution: Distribution) -> float:
+    """Return the power with which the survival function falls between 1e-6 and 1e-12."""
+    with np.errstate(all="ignore"):  # A bounded delay has an infinite index.
+        ratio = np.divide(distribution.quantile(1 - 1e-12), distribution.quantile(1 - 1e-6))
+        return float(np.nan_to_num(np.log(1e6) / np.log(ratio), nan=np.inf))
+
+
 def has_remote_mean(distribution: Distribution) -> bool:
     """Return whether the mean is infinite, or mostly due to values beyond all rare delays."""
     values, probabilities, _ = _discretise(distribution)
