@@ -709,6 +709,20 @@ def test_error_covers_an_absorbed_term(measure: str, expected: float) -> None:
     assert abs(x.value - expected) <= x.error < 1e-12
 
 
+@pytest.mark.parametrize(
+    ("measure", "expected"),
+    [("ln(p)", -64), ("1 / p", math.exp(64)), ("p^(-0.5)", math.exp(32)), ("p * ln(p)", 0)],
+)
+def test_error_covers_a_pole(measure: str, expected: float) -> None:
+    """The delay exceeds 8 with probability exp(-64), which is lost in 1 minus a probability."""
+    text = f"""units none  place a = 1, b  timed t : a -> b ~ weibull(shape = 2, scale = 1)
+        measure p = P(time until #b == 1 > 8)  measure x = {measure}"""
+    x = spn.solve(spn.parse(text)).measures["x"]
+    assert x.error is not None
+    assert abs(x.value - expected) <= x.error
+    assert expected or x.error < 1e-6
+
+
 def test_exact_values_survive_a_simulation_without_an_estimate() -> None:
     text = """place up = 3, down  timed fail : up -> down ~ exp(mean = 1e6 s) servers inf
         timed fix : down -> up ~ det(1 s) servers 1

@@ -20,6 +20,7 @@ from spn.core.expr.nodes import (
     Exact,
     Function,
     Node,
+    as_node,
     children,
     walk,
 )
@@ -49,6 +50,7 @@ from spn.structural.symmetry.trees import rebuild_expression
 from spn.structural.token_delay import check_token_delays
 
 ROUNDING = 2e-15  # relative error of a computed term, which a subtraction can expose
+TINY = math.ulp(0)
 MAX_PERTURBATIONS = 16  # further terms of a measure are perturbed together
 # These keep quantiles independent of rounding in cumulative probabilities. The smaller one applies.
 SLACK, RELATIVE_SLACK = 1e-12, 1e-9
@@ -201,24 +203,51 @@ def propagate_error(
     digits intact.
     """
     terms, nominal = measure_rewards(m.body, net), value(m.body, net, values)
+    absolute = {p: errors.get(p, 0.0) + bounds.get(p, 0.0) for p in terms}
+    error = _estimate_error(m.body, net, values, absolute)
+    # The slope says nothing near a pole, as in ln(p) if p cannot be distinguished from 0.
+    for operand in islice(_find_poles(m.body), MAX_PERTURBATIONS if math.isfinite(nominal) else 0):
+        if 2 * _estimate_error(operand, net, values, absolute) > abs(value(operand, net, values)):
+            at_pole = value(_replace_node(m.body, operand, as_node(TINY)), net, values)
+            error += abs(at_pole - nominal) if math.isfinite(at_pole) else math.inf
+    return error if error > abs(nominal) * 10**-DIGITS or errors.keys() & terms else None
+
+
+def _estimate_error(
+    body: Node, net: Net, values: Mapping[Reward, float], errors: Mapping[Reward, float]
+) -> float:
+    """Return the sum of the changes that the errors of the terms and rounding cause."""
+    terms, nominal = measure_rewards(body, net), value(body, net, values)
 
     def perturb(group: Sequence[Reward], sign: int) -> float:
         shifted = {
-            p: values[p] * (1 + sign * ROUNDING)
-            + sign * math.copysign(errors.get(p, 0.0) + bounds.get(p, 0.0), values[p])
+            p: values[p] * (1 + sign * ROUNDING) + sign * math.copysign(errors[p], values[p])
             for p in group
         }
-        return value(m.body, net, {**values, **shifted})
+        return value(body, net, {**values, **shifted})
 
     groups = (terms[k::MAX_PERTURBATIONS] for k in range(min(len(terms), MAX_PERTURBATIONS)))
     # One direction can leave the domain of a function, as in sqrt(1 - p).
     perturbed = (perturb(g, -1) if math.isnan(v := perturb(g, 1)) else v for g in groups)
     error = math.fsum(abs(v - nominal) for v in perturbed if v != nominal)
     # An intermediate result can absorb a small term, as in 1 - (1 - p)^n.
-    for inner in islice(filter(_can_absorb, islice(walk(m.body), 1, None)), MAX_PERTURBATIONS):
-        change = abs(value(_perturb_node(m.body, inner), net, values) - nominal)
+    for inner in islice(filter(_can_absorb, islice(walk(body), 1, None)), MAX_PERTURBATIONS):
+        rounded = _replace_node(body, inner, inner * (1 + math.ulp(1)))
+        change = abs(value(rounded, net, values) - nominal)
         error += change if math.isfinite(change) else 0.0
-    return error if error > abs(nominal) * 10**-DIGITS or errors.keys() & terms else None
+    return error
+
+
+def _find_poles(body: Node) -> Iterator[Node]:
+    """Yield the computed operands at whose value 0 a measure can be infinite."""
+    for node in walk(body):
+        match node:
+            case (
+                Binary(op=BinaryOp.DIV, right=operand)
+                | Binary(op=BinaryOp.POW, left=operand)
+                | Call(function=Function.LN, arguments=(operand,))
+            ) if not _is_discrete(operand):
+                yield operand
 
 
 def _can_absorb(node: Node) -> bool:
@@ -239,10 +268,10 @@ def _is_discrete(node: Node) -> bool:
     return not isinstance(node, Atom) and all(map(_is_discrete, children(node)))
 
 
-def _perturb_node(node: Node, target: Node) -> Node:
+def _replace_node(node: Node, target: Node, replacement: Node) -> Node:
     if node is target:
-        return node * (1 + math.ulp(1))
-    return rebuild_expression(node, lambda child: _perturb_node(child, target))
+        return replacement
+    return rebuild_expression(node, lambda child: _replace_node(child, target, replacement))
 
 
 def bound_error(reward: Floats, error: float) -> float:
