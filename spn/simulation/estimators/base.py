@@ -380,8 +380,12 @@ class Estimation:
                 state.allow_for_bias(name, math.inf)
 
     def _allow_for_drift(self, sample: Outcome) -> None:
-        """Widen each interval by the largest relative bias of its problems."""
+        """Widen each interval by the largest factor and the largest relative bias of its problems."""
         state = self.assessment
+        widened = sorted((p for p in state.problems if p.widening > 1), key=lambda p: p.widening)
+        for name, factor in {name: p.widening for p in widened for name in p.measures}.items():
+            interval = state.intervals[name]
+            state.intervals[name] = interval.with_width(factor * interval.half_width)
         biased = [p for p in state.problems if p.bias]
         for name in {name for p in biased for name in p.measures}:
             terms = self.magnitudes.get(name)

@@ -277,3 +277,20 @@ def test_intervals_allow_for_a_cohort_that_is_spreading(step: str) -> None:
     timed work : a -> b ~ {step} servers inf  timed rest : b -> a ~ det(0.5) servers inf""")
     estimates = [spn.simulate(model, seed=seed, n_jobs=1).measures["x"] for seed in range(8)]
     assert sum(abs(x.value - 32 / 1.5) <= x.error for x in estimates) >= 5
+
+
+def test_intervals_allow_for_jobs_that_drift_apart_slowly() -> None:
+    """Three workers compute 48 layers each and share a link, so mean value analysis is exact.
+
+    With 95 % coverage, the false-alarm probability is 1e-3.
+    """
+    model = spn.parse("""units none  link l(capacity = 1)  place a[j in 0..48] = if(j == 0, 3, 0)
+    timed layer[j in 1..48] : a[j - 1] -> a[j] ~ lognormal(mean = 1, cv = 0.03) servers inf
+    timed send : a[48] -> a[0] ~ 2.5 over l  measure x = throughput(send)""")
+    queue = expected = 0.0
+    for workers in (1, 2, 3):
+        response = 2.5 * (1 + queue)
+        expected = workers / (48 + response)
+        queue = expected * response
+    estimates = [spn.simulate(model, seed=seed).measures["x"] for seed in range(10)]
+    assert sum(abs(x.value - expected) <= x.error for x in estimates) >= 7

@@ -110,6 +110,7 @@ class ConvergenceChecker:
                 problems += self._regimes.check_lockstep(runs, counters, max_growth, estimates)
                 problems += self.phases.check(runs, counters, max_growth, estimates)
                 problems += self.phases.check_cohort(runs, counters)
+                problems += self.phases.check_diffusion(runs, counters)
                 problems += self._disturbances.check(
                     runs, counters, scramble=TOO_MANY in self.search.notes
                 )
@@ -139,7 +140,7 @@ class ConvergenceChecker:
         return [
             problem
             for problem in problems
-            if problem.severity >= Severity.UNCHECKED or problem.bias
+            if problem.severity >= Severity.UNCHECKED or problem.bias or problem.widening > 1
         ]
 
     def list_searches(self) -> list[tuple[ScenarioSearch, set[str]]]:

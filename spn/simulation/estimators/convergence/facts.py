@@ -61,12 +61,16 @@ class Severity(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Problem:
-    """A reason to doubt the estimates of the named ``measures``, and their relative ``bias``."""
+    """A reason to doubt the estimates of the named ``measures``.
+
+    Their intervals grow by the factor ``widening``, and then by twice their relative ``bias``.
+    """
 
     severity: Severity
     message: str
     measures: frozenset[str]
     bias: float = 0.0
+    widening: float = 1.0
 
 
 def family_labels(names: Iterable[str]) -> NDArray[np.intp]:

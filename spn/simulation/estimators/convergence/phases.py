@@ -16,6 +16,7 @@ import numpy as np
 
 from spn.core.compiled import compile_net
 from spn.core.distributions.base import Distribution
+from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.joint import columns_of
 from spn.core.distributions.scaled import Scaled
 from spn.core.distributions.uniform import Uniform
@@ -33,6 +34,7 @@ from spn.simulation.estimators.convergence.facts import (
     IMPOSSIBLE,
     INDICES,
     MIN_RARE_EVENTS,
+    MIN_RENEWALS,
     RARE,
     NetFacts,
     Problem,
@@ -51,6 +53,9 @@ MAX_COHORT_CV = 0.1  # A more variable delay disperses a cohort visibly within t
 MAX_GROWTH = 16  # of the runs, worth waiting for if it mixes the phases
 MIN_DIVISOR = 1.25  # tokens that reach a counter for each that it passes on
 PILOT_CYCLES = 16
+# While phases diffuse, correlations fall as 1 / sqrt(t). The 16 batches of a run then show half of the
+# standard error, and a common start adds a bias of about another half.
+UNMIXED_WIDENING = 3.0
 MAX_CYCLES = 8000  # of all runs together, after which a lasting cohort is reported
 
 
@@ -79,6 +84,7 @@ class PhaseCheck:
         self._slack = SlackSearch(facts).find
         self._pilots: list[Floats] | None = None
         self._length, self._lasting = 0, frozenset[str]()  # of the latest pilots for a cohort
+        self._sensitive: frozenset[str] | None = None  # the measures that depend on the phases
 
     def check(
         self,
@@ -142,13 +148,59 @@ class PhaseCheck:
         cycle = min(firings.sum() / cycles, CHECK_FIRINGS / PILOT_CYCLES)  # in firings
         length = int(cycle * PILOT_CYCLES * max(1, firings.sum() / cycle / PILOT_CYCLES // 16))
         if length >= 1.5 * self._length:
-            self._length, self._lasting = length, self._compare_with_dispersed(phases.rigid, length)
+            self._lasting = self._compare_with_dispersed(facts.net, phases.rigid, length)
+            self._length = length
         is_early = firings.sum() < max(2 * CHECK_FIRINGS, MAX_CYCLES * cycle)
         yield Problem(
             Severity.UNSAMPLED if is_early or phases.growth < MAX_GROWTH else Severity.UNRESOLVABLE,
             f"the clocks of {INDICES.sub('', facts.timed[busiest].name)} start together and disperse "
             "very slowly; set a horizon, or give the delays more variance",
             self._lasting,
+        )
+
+    def check_diffusion(self, runs: Sequence[Activity], counters: Floats) -> Iterator[Problem]:
+        """Widen intervals until the random delays of a run have shifted each job by a whole cycle.
+
+        A cycle can be almost constant although its delays are not, if it sums many of them or waits
+        for their maximum. A net with constant delays shows which measures depend on the phases.
+        """
+        facts, firings = self.facts, counters[Counter.FIRINGS] / len(runs)
+        clocks = counters[Counter.CLOCK_TIME] / sum(run.duration for run in runs)
+        size, busiest = float(clocks.sum()), int(clocks.argmax())
+        gathered = max(map(count_inputs, facts.net.transitions))
+        if size <= 1 + RARE or gathered > max(MIN_COHORT, size) or not firings[busiest]:
+            return
+        most, arcs = bounds(facts.net).most, facts.net.transitions[busiest].arcs
+        inputs = (a for a in arcs if a.kind is ArcKind.INPUT and most.get(a.place, FAR) < FAR)
+        jobs = max((most[a.place] // (constant(a) or 1) for a in inputs), default=1)
+        cycles = float(firings[busiest]) / max(1, jobs)
+        period = runs[0].duration / cycles
+        # The maximum of n normal delays has about 1 / (1 + ln n) of their variance.
+        variance = self._sum_variances(firings, period) / size / (1 + math.log(max(1, gathered)))
+        if not (0 < math.sqrt(variance) < period and cycles >= MIN_RENEWALS):
+            return
+        if self._sensitive is None:
+            means = {
+                i: Deterministic(value=Fraction(facts.moments[k][0]))
+                for i, k in facts.distribution_index.items()
+                if 0 < 2 * facts.moments[k][0] < math.inf
+                and not columns_of(facts.timed[i].distribution)
+            }
+            cycle = round(firings.sum() / cycles)  # in firings
+            length = PARTS * cycle * int(np.clip(CHECK_FIRINGS // 128 // cycle, 1, PARTS))
+            net = mix_in(facts.net, means, 1.0)
+            self._sensitive = self._compare_with_dispersed(net, list(means), length)
+        yield Problem(
+            Severity.BIAS, "phases have not mixed", self._sensitive, widening=UNMIXED_WIDENING
+        )
+
+    def _sum_variances(self, firings: Floats, period: float = math.inf) -> float:
+        """Return the variance of the total delay of these firings, each at most that of a period."""
+        facts = self.facts
+        return sum(
+            firings[i] * min(period * period, facts.moments[k][1] * facts.time_scale(i) ** 2)
+            for i, k in facts.distribution_index.items()
+            if firings[i]
         )
 
     def _allow_for_dispersion(
@@ -160,12 +212,8 @@ class PhaseCheck:
         error of their mean.
         """
         facts, size = self.facts, float(clocks.sum())
-        variance = sum(
-            firings[i] * facts.moments[k][1] * facts.time_scale(i) ** 2
-            for i, k in facts.distribution_index.items()
-            if firings[i]
-        )
-        spread, seconds = math.sqrt(variance / size / len(runs)), runs[0].duration
+        spread = math.sqrt(self._sum_variances(firings) / size / len(runs))
+        seconds = runs[0].duration
         busiest = max(narrow, key=lambda i: clocks[i] * facts.replicas[i])
         cycles = firings[busiest] * facts.replicas[busiest] / size / len(runs)
         if 0 < (lag := spread * math.sqrt(2 * math.log(size))) * cycles < seconds / 2:
@@ -185,14 +233,16 @@ class PhaseCheck:
             if ("transition", t.name) in cone
         )
 
-    def _compare_with_dispersed(self, periodic: Sequence[int], length: int) -> frozenset[str]:
+    def _compare_with_dispersed(
+        self, net: Net, periodic: Sequence[int], length: int
+    ) -> frozenset[str]:
         """Return the measures that are still different `length` firings after random shifts."""
         plain_delays = [i for i in periodic if not columns_of(self.facts.timed[i].distribution)]
         rng, check = np.random.default_rng(0), self.facts.check_time
-        variants = self.facts.net, self._shift(plain_delays, 0.5)
-        nets = [compile_net(net, self._probe.rewards) for net in variants]
+        variants = net, self._shift(net, plain_delays, 0.5)
+        nets = [compile_net(x, self._probe.rewards) for x in variants]
         assert nets[0].ticks == nets[1].ticks  # so they can exchange running clocks
-        plain, shifted = (CompiledTrajectory(net, rng, check=check) for net in nets)
+        plain, shifted = (CompiledTrajectory(x, rng, check=check) for x in nets)
 
         def measure() -> Floats:
             plain.run(length, math.inf)
@@ -325,9 +375,10 @@ class PhaseCheck:
         """Return the measures without shifts, and with rare and frequent ones; none on an error."""
         movable = sorted(self.facts.graph.influenced(phases.shifting) & {*phases.rigid})
         unseen = [i for i in phases.shifting if not counters[Counter.FIRINGS, i]]
+        skipping = {*phases.counted} - {*movable}
         nets = (
             disable_transitions(self.facts.net, unseen),
-            *(self._shift(movable, p, {*phases.counted} - {*movable}) for p in SHIFTS),
+            *(self._shift(self.facts.net, movable, p, skipping) for p in SHIFTS),
         )
         # A pilot is too short to fill a large buffer, so it then starts where a run has ended.
         marking, saturation = initial_marking(self.facts.net), self.facts.graph.saturation
@@ -346,14 +397,16 @@ class PhaseCheck:
         change = np.where(find(frequent, 5) > 0, find(rare, 1), find(rare, 5))
         return np.where(3 * change > find(frequent, 0), change, 0.0)
 
-    def _shift(self, rigid: Sequence[int], probability: float, skipping: Iterable[int] = ()) -> Net:
+    def _shift(
+        self, net: Net, rigid: Sequence[int], probability: float, skipping: Iterable[int] = ()
+    ) -> Net:
         """Return the net in which some delays are sometimes random, and others skip a period."""
         timed = self.facts.timed
         unusual: dict[int, Distribution] = {
             i: Uniform(low=0.0, high=2 * timed[i].distribution.mean()) for i in rigid
         }
         unusual |= {i: Scaled(distribution=timed[i].distribution, by=Fraction(2)) for i in skipping}
-        return mix_in(self.facts.net, unusual, probability)
+        return mix_in(net, unusual, probability)
 
     def _measure(self, net: Net, firings: int) -> Floats:
         """Return the measures in the last four of five parts of a run, shape (4, measures)."""
