@@ -730,8 +730,12 @@ def _add_interval(row: Row, inputs: Inputs, observed: int, error: float, ambigui
 
 def _summarise(row: Row) -> str:
     (mechanism, workers), steps = _key(row), row.measures["steps"]
-    return (
+    summary = (
         f"{mechanism} with {count(workers, 'worker')}: {format_rate(steps.value)} steps/s "
         f"({format_rate(steps.low)} to {format_rate(steps.high)}), "
         f"{format_time(workers / steps.value)} per step."
     )
+    # Without this, a pipeline would seem faster than data parallelism by the number of its stages.
+    if row.result and (stages := parameter_values(row.result).get("stages", 1)) > 1:
+        summary += f" Its stages share one batch: {format_rate(steps.value / stages)} batches/s."
+    return summary

@@ -66,7 +66,7 @@ class Control:
         if self.interrupted:
             return "interrupted"
         if self.seconds() > self.max_seconds:
-            return f"stopped after {float(f'{self.max_seconds:.3g}'):g} s"
+            return "stopped at the time limit"
         if self.firings >= self.max_firings:
             return f"stopped after {self.firings} firings"
         return ""

@@ -137,3 +137,11 @@ def test_timers_of_other_activities(tmp_path, lines):
     (path := tmp_path / "train.log").write_text("\n".join(lines))
     with pytest.raises(spn.SpnError, match="no step times"):
         spn.calibrate(path)
+
+
+def test_the_summary_of_a_pipeline_counts_batches(tmp_path):
+    """A batch takes (8 + 4 - 1) / 8 of the 0.125 s that each of 4 stages computes."""
+    options = {"mechanism": "gpipe", "workers": 4, "bandwidth": "1 TB/s"}
+    params = {"size": "1 kB", "activation": "1 kB", "microbatches": 8}
+    (line,) = predict(write_log(tmp_path), params=params, **options).summary
+    assert line.endswith("5.82 batches/s.")

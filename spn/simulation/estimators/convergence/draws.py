@@ -370,14 +370,14 @@ class DrawChecks:
         """Report a rare outcome of a transition of which too few are expected among its draws."""
         expected = draws * self.facts.replicas[i] * probability
         if probability < RARE and expected < MIN_RARE_EVENTS:
+            is_affordable = expected * max_growth >= MIN_RARE_EVENTS
+            advice = "simulate longer" if is_affordable else "raise the limit on firings"
             yield self.facts.problem(
                 i,
-                Severity.UNRESOLVABLE
-                if expected * max_growth < MIN_RARE_EVENTS
-                else Severity.UNSAMPLED,
+                Severity.UNSAMPLED if is_affordable else Severity.UNRESOLVABLE,
                 f"{cause} (probability {probability:.2g}); sampling them takes about "
-                f"{MIN_RARE_EVENTS / probability:.2g} draws, but the run had {draws:.2g}; simulate "
-                "longer, or bound the delay",
+                f"{MIN_RARE_EVENTS / probability:.2g} draws, but the run had {draws:.2g}; "
+                f"{advice}, or bound the delay",
             )
 
     def _repeated_probability(self, i: int, time_share: float, seconds: float) -> float:

@@ -197,7 +197,7 @@ class PhaseCheck:
     def _sum_variances(self, firings: Floats, period: float = math.inf) -> float:
         """Return the variance of the total delay of these firings, each at most that of a period."""
         facts = self.facts
-        return sum(
+        return math.fsum(
             firings[i] * min(period * period, facts.moments[k][1] * facts.time_scale(i) ** 2)
             for i, k in facts.distribution_index.items()
             if firings[i]
