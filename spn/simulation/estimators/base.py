@@ -73,6 +73,7 @@ MAX_SKEWNESS = MIN_RARE_EVENTS**-0.5  # of an estimate, by Cochran's rule
 MAX_REPORTED = 3  # convergence problems listed in a result
 INDICES_AND_NUMBERS = re.compile(r"\[.*?\]|\b\d[\d.,e+-]*")
 MAX_BATCH_CORRELATION = 0.3  # lag-1 autocorrelation above which batches are too short
+MAX_INITIAL_BIAS = 6  # half-widths; a transient that lasts and is larger shows as a drift
 MAX_STEPS = 16  # rounding to finer steps within an interval counts as continuous
 SHORT_TRAJECTORY = 50  # firings below which setting up a replication costs more than running it
 REPEATS = 64  # short trajectories that share one set-up; more if they are very short
@@ -380,12 +381,14 @@ class Estimation:
                 state.allow_for_bias(name, math.inf)
 
     def _allow_for_drift(self, sample: Outcome) -> None:
-        """Widen each interval by the largest factor and the largest relative bias of its problems."""
+        """Widen the intervals for a start that is not forgotten, and by the largest relative bias."""
         state = self.assessment
-        widened = sorted((p for p in state.problems if p.widening > 1), key=lambda p: p.widening)
-        for name, factor in {name: p.widening for p in widened for name in p.measures}.items():
-            interval = state.intervals[name]
-            state.intervals[name] = interval.with_width(factor * interval.half_width)
+        for name in {name for p in state.problems if p.remember for name in p.measures}:
+            interval, function = state.intervals[name], self.functions[name]
+            bias = sample.estimate_initial_bias(function) if isinstance(sample, Sample) else 0.0
+            bias = min(bias, MAX_INITIAL_BIAS * interval.half_width)
+            # If correlations fall as 1 / sqrt(t), 16 batches show half of the standard error.
+            state.intervals[name] = interval.with_width(2 * interval.half_width + bias)
         biased = [p for p in state.problems if p.bias]
         for name in {name for p in biased for name in p.measures}:
             terms = self.magnitudes.get(name)

@@ -97,6 +97,8 @@ class Sample:
         biased too weakly for a test to show it.
     later : ndarray or None
         For long runs, the totals for slightly later starting points.
+    first : ndarray or None
+        For long runs, the totals of their first batches.
     ends, each
         For replications, the final state and the row of each one.
     exposure : float
@@ -116,6 +118,7 @@ class Sample:
     ends: tuple[FinalState, ...] = ()
     each: Floats = field(default_factory=lambda: np.zeros((0, 1)))
     later: Floats | None = None
+    first: Floats | None = None
     exposure: float = 0.0
     random: bool = True
     activity: tuple[tuple[Activity, ...], ...] = ()  # of each long run, by recurrent class
@@ -145,6 +148,13 @@ class Sample:
         return replace(
             result, half_width=result.half_width + (math.inf if math.isnan(bias) else bias)
         )
+
+    def estimate_initial_bias(self, function: Function) -> float:
+        """Return the bias of an estimate if the excess of the first batches decays as 1 / sqrt(t)."""
+        if self.first is None or not 0 < self.first[0] < self.exposure:
+            return 0.0
+        excess = abs(function(self.first[1:] / self.first[0]) - function(self.averages()))
+        return float(np.nan_to_num(excess / (math.sqrt(self.exposure / self.first[0]) - 1)))
 
     def constant(self, column: int) -> float | None:
         """Return the value of a reward if it is the same in all rows, else None."""
@@ -321,6 +331,7 @@ class Batches:
         return Sample(
             rows=np.concatenate(groups),
             later=_shifted_totals(runs, cut),
+            first=np.sum([run[0] for run in runs], axis=0),
             random=any(s.drew for s in self.streams),
             exposure=float(sum(run[:, 0].sum() for run in groups)),
             streams=len(runs),

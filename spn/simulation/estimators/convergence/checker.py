@@ -140,7 +140,7 @@ class ConvergenceChecker:
         return [
             problem
             for problem in problems
-            if problem.severity >= Severity.UNCHECKED or problem.bias or problem.widening > 1
+            if problem.severity >= Severity.UNCHECKED or problem.bias or problem.remember
         ]
 
     def list_searches(self) -> list[tuple[ScenarioSearch, set[str]]]:

@@ -63,14 +63,15 @@ class Severity(IntEnum):
 class Problem:
     """A reason to doubt the estimates of the named ``measures``.
 
-    Their intervals grow by the factor ``widening``, and then by twice their relative ``bias``.
+    Their intervals grow by twice their relative ``bias``. If the runs ``remember`` their start, they
+    also allow for a transient that decays as slowly as 1 / sqrt(t).
     """
 
     severity: Severity
     message: str
     measures: frozenset[str]
     bias: float = 0.0
-    widening: float = 1.0
+    remember: bool = False
 
 
 def family_labels(names: Iterable[str]) -> NDArray[np.intp]:

@@ -53,9 +53,7 @@ MAX_COHORT_CV = 0.1  # A more variable delay disperses a cohort visibly within t
 MAX_GROWTH = 16  # of the runs, worth waiting for if it mixes the phases
 MIN_DIVISOR = 1.25  # tokens that reach a counter for each that it passes on
 PILOT_CYCLES = 16
-# While phases diffuse, correlations fall as 1 / sqrt(t). The 16 batches of a run then show half of the
-# standard error, and a common start adds a bias of about another half.
-UNMIXED_WIDENING = 3.0
+MAX_GAPS = 8192  # between firings, which a pilot observes one by one
 MAX_CYCLES = 8000  # of all runs together, after which a lasting cohort is reported
 
 
@@ -74,6 +72,17 @@ def _is_mostly_constant(distribution: Distribution) -> bool:
     """Return whether the middle half of a distribution is almost one value."""
     low, high = distribution.quantile(np.array([0.25, 0.75]))
     return bool(high - low < RARE * high)
+
+
+def _measure_gaps(engine: CompiledTrajectory, firings: int) -> Floats:
+    """Return the time averages of the gap between two firings in the parts of a run."""
+    times = [engine.time]
+    for _ in range(firings - firings % PARTS):
+        engine.run(1, math.inf)
+        times.append(engine.time)
+    with np.errstate(all="ignore"):  # The net may have stopped.
+        gaps = np.diff(times).reshape(PARTS, -1)
+        return np.asarray((gaps**2).sum(axis=1) / gaps.sum(axis=1))
 
 
 class PhaseCheck:
@@ -148,7 +157,7 @@ class PhaseCheck:
         cycle = min(firings.sum() / cycles, CHECK_FIRINGS / PILOT_CYCLES)  # in firings
         length = int(cycle * PILOT_CYCLES * max(1, firings.sum() / cycle / PILOT_CYCLES // 16))
         if length >= 1.5 * self._length:
-            self._lasting = self._compare_with_dispersed(facts.net, phases.rigid, length)
+            self._lasting, _ = self._compare_with_dispersed(facts.net, phases.rigid, length)
             self._length = length
         is_early = firings.sum() < max(2 * CHECK_FIRINGS, MAX_CYCLES * cycle)
         yield Problem(
@@ -162,7 +171,7 @@ class PhaseCheck:
         """Widen intervals until the random delays of a run have shifted each job by a whole cycle.
 
         A cycle can be almost constant although its delays are not, if it sums many of them or waits
-        for their maximum. A net with constant delays shows which measures depend on the phases.
+        for their maximum. A pilot with constant delays shows whether the net keeps a shift.
         """
         facts, firings = self.facts, counters[Counter.FIRINGS] / len(runs)
         clocks = counters[Counter.CLOCK_TIME] / sum(run.duration for run in runs)
@@ -189,10 +198,10 @@ class PhaseCheck:
             cycle = round(firings.sum() / cycles)  # in firings
             length = PARTS * cycle * int(np.clip(CHECK_FIRINGS // 128 // cycle, 1, PARTS))
             net = mix_in(facts.net, means, 1.0)
-            self._sensitive = self._compare_with_dispersed(net, list(means), length)
-        yield Problem(
-            Severity.BIAS, "phases have not mixed", self._sensitive, widening=UNMIXED_WIDENING
-        )
+            self._sensitive, persists = self._compare_with_dispersed(net, list(means), length)
+            if persists:
+                self._sensitive |= facts.affected(("transition", facts.timed[busiest].name))
+        yield Problem(Severity.BIAS, "phases have not mixed", self._sensitive, remember=True)
 
     def _sum_variances(self, firings: Floats, period: float = math.inf) -> float:
         """Return the variance of the total delay of these firings, each at most that of a period."""
@@ -235,8 +244,10 @@ class PhaseCheck:
 
     def _compare_with_dispersed(
         self, net: Net, periodic: Sequence[int], length: int
-    ) -> frozenset[str]:
-        """Return the measures that are still different `length` firings after random shifts."""
+    ) -> tuple[frozenset[str], bool]:
+        """Return the measures that are still different `length` firings after random shifts, and
+        whether the gaps between the firings are.
+        """
         plain_delays = [i for i in periodic if not columns_of(self.facts.timed[i].distribution)]
         rng, check = np.random.default_rng(0), self.facts.check_time
         variants = net, self._shift(net, plain_delays, 0.5)
@@ -244,17 +255,21 @@ class PhaseCheck:
         assert nets[0].ticks == nets[1].ticks  # so they can exchange running clocks
         plain, shifted = (CompiledTrajectory(x, rng, check=check) for x in nets)
 
-        def measure() -> Floats:
+        def observe() -> tuple[Floats, Floats]:
             plain.run(length, math.inf)
-            return self._probe.evaluate(average_parts(plain, length, PARTS, check))
+            values = self._probe.evaluate(average_parts(plain, length, PARTS, check))
+            return values, _measure_gaps(plain, min(length, MAX_GAPS))
 
         try:
-            usual = measure()
+            usual, usual_gaps = observe()
             shifted.run(length, math.inf)
             plain.restore(shifted.snapshot(), draws=False)
-            return self._probe.select(self._probe.has_changed(usual, measure(), DEVIATIONS))
+            other, other_gaps = observe()
         except SpnError:  # With other phases, the net may reach markings that are not defined.
-            return frozenset()
+            return frozenset(), False
+        change = self._probe.find_change(usual_gaps, other_gaps, DEVIATIONS)
+        measures = self._probe.select(self._probe.has_changed(usual, other, DEVIATIONS))
+        return measures, bool(change > RARE * usual_gaps.mean())
 
     def are_drawn_once(self, runs: Sequence[Activity]) -> bool:
         """Return whether a random delay that cannot occur again has set phases that persist."""
