@@ -23,7 +23,15 @@ from spn.core.distributions.uniform import Uniform
 from spn.core.errors import SpnError
 from spn.core.expr.nodes import places_of
 from spn.core.formatting import join_names
-from spn.core.net.model import ArcKind, Net, disable_transitions, initial_marking, with_marking
+from spn.core.net.model import (
+    Arc,
+    ArcKind,
+    Net,
+    Timed,
+    disable_transitions,
+    initial_marking,
+    with_marking,
+)
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.activity import Activity
@@ -53,6 +61,7 @@ MAX_COHORT_CV = 0.1  # A more variable delay disperses a cohort visibly within t
 MAX_GROWTH = 16  # of the runs, worth waiting for if it mixes the phases
 MIN_DIVISOR = 1.25  # tokens that reach a counter for each that it passes on
 PILOT_CYCLES = 16
+MAX_JOB_KINDS = 4  # classes of transitions whose cycles are examined, the busiest first
 MAX_GAPS = 8192  # between firings, which a pilot observes one by one
 MAX_CYCLES = 8000  # of all runs together, after which a lasting cohort is reported
 
@@ -72,6 +81,10 @@ def _is_mostly_constant(distribution: Distribution) -> bool:
     """Return whether the middle half of a distribution is almost one value."""
     low, high = distribution.quantile(np.array([0.25, 0.75]))
     return bool(high - low < RARE * high)
+
+
+def _list_inputs(t: Timed) -> list[Arc]:
+    return [arc for arc in t.arcs if arc.kind is ArcKind.INPUT]
 
 
 def _measure_gaps(engine: CompiledTrajectory, firings: int) -> Floats:
@@ -175,19 +188,28 @@ class PhaseCheck:
         """
         facts, firings = self.facts, counters[Counter.FIRINGS] / len(runs)
         clocks = counters[Counter.CLOCK_TIME] / sum(run.duration for run in runs)
-        size, busiest = float(clocks.sum()), int(clocks.argmax())
         gathered = max(map(count_inputs, facts.net.transitions))
-        if size <= 1 + RARE or gathered > max(MIN_COHORT, size) or not firings[busiest]:
+        if gathered > max(MIN_COHORT, clocks.sum()):  # A barrier keeps all clocks together.
             return
-        most, arcs = bounds(facts.net).most, facts.net.transitions[busiest].arcs
-        inputs = (a for a in arcs if a.kind is ArcKind.INPUT and most.get(a.place, FAR) < FAR)
-        jobs = max((most[a.place] // (constant(a) or 1) for a in inputs), default=1)
-        cycles = float(firings[busiest]) / max(1, jobs)
-        period = runs[0].duration / cycles
-        # The maximum of n normal delays has about 1 / (1 + ln n) of their variance.
-        variance = self._sum_variances(firings, period) / size / (1 + math.log(max(1, gathered)))
-        if not (0 < math.sqrt(variance) < period and cycles >= MIN_RENEWALS):
+        sizes = np.bincount(facts.classes)[facts.classes]
+        candidates = sorted(
+            facts.representatives("transition"), key=lambda i: -clocks[i] * sizes[i]
+        )
+        regular: dict[int, float] = {}  # the cycles of each transition with unmixed phases
+        members, is_random = set[int](), False
+        for i in (i for i in candidates[:MAX_JOB_KINDS] if i in facts.timed and firings[i]):
+            route, jobs = self._find_route(i)
+            cycles = float(firings[i]) / jobs
+            period = runs[0].duration / cycles
+            variance = self._sum_variances(firings, route, period) / max(1.0, clocks[route].sum())
+            # The maximum of n normal delays has about 1 / (1 + ln n) of their variance.
+            spread = math.sqrt(variance / (1 + math.log(max(1, gathered))))
+            if spread < period and cycles >= MIN_RENEWALS:
+                regular[i], is_random = cycles, is_random or spread > 0
+                members.update(route)
+        if not is_random or clocks[np.isin(facts.classes, facts.classes[[*members]])].sum() < 1.5:
             return
+        busiest, cycles = next(iter(regular.items()))
         if self._sensitive is None:
             means = {
                 i: Deterministic(value=Fraction(facts.moments[k][0]))
@@ -203,12 +225,28 @@ class PhaseCheck:
                 self._sensitive |= facts.affected(("transition", facts.timed[busiest].name))
         yield Problem(Severity.BIAS, "phases have not mixed", self._sensitive, remember=True)
 
-    def _sum_variances(self, firings: Floats, period: float = math.inf) -> float:
-        """Return the variance of the total delay of these firings, each at most that of a period."""
-        facts = self.facts
+    def _find_route(self, i: int) -> tuple[list[int], int]:
+        """Return the timed transitions that the jobs of one circulate through, and their number."""
+        limits = bounds(self.facts.net)
+        inputs = {a.place: constant(a) or 1 for a in _list_inputs(self.facts.timed[i])}
+        flows = (flow.weights for flow in limits.flows if inputs.keys() & flow.weights)
+        places = {place for weights in flows for place in weights}
+        route = [
+            j
+            for j, t in self.facts.timed.items()
+            if j == i or any(a.place in places for a in _list_inputs(t))
+        ]
+        jobs = (limits.most[p] // k for p, k in inputs.items() if limits.most.get(p, FAR) < FAR)
+        return route, max([1, *jobs])
+
+    def _sum_variances(
+        self, firings: Floats, indices: Iterable[int], period: float = math.inf
+    ) -> float:
+        """Return the variance of the total delay of some transitions, at most period² per firing."""
+        facts, kinds = self.facts, self.facts.distribution_index
         return math.fsum(
-            firings[i] * min(period * period, facts.moments[k][1] * facts.time_scale(i) ** 2)
-            for i, k in facts.distribution_index.items()
+            firings[i] * min(period * period, facts.moments[kinds[i]][1] * facts.time_scale(i) ** 2)
+            for i in indices
             if firings[i]
         )
 
@@ -221,7 +259,7 @@ class PhaseCheck:
         error of their mean.
         """
         facts, size = self.facts, float(clocks.sum())
-        spread = math.sqrt(self._sum_variances(firings) / size / len(runs))
+        spread = math.sqrt(self._sum_variances(firings, facts.timed) / size / len(runs))
         seconds = runs[0].duration
         busiest = max(narrow, key=lambda i: clocks[i] * facts.replicas[i])
         cycles = firings[busiest] * facts.replicas[busiest] / size / len(runs)
