@@ -294,3 +294,22 @@ def test_intervals_allow_for_jobs_that_drift_apart_slowly() -> None:
         queue = expected * response
     estimates = [spn.simulate(model, seed=seed).measures["x"] for seed in range(10)]
     assert sum(abs(x.value - expected) <= x.error for x in estimates) >= 7
+
+
+@pytest.mark.parametrize(
+    "other",
+    [
+        "",
+        "place on = 1, off  timed stop : on -> off ~ exp(rate = 1)  timed go : off -> on ~ exp(rate = 1)",
+    ],
+)
+def test_intervals_allow_for_timers_that_meet_ever_less_often(other: str) -> None:
+    """The link delays a transfer by a factor of 1 + 3 / 1001 (mean value analysis).
+
+    With 95 % coverage, the false-alarm probability is 1e-3 per case.
+    """
+    model = spn.parse(f"""units none  link l(capacity = 1)  place a = 4, b  {other}
+    timed wait : a -> b ~ det(1) servers inf  timed send : b -> a ~ exp(mean = 0.001) over l
+    measure x = throughput(send)""")
+    estimates = [spn.simulate(model, seed=seed).measures["x"] for seed in range(10)]
+    assert sum(abs(x.value - 3.995992008) <= x.error for x in estimates) >= 7
