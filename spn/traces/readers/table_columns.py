@@ -128,12 +128,12 @@ def find_column(header: Sequence[Column], name: str, path: str) -> Column:
         return matches[0]
     column_names = [c.text for c in header]
     suggestion = closest_match(name, column_names)
+    advice = "rename one; " if matches else f"did you mean {suggestion}? " if suggestion else ""
     raise make_error(
         DataError,
         "E0806",
         f"{path} has {'more than one' if matches else 'no'} column {name!r}",
-        help=f"{f'did you mean {suggestion}? ' if suggestion and not matches else ''}columns: "
-        f"{', '.join(column_names)}",
+        help=f"{advice}columns: {', '.join(column_names)}",
     )
 
 

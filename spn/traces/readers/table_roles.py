@@ -190,6 +190,8 @@ def find_duration(
         return find_column(header, options["column"], path), None
     timed = [c for c in header if c.scale is not None and not _REMAINING.search(c.text)]
     spans = [c for c in timed if not _START.match(c.base) and not _END.match(c.base)]
+    for column in spans:
+        find_column(header, column.text, path)  # rejects a repeated name
     # Beside a column such as data_ms, the step may be in `duration`, or in `time_s` if that is no
     # clock.
     whole = [

@@ -133,6 +133,7 @@ RATES = ("samples_per_s", "tokens_s", "it/s", "img_per_sec", "throughput", "mb_s
         ("duration_ms,count\n1,9999999999\n", {}, "at most"),
         (",duration_ms\ncount,40\nmean,100\nstd,5\n25%,97\n", {}, "no durations"),
         ("a_ms,a_ms\n1,2\n", {"column": "a_ms"}, "more than one"),
+        ("step_ms,step_ms\n1,20\n2,30\n3,25\n2,21\n", {}, "more than one"),
         (rows("time_s,data_ms", lambda i: f"{S[i]},3"), {}, "which column"),
         (rows("iter_time,data_ms", lambda i: f"{S[i]},3"), {}, "which column"),
         (rows("op,elapsed_s", lambda i: f"{'ab'[i % 2]},{END[i]}"), {}, "keeps rising"),

@@ -123,7 +123,7 @@ class PlaceChecks:
             direct = self.facts.measuring((), ("place", name))
             if not growing[p]:
                 message = (
-                    f"the token count of {name} still drifts: there is no steady state, or "
+                    f"the mean token count of {name} still drifts: there is no steady state, or "
                     "reaching it takes a longer run"
                 )
                 if shrinking[p] or not self._is_balanced(int(p), runs):
