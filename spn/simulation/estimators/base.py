@@ -383,7 +383,7 @@ class Estimation:
     def _allow_for_drift(self, sample: Outcome) -> None:
         """Widen the intervals for a start that is not forgotten, and by the largest relative bias."""
         state = self.assessment
-        for name in {name for p in state.problems if p.remember for name in p.measures}:
+        for name in {name for p in state.problems if p.slow_start for name in p.measures}:
             interval, function = state.intervals[name], self.functions[name]
             bias = sample.estimate_initial_bias(function) if isinstance(sample, Sample) else 0.0
             bias = min(bias, MAX_INITIAL_BIAS * interval.half_width)

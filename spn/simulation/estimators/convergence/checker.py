@@ -140,7 +140,7 @@ class ConvergenceChecker:
         return [
             problem
             for problem in problems
-            if problem.severity >= Severity.UNCHECKED or problem.bias or problem.remember
+            if problem.severity >= Severity.UNCHECKED or problem.bias or problem.slow_start
         ]
 
     def list_searches(self) -> list[tuple[ScenarioSearch, set[str]]]:

@@ -63,7 +63,7 @@ class Severity(IntEnum):
 class Problem:
     """A reason to doubt the estimates of the named ``measures``.
 
-    Their intervals grow by twice their relative ``bias``. If the runs ``remember`` their start, they
+    Their intervals grow by twice their relative ``bias``. With ``slow_start``, they
     also allow for a transient that decays as slowly as 1 / sqrt(t).
     """
 
@@ -71,7 +71,7 @@ class Problem:
     message: str
     measures: frozenset[str]
     bias: float = 0.0
-    remember: bool = False
+    slow_start: bool = False
 
 
 def family_labels(names: Iterable[str]) -> NDArray[np.intp]:

@@ -62,6 +62,7 @@ MAX_GROWTH = 16  # of the runs, worth waiting for if it mixes the phases
 MIN_DIVISOR = 1.25  # tokens that reach a counter for each that it passes on
 PILOT_CYCLES = 16
 MAX_JOB_KINDS = 4  # classes of transitions whose cycles are examined, the busiest first
+DIFFUSION_FIRINGS = CHECK_FIRINGS // 16  # of a pilot, unless it needs more for a cycle in each part
 MAX_GAPS = 8192  # between firings, which a pilot observes one by one
 MAX_CYCLES = 8000  # of all runs together, after which a lasting cohort is reported
 
@@ -186,16 +187,38 @@ class PhaseCheck:
         A cycle can be almost constant although its delays are not, if it sums many of them or waits
         for their maximum. A pilot with constant delays shows whether the net keeps a shift.
         """
+        if not (regular := self._find_unmixed(runs, counters)):
+            return
+        facts, (busiest, cycles) = self.facts, next(iter(regular.items()))
+        if self._sensitive is None:
+            means = {
+                i: Deterministic(value=Fraction(facts.moments[k][0]))
+                for i, k in facts.distribution_index.items()
+                if 0 < 2 * facts.moments[k][0] < math.inf
+                and not columns_of(facts.timed[i].distribution)
+            }
+            cycle = round(counters[Counter.FIRINGS].sum() / len(runs) / cycles)  # in firings
+            length = PARTS * cycle * int(np.clip(DIFFUSION_FIRINGS // PARTS // cycle, 1, PARTS))
+            net = mix_in(facts.net, means, 1.0)
+            self._sensitive, persists = self._compare_with_dispersed(net, list(means), length)
+            if persists:
+                self._sensitive |= facts.affected(("transition", facts.timed[busiest].name))
+        yield Problem(Severity.BIAS, "phases have not mixed", self._sensitive, slow_start=True)
+
+    def _find_unmixed(self, runs: Sequence[Activity], counters: Floats) -> dict[int, float]:
+        """Return the busy transitions whose jobs have drifted by less than a cycle, each with its
+        cycles per run. The result is empty unless there are several such jobs.
+        """
         facts, firings = self.facts, counters[Counter.FIRINGS] / len(runs)
         clocks = counters[Counter.CLOCK_TIME] / sum(run.duration for run in runs)
         gathered = max(map(count_inputs, facts.net.transitions))
         if gathered > max(MIN_COHORT, clocks.sum()):  # A barrier keeps all clocks together.
-            return
+            return {}
         sizes = np.bincount(facts.classes)[facts.classes]
         candidates = sorted(
             facts.representatives("transition"), key=lambda i: -clocks[i] * sizes[i]
         )
-        regular: dict[int, float] = {}  # the cycles of each transition with unmixed phases
+        regular: dict[int, float] = {}
         members, is_random = set[int](), False
         for i in (i for i in candidates[:MAX_JOB_KINDS] if i in facts.timed and firings[i]):
             route, jobs = self._find_route(i)
@@ -207,26 +230,11 @@ class PhaseCheck:
             if spread < period and cycles >= MIN_RENEWALS:
                 regular[i], is_random = cycles, is_random or spread > 0
                 members.update(route)
-        if not is_random or clocks[np.isin(facts.classes, facts.classes[[*members]])].sum() < 1.5:
-            return
-        busiest, cycles = next(iter(regular.items()))
-        if self._sensitive is None:
-            means = {
-                i: Deterministic(value=Fraction(facts.moments[k][0]))
-                for i, k in facts.distribution_index.items()
-                if 0 < 2 * facts.moments[k][0] < math.inf
-                and not columns_of(facts.timed[i].distribution)
-            }
-            cycle = round(firings.sum() / cycles)  # in firings
-            length = PARTS * cycle * int(np.clip(CHECK_FIRINGS // 128 // cycle, 1, PARTS))
-            net = mix_in(facts.net, means, 1.0)
-            self._sensitive, persists = self._compare_with_dispersed(net, list(means), length)
-            if persists:
-                self._sensitive |= facts.affected(("transition", facts.timed[busiest].name))
-        yield Problem(Severity.BIAS, "phases have not mixed", self._sensitive, remember=True)
+        concurrent = clocks[np.isin(facts.classes, facts.classes[[*members]])].sum()
+        return regular if is_random and round(concurrent) > 1 else {}
 
     def _find_route(self, i: int) -> tuple[list[int], int]:
-        """Return the timed transitions that the jobs of one circulate through, and their number."""
+        """Return the timed transitions on the route of the jobs of transition `i`, and the jobs."""
         limits = bounds(self.facts.net)
         inputs = {a.place: constant(a) or 1 for a in _list_inputs(self.facts.timed[i])}
         flows = (flow.weights for flow in limits.flows if inputs.keys() & flow.weights)
