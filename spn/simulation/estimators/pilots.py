@@ -43,6 +43,7 @@ ATTEMPTS = 400  # to push a token count further; a quarter of them may fail in a
 MAX_SPACING = 1000  # firings between changes of a count, up to which a pilot tries longer steps
 MIN_BARRIER = 8  # tokens; a smaller barrier has rounds that are short compared with a batch
 REMOTE_RUN = 200_000  # firings from a very large token count
+FOLLOWING_RUN = 1_000_000  # firings that follow if it has covered too little time
 MIN_DRAINED = 25  # of these firings must take tokens away
 CORNERS, CORNER_FIRINGS = 12, 50_000  # improbable runs, and their length
 CORNER_SIZE = 400  # transitions of all these runs together, unless that leaves fewer than two
@@ -141,6 +142,9 @@ class Excursion:
             rates = clock_rates(compiled) if is_direct else None
             engine = CompiledTrajectory(compiled, np.random.default_rng(0), rates, self.check)
             counts = [m[self.place] for m in self._observe(engine, min(REMOTE_RUN, target // 4))]
+            if engine.time < usual.time < engine.time * FOLLOWING_RUN / max(1, engine.firings):
+                # The count may act through another place, which takes many firings to follow it.
+                counts = [m[self.place] for m in self._observe(engine, FOLLOWING_RUN)]
             # The run may be too short for a reset, or for the service of one huge batch.
             if (
                 engine.time < usual.time

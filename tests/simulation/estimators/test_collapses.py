@@ -353,6 +353,17 @@ def test_overload_beyond_ten_thousand_tokens(queue: str) -> None:
     assert any("once q holds" in note for note in result.notes)
 
 
+def test_overload_through_a_second_place() -> None:
+    """The junk follows a tenth of the queue, so beyond 23,334 jobs service is slower than arrivals."""
+    model = parse("""place q, junk  timed arrive : -> q ~ exp(rate = 0.3)  measure x = E(#q)
+        timed serve : q -> ~ exp(rate = 1 / (1 + 0.001 * #junk)) servers 1
+        timed litter : ?q -> junk ~ exp(rate = 0.001 * #q) servers 1
+        timed clean : junk -> ~ exp(rate = 0.01) servers inf""")
+    result = spn.simulate(model, seed=1, n_jobs=1)
+    assert not result.converged
+    assert any("once q holds" in note for note in result.notes)
+
+
 def test_exponential_growth_that_a_reset_ends() -> None:
     """The population e^t of a Yule process has the mean 3 / (3 - 1) at an exponential age."""
     model = parse("""place q = 1  timed split : q -> 2*q ~ exp(rate = 1) servers inf

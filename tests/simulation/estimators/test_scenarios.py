@@ -145,6 +145,19 @@ def test_large_effect_is_sampled_or_reported(case: tuple[str, str, str]) -> None
     assert covers or not converged
 
 
+@pytest.mark.parametrize(
+    "case", [("two failures", "penalty", "total"), ("mirrors", "outage", "steady state")]
+)
+def test_two_very_rare_failures_are_reported(case: tuple[str, str, str]) -> None:
+    """A pilot sees one failure by chance, or finds the outage without its rate."""
+    assert simulate_case(case, 10, 0.2) == (False, True)
+
+
+@pytest.mark.parametrize("trigger", ["wear", "overflow"])
+def test_negligible_outage_of_a_slow_part_or_a_long_queue(trigger: str) -> None:
+    assert simulate_case((trigger, "outage", "steady state"), 8, 1e-5) == (True, True)
+
+
 @pytest.mark.parametrize("case", NEGLIGIBLE[::29], ids=", ".join)
 def test_negligible_effect_is_ignored(case: tuple[str, str, str]) -> None:
     assert simulate_case(case, 7, 1e-5) == (True, True)

@@ -100,7 +100,9 @@ class ConvergenceChecker:
         try:
             # Pilots need to know the usual behaviour, so they wait until some measure has passed.
             if self._has_unblocked_measure(problems):
-                self._firings.search_scenarios(runs, counters, duration, undersampled)
+                self._firings.search_scenarios(
+                    runs, counters, duration, undersampled, may_wait=may_wait
+                )
             if self._has_unblocked_measure([*problems, *check_firings()]):
                 firings, judged = counters[Counter.FIRINGS], self.search.judged_transitions()
                 slow = self._find_slow_places(firings)

@@ -140,9 +140,14 @@ class FiringChecks:
         counters: Floats,
         duration: float,
         undersampled: Mapping[int, Undersampling],
+        *,
+        may_wait: bool,
     ) -> None:
-        """Examine rare events, and the interruptions that a somewhat longer run would not sample."""
-        growth = _affordable_growth(counters)
+        """Examine rare events, and the interruptions that a somewhat longer run would not sample.
+
+        The slow part of a net may not wait for such a run, whose cost its `counters` do not show.
+        """
+        growth = _affordable_growth(counters) if may_wait else 1.0
         interruptions = {
             i
             for i, x in undersampled.items()

@@ -192,6 +192,11 @@ class RareEventPilot:
         occurred = Tokens(MARKER) > 0 if isinstance(event, int) else event
         self._net = net
         levels, firings_so_far = list(_list_levels(net, goal)), counters[Counter.FIRINGS]
+        # Such a firing has a scenario of its own, with a better estimate of the rate.
+        writers = [
+            facts.index[t] for p in places_of(goal) - {MARKER} for t in facts.graph.writers(p)
+        ]
+        self._follows_rare_firing = not (isinstance(event, int) or firings_so_far[writers].any())
         needed = {p for terms, _ in find_inequalities(goal) for p, weight in terms if weight > 0}
         paths = (_measure_path(facts, p, firings_so_far) for p in sorted(needed)[:MAX_PILOTED])
         if detours := list(filter(places_of, paths)):
@@ -220,7 +225,7 @@ class RareEventPilot:
             if markings:
                 return rate, markings
         bound = bounds[0] or bounds[-1]
-        if 0 < bound < NEGLIGIBLE:
+        if 0 < bound < NEGLIGIBLE or self._follows_rare_firing:
             return bound, []
         rate, markings = self._reach_by_extreme_draws()
         return (min(rate, bound or rate), markings) if markings else (bound, [])
@@ -301,9 +306,11 @@ class RareEventPilot:
         # If the highest level is common, the event still depends on the time spent there.
         usual = max((x for x in ends if x < typical), default=usual) if usual == typical else usual
         firings = max(1, self._elapsed)
-        states, rate = self._collect_entrances(usual, max(typical, math.nextafter(usual, 1)))
+        first = max(typical, math.nextafter(usual, 1))
+        states, rate = self._collect_entrances(usual, first)
         if not states:
-            goal = math.nextafter(largest, math.inf)
+            # The largest peak can be one rare firing, which must not count as a usual level.
+            goal = math.nextafter(typical, math.inf)
             probability, states = self._force([self._initial], -math.inf, goal)
             rate = probability / (self._firings // 16)
         probability, hits = self._split(states, usual) if states else (1.0, [])

@@ -709,7 +709,9 @@ class ScenarioSearch:
         waiting = set[int]() if parent.repeats else parent.rare - parent.idle
         causes = writers & facts.memoryless & waiting
         outcome = replace(self._observer.observe(net, causes), watched=watched)
-        for group in set(facts.classes[list(parent.rare - outcome.rare)].tolist()):
+        # Without a finished repetition, nothing is known to be common but what the event can enable.
+        common = parent.rare - outcome.rare if outcome.count else parent.rare & writers
+        for group in set(facts.classes[list(common)].tolist()):
             self.consequences[group] = max(scenario.rate, self.consequences.get(group, 0.0))
         if outcome.count:
             # Only what is rare outside the scenario too can be new within it.
