@@ -20,6 +20,7 @@ from spn.core.distributions.exponential import Exponential
 from spn.core.distributions.mixture import Mixture
 from spn.core.distributions.uniform import Uniform
 from spn.core.errors import SpnError
+from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import Binary, BinaryOp, as_node
 from spn.core.measure import FiringRate, Reward, TimeAverage
 from spn.core.net.model import (
@@ -269,6 +270,15 @@ def add_jitter(net: Net, indices: Iterable[int]) -> Net:
         if mean := t.distribution.mean():
             jittered = Uniform(low=mean * (1 - NOISE), high=mean * (1 + NOISE))
             transitions[i] = replace(t, distribution=jittered)
+    return replace(net, transitions=tuple(transitions))
+
+
+def level_weights(net: Net, exponent: float) -> Net:
+    """Return the net with the weights of its immediate transitions raised to a power below 1."""
+    transitions = (
+        t if isinstance(t, Timed) else replace(t, weight=fold(t.weight**exponent))
+        for t in net.transitions
+    )
     return replace(net, transitions=tuple(transitions))
 
 

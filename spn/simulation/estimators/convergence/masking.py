@@ -7,6 +7,7 @@ a run has sampled their effect. The same holds for a timeout or repair that matt
 from __future__ import annotations
 
 import math
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
@@ -20,7 +21,7 @@ from spn.core.compiled import compile_net
 from spn.core.errors import SpnError
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import Node
-from spn.core.net.model import Net, Timed
+from spn.core.net.model import ArcKind, Net
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.convergence.facts import (
@@ -36,7 +37,7 @@ from spn.simulation.estimators.convergence.facts import (
 )
 from spn.simulation.estimators.convergence.observations import repeat_net
 from spn.simulation.estimators.convergence.tails import LongPart, find_long_parts
-from spn.simulation.estimators.pilots import mix_in
+from spn.simulation.estimators.pilots import level_weights, mix_in
 
 SHARES = 0.5 ** np.arange(0.5, 8.5, 0.5)  # of long delays in successive pilots
 EXPONENTS = np.arange(1, 10) / 10  # of the weights of branches and failures in successive pilots
@@ -51,16 +52,18 @@ def _extrapolate(pilots: Iterable[tuple[float, float, float]], margin: float) ->
     events and its trials. `margin` events may be missing by chance. The probability of at least k of
     n causes is concave on logarithmic axes, so a line through two pilots overestimates it.
     """
-    bound, previous, farther = 1.0, 0.0, 0.0
+    bound, earlier = 1.0, list[tuple[float, float]]()  # distances with the least plausible shares
     with suppress(SpnError):  # A variant may reach an undefined marking.
         for distance, events, trials in pilots:
-            if not (events or previous):
+            if not (events or earlier):
                 return 0.0
-            if (share := (events + margin) / max(1.0, trials)) < previous:
-                bound = min(bound, share * (share / previous) ** (distance / (farther - distance)))
+            noise = 2 * math.sqrt(events)  # which the extrapolation magnifies
+            share = (events + margin + noise) / max(1.0, trials)
+            for farther, least in (x for x in earlier if share < x[1]):
+                bound = min(bound, share * (share / least) ** (distance / (farther - distance)))
             if events < margin:
                 break
-            previous, farther = events / max(1.0, trials), distance
+            earlier.append((distance, (events - noise) / max(1.0, trials)))
     return bound
 
 
@@ -84,6 +87,8 @@ class MaskingCheck:
         if end and self._net is facts.net:
             pause = duration / max(1.0, counters[Counter.FIRINGS].sum()) / 1000
             self._net = repeat_net(facts.net, *end, pause)
+        if not counters[Counter.STARTS].any():
+            counters = self._estimate_starts(counters)
         for indices in facts.random_groups:
             yield from islice(self._check_delays(indices, counters, duration), 1)
         starts, firings, _ = counters[ROWS]
@@ -94,6 +99,20 @@ class MaskingCheck:
             waits = (i for i in facts.representatives("transition") if is_cancelled[i])
             for i in islice(waits, MAX_PILOTED):
                 yield from self._check_wait(i, counters, is_cancelled)
+
+    def _estimate_starts(self, counters: Floats) -> Floats:
+        """Add the clocks started, which the direct method does not count, from the input tokens."""
+        arrivals: dict[str, float] = defaultdict(float)
+        for t, firings in zip(self.facts.net.transitions, counters[Counter.FIRINGS], strict=True):
+            for arc in (arc for arc in t.arcs if arc.kind is ArcKind.OUTPUT):
+                arrivals[arc.place] += firings
+        counters = counters.copy()
+        for i, t in self.facts.timed.items():
+            inputs = (arrivals[arc.place] for arc in t.arcs if arc.kind is ArcKind.INPUT)
+            counters[Counter.STARTS, i] = min(inputs, default=0) * bool(
+                counters[Counter.CLOCK_TIME, i]
+            )
+        return counters
 
     def _check_delays(
         self, indices: list[int], counters: Floats, duration: float
@@ -182,10 +201,7 @@ class MaskingCheck:
         `indices` normally run for `usual` seconds.
         """
         for exponent in EXPONENTS.tolist():
-            transitions = [
-                t if isinstance(t, Timed) else replace(t, weight=fold(t.weight**exponent))
-                for t in self._net.transitions
-            ]
+            transitions = list(level_weights(self._net, exponent).transitions)
             for j, probability in failures.items():
                 t = self.facts.timed[j]
                 transitions[j] = replace(t, speed=fold(t.speed * probability ** (exponent - 1)))

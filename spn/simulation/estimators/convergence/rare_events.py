@@ -57,6 +57,7 @@ from spn.simulation.estimators.convergence.facts import (
     NetFacts,
 )
 from spn.simulation.estimators.convergence.tails import spread_tails
+from spn.simulation.estimators.pilots import level_weights
 from spn.structural.symmetry.trees import map_expression
 
 BLOCKS = 256  # parts of a plain pilot run
@@ -231,16 +232,21 @@ class RareEventPilot:
         return (min(rate, bound or rate), markings) if markings else (bound, [])
 
     def _reach_by_extreme_draws(self) -> tuple[float, list[Marking]]:
-        """Reach an event that needs unusually short or long delays, which splitting cannot cause.
+        """Reach an event that needs extreme delays or several unlikely branches in one step.
 
         With normal scores that are s times larger, the logarithm of its rate is almost linear in
-        1 / s^2 (scaled-sigma sampling: Sun et al., IEEE Trans. CAD 34(7), 2015).
+        1 / s^2 (scaled-sigma sampling: Sun et al., IEEE Trans. CAD 34(7), 2015). The same holds
+        if the weights of the branches are raised to that power.
         """
         facts, net = self._facts, self._net
         groups = [g for g in facts.random_groups if not columns_of(facts.timed[g[0]].distribution)]
         points, markings = list[tuple[float, float]](), list[Marking]()
-        for inverse in INVERSE_VARIANCES if groups and obstacle(facts.net) else ():
-            transitions = list(net.transitions)
+        groups, has_branches = (
+            groups if obstacle(facts.net) else [],
+            self._counters[Counter.OFFERS].any(),
+        )
+        for inverse in INVERSE_VARIANCES if groups or has_branches else ():
+            transitions = list((level_weights(net, inverse) if has_branches else net).transitions)
             for group in groups:
                 spread = spread_tails(facts.timed[group[0]].distribution, inverse**-0.5)
                 for i in group:
