@@ -176,7 +176,7 @@ def test_limits_leave_it_unconverged() -> None:
     assert result.details["firings"] <= 50_000
     timed = simulate(mm1k(), seed=1, precision=1e-9, max_seconds=2.0)
     assert not timed.converged
-    assert any("2 s" in note for note in timed.notes)
+    assert "stopped at the time limit" in timed.notes
 
 
 def test_an_unstable_queue_does_not_converge() -> None:
