@@ -273,7 +273,7 @@ def add_jitter(net: Net, indices: Iterable[int]) -> Net:
     return replace(net, transitions=tuple(transitions))
 
 
-def level_weights(net: Net, exponent: float) -> Net:
+def temper_weights(net: Net, exponent: float) -> Net:
     """Return the net with the weights of its immediate transitions raised to a power below 1."""
     transitions = (
         t if isinstance(t, Timed) else replace(t, weight=fold(t.weight**exponent))

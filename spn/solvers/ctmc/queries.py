@@ -50,7 +50,7 @@ from spn.structural.symmetry.trees import rebuild_expression
 from spn.structural.token_delay import check_token_delays
 
 ROUNDING = 2e-15  # relative error of a computed term, which a subtraction can expose
-TINY = math.ulp(0)
+TINY = math.ulp(0)  # stands for 0 where a logarithm or a quotient must stay defined
 MAX_PERTURBATIONS = 16  # further terms of a measure are perturbed together
 # These keep quantiles independent of rounding in cumulative probabilities. The smaller one applies.
 SLACK, RELATIVE_SLACK = 1e-12, 1e-9
@@ -85,7 +85,7 @@ def check_queries(model: Model) -> Iterator[Diagnostic]:
                 )
 
 
-# --- what they need -------------------------------------------------------------------------------
+# --- required rewards -----------------------------------------------------------------------------
 
 
 def required_rewards(queries: Iterable[Special], net: Net) -> tuple[Reward, ...]:

@@ -145,7 +145,7 @@ class FiringChecks:
     ) -> None:
         """Examine rare events, and the interruptions that a somewhat longer run would not sample.
 
-        The slow part of a net may not wait for such a run, whose cost its `counters` do not show.
+        `may_wait` is False for the slow part of a net, whose `counters` understate that cost.
         """
         growth = _affordable_growth(counters) if may_wait else 1.0
         interruptions = {

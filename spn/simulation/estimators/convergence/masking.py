@@ -37,7 +37,7 @@ from spn.simulation.estimators.convergence.facts import (
 )
 from spn.simulation.estimators.convergence.observations import repeat_net
 from spn.simulation.estimators.convergence.tails import LongPart, find_long_parts
-from spn.simulation.estimators.pilots import level_weights, mix_in
+from spn.simulation.estimators.pilots import mix_in, temper_weights
 
 SHARES = 0.5 ** np.arange(0.5, 8.5, 0.5)  # of long delays in successive pilots
 EXPONENTS = np.arange(1, 10) / 10  # of the weights of branches and failures in successive pilots
@@ -201,7 +201,7 @@ class MaskingCheck:
         `indices` normally run for `usual` seconds.
         """
         for exponent in EXPONENTS.tolist():
-            transitions = list(level_weights(self._net, exponent).transitions)
+            transitions = list(temper_weights(self._net, exponent).transitions)
             for j, probability in failures.items():
                 t = self.facts.timed[j]
                 transitions[j] = replace(t, speed=fold(t.speed * probability ** (exponent - 1)))

@@ -57,7 +57,7 @@ from spn.simulation.estimators.convergence.facts import (
     NetFacts,
 )
 from spn.simulation.estimators.convergence.tails import spread_tails
-from spn.simulation.estimators.pilots import level_weights
+from spn.simulation.estimators.pilots import temper_weights
 from spn.structural.symmetry.trees import map_expression
 
 BLOCKS = 256  # parts of a plain pilot run
@@ -241,12 +241,10 @@ class RareEventPilot:
         facts, net = self._facts, self._net
         groups = [g for g in facts.random_groups if not columns_of(facts.timed[g[0]].distribution)]
         points, markings = list[tuple[float, float]](), list[Marking]()
-        groups, has_branches = (
-            groups if obstacle(facts.net) else [],
-            self._counters[Counter.OFFERS].any(),
-        )
+        groups = groups if obstacle(facts.net) else []  # Splitting suffices for a Markov chain.
+        has_branches = self._counters[Counter.OFFERS].any()
         for inverse in INVERSE_VARIANCES if groups or has_branches else ():
-            transitions = list((level_weights(net, inverse) if has_branches else net).transitions)
+            transitions = list((temper_weights(net, inverse) if has_branches else net).transitions)
             for group in groups:
                 spread = spread_tails(facts.timed[group[0]].distribution, inverse**-0.5)
                 for i in group:
@@ -312,8 +310,7 @@ class RareEventPilot:
         # If the highest level is common, the event still depends on the time spent there.
         usual = max((x for x in ends if x < typical), default=usual) if usual == typical else usual
         firings = max(1, self._elapsed)
-        first = max(typical, math.nextafter(usual, 1))
-        states, rate = self._collect_entrances(usual, first)
+        states, rate = self._collect_entrances(usual, max(typical, math.nextafter(usual, 1)))
         if not states:
             # The largest peak can be one rare firing, which must not count as a usual level.
             goal = math.nextafter(typical, math.inf)

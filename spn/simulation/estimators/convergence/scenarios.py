@@ -709,7 +709,7 @@ class ScenarioSearch:
         waiting = set[int]() if parent.repeats else parent.rare - parent.idle
         causes = writers & facts.memoryless & waiting
         outcome = replace(self._observer.observe(net, causes), watched=watched)
-        # Without a finished repetition, nothing is known to be common but what the event can enable.
+        # Without a finished repetition, only what changes the displaced places counts as common.
         common = parent.rare - outcome.rare if outcome.count else parent.rare & writers
         for group in set(facts.classes[list(common)].tolist()):
             self.consequences[group] = max(scenario.rate, self.consequences.get(group, 0.0))
