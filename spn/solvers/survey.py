@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 
 from spn.core import budget
 from spn.core.errors import AnalysisError, Diagnostic, LimitExceededError
-from spn.core.formatting import percent
+from spn.core.formatting import join_names, percent
 from spn.core.keywords import strict_keywords
 from spn.core.model import Model, validate_model
 from spn.core.result import Result, record_to_json
@@ -145,13 +145,12 @@ class Check:
 
     @property
     def agrees(self) -> bool | None:
-        """Whether the values agree, or None if they differ but a method states no error."""
-        same = self.first == self.second or (math.isnan(self.first) and math.isnan(self.second))
-        return (
-            same
-            or abs(self.first - self.second) <= self.allowed
-            or (False if self.stated else None)
-        )
+        """Whether the values agree, or None if they differ but an error is unknown or infinite."""
+        if self.first == self.second or (math.isnan(self.first) and math.isnan(self.second)):
+            return True
+        if self.allowed == math.inf:
+            return None
+        return abs(self.first - self.second) <= self.allowed or (False if self.stated else None)
 
     @property
     def apart(self) -> float:
@@ -166,10 +165,15 @@ def _tabulate(first: Result, second: Result, passed_over: str, also: str) -> Res
     verdicts = [c.agrees for c in checks.values()]
     agrees = False if False in verdicts else None if None in verdicts else True
     gaps = ", ".join(f"{n} by {percent(c.apart, 2)}" for n, c in checks.items() if not c.agrees)
+    doubt = f"{first.method} states no error, and {second.method} differs in {gaps}"
+    if unbounded := [n for n, c in checks.items() if c.allowed == math.inf and not c.agrees]:
+        doubt = (
+            f"the comparison with {second.method} has no finite error for {join_names(unbounded)}"
+        )
     sentence = {
         True: f"Verified by {second.method}{also and ' and '}{also}: all values agree within their errors.",
         False: f"NOT VERIFIED: {second.method} differs in {gaps}.",
-        None: f"Inconclusive: {first.method} states no error, and {second.method} differs in {gaps}.",
+        None: f"Inconclusive: {doubt}." + (also and f" All values agree with {also}."),
     }[agrees]
     rows = tuple(
         Row(

@@ -107,6 +107,18 @@ def test_wrong_value_is_detected():
     assert [n for n, c in second.details["checks"].items() if c["agrees"] is False] == [name]
 
 
+def test_a_simulation_without_a_finite_interval_verifies_nothing():
+    model = parse("""units none  place day = 1, night  measure x = throughput(step)
+        timed step : -> ~ exp(rate = 1) speed 1 + #night
+        timed dusk : day -> night ~ exp(rate = 1e-12)
+        timed dawn : night -> day ~ exp(rate = 2e-12)""")
+    result = solve(model)
+    assert result.measures["x"].value == pytest.approx(4 / 3)
+    second = verify(model, result, seed=1, max_seconds=5)
+    assert second.details["agrees"] is None
+    assert "has no finite error for x" in str(second)
+
+
 def test_an_approximation_that_states_no_error_is_not_contradicted():
     model = load("models/basics/epidemic.spn")
     second = verify(model, solve(model, method="meanfield"), seed=1, max_seconds=20)
