@@ -49,6 +49,8 @@ def deficit(condition: Node) -> Node | None:
             # Each argument must meet the limit, and progress of any of them counts.
             parts: list[Node] = [replace(condition, left=x) for x in extreme.arguments]
             return deficit(balanced_tree(BinaryOp.AND, parts))
+        case Binary(op=BinaryOp.GT, left=value, right=Number(value=0)) if _has_product(value):
+            return fold(_operand_deficit(nonzero_condition(value)))  # Each factor counts.
         case Binary(op=op) if op in COMPARISONS:
             return fold(_comparison_deficit(condition))
         case Binary(op=BinaryOp.AND | BinaryOp.OR as op, left=a, right=b):
@@ -88,6 +90,16 @@ def nonzero_condition(value: Node) -> Node:
             parts = [_combine(BinaryOp.AND, [c, nonzero_condition(x)]) for c, x in cases]
             return _combine(BinaryOp.OR, parts)
     return fold(value if deficit(value) is not None else value > 0)
+
+
+def _has_product(x: Node) -> bool:
+    """Return whether an expression is a non-negative sum with a product of variables."""
+    match x:
+        case Binary(op=BinaryOp.MUL, left=a, right=b):
+            return _is_non_negative(x) and constant(a) is None and constant(b) is None
+        case Binary(op=BinaryOp.ADD, left=a, right=b):
+            return _is_non_negative(x) and (_has_product(a) or _has_product(b))
+    return False
 
 
 def _is_non_negative(x: Node) -> bool:

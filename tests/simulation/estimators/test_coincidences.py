@@ -1,4 +1,4 @@
-"""Outages that need several failures in one step, and take more time than the precision allows."""
+"""Outages that need several failures at once, and take more time than the precision allows."""
 
 from __future__ import annotations
 
@@ -48,6 +48,89 @@ def test_the_cause_is_reported(text: str, cause: str) -> None:
     result = spn.simulate(spn.parse(text), seed=1, n_jobs=1, max_firings=2e6)
     assert not result.converged
     assert any(cause in note for note in result.notes), result.notes
+
+
+CHECKED = """units none  place w = 1, done, out, up = 3, down  measure x = throughput(step)
+timed fail : up -> down ~ exp(mean = 30) servers inf
+timed repair : down -> up ~ det(0.03) servers inf
+timed step : w -> done ~ gamma(mean = 0.1, cv = 0.1)
+timed heal : out -> w ~ det({outage})
+immediate fine : done -> w
+"""
+LIFETIMES = """units none  place live = 1, out, up = 2, down  measure x = throughput(step)
+timed fail : up -> down ~ {lifetime} servers inf
+timed repair : down -> up ~ exp(mean = 4) servers inf
+timed step : ?live -> ~ exp(mean = 0.1)
+immediate trip : live, ?2*down -> out
+timed heal : out -> live ~ det({{outage}})
+"""
+BRANCHES = """units none  place live = 1, out  measure x = throughput(step)
+param p[i in 1..2] : number = [1e-5, 2e-5]  place up[i in 1..2] = 1  place c[i in 1..2]
+place down[i in 1..2]
+timed work[i in 1..2] : up[i] -> c[i] ~ exp(mean = 0.5 * i)
+immediate keep[i in 1..2] : c[i] -> up[i] weight 1 - p[i]
+immediate lose[i in 1..2] : c[i] -> down[i] weight p[i]
+timed repair[i in 1..2] : down[i] -> up[i] ~ uniform(0.25 * i, 0.75 * i)
+immediate trip : live, ?down[1], ?down[2] -> out
+timed heal : out -> live ~ det({outage})
+timed step : -> ~ exp(mean = 1) when #out == 0
+"""
+RING = """units none  place live = 1, out  measure x = throughput(step)
+place up[i in 1..12] = 1  place down[i in 1..12]
+timed fail[i in 1..12] : up[i] -> down[i] ~ exp(mean = 100)
+timed repair[i in 1..12] : down[i] -> up[i] ~ det(0.05)
+immediate trip : live -> out
+    when any(#down[i] * #down[i mod 12 + 1] * #down[(i + 1) mod 12 + 1] > 0 for i in 1..12)
+timed heal : out -> live ~ det({outage})
+timed step : ?live -> ~ exp(mean = 0.1)
+"""
+ORDERED = """units none  place live = 1, out, check, a = 1, a1, a2, b = 1, b1
+timed step : ?live -> ~ exp(mean = 1)  measure x = throughput(step)
+timed fail_a : a -> a1 ~ exp(mean = 8400)
+timed detect : a1 -> a2 ~ erlang(6, mean = 0.1)  timed repair_a : a2 -> a ~ erlang(2, mean = 4.5)
+timed fail_b : b -> b1, check ~ erlang(4, mean = 43000)
+timed repair_b : b1 -> b ~ erlang(6, mean = 0.8)
+immediate pass : check ->  immediate trip : check, live -> out priority 2 when #a == 0 and #b == 0
+timed heal : out -> live ~ det({outage})
+"""
+# Independent parts that are down for shares q[i] of the time are all down for a share prod(q), and
+# enter that state at the rate prod(q) * sum(1 / repair time).
+OUTAGES = {
+    "guard at the end of a step": (
+        CHECKED + "immediate trip : done -> out when #up == 0 priority 2",
+        1e-8,
+    ),
+    "test arc": (CHECKED + "immediate trip : done, ?3*down -> out priority 2", 1e-8),
+    "weight": (CHECKED + "immediate trip : done -> out weight if(#up == 0, 100, 0)", 1e-8),
+    "wear-out": (LIFETIMES.format(lifetime="weibull(mean = 3e4, cv = 0.4)"), 9e-9),
+    "failures in one order": (ORDERED, 1.3e-8),
+    "unlikely branches": (BRANCHES, 6e-10),
+    "neighbours in a ring": (RING, 9e-8),
+}
+
+
+@pytest.mark.parametrize("share", [0.1, 1e-5])
+@pytest.mark.parametrize("name", OUTAGES)
+def test_an_outage_prevents_convergence_only_if_it_matters(name: str, share: float) -> None:
+    text, rate = OUTAGES[name]
+    model = spn.parse(text.format(outage=share / rate))
+    result = spn.simulate(model, seed=1, n_jobs=1, max_firings=6e6)
+    assert result.converged == (share < 1e-3), result.notes
+    assert result.converged or any("but the effect lasts" in note for note in result.notes)
+
+
+def test_an_outage_that_seems_negligible_but_would_outlast_the_run_gets_a_note() -> None:
+    text = LIFETIMES.format(lifetime="exp(mean = 3e7)").format(outage=1e7)
+    result = spn.simulate(spn.parse(text), seed=1, n_jobs=1)
+    assert result.converged
+    (note,) = (note for note in result.notes if "too rarely to matter" in note)
+    assert "once in 1e+14 s" in note  # The rate is 2 * 4 / 3e7^2.
+
+
+def test_maintenance_windows_can_overlap_if_their_lengths_are_random() -> None:
+    text = LIFETIMES.format(lifetime="det(3e4)").format(outage=1e7)
+    result = spn.simulate(spn.parse(text), seed=1, n_jobs=1, max_firings=2e6)
+    assert any("trip fires only" in note for note in result.notes), result.notes
 
 
 def test_noisy_pilots_do_not_hide_a_hang_during_a_failure_of_the_watchdog() -> None:

@@ -124,6 +124,9 @@ class NetFacts:
         self.distributions = list(distinct)
         self.moments = [(d.mean(), d.variance()) for d in distinct]
         self.memoryless = {i for i, t in self.timed.items() if memoryless_rate(t)}
+        # Long random delays, such as lifetimes, that run beside the usual behaviour of long runs.
+        # A pilot restarts their clocks, but in the steady state they have a random age.
+        self.lifetimes: set[int] = set()
         self._residuals: dict[int, float | None] = {}
         self._time_scales: dict[int, float] = {}
         self.families = family_labels(t.name for t in net.transitions)
@@ -268,7 +271,7 @@ class NetFacts:
         unknown.
         """
         expected = max(counters[Counter.FIRINGS, i], counters[Counter.EXPECTED, i])
-        if not expected and i in self.memoryless:
+        if not expected and (i in self.memoryless or i in self.lifetimes):
             enabled = counters[
                 Counter.PROGRESS_TIME if i in self.varying_speed else Counter.CLOCK_TIME, i
             ]

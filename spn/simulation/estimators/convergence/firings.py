@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass
 
 import numpy as np
@@ -182,7 +182,8 @@ class FiringChecks:
             *(facts.classes[i] for i in followers.difference(missed)),
             *search.consequences,
         }
-        yield from self._check_scenarios(duration, limit)
+        yield from (problems := list(self._check_scenarios(duration, limit)))
+        yield from self._note_outages(duration, {name for p in problems for name in p.measures})
         # Pilots restart all clocks, so they miss work that is preempted again and again.
         trusted = all(t.memory is not Memory.REPEAT for t in facts.timed.values())
         for i, x in undersampled.items():
@@ -245,3 +246,21 @@ class FiringChecks:
                     "set a horizon, or use an exact method",
                     scenario.measures,
                 )
+
+    def _note_outages(self, duration: float, reported: Set[str]) -> Iterator[Problem]:
+        """Note the outages that would outlast the runs, and whose rate only a pilot has estimated."""
+        outages = [
+            s
+            for s in self._search.scenarios.values()
+            if s.reached and s.rate and duration < s.seconds < math.inf and s.key[0] != "draws"
+        ]
+        for s in sorted(outages, key=lambda s: -s.rate * s.seconds):
+            if measures := s.measures - reported:
+                estimate = f"once in {1 / s.rate:.0e} s" if s.rate > NEGLIGIBLE else "none"
+                message = (
+                    f"the values assume that {s.description} too rarely to matter, although the "
+                    f"effect lasts about {s.seconds:.2g} s (rough estimate of the rate: {estimate}); "
+                    "check this with an exact method"
+                )
+                yield Problem(Severity.NOTE, message, measures)
+                reported = reported | measures

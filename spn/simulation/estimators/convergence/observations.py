@@ -11,7 +11,7 @@ from itertools import chain, count, islice
 import numpy as np
 
 from spn.core.compiled import compile_net
-from spn.core.compiled.dependency import all_token_changes, token_changes
+from spn.core.compiled.dependency import all_token_changes, changed_places, token_changes
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.exponential import Exponential
 from spn.core.distributions.uniform import Uniform
@@ -236,17 +236,44 @@ def may_have_infinite_mean(times: Floats) -> bool:
     return all(part.mean() > MIN_TAIL_WEIGHT for part in np.split(spacings, TAIL_RANKS[:-1]))
 
 
-def repeat_net(net: Net, horizon: float, end: Node | None, pause: float) -> Net:
+def find_background(net: Net, frequent: Set[int], watched: Set[str], usual: Marking) -> set[str]:
+    """Return the places of the frequent cycles that take no part in an event.
+
+    Such a cycle exchanges no tokens with the `watched` places, and holds as many tokens in the
+    initial marking of `net` as in the `usual` one.
+    """
+    changes = [all_token_changes(net)[i] for i in frequent]
+    cycles: list[set[str]] = []
+    for change in filter(None, changes):
+        joined = set(change).union(*(x for x in cycles if not x.isdisjoint(change)))
+        cycles = [*(x for x in cycles if x.isdisjoint(joined)), joined]
+    weights = random_invariant(
+        net, [{p: k for p, k in x.items() if k is not None} for x in changes]
+    )
+    terms = zip(net.places, weights, usual, strict=True)
+    drift = {p.name: weight * (p.initial - tokens) for p, weight, tokens in terms}
+    return set[str]().union(
+        *(x for x in cycles if x.isdisjoint(watched) and abs(sum(drift[p] for p in x)) < 1e-5)
+    )
+
+
+def repeat_net(
+    net: Net, horizon: float, end: Node | None, pause: float, background: Set[str] = frozenset()
+) -> Net:
     """Return a net that starts again after `horizon` seconds, or about `pause` seconds after `end`
     holds. The transitions that do so come last.
+
+    The places of the `background` keep their tokens, and its transitions their clocks.
     """
-    arcs = [Arc(place=p.name, kind=ArcKind.FLUSH) for p in net.places]
+    places = [p for p in net.places if p.name not in background]
+    arcs = [Arc(place=p.name, kind=ArcKind.FLUSH) for p in places]
     arcs += [
         Arc(place=p.name, kind=ArcKind.OUTPUT, multiplicity=as_node(p.initial))
-        for p in net.places
+        for p in places
         if p.initial
     ]
-    clocks = [t.name for t in net.transitions if isinstance(t, Timed)]
+    timed = (t for t in net.transitions if isinstance(t, Timed))
+    clocks = [t.name for t in timed if not any(arc.place in background for arc in t.arcs)]
     # Continuous delays cannot tie with those of the net, or change its tick.
     restarts: list[tuple[str, Distribution, Node | None]] = []
     if end is not None:
@@ -407,6 +434,16 @@ class Observer:
                 for rise in (x for x in self._find_rises(value + IMPOSSIBLE) if x not in known):
                     self.onsets[rise] = i
                     yield rise
+        # A branch may test a rare state only now and then, such as at the end of a step.
+        tests: list[Node] = [
+            Tokens(a.place) >= a.multiplicity for a in t.arcs if a.kind is ArcKind.TEST
+        ]
+        tests += parts
+        if tests and not isinstance(t, Timed) and i not in self.onsets.values():
+            state = fold(balanced_tree(BinaryOp.AND, tests))
+            if state not in known and places_of(state).isdisjoint(changed_places(t)):
+                self.onsets[state] = i
+                yield state
         # A branch whose weight vanishes leaves the choice to its rivals.
         if places_of(t.weight) and next(self._scans) < MAX_CONDITIONS:
             yield from self._find_rises(1 / (t.weight + IMPOSSIBLE))

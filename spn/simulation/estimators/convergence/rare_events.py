@@ -466,29 +466,32 @@ class RareEventPilot:
         expected = self._find_improbable(counters)
         if not expected:
             return 0.0, []
-        indices, ratios = list(expected), np.array(list(expected.values())) * len(expected) / FORCED
+        indices, plain_firings = list(expected), np.array(list(expected.values()))
         # States of one level can differ, so start from one in which the rarest firing is possible.
         exposures = np.array(changes)[
-            :, [Counter.CLOCK_TIME, Counter.EXPECTED], indices[ratios.argmin()]
+            :, [Counter.CLOCK_TIME, Counter.EXPECTED], indices[plain_firings.argmin()]
         ]
         self._load(states[int(exposures.any(axis=1).argmax()) % len(states)])
         plain = self._engine, self._initial
         self._start(
             with_marking(boost(self._facts, self._net, indices, counters), self._engine.marking)
         )
-        weights, markings, count = list[float](), list[Marking](), 0
+        firings, markings = list[Floats](), dict[int, Marking]()  # by trial
         for _ in self._run_trials([self._initial], low, goal, MAX_TRIALS):
-            count += 1
             if self._level() >= goal:
-                firings = self._engine.counters()[Counter.FIRINGS, indices]
-                weights.append(float(np.prod(ratios**firings)))
-                markings.append(self._engine.marking)
-            if len(weights) > TRIALS // 4:
+                markings[len(firings)] = self._engine.marking
+            firings.append(self._engine.counters()[Counter.FIRINGS, indices])
+            if len(markings) > TRIALS // 4:
                 break
-        if not weights:
+        if not markings:
             self._engine, self._initial = plain
             return 0.0, []
-        return min(1.0, sum(weights) / count), self._renew(markings[int(np.argmax(weights))])
+        # Restarted clocks can fire much less often than those of the states, so measure the boost.
+        forced_firings = np.clip(np.mean(firings, axis=0), plain_firings, FORCED / len(indices))
+        ratios = plain_firings / forced_firings
+        weights = {k: float(np.prod(ratios ** firings[k])) for k in markings}
+        likeliest = markings[max(weights, key=weights.__getitem__)]
+        return min(1.0, sum(weights.values()) / len(firings)), self._renew(likeliest)
 
     def _renew(self, marking: Marking) -> list[bytes]:
         """Return the state with this marking, whose clocks start again in every trial."""
@@ -506,7 +509,7 @@ class RareEventPilot:
     def _find_improbable(self, counters: Floats) -> dict[int, float]:
         """Return the expected firings of the transitions that a trial enables but hardly fires.
 
-        Those that change the level are preferred.
+        Those that change the level, or compete with one that does, are preferred.
         """
         facts, usual = self._facts, self._counters
         active, usually_active = facts.active_time(counters), facts.active_time(usual)
@@ -519,6 +522,10 @@ class RareEventPilot:
                 firings = usual[Counter.FIRINGS, i] * active[i] / usually_active[i]
             if 0 < firings < FORCED / 2:
                 expected[i] = firings
-        places = places_of(self._reward.value)
-        direct = [i for i in expected if places & changed_places(self._net.transitions[i])]
+        places, transitions = places_of(self._reward.value), self._net.transitions
+        branches = (
+            t for t in transitions if not isinstance(t, Timed) and places & changed_places(t)
+        )
+        places |= {arc.place for t in branches for arc in t.arcs if arc.kind is ArcKind.INPUT}
+        direct = [i for i in expected if places & changed_places(transitions[i])]
         return {i: expected[i] for i in direct or expected}

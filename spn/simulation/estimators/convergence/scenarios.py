@@ -14,13 +14,13 @@ from __future__ import annotations
 import math
 from collections.abc import Hashable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace
-from functools import cache, cached_property
+from functools import cache, cached_property, partial
 from itertools import islice
 from textwrap import shorten
 
 import numpy as np
 
-from spn.core.compiled.dependency import all_token_changes, changed_places
+from spn.core.compiled.dependency import all_token_changes, changed_places, enabling_reads
 from spn.core.distributions.base import Distribution
 from spn.core.errors import SpnError
 from spn.core.expr.evaluate import evaluate, fold
@@ -43,6 +43,7 @@ from spn.core.net.enabling import enabling_condition, unopposed_condition
 from spn.core.net.model import (
     NEEDS,
     Marking,
+    Net,
     Timed,
     Transition,
     disable_transitions,
@@ -76,6 +77,7 @@ from spn.simulation.estimators.convergence.observations import (
     Observer,
     assume,
     evaluate_size,
+    find_background,
     repeat_net,
 )
 from spn.simulation.estimators.convergence.rare_events import NEGLIGIBLE, RareEventPilot, boost
@@ -225,6 +227,11 @@ class ScenarioSearch:
             rare=self._observer.find_rare(counters, threshold) | set(interruptions),
             interruptions=interruptions,
         )
+        # Their clocks have run for much of the time, so nothing cancels them early.
+        seconds = counters[Counter.CLOCK_TIME] / (1 + counters[Counter.STARTS])
+        slow = {i for i in root.rare if seconds[i] > RARE * duration}
+        constant = slow.intersection(self.facts.rigid) - self._randomly_started
+        self.facts.lifetimes = slow - constant
         self._search(root)
 
     def search_replications(
@@ -265,6 +272,12 @@ class ScenarioSearch:
         return {
             s.transition for s in scenarios if (s.rate or s.reached) and s.transition is not None
         }
+
+    @cached_property
+    def _randomly_started(self) -> Set[int]:
+        """The transitions whose phase a random delay can shift."""
+        facts = self.facts
+        return facts.graph.influenced(facts.timed.keys() - set(facts.rigid))
 
     @cached_property
     def _queues(self) -> list[tuple[Queue, int]]:
@@ -550,7 +563,9 @@ class ScenarioSearch:
             if not is_root and known and known.reached:
                 # Another route to a known event matters only if it is more probable.
                 exposed = isinstance(event, int) and self._is_exposed(event, parent.counters)
-                if not exposed or parent.rate <= 2 * known.rate:
+                if parent.rate <= 2 * known.rate or not (
+                    exposed or self._may_matter(known, parent)
+                ):
                     continue
             if self._pilots >= MAX_EVENTS:
                 if known is None:
@@ -565,6 +580,14 @@ class ScenarioSearch:
             if is_root:
                 self.direct.add(scenario.key)
 
+    def _may_matter(self, known: Scenario, parent: Observation) -> bool:
+        """Return whether a long outage seems negligible, but would not be if it followed the parent.
+
+        Splitting underestimates a rate by far if it takes the failures in an unlikely order.
+        """
+        limit = self.facts.precision / 10 / max(known.seconds, NEGLIGIBLE)
+        return not self._observer.end and NEGLIGIBLE < known.rate < limit < parent.rate
+
     def _find_new_events(self, run: Observation) -> Iterator[tuple[Event, Scenario, int]]:
         """Yield the events of a run that its earlier scenarios do not contain."""
         classes = self.facts.classes
@@ -578,8 +601,11 @@ class ScenarioSearch:
         exposure = self.facts.active_time(run.counters) + run.counters[Counter.EXPECTED]
         obstacles = {i for i in run.rare if not exposure[i] or classes[i] in impossible}
         first = {scenario.key for _, scenario, _ in self._find_events(run, run.rare)}
+        # A scenario of unknown rate, or a far less probable one than this, explains nothing.
+        least = RARE * run.rate if run.rate < 1 else 0.0
+        explained = {group for group, rate in self.consequences.items() if rate >= least}
         for event, scenario, replicas in self._find_events(run, obstacles):
-            if scenario.key not in first and classes[scenario.transition] not in self.consequences:
+            if scenario.key not in first and classes[scenario.transition] not in explained:
                 yield event, scenario, replicas
 
     def _examine(
@@ -703,12 +729,16 @@ class ScenarioSearch:
             if parent.returned is None
             else parent.returned,
         )
-        net = repeat_net(with_marking(facts.net, markings[0]), horizon, end, self._observer.pause)
+        start = with_marking(facts.net, markings[0])
+        repeat = partial(repeat_net, start, horizon, end, self._observer.pause)
         writers = {facts.index[name] for place in watched for name in facts.graph.writers(place)}
         # Within a scenario or a replication, a rare transition with a clock may be the repair.
         waiting = set[int]() if parent.repeats else parent.rare - parent.idle
-        causes = writers & facts.memoryless & waiting
-        outcome = replace(self._observer.observe(net, causes), watched=watched)
+        causes = writers & (facts.memoryless | facts.lifetimes) & waiting
+        outcome = self._observer.observe(repeat(), causes)
+        if background := self._find_background(start, watched, outcome):
+            outcome = self._observer.observe(repeat(background), causes)
+        outcome = replace(outcome, watched=watched)
         # Without a finished repetition, only what changes the displaced places counts as common.
         common = parent.rare - outcome.rare if outcome.count else parent.rare & writers
         for group in set(facts.classes[list(common)].tolist()):
@@ -731,6 +761,27 @@ class ScenarioSearch:
         ):
             return replace(scenario, seconds=1 / scenario.rate)  # until the next such event
         return scenario
+
+    def _find_background(self, start: Net, watched: Set[str], outcome: Observation) -> set[str]:
+        """Return the places of the cycles that must run on between the repetitions of a scenario.
+
+        A short scenario meets them in a random phase, but its repetitions would always restart them
+        in the same one. Cycles that the event holds up are restarted, or their backlogs would add up.
+        """
+        assert self._baseline is not None
+        facts, usual = self.facts, self._baseline
+        if self._observer.end or not outcome.count:
+            return set()
+        frequent = set(np.flatnonzero(usual.counters[Counter.FIRINGS]).tolist())
+        timed = {i: facts.timed[i] for i in frequent & facts.timed.keys()}
+        held = (t for t in timed.values() if watched & (enabling_reads(t, ()) | places_of(t.speed)))
+        involved = set(watched).union(*map(changed_places, held))
+        places = find_background(start, frequent, involved, usual.markings[0])
+        firings = outcome.counters[Counter.FIRINGS]
+        is_short = any(
+            firings[i] < outcome.count for i in timed if places & changed_places(timed[i])
+        )
+        return places if is_short else set()
 
     def _search_marking(
         self, parent: Observation, event: Node, scenario: Scenario
