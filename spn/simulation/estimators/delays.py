@@ -93,7 +93,7 @@ class TokenStream(Stream):
         per_token = max(1.0, self.engine.firings / ((len(self.rows) + 1) * self.batch))
         firings = min(CHUNK, math.ceil(per_token * max(FIRST_BATCH, self.batch - len(self.open))))
         self.absorbed = self.simulator.run(self.engine, firings, np.inf) is StopReason.STILL
-        log = self.engine.take_log()
+        self.firings, log = self.engine.firings, self.engine.take_log()
         arrived, departed = (log["instant"][log["transition"] == t] for t in self.ends)
         matched, self.arrivals = np.split(np.vstack([self.arrivals, arrived]), [len(departed)])
         high, low = (departed - matched)[~np.isnan(matched[:, 0])].T

@@ -105,6 +105,11 @@ def test_a_constant_time_is_known() -> None:
     assert v.half_width == pytest.approx(0, abs=1e-9)
 
 
+def test_a_short_queue_needs_no_long_warm_up() -> None:
+    model = spn.parse(QUEUE.format(distribution="uniform(0, 2)"))
+    assert simulate(model, seed=6, precision=0.3).details["firings"] < 200_000
+
+
 @pytest.mark.slow
 def test_engines_agree() -> None:
     model = spn.parse(QUEUE.format(distribution="uniform(0, 2)"))
