@@ -93,6 +93,21 @@ timed repair_b : b1 -> b ~ erlang(6, mean = 0.8)
 immediate pass : check ->  immediate trip : check, live -> out priority 2 when #a == 0 and #b == 0
 timed heal : out -> live ~ det({outage})
 """
+STALL = """units none  place out, ready = 1, stalled, buffer  measure x = throughput(step)
+timed step : !out -> ~ lognormal(mean = 1, cv = 0.05)
+timed stall : ready -> stalled ~ exp(mean = 1000)  timed resume : stalled -> ready ~ exp(mean = 10)
+timed arrive : !out -> buffer ~ exp(mean = 10)
+timed write : buffer, ?ready -> ~ uniform(0.005, 0.015) servers 1
+immediate trip : 20*buffer -> out  timed heal : out -> ~ det({outage}) servers 1
+"""
+# An absence sees five failures with probability prod(k / (k + 50) for k in 2..6) = 1.6e-6.
+CREW = """units none  place out, here = 1, away, up = 6, down  measure x = throughput(step)
+timed step : !out -> ~ gamma(mean = 1, cv = 0.05)
+timed leave : here -> away ~ exp(mean = 1e4)  timed come_back : away -> here ~ exp(mean = 20)
+timed fail : up, !out -> down ~ exp(mean = 1000) servers inf
+timed repair : down, ?here -> up ~ exp(mean = 1) servers 1
+immediate trip : 5*down -> 5*up, out  timed heal : out -> ~ det({outage}) servers 1
+"""
 # Independent parts that are down for shares q[i] of the time are all down for a share prod(q), and
 # enter that state at the rate prod(q) * sum(1 / repair time).
 OUTAGES = {
@@ -104,12 +119,14 @@ OUTAGES = {
     "weight": (CHECKED + "immediate trip : done -> out weight if(#up == 0, 100, 0)", 1e-8),
     "wear-out": (LIFETIMES.format(lifetime="weibull(mean = 3e4, cv = 0.4)"), 9e-9),
     "failures in one order": (ORDERED, 1.3e-8),
+    "overflow during a stall": (STALL, 2**-20 / 1010),
+    "failures while the crew is away": (CREW, 1.7e-10),
     "unlikely branches": (BRANCHES, 6e-10),
     "neighbours in a ring": (RING, 9e-8),
 }
 
 
-@pytest.mark.parametrize("share", [0.1, 1e-5])
+@pytest.mark.parametrize("share", [0.1, 1e-6])
 @pytest.mark.parametrize("name", OUTAGES)
 def test_an_outage_prevents_convergence_only_if_it_matters(name: str, share: float) -> None:
     text, rate = OUTAGES[name]

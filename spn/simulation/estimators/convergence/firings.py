@@ -153,9 +153,9 @@ class FiringChecks:
             for i, x in undersampled.items()
             if x.is_interruption and x.expected * self.facts.replicas[i] * growth < MIN_FIRINGS
         }
-        self._search.search_long_runs(
-            tuple(map(int, runs[0].marking)), counters, duration, interruptions
-        )
+        marking = tuple(map(int, runs[0].marking))
+        self._search.search_long_runs(marking, counters, duration, interruptions)
+        self._search.search_seldom_modes(marking, counters, duration, interruptions)
 
     def check_firings(
         self,
@@ -249,12 +249,7 @@ class FiringChecks:
 
     def _note_outages(self, duration: float, reported: Set[str]) -> Iterator[Problem]:
         """Note the outages that would outlast the runs, and whose rate only a pilot has estimated."""
-        outages = [
-            s
-            for s in self._search.scenarios.values()
-            if s.reached and s.rate and duration < s.seconds < math.inf and s.key[0] != "draws"
-        ]
-        for s in sorted(outages, key=lambda s: -s.rate * s.seconds):
+        for s in self._search.list_outages(duration):
             if measures := s.measures - reported:
                 estimate = f"once in {1 / s.rate:.0e} s" if s.rate > NEGLIGIBLE else "none"
                 message = (

@@ -201,7 +201,7 @@ class ScenarioSearch:
         self.consequences: dict[int, float] = {}
         self._pending: list[Observation] = []
         self._baseline: Observation | None = None
-        self._pilots = 0
+        self._pilots, self._has_searched_modes = 0, False
         self._losses: list[Loss] = []  # that have not been examined yet
         self._stalls: list[Stall] | None = None
         self._firings: Floats = np.zeros(len(facts.net.transitions))  # of the long runs
@@ -233,6 +233,35 @@ class ScenarioSearch:
         constant = slow.intersection(self.facts.rigid) - self._randomly_started
         self.facts.lifetimes = slow - constant
         self._search(root)
+
+    def list_outages(self, duration: float) -> list[Scenario]:
+        """Return the scenarios that would outlast the runs but do end, the most costly first."""
+        scenarios = (s for s in self.scenarios.values() if s.rate and s.key[0] != "draws")
+        outages = (s for s in scenarios if duration < s.seconds < math.inf)
+        return sorted(outages, key=lambda s: -s.rate * s.seconds)
+
+    def search_seldom_modes(
+        self, marking: Marking, counters: Floats, duration: float, interruptions: Set[int]
+    ) -> None:
+        """Approach outages that seem negligible again, from each event that the runs seldom have.
+
+        A buffer may overflow only while its server is stalled. Splitting loses those few states.
+        """
+        facts, outages = self.facts, self.list_outages(duration)
+        if self._has_searched_modes or not outages:
+            return
+        firings, offers = counters[[Counter.FIRINGS, Counter.OFFERS]]
+        is_cause = (2 * facts.active_time(counters) > duration) | (RARE * offers > firings)
+        seldom = self._observer.find_rare(counters, RARE * firings.max())
+        causes = {i for i in seldom if is_cause[i] and firings[i]} - interruptions
+        if causes and outages[0].rate * outages[0].seconds < facts.precision / 10:
+            search = ScenarioSearch(facts)
+            search.search_long_runs(marking, counters, duration, causes | interruptions)
+            for s in search.list_outages(duration):
+                known = self.scenarios.get(s.key)
+                if s.reached and (not known or s.rate > known.rate):
+                    self.scenarios[s.key] = s
+            self._has_searched_modes = True
 
     def search_replications(
         self, counters: Floats, duration: float, horizon: float, end: Node | None
@@ -585,8 +614,10 @@ class ScenarioSearch:
 
         Splitting underestimates a rate by far if it takes the failures in an unlikely order.
         """
-        limit = self.facts.precision / 10 / max(known.seconds, NEGLIGIBLE)
-        return not self._observer.end and NEGLIGIBLE < known.rate < limit < parent.rate
+        assert self._baseline is not None
+        if self._observer.end or known.seconds <= self._baseline.duration:
+            return False
+        return NEGLIGIBLE < known.rate < self.facts.precision / 10 / known.seconds < parent.rate
 
     def _find_new_events(self, run: Observation) -> Iterator[tuple[Event, Scenario, int]]:
         """Yield the events of a run that its earlier scenarios do not contain."""
