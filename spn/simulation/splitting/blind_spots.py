@@ -20,7 +20,7 @@ from spn.simulation.estimators.convergence.facts import (
     Problem,
     Severity,
 )
-from spn.simulation.estimators.convergence.rare_events import has_heavy_tail
+from spn.simulation.estimators.convergence.tails import has_heavy_tail
 
 ADVICE = "splitting cannot favour that route to the event, so use an exact method"
 

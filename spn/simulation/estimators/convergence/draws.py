@@ -39,11 +39,11 @@ from spn.simulation.estimators.convergence.facts import (
     Severity,
 )
 from spn.simulation.estimators.convergence.losses import TAKES
-from spn.simulation.estimators.convergence.rare_events import has_heavy_tail
 from spn.simulation.estimators.convergence.tails import (
     Tail,
     estimate_tail_index,
     find_longest_relevant,
+    has_heavy_tail,
 )
 from spn.simulation.estimators.pilots import find_spikes
 from spn.structural.bounds import bounds

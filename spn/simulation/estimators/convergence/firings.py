@@ -251,11 +251,11 @@ class FiringChecks:
         """Note the outages that would outlast the runs, and whose rate only a pilot has estimated."""
         for s in self._search.list_outages(duration):
             if measures := s.measures - reported:
-                estimate = f"once in {1 / s.rate:.0e} s" if s.rate > NEGLIGIBLE else "none"
+                rate = f"roughly once in {1 / s.rate:.0e} s" if s.rate > NEGLIGIBLE else "unknown"
                 message = (
                     f"the values assume that {s.description} too rarely to matter, although the "
-                    f"effect lasts about {s.seconds:.2g} s (rough estimate of the rate: {estimate}); "
-                    "check this with an exact method"
+                    f"effect lasts about {s.seconds:.2g} s; its rate is {rate}, but pilot runs can "
+                    "be far off, so check this with an exact method"
                 )
                 yield Problem(Severity.NOTE, message, measures)
                 reported = reported | measures

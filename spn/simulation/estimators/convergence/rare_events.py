@@ -15,7 +15,6 @@ import numpy as np
 
 from spn.core.compiled import compile_net
 from spn.core.compiled.dependency import all_token_changes, changed_places
-from spn.core.distributions.base import Distribution
 from spn.core.distributions.exponential import Exponential
 from spn.core.distributions.joint import columns_of
 from spn.core.errors import SpnError
@@ -56,7 +55,7 @@ from spn.simulation.estimators.convergence.facts import (
     RULE_OF_THREE,
     NetFacts,
 )
-from spn.simulation.estimators.convergence.tails import spread_tails
+from spn.simulation.estimators.convergence.tails import has_heavy_tail, spread_tails
 from spn.simulation.estimators.pilots import temper_weights
 from spn.structural.symmetry.trees import map_expression
 
@@ -86,11 +85,6 @@ def extrapolate_tail(typical: float, largest: float, limit: float) -> float:
     if largest >= limit:
         return 1.0
     return float(BLOCKS ** ((largest - limit) / (largest - typical)))
-
-
-def has_heavy_tail(distribution: Distribution) -> bool:
-    """Return whether the tail is clearly heavier than exponential, for which this ratio is 2."""
-    return bool(distribution.quantile(1 - 1e-12) > 2.2 * distribution.quantile(1 - 1e-6))
 
 
 def boost(facts: NetFacts, net: Net, indices: Sequence[int], counters: Floats) -> Net:

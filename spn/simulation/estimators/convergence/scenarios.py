@@ -592,9 +592,8 @@ class ScenarioSearch:
             if not is_root and known and known.reached:
                 # Another route to a known event matters only if it is more probable.
                 exposed = isinstance(event, int) and self._is_exposed(event, parent.counters)
-                if parent.rate <= 2 * known.rate or not (
-                    exposed or self._may_matter(known, parent)
-                ):
+                is_promising = exposed or self._may_matter(known, parent)
+                if not is_promising or parent.rate <= 2 * known.rate:
                     continue
             if self._pilots >= MAX_EVENTS:
                 if known is None:

@@ -120,6 +120,11 @@ def estimate_tail_index(distribution: Distribution) -> float:
         return float(np.nan_to_num(np.log(1e6) / np.log(ratio), nan=np.inf))
 
 
+def has_heavy_tail(distribution: Distribution) -> bool:
+    """Return whether the tail is clearly heavier than exponential, for which that power is 20."""
+    return estimate_tail_index(distribution) < 17.5
+
+
 def has_remote_mean(distribution: Distribution) -> bool:
     """Return whether the mean is infinite, or mostly due to values beyond all rare delays."""
     values, probabilities, _ = _discretise(distribution)
