@@ -33,6 +33,7 @@ _SUMMARY = re.compile(
 )
 _COMMA_NUMBER = re.compile(r"(?i)-?(\d+|\d{1,3}(\.\d{3})+)(,\d+)?(e[+-]?\d+)?")
 THOUSANDS = re.compile(r"-?[1-9]\d{0,2},\d{3}")
+_BELOW_THOUSAND = re.compile(r"\d{1,3}|\D*")  # or missing
 _DOTTED_THOUSANDS = re.compile(r"[1-9]\d{0,2}\.\d{3}")
 
 
@@ -77,12 +78,13 @@ def numbered_rows(source: Source, report: Report) -> Iterator[Row]:
     }
     # Spreadsheets that separate cells by semicolons separate thousands by points.
     for name, *column in zip(*(cells for _, cells in sample), strict=False):
+        large = [cell for cell in column if not _BELOW_THOUSAND.fullmatch(cell)]
         if (
             f"{header[0]};".encode() in source.head.replace(b'"', b"")
-            and column
-            and all(map(_DOTTED_THOUSANDS.fullmatch, column))
+            and large
+            and all(map(_DOTTED_THOUSANDS.fullmatch, large))
         ):
-            report("point that may separate thousands, read as decimal", f"{name} {column[0]}")
+            report("point that may separate thousands, read as decimal", f"{name} {large[0]}")
     has_names = not any(map(is_number, header))
     has_labels = has_names and len(header) > 1 and header[0].lower() not in OPERATION_COLUMNS
     # Among numbered steps, a label in any language marks a summary.

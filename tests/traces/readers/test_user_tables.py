@@ -56,6 +56,8 @@ READABLE: dict[str, tuple[str, dict[str, str], Any, str]] = {
     "quoted comma": (rows("ms", lambda i: f'"{MS[i]}"'.replace(".", ",")), {}, S, ""),
     "points and commas": ("step;us\n0;1.057,5\n1;1.200\n2;900\n", {}, [1057.5e-6, 12e-4, 9e-4], ""),
     "points only": ("step;ms\n0;1.057\n1;1.200\n", {}, [1057e-6, 12e-4], "thousands"),
+    "points and integers": ("step;ms\n0;784\n1;1.200\n", {}, [0.784, 12e-4], "thousands"),
+    "decimal points": ("step;ms\n0;0.784\n1;1.200\n2;2\n", {}, [784e-6, 12e-4, 2e-3], ""),
     "totals": (f"{PLAIN}Total,4000\nmean,100\n", {}, S, "Total, 4000, and 1 more"),
     "truncated": (rows("step,ms,loss", lambda i: f"{i},{MS[i]},2") + "40,1", {}, S, "line 42"),
     "missing": (f"{PLAIN}40,\n41,NA\n", {}, S, "line 42"),
