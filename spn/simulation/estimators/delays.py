@@ -10,6 +10,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterator
 from dataclasses import replace
+from functools import partial
 from typing import ClassVar
 
 import numpy as np
@@ -37,7 +38,11 @@ from spn.simulation.estimators.intervals import (
     regroup,
     unobserved_probability_bound,
 )
-from spn.simulation.estimators.quantiles import QuantileInterval, spanning_interval
+from spn.simulation.estimators.quantiles import (
+    QuantileInterval,
+    confirm_single_value,
+    spanning_interval,
+)
 from spn.simulation.options import SimulationOptions
 from spn.simulation.record import observe
 from spn.simulation.streams import CHUNK, EngineChoice, Simulator, Stream
@@ -224,9 +229,9 @@ class TokenDelayEstimation(Estimation):
         for m in self.model.measures:
             for p in measure_rewards(m.body, self.model.net):
                 if isinstance(p, Delay) and p.quantile is not None:
-                    self.assessment.intervals[m.name] = self._quantile(
-                        runs, float(p.quantile), self.functions[m.name], self.rewards.index(p)
-                    )
+                    function, column = self.functions[m.name], self.rewards.index(p)
+                    estimate = partial(self._quantile, runs, float(p.quantile), function, column)
+                    self.assessment.intervals[m.name] = confirm_single_value(estimate, self.options)
                     self.assessment.unseen.pop(m.name, None)
 
     def _quantile_samples(self, sample: Outcome) -> Iterator[tuple[str, float, float, float]]:
@@ -237,16 +242,20 @@ class TokenDelayEstimation(Estimation):
                     yield m.name, float(p.quantile), tokens, STREAMS * BATCHES * MAX_KEPT
 
     def _quantile(
-        self, runs: list[list[Floats]], level: float, function: Function, column: int
+        self,
+        runs: list[list[Floats]],
+        level: float,
+        function: Function,
+        column: int,
+        confidence: float,
     ) -> QuantileInterval:
         """Estimate a measure that depends on one quantile."""
-        c = self.options.confidence
         ordered = np.sort(np.concatenate([x for run in runs for x in run]))
         middle = _empirical_quantile(ordered, level)
         rounding = 2 * ROUNDING * middle
         # At an atom, the distribution function can cross the level on either side.
         share = max(
-            (self._share(runs, middle + side) for side in (-rounding, rounding)),
+            (self._share(runs, middle + side, confidence) for side in (-rounding, rounding)),
             key=lambda share: share.half_width,
         )
         ends = [
@@ -263,18 +272,18 @@ class TokenDelayEstimation(Estimation):
         return spanning_interval(
             of(middle),
             [of(x) for x in (*ends, middle)],
-            confidence=c,
+            confidence=confidence,
             samples=share.samples,
             share=relative_error,
             source=share,
         )
 
-    def _share(self, runs: list[list[Floats]], limit: float) -> Interval:
+    def _share(self, runs: list[list[Floats]], limit: float, confidence: float) -> Interval:
         """Estimate the fraction of tokens whose delay is at most ``limit``."""
         rows = [np.array([[len(x), (x <= limit).sum()] for x in run], dtype=float) for run in runs]
         grouped = np.concatenate([_group_rows(run) for run in rows])
         return Sample(rows=grouped, streams=len(runs), replications=len(runs)).interval(
-            lambda a: float(a[0]), self.options.confidence
+            lambda a: float(a[0]), confidence
         )
 
     def _may_vary(self, p: Reward, value: float) -> bool:

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import numpy as np
 
@@ -33,9 +33,11 @@ from spn.core.expr.nodes import (
 )
 from spn.simulation.engines.protocol import Floats
 from spn.simulation.estimators.intervals import Interval, student
+from spn.simulation.options import SimulationOptions
 
 SLACK = 1e-12  # rounding tolerance of a distribution function
 CLOSE = 1e-9  # relative tolerance for non-integer values
+MAX_LOOKS = 100  # times that a run is assumed to test its stopping rule
 MAX_CUTS = 24  # of the distribution function of one expression in one run
 WHOLE = frozenset({BinaryOp.ADD, BinaryOp.SUB, BinaryOp.MUL, BinaryOp.IDIV, *COMPARISONS, *LOGICAL})
 
@@ -85,6 +87,22 @@ def spanning_interval(
         high=high,
         share=share,
     )
+
+
+def confirm_single_value(
+    estimate: Callable[[float], QuantileInterval], options: SimulationOptions
+) -> QuantileInterval:
+    """Return ``estimate(confidence)``, at a higher confidence if it contains only one value.
+
+    Such an interval meets any target, so a run stops the first time that it occurs. Next to a jump
+    of the distribution function, repeated tests would often stop on the wrong side. The Bonferroni
+    correction prevents that.
+    """
+    interval = estimate(options.confidence)
+    if options.replications is None and math.isclose(interval.low, interval.high, rel_tol=CLOSE):
+        confirmed = estimate(1 - (1 - options.confidence) / MAX_LOOKS)
+        return replace(confirmed, confidence=options.confidence)
+    return interval
 
 
 # --- independent times ----------------------------------------------------------------------------

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from fractions import Fraction
+from functools import cache, partial
 
 from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import Binary, BinaryOp, Node, Number, Tokens, balanced_tree, exact
@@ -38,6 +39,7 @@ from spn.simulation.estimators.quantiles import (
     CLOSE,
     LevelCrossing,
     QuantileInterval,
+    confirm_single_value,
     crossing,
     is_integer_valued,
     spanning_interval,
@@ -190,16 +192,19 @@ class SteadyStateQuantiles(AverageEstimation):
         return [2.0]
 
     def _estimate(self, sample: Outcome) -> None:
-        c = self.options.confidence
-        shares = [sample.interval(f, c) for f in self.cuts.shares]
+        band = cache(lambda confidence: [sample.interval(f, confidence) for f in self.cuts.shares])
         self.assessment.unseen, self.assessment.intervals = {}, {}
         for m in self.model.measures:
-            self.assessment.intervals[m.name] = self._quantile(m, shares, sample)
-        self.finer = self._refine_cuts(shares)
+            estimate = partial(self._quantile, m, band, sample)
+            self.assessment.intervals[m.name] = confirm_single_value(estimate, self.options)
+        self.finer = self._refine_cuts(band(self.options.confidence))
 
-    def _quantile(self, m: Measure, shares: list[Interval], sample: Outcome) -> QuantileInterval:
+    def _quantile(
+        self, m: Measure, band: Callable[[float], list[Interval]], sample: Outcome, c: float
+    ) -> QuantileInterval:
         of, level = self._transform(m), float(self.quantiles[m.name].level)
-        c, n = self.options.confidence, max(s.samples for s in shares)
+        shares = band(c)
+        n = max(s.samples for s in shares)
         if any(math.isnan(s.value) for s in shares):
             if self.given is not None and self.proofs.unseen(FiringRate(self.given), 0.0):
                 self.assessment.unseen[m.name] = (FiringRate(self.given),)

@@ -42,7 +42,7 @@ from spn.simulation.estimators.intervals import (
     unobserved_rate_bound,
 )
 from spn.simulation.estimators.pilots import run_extreme_pilots
-from spn.simulation.estimators.quantiles import order_statistic_interval
+from spn.simulation.estimators.quantiles import confirm_single_value, order_statistic_interval
 from spn.simulation.estimators.recurrent_classes import closed_classes
 from spn.simulation.estimators.transient import (
     at_times,
@@ -278,10 +278,9 @@ class PassageEstimation(TransientEstimation):
 
         for m in self.model.measures:
             if p in measure_rewards(m.body, self.model.net):
-                transform = restrict(self.functions[m.name])
-                self.assessment.intervals[m.name] = order_statistic_interval(
-                    times, float(p.quantile), self.options.confidence, transform
-                )
+                f = restrict(self.functions[m.name])
+                estimate = partial(order_statistic_interval, times, float(p.quantile), function=f)
+                self.assessment.intervals[m.name] = confirm_single_value(estimate, self.options)
                 self.assessment.unseen.pop(m.name, None)
 
     def _may_vary(self, p: Reward, value: float) -> bool:

@@ -395,3 +395,30 @@ def test_quantile_among_values_that_the_pilot_missed(net: str, expression: str, 
     result = spn.simulate(model, seed=1, n_jobs=1)
     assert result.converged
     assert result["median"] == pytest.approx(median, rel=0.01)
+
+
+# --- levels next to a jump ------------------------------------------------------------------------
+
+# In each, the value is 1 with probability 0.499 and 100 otherwise, so the median is 100.
+JUMPS = {
+    "passage": """
+        timed t : a -> b ~ mix(0.499: det(1), 0.501: det(100))
+        measure x = quantile(0.5, time until #b > 0)""",
+    "marking": """
+        timed t : a -> b ~ exp(mean = 0.499)
+        timed u : b -> a ~ exp(mean = 0.501)
+        measure x = quantile(0.5, 1 + 99 * #b)""",
+    "token delay": """
+        timed t : a -> b ~ exp(mean = 1)
+        timed u : b -> a ~ mix(0.499: det(1), 0.501: det(100))
+        measure x = quantile(0.5, time from t to u)""",
+}
+
+
+@pytest.mark.parametrize("kind", JUMPS)
+def test_run_does_not_stop_on_the_wrong_side_of_a_jump(kind: str) -> None:
+    """A run misses with probability below 0.003, so the false-alarm probability is about 0.01."""
+    model = parse(f"units none\nplace a = 1, b{JUMPS[kind]}")
+    precision = 0.03 if kind == "passage" else 0.01  # Replications are slower.
+    results = (simulate(model, seed=seed, precision=precision, n_jobs=1) for seed in range(50))
+    assert sum(not covers(result, "x", 100) for result in results) <= 1
