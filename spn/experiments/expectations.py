@@ -1,8 +1,8 @@
 """Evaluation of ``expect`` statements.
 
-A simulated equality passes once the 99.9 % interval of the difference is narrower than the
-tolerance and overlaps it. It fails once the two are clearly apart. Until then the simulation
-continues, so a wide interval never decides anything.
+A simulated equality passes once the 99.9 % interval of the difference lies within the
+tolerance. It fails once the two are clearly apart. Until then the simulation continues, so a wide
+interval never decides anything.
 """
 
 from __future__ import annotations
@@ -192,8 +192,8 @@ def decide(e: Expectation, left: float, right: float, half_width: float | None) 
     if not (finite and math.isfinite(half_width)):
         return Outcome.UNDECIDED
     if e.op == "==":
-        passes = half_width < tolerance
-        fails = excess - half_width * (1 if passes else SEPARATION) > tolerance
+        passes = excess + half_width < tolerance
+        fails = excess - half_width * (1 if half_width < tolerance else SEPARATION) > tolerance
     else:
         passes, fails = excess <= -SEPARATION * half_width, excess > SEPARATION * half_width
     return Outcome.FAIL if fails else Outcome.PASS if passes else Outcome.UNDECIDED
