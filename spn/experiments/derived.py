@@ -133,8 +133,11 @@ def _ratio(result: Result, base: Result, measure: str, comparisons: int = 1) -> 
     return replace(linear, value=ratio, error=error, unit="", unit_factor=1.0, digits=3, note="")
 
 
-def leaders(rows: Sequence[Row], measure: str, sign: int) -> list[Row]:
-    """Return the best row and those that tie with it. `sign` is 1 to maximise, -1 to minimise."""
+def leaders(rows: Sequence[Row], measure: str, sign: int, n_rankings: int = 1) -> list[Row]:
+    """Return the best row and those that tie with it. `sign` is 1 to maximise, -1 to minimise.
+
+    The error probability is shared among `n_rankings` such rankings.
+    """
     solved = [(r, r.result) for r in rows if r.result and not math.isnan(r.result[measure])]
     if not solved:
         return []
@@ -142,7 +145,7 @@ def leaders(rows: Sequence[Row], measure: str, sign: int) -> list[Row]:
     return [
         row
         for row, result in solved
-        if not significant_difference(best, result, measure, max(1, len(solved) - 1))
+        if not significant_difference(best, result, measure, n_rankings * max(1, len(solved) - 1))
     ]
 
 
@@ -159,7 +162,7 @@ def describe_leaders(table: ResultTable, over: str, sign: int) -> Iterator[str]:
     for others, rows in table.along(MODEL):
         x = others.pop(over, None)
         ahead = (
-            leaders(rows, table.measure, sign)
+            leaders(rows, table.measure, sign, len(table.rows) // n_models)
             if sum(_is_estimated(r, table.measure) for r in rows) == n_models
             else []
         )

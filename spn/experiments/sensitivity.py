@@ -12,7 +12,7 @@ from typing import Any
 
 from spn.core.errors import ModelError, NotApplicableError
 from spn.core.expr.nodes import Exact, Node, Number
-from spn.core.formatting import number
+from spn.core.formatting import join_names, number
 from spn.core.model import Model
 from spn.core.net.model import Timed, Transition, timed_transitions
 from spn.core.result import Estimate, Result
@@ -123,9 +123,11 @@ def sensitivity(
         for row in () if any(map(_needs_smaller_step, speeds)) else speeds:
             if _strength(row) and row.result:
                 bottlenecks[name] = row.result.details["name"]
+                rivals = _list_rivals(row, speeds)
                 table = table.annotate(
                     f"Of all {candidates}, {bottlenecks[name]} affects {name} most: "
                     f"1 % more speed changes it by {number(row.result['elasticity'], 2)} %."
+                    + (f" The effect of {join_names(rivals)} may be as large." if rivals else "")
                 )
                 break
     if skipped := [n for n in model.overridable if n not in dict(nearby)]:
@@ -333,6 +335,19 @@ def _needs_smaller_step(row: Row) -> bool:
 def _is_one_sided(row: Row) -> bool:
     """Return whether a derivative rests on one neighbour, which gives only the first order."""
     return row.result is not None and bool(row.result.details["one_sided"])
+
+
+def _list_rivals(leader: Row, rows: Sequence[Row]) -> list[str]:
+    """Return the names of the other rows whose elasticity may be as large, given the errors."""
+    least = _strength(leader) - (leader.measures["elasticity"].error or 0.0)
+    names = [
+        row.result.details["name"]
+        for row in rows
+        if row is not leader and row.result
+        if round(abs(row.result["elasticity"]), 7) + (row.measures["elasticity"].error or 0)
+        >= least
+    ]
+    return names if len(names) <= 4 else [*names[:3], f"{len(names) - 3} others"]
 
 
 def _strength(row: Row) -> float:

@@ -194,3 +194,11 @@ def test_cost_allows_for_priced_measures_and_missing_names():
     cost = table.rows[0].measures["cost"]
     assert cost.low < 20_000 < cost.high  # by Little's law
     assert any("no hosts in one" in note for note in table.notes)
+
+
+def test_equal_models_have_no_winner_on_a_fine_grid():
+    """About 5 % of the tables name a winner, so the false-alarm probability is 0.002."""
+    models, grid = [source("a", "x"), source("b", "x")], {"x": list(range(1, 31))}
+    options = {"precision": 0.05, "n_jobs": 1}
+    tables = (spn.compare(models, grid, "simulate", seed=seed, **options) for seed in range(6))
+    assert sum(any("has the highest" in s for s in table.summary) for table in tables) <= 2

@@ -138,3 +138,13 @@ def test_change_that_cancellation_hides_is_not_an_exact_zero():
         timed repair : down -> up ~ exp(mean = 10) servers inf  measure x = 1 - P(#up > 0)""")
     estimate = spn.sensitivity(model).select(parameter="mttf").rows[0].measures["elasticity"]
     assert abs(estimate.value + 3) < estimate.error
+
+
+@pytest.mark.parametrize(("mean", "is_tie"), [(1, True), (1.1, False)])
+def test_tie_between_bottlenecks_is_reported(mean, is_tie):
+    """In a cycle, the elasticity of each transition is its share of the cycle time."""
+    model = spn.parse(
+        f"""units none  place a = 1, b  measure x = throughput(u)
+        timed u : a -> b ~ exp(mean = {mean})  timed v : b -> a ~ exp(mean = 1)"""
+    )
+    assert ("The effect of v may be as large" in spn.sensitivity(model).summary[0]) == is_tie
