@@ -61,7 +61,7 @@ def numbered_rows(source: Source, report: Report) -> Iterator[Row]:
 
     Blank lines, comments and repeated headers are skipped. Rows of totals and other statistics,
     and rows that are cut off, are skipped and reported. Raises DataError (E0807) if a row has more
-    cells than the first.
+    cells than the first, or is a different header.
     """
     rows = _split_lines(source, report)
     sample = list(islice(rows, SAMPLE_ROWS))
@@ -76,15 +76,7 @@ def numbered_rows(source: Source, report: Report) -> Iterator[Row]:
         for i, cell in enumerate(cells)
         if "," in cell and _COMMA_NUMBER.fullmatch(cell) and not THOUSANDS.fullmatch(cell)
     }
-    # Spreadsheets that separate cells by semicolons separate thousands by points.
-    for name, *column in zip(*(cells for _, cells in sample), strict=False):
-        large = [cell for cell in column if not _BELOW_THOUSAND.fullmatch(cell)]
-        if (
-            f"{header[0]};".encode() in source.head.replace(b'"', b"")
-            and large
-            and all(map(_DOTTED_THOUSANDS.fullmatch, large))
-        ):
-            report("point that may separate thousands, read as decimal", f"{name} {large[0]}")
+    _report_dotted_thousands(source, [cells for _, cells in sample], report)
     has_names = not any(map(is_number, header))
     has_labels = has_names and len(header) > 1 and header[0].lower() not in OPERATION_COLUMNS
     # Among numbered steps, a label in any language marks a summary.
@@ -97,6 +89,16 @@ def numbered_rows(source: Source, report: Report) -> Iterator[Row]:
     for line, cells in chain(sample[1:], rows):
         if has_names and cells == header:
             continue
+        if (
+            has_names
+            and cells[0] == header[0]
+            and any(cells[1:])
+            and not any(map(is_number, cells))
+        ):
+            message = (
+                f"{source.path}, line {line}: the header differs from that in line {sample[0][0]}"
+            )
+            raise make_error(DataError, "E0807", message, help="put each table in its own file")
         if len(cells) > len(header) and any(cells[len(header) :]):
             raise make_error(
                 DataError,
@@ -119,6 +121,18 @@ def numbered_rows(source: Source, report: Report) -> Iterator[Row]:
             report("incomplete row, left out", f"line {line}")
         else:
             yield line, cells
+
+
+def _report_dotted_thousands(source: Source, sample: list[list[str]], report: Report) -> None:
+    # Spreadsheets that separate cells by semicolons separate thousands by points.
+    for name, *column in zip(*sample, strict=False):
+        large = [cell for cell in column if not _BELOW_THOUSAND.fullmatch(cell)]
+        if (
+            f"{sample[0][0]};".encode() in source.head.replace(b'"', b"")
+            and large
+            and all(map(_DOTTED_THOUSANDS.fullmatch, large))
+        ):
+            report("point that may separate thousands, read as decimal", f"{name} {large[0]}")
 
 
 def _split_lines(source: Source, report: Report) -> Iterator[Row]:

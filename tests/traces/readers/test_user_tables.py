@@ -312,3 +312,10 @@ def test_opt_is_the_optimizer_only_on_its_own(tmp_path: Path, name: str, update:
     text = rows("step,op,duration_ms", lambda i: f"{i},{name},5\n{i},backward,{MS[i]}")
     job = detect_job(spn.read_trace(write(tmp_path, text)))
     assert job.steps[0].update == pytest.approx(update)
+
+
+@pytest.mark.parametrize("index", ["step", ""])
+def test_second_header_with_another_unit_is_an_error(tmp_path: Path, index: str) -> None:
+    text = f"{index},duration_ms\n0,100\n1,110\n2,90\n{index},duration_s\n0,0.1\n1,0.11\n"
+    with pytest.raises(spn.SpnError, match="line 5: the header differs"):
+        spn.read_trace(write(tmp_path, text))
