@@ -205,7 +205,7 @@ class Excursion:
                 return marking
         return None
 
-    def _returns(self, engine: CompiledTrajectory) -> bool:
+    def _returns(self, engine: CompiledTrajectory, is_repeat: bool = False) -> bool:
         """Return whether the count comes back, or is clearly still on its way."""
         levels = []
         for marking in self._observe(engine, self.max_firings):
@@ -215,9 +215,12 @@ class Excursion:
         parts = np.array_split(levels, 8)
         # If most firings leave the count unchanged, as failed retries do, the fall is short and noisy.
         steps = np.diff(levels[3 * len(levels) // 8 :])
-        if 2 * np.count_nonzero(steps) < len(steps) and -steps.sum() > 2.5 * np.linalg.norm(steps):
+        is_significant = -steps.sum() > 2.5 * np.linalg.norm(steps)
+        if is_significant and (is_repeat or 2 * np.count_nonzero(steps) < len(steps)):
             return True
-        return all(parts[k + 2].max() < parts[k].min() for k in (3, 4, 5))
+        # A random walk without drift can also fall steadily, but hardly twice in a row.
+        is_steady = all(parts[k + 2].max() < parts[k].min() for k in (3, 4, 5))
+        return is_steady and bool(is_significant or is_repeat or self._returns(engine, True))
 
 
 def run_extreme_pilots(net: Net, check: Callable[[], None]) -> Iterator[Marking]:

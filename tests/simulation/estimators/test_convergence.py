@@ -604,3 +604,16 @@ def test_hangs_beside_a_rival_that_is_seldom_enabled() -> None:
     result = spn.simulate(model, seed=1, n_jobs=1, precision=0.05, max_firings=1e7)
     assert not result.converged
     assert any(note.startswith("step can take") for note in result.notes)
+
+
+@pytest.mark.parametrize("threshold", [15, 20])
+def test_queue_whose_drift_vanishes_has_no_finite_mean(threshold: int) -> None:
+    """Beyond the threshold, pi(n) / pi(n - 1) = n / (n + 1.5), so pi(n) falls like n^-1.5."""
+    model = spn.parse(
+        f"""units none  place q  measure x = E(#q)
+        timed arrive : -> q ~ exp(rate = 1)
+        timed serve : q -> ~ exp(rate = if(#q < {threshold}, 3, 1 + 1.5 / #q)) servers 1"""
+    )
+    result = spn.simulate(model, seed=1, n_jobs=1)
+    assert not result.converged
+    assert any("does not return" in note for note in result.notes)
