@@ -150,7 +150,11 @@ def match_line(
 ) -> Iterator[tuple[TimerKind, dict[str, str], bool]]:
     """Yield each timer of a line with its fields, and whether it times training."""
     text = _COMPOUND_TIME.sub(_as_seconds, raw)
-    text = re.sub(r"\b(\d+) ?s (\d{1,3}) ?ms\b(?!/)", lambda m: f"{m[1]}.{m[2]:0>3}s", text)
+    text = re.sub(
+        r"\b(\d+) ?s (\d{1,3})(?:\.(\d+))? ?ms\b(?!/)",
+        lambda m: f"{m[1]}.{m[2]:0>3}{m[3] or ''}s",
+        text,
+    )
     if block := None if pattern else _BLOCK.search(text):
         field = next(part for part in (*re.split("[|,;]", text), text) if block[0] in part)
         is_mean = _PER_STEP.search(field.replace(block[0], " "))

@@ -319,3 +319,10 @@ def test_second_header_with_another_unit_is_an_error(tmp_path: Path, index: str)
     text = f"{index},duration_ms\n0,100\n1,110\n2,90\n{index},duration_s\n0,0.1\n1,0.11\n"
     with pytest.raises(spn.SpnError, match="line 5: the header differs"):
         spn.read_trace(write(tmp_path, text))
+
+
+def test_log_with_seconds_and_fractional_milliseconds(tmp_path: Path) -> None:
+    path = tmp_path / "train.log"
+    path.write_text("".join(f"step {i} took 1s {62 + i % 3}.5ms\n" for i in range(6)))
+    trace = spn.read_trace(path, pattern="step {step} took {time}{unit}")
+    assert durations(trace)[0] == pytest.approx([1.0625, 1.0635, 1.0645] * 2)
