@@ -153,10 +153,10 @@ def _choose_bins(
     low, high = support.values[0], support.values[-1]
     values = (
         [float(x) for x in range(round(low), round(high) + 1)]
-        if support.whole and high - low < max_bins
+        if support.is_integer and high - low < max_bins
         else list(support.values)
     )
-    if len(values) <= max_bins and (support.complete or support.whole):
+    if len(values) <= max_bins and (support.complete or support.is_integer):
         singles = [_Range(x, x, single=True) for x in values]
         return (
             singles
@@ -164,7 +164,7 @@ def _choose_bins(
             else [_Range(-math.inf, low), *singles, _Range(high + 1, math.inf)]
         )
     width = (high - low) / max_bins or 1.0
-    if support.whole:
+    if support.is_integer:
         width = math.ceil((high - low + 1) / max_bins)
     edges = [
         low + k * width for k in range(max_bins + 1) if k == 0 or low + (k - 1) * width <= high

@@ -39,7 +39,9 @@ SLACK = 1e-12  # rounding tolerance of a distribution function
 CLOSE = 1e-9  # relative tolerance for non-integer values
 MAX_LOOKS = 100  # times that a run is assumed to test its stopping rule
 MAX_CUTS = 24  # of the distribution function of one expression in one run
-WHOLE = frozenset({BinaryOp.ADD, BinaryOp.SUB, BinaryOp.MUL, BinaryOp.IDIV, *COMPARISONS, *LOGICAL})
+INTEGER_OPS = frozenset(
+    {BinaryOp.ADD, BinaryOp.SUB, BinaryOp.MUL, BinaryOp.IDIV, *COMPARISONS, *LOGICAL}
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -164,7 +166,7 @@ def is_integer_valued(node: Node) -> bool:
             return (
                 op in COMPARISONS
                 or op in LOGICAL
-                or (op in WHOLE and is_integer_valued(a) and is_integer_valued(b))
+                or (op in INTEGER_OPS and is_integer_valued(a) and is_integer_valued(b))
             )
         case Conditional(then=a, otherwise=b):
             return is_integer_valued(a) and is_integer_valued(b)
@@ -180,12 +182,12 @@ def is_integer_valued(node: Node) -> bool:
 class Support:
     """The values of an expression: all of them if ``complete``, else those observed.
 
-    If ``whole`` is set, any other integer is considered possible too, and otherwise any number.
+    If ``is_integer`` is set, any other integer is considered possible too, and otherwise any number.
     Those numbers are resolved to the relative ``resolution``.
     """
 
     values: tuple[float, ...]
-    whole: bool
+    is_integer: bool
     complete: bool
     resolution: float = 1e-3
 
@@ -196,7 +198,7 @@ class Support:
         observed = [x for x in self.values if low < x < high]
         if self.complete:
             return _thin(observed)
-        if not self.whole:
+        if not self.is_integer:
             return self._choose_real_cuts(_thin(observed), low, high)
         first = low + 1 if math.isfinite(low) else min(observed, default=high)
         last = high - 1 if math.isfinite(high) else max(observed, default=low)
@@ -226,11 +228,11 @@ class Support:
     def lowest_above(self, x: float) -> float:
         """Return a lower bound on all possible values above ``x``."""
         following = self.after(x)
-        return following if self.complete or self.whole or x >= _just_below(following) else x
+        return following if self.complete or self.is_integer or x >= _just_below(following) else x
 
     def after(self, x: float) -> float:
         """Return the next known value above ``x``, or ``x`` if there is none."""
-        if self.whole and not self.complete and math.isfinite(x):
+        if self.is_integer and not self.complete and math.isfinite(x):
             return x + 1
         return next((v for v in self.values if v > x), x)
 

@@ -116,7 +116,7 @@ class SteadyStateQuantiles(AverageEstimation):
         """Return the initial cuts, which extend beyond the observed values if those are
         integers.
         """
-        if self.support.complete or not self.support.whole:
+        if self.support.complete or not self.support.is_integer:
             return self.support.inside(-math.inf, math.inf)
         least = self.support.values[0] - 1
         return [least, *self.support.inside(least, math.inf)]
@@ -222,7 +222,7 @@ class SteadyStateQuantiles(AverageEstimation):
             key=lambda s: s.half_width,
             default=shares[0],
         )
-        is_value = self.support.whole or low in self.support.values
+        is_value = self.support.is_integer or low in self.support.values
         adjacent = is_value and math.isfinite(at.reached) and at.reached <= self.support.after(low)
         relative_error = source.half_width / min(level, 1 - level) if adjacent else math.inf
         if (

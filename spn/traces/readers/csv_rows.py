@@ -124,7 +124,7 @@ def numbered_rows(source: Source, report: Report) -> Iterator[Row]:
 
 
 def _report_dotted_thousands(source: Source, sample: list[list[str]], report: Report) -> None:
-    # Spreadsheets that separate cells by semicolons separate thousands by points.
+    """Warn about 1.057 in a table with semicolons, whose locale may group thousands by points."""
     for name, *column in zip(*sample, strict=False):
         large = [cell for cell in column if not _BELOW_THOUSAND.fullmatch(cell)]
         if (

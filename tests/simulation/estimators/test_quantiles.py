@@ -113,14 +113,14 @@ def test_a_band_is_inverted() -> None:
 
 
 def test_possible_values() -> None:
-    support = Support((0.0, 0.5, 2.0), whole=False, complete=True)
+    support = Support((0.0, 0.5, 2.0), is_integer=False, complete=True)
     assert (
         support.inside(0, 2) == [0.5]
         and support.after(0.5) == 2
         and support.after(2) == 2
         and support.after(-math.inf) == 0
     )
-    whole = Support((3.0, 9.0), whole=True, complete=False)
+    whole = Support((3.0, 9.0), is_integer=True, complete=False)
     assert whole.inside(3, 6) == [4, 5] and whole.after(3) == 4
     beyond = whole.inside(8, math.inf)
     assert beyond[0] == 9 and beyond[-1] > 16 and all(x.is_integer() for x in beyond)
