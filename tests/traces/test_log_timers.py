@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 
 import spn
+from spn.traces.records import Trace
 
 
 @pytest.mark.parametrize(
@@ -90,3 +91,47 @@ def test_timestamps_in_whole_seconds(tmp_path: Path, seconds: float) -> None:
     trace = spn.read_trace(path)
     assert trace.duration_ns / 1e9 == pytest.approx([seconds] * 300)
     assert "whole seconds" in str(trace.problems)
+
+
+def read_times(tmp_path: Path, times: str, pattern: str | None) -> Trace:
+    """Read a log with one step for each of the times, which semicolons separate."""
+    path = tmp_path / "train.log"
+    path.write_text("".join(f"step {i} took {x}\n" for i, x in enumerate(times.split(";") * 3)))
+    return spn.read_trace(path, pattern=pattern)
+
+
+PATTERNS = pytest.mark.parametrize("pattern", [None, "step {step} took {time} ?{unit}"])
+
+
+@PATTERNS
+@pytest.mark.parametrize(
+    ("times", "seconds"),
+    [
+        (".95s;1.25s", [0.95, 1.25]),
+        ("950ms;1,250ms", [0.95, 1.25]),
+        ("1,100.0ms;1,250.5ms", [1.1, 1.2505]),
+        ("950ms;1s250ms", [0.95, 1.25]),
+        ("1m 1s 62.5ms;61 seconds and 250 milliseconds", [61.0625, 61.25]),
+    ],
+)
+def test_notation_of_times(
+    tmp_path: Path, pattern: str | None, times: str, seconds: list[float]
+) -> None:
+    trace = read_times(tmp_path, times, pattern)
+    assert trace.duration_ns / 1e9 == pytest.approx(seconds * 3)
+    assert not trace.problems
+
+
+@PATTERNS
+@pytest.mark.parametrize("other", ["2.05m", "2 m", "1h 5m", "nan", "1'250ms", "0,75s", "<1s"])
+def test_unreadable_time_is_reported(tmp_path: Path, pattern: str | None, other: str) -> None:
+    trace = read_times(tmp_path, f"1.50s;1.25s;1.75s;{other}", pattern)
+    assert any(other in problem.example for problem in trace.problems)
+
+
+@PATTERNS
+def test_ambiguous_separators(tmp_path: Path, pattern: str | None) -> None:
+    with pytest.raises(spn.SpnError, match="decimal point"):
+        read_times(tmp_path, "3,415s;2,871s", pattern)
+    assert "comma that may be" in str(read_times(tmp_path, "3,415ms;2,871ms", pattern).problems)
+    assert "point that may" in str(read_times(tmp_path, "950ms;1.250ms", pattern).problems)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import csv
 import re
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain, islice
 
 from spn.core.errors import DataError, make_error
@@ -33,6 +33,7 @@ _SUMMARY = re.compile(
 )
 _COMMA_NUMBER = re.compile(r"(?i)-?(\d+|\d{1,3}(\.\d{3})+)(,\d+)?(e[+-]?\d+)?")
 THOUSANDS = re.compile(r"-?[1-9]\d{0,2},\d{3}")
+MAY_BE_THOUSANDS = "point that may separate thousands, read as decimal"
 _BELOW_THOUSAND = re.compile(r"\d{1,3}|\D*")  # or missing
 _DOTTED_THOUSANDS = re.compile(r"[1-9]\d{0,2}\.\d{3}")
 
@@ -126,13 +127,15 @@ def numbered_rows(source: Source, report: Report) -> Iterator[Row]:
 def _report_dotted_thousands(source: Source, sample: list[list[str]], report: Report) -> None:
     """Warn about 1.057 in a table with semicolons, whose locale may group thousands by points."""
     for name, *column in zip(*sample, strict=False):
-        large = [cell for cell in column if not _BELOW_THOUSAND.fullmatch(cell)]
-        if (
-            f"{sample[0][0]};".encode() in source.head.replace(b'"', b"")
-            and large
-            and all(map(_DOTTED_THOUSANDS.fullmatch, large))
-        ):
-            report("point that may separate thousands, read as decimal", f"{name} {large[0]}")
+        has_semicolons = f"{sample[0][0]};".encode() in source.head.replace(b'"', b"")
+        if has_semicolons and (dotted := find_dotted_thousands(column)):
+            report(MAY_BE_THOUSANDS, f"{name} {dotted}")
+
+
+def find_dotted_thousands(numbers: Iterable[str]) -> str:
+    """Return a number such as 1.057 if all but the integers below 1000 have that form, else ""."""
+    large = [number for number in numbers if not _BELOW_THOUSAND.fullmatch(number)]
+    return large[0] if large and all(map(_DOTTED_THOUSANDS.fullmatch, large)) else ""
 
 
 def _split_lines(source: Source, report: Report) -> Iterator[Row]:

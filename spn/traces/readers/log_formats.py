@@ -89,9 +89,11 @@ FORMATS: Final = tuple(
     )
 )
 _COMPOUND_TIME: Final = re.compile(
-    r"\b(?:(\d+) ?h ?)?(\d+) ?m(?:in)? ?(\d+(?:\.\d+)?) ?s(?:ec)?\b|"
+    r"(?<![\w.,])(?:(?:(\d+) ?h ?)?(\d+) ?m(?:in)? ?)?(\d+(?:\.\d+)?) ?s(?:ec(?:onds?)?)?"
+    r"(?:(?: | and )?(\d{1,3}(?:\.\d+)?) ?(?:ms|milliseconds)(?! ?/))?\b|"
     r"(?<![\d:])(\d):(\d\d):(\d\d\.\d+)"  # a timedelta
 )
+_BARE_FRACTION: Final = re.compile(r"(?<=[ =:])\.(?=\d)")  # as bc prints 0.9
 _NUMBER_PATTERN: Final = re.compile(_NUMBER, re.IGNORECASE)
 _COUNT: Final = r"""s?["' :=#\[]*{step}(?![.,]\d| ?(?:[mu]?s|k)\b)"""
 STEP_NUMBER: Final = compile_pattern(
@@ -149,12 +151,7 @@ def match_line(
     raw: str, pattern: re.Pattern[str] | None
 ) -> Iterator[tuple[TimerKind, dict[str, str], bool]]:
     """Yield each timer of a line with its fields, and whether it times training."""
-    text = _COMPOUND_TIME.sub(_as_seconds, raw)
-    text = re.sub(
-        r"\b(\d+) ?s (\d{1,3})(?:\.(\d+))? ?ms\b(?!/)",
-        lambda m: f"{m[1]}.{m[2]:0>3}{m[3] or ''}s",
-        text,
-    )
+    text = _COMPOUND_TIME.sub(_as_seconds, _BARE_FRACTION.sub("0.", raw))
     if block := None if pattern else _BLOCK.search(text):
         field = next(part for part in (*re.split("[|,;]", text), text) if block[0] in part)
         is_mean = _PER_STEP.search(field.replace(block[0], " "))
@@ -237,8 +234,10 @@ def _is_training_match(match: re.Match[str], counter: re.Match[str] | None) -> b
 
 
 def _as_seconds(match: re.Match[str]) -> str:
-    hours, minutes, seconds = map(float, match.groups("0")[3 if match[4] else 0 :][:3])
-    return f"{3600 * hours + 60 * minutes + seconds}s"
+    if not (match[2] or match[5] or (match[4] and match[3].isdecimal())):
+        return match[0]
+    parts = zip(match.groups("0"), (3600, 60, 1, 1e-3, 3600, 60, 1), strict=True)
+    return f"{round(sum(float(part) * seconds for part, seconds in parts), 9)}s"
 
 
 def _is_training(text: str, counter: int, timer: int) -> bool:

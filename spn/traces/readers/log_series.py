@@ -21,6 +21,8 @@ from numpy.typing import NDArray
 from spn.core.errors import DataError, make_error
 from spn.core.formatting import join_names
 from spn.traces.labels import UNITS
+from spn.traces.readers.csv_rows import MAY_BE_THOUSANDS, THOUSANDS, find_dotted_thousands
+from spn.traces.readers.log_fields import UNIT
 from spn.traces.readers.log_formats import (
     DURATIONS,
     GENERIC,
@@ -39,6 +41,9 @@ _REPEATING: Final = ("tqdm", "Keras", "DeepSpeed", "tf_cnn_benchmarks")  # redra
 _MAY_BE_SUM: Final = "time logged only every few steps, read as that of one step"
 _OTHER_PHASE: Final = re.compile(
     r"\| (?!fwd|forward|bwd|backward|step|optimizer)([a-z][\w -]*): \d"
+)
+_QUANTITY: Final = compile_pattern(
+    rf"\d\.?\w*(?: +(?:{UNIT}|(?:[mhd]|hr|minute)\b))?|\b(?:nan|inf|n/a|none) ?(?:{UNIT})?\b"
 )
 _EPOCH: Final = compile_pattern(r"""\bepoch["' :=#\[(]*(\d+(?:\.\d+)?)""")
 
@@ -96,6 +101,7 @@ class Series:
             may_be_sum = "time" in first.fields and not (cumulative or self.timer.label.is_per_step)
             self._check_timestamps(may_be_sum)
             self._check_gaps(median(gaps), may_be_sum and not self.is_confirmed)
+        self._check_separators()
         self._check_assumptions()
         self._check_counters()
         self._check_kinds()
@@ -110,6 +116,29 @@ class Series:
         if errors and name != "tf_cnn_benchmarks" and median(errors) > TOLERANCE:
             example = f"rounding errors of up to {median(errors):.0%}; log more digits"
             self.problems["step time printed with too few digits"] = example
+
+    def check_untimed(self, untimed: Mapping[str, Sequence[str]]) -> None:
+        """Report lines without a timer, given by their wording, that resemble those of the series.
+
+        Often only the longest or shortest times are printed in another way, so the rest is biased.
+        """
+        if self.timer.format not in (GENERIC, USER):
+            return
+        steps = {line.step for line in self.lines}
+        # A pattern may select one of the ranks that log each step.
+        texts = [
+            text
+            for wording in dict.fromkeys(extract_wording(line.text) for line in self.lines)
+            for text in untimed.get(wording, ())
+            if not (
+                "rank" in text.lower()
+                and (counter := find_named_counter(text))
+                and parse_number(counter["step"]) in steps
+            )
+        ]
+        if texts:
+            example = f"{len(texts):,} such as {texts[0][:80]!r}"
+            self.problems["step lines whose time cannot be read, left out"] = example
 
     def _select_even_intervals(self) -> list[int]:
         """Return the lines to keep so that, say, ten single steps do not outweigh 500 later ones."""
@@ -133,12 +162,26 @@ class Series:
                     f"if these are passes of one step, set -p accumulation=N: {line.text[:80]}"
                 )
 
+    def _check_separators(self) -> None:
+        """Report numbers such as 3,415 or 1.057, whose meaning depends on the locale."""
+        figures = [x for line in self.lines for key, x in line.fields.items() if key in USER_FIELDS]
+        if self.is_confirmed or not self.valid():
+            return
+        grouped = list(filter(THOUSANDS.fullmatch, figures))
+        has_hundreds = any(re.fullmatch(r"\d{3}", x) for x in figures)
+        if has_hundreds and (dotted := find_dotted_thousands(figures)):
+            self.problems[MAY_BE_THOUSANDS] = dotted
+        elif grouped and not has_hundreds and "." not in "".join(figures):
+            self.problems["comma that may be decimal, read as separating thousands"] = grouped[0]
+            if max(self.valid()) >= 1000:  # A decimal comma is then far more plausible.
+                self.seconds = [math.nan] * len(self.seconds)
+
     def _check_assumptions(self) -> None:
         first, timer = self.lines[0], self.timer
         # A running mean has the unit of the time itself, so it confirms nothing about that.
-        has_unit = "unit" in first.fields or (self.is_confirmed and "mean" not in first.fields)
-        if first.fields.keys() & DURATIONS and not has_unit:
-            self.problems["time without a unit, read as seconds"] = first.text[:80]
+        bare = [x for x in self.lines if x.fields.keys() & DURATIONS and "unit" not in x.fields]
+        if bare and not (self.is_confirmed and "mean" not in first.fields):
+            self.problems["time without a unit, read as seconds"] = bare[0].text[:80]
         if "samples" in first.fields and math.isfinite(first.batch) and not first.batch_is_global:
             self.problems["batch size that may be per device, read as global"] = f"{first.batch:g}"
         if not (timer.label.is_whole or self.is_confirmed):
@@ -195,9 +238,7 @@ class Series:
         kinds = defaultdict(list)
         for line, seconds in zip(self.lines, self.seconds, strict=True):
             if seconds > 0:
-                kinds[re.sub(r"[\W\d]+|(?<=\d) ?[mu]?s\b|(?<=\d)[kK]\b", "", line.text)].append(
-                    (seconds, line.text)
-                )
+                kinds[extract_wording(line.text)].append((seconds, line.text))
         common = sorted(sorted(k)[len(k) // 2] for k in kinds.values() if len(k) > 2)
         if common and not math.isclose(common[0][0], common[-1][0], rel_tol=2 * TOLERANCE):
             self.problems["lines of different kinds, all read as steps"] = " and ".join(
@@ -280,6 +321,11 @@ class Series:
             -self.timer.order,
             median(self.valid()) * steps_per_line * sum(max(gap, 1) for gap in self._gaps()),
         )
+
+
+def extract_wording(text: str) -> str:
+    """Return the letters of a line without its numbers and their units."""
+    return re.sub(r"[\W_]+", "", _QUANTITY.sub(" ", text))
 
 
 def choose_series(

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import math
 import re
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from statistics import median
@@ -27,7 +27,7 @@ from spn.traces.readers.log_formats import (
     parse_number,
     read_clock,
 )
-from spn.traces.readers.log_series import Line, Series, choose_series
+from spn.traces.readers.log_series import Line, Series, choose_series, extract_wording
 from spn.traces.records import NO_TIME, Kind, Layer, Origin, Trace
 from spn.traces.table import Marks, Table, finish
 
@@ -134,6 +134,7 @@ def _collect(
     """Group the timers into series, and count all lines and the job's workers."""
     groups: dict[tuple[object, ...], Series] = {}
     timed_ranks, rounded, heading, epochs = set[int](), "", "", 0
+    untimed = defaultdict[str, list[str]](list)  # by their wording
     batch, position, sizes, in_epoch = BatchSize(), -1, {"": 1}, False
     for position, raw in enumerate(lines):
         text = _COLOUR.sub("", raw[:_MAX_LINE_LENGTH]).rstrip()
@@ -166,6 +167,10 @@ def _collect(
             groups.setdefault(key, Series(timer, training and not is_other)).lines.append(
                 Line(position, text.strip(), fields, step, clock, batch.value(), is_global)
             )
+        if not occurrences and re.search(r"\d", text):
+            untimed[extract_wording(text)].append(text.strip())
+    for series in groups.values() if untimed else ():
+        series.check_untimed(untimed)
     for series in groups.values():  # In MLPerf's events, "step" may count the epochs.
         series.training &= ":::MLL" not in series.lines[0].text or len(series.lines) > 2 * epochs
     for series in groups.values() if rounded else ():
