@@ -63,12 +63,40 @@ def test_queue_that_can_jam_before_it_empties() -> None:
     assert any("q rises to" in note for note in result.notes)
 
 
-@pytest.mark.parametrize(("delay", "is_heavy"), [("lognormal", True), ("gamma", False)])
-def test_exponential_moment_of_a_queue(delay: str, is_heavy: bool) -> None:
-    model = parse(f"""place q  timed arrive : -> q ~ exp(rate = 0.3)  measure x = E(1.2^#q)
-        timed serve : q -> ~ {delay}(mean = 1, cv = 0.5) servers 1""")
-    notes = spn.simulate(model, seed=1, n_jobs=1, max_firings=2e4).notes
-    assert any("heavy tail of serve" in note for note in notes) == is_heavy
+@pytest.mark.parametrize(
+    ("reward", "delay", "cause"),
+    [
+        ("1.05^#q", "lognormal(mean = 1, cv = 0.2)", "heavy tail of serve"),
+        ("exp(sqrt(#q))", "pareto(alpha = 9, scale = 1)", "heavy tail of serve"),
+        ("exp(#q * #q / 200)", "exp(mean = 1)", "faster than exponentially"),
+        ("1 + 1e-9 * #q^#q", "det(1)", "faster than exponentially"),
+    ],
+)
+def test_reward_that_outgrows_the_tail_of_a_queue(reward: str, delay: str, cause: str) -> None:
+    model = parse(f"""place q  timed arrive : -> q ~ exp(rate = 0.3)  measure x = E({reward})
+        timed serve : q -> ~ {delay} servers 1""")
+    result = spn.simulate(model, seed=1, n_jobs=1, max_firings=1e6)
+    assert not result.converged
+    assert any(cause in note for note in result.notes)
+
+
+@pytest.mark.parametrize(
+    ("reward", "capacity", "mean", "has_note"),
+    [
+        ("1.2^#q", "", 0.7 / (1 - 0.3 * 1.2), True),
+        ("0.5^#q", "", 0.7 / (1 - 0.3 * 0.5), False),
+        ("min(2^#q, 2)", "", 1.3, False),
+        ("#q^2", "", 0.3 * 1.3 / 0.7**2, False),
+        ("exp(#q * #q)", "capacity 1", (1 + 0.3 * math.e) / 1.3, False),
+    ],
+)
+def test_finite_moment_of_a_queue(reward: str, capacity: str, mean: float, has_note: bool) -> None:
+    """The length of an M/M/1 queue is geometric."""
+    model = parse(f"""place q {capacity}  timed arrive : -> q ~ exp(rate = 0.3)
+        timed serve : q -> ~ exp(rate = 1) servers 1  measure x = E({reward})""")
+    result = spn.simulate(model, seed=1, n_jobs=1, precision=0.02)
+    assert_covers(result, mean)
+    assert any("may be infinite" in note for note in result.notes) == has_note
 
 
 @pytest.mark.parametrize(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import sys
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
@@ -39,11 +40,12 @@ from spn.simulation.estimators.convergence.facts import (
     Severity,
 )
 from spn.simulation.estimators.convergence.losses import TAKES
+from spn.simulation.estimators.convergence.observations import evaluate_size
 from spn.simulation.estimators.convergence.tails import (
     Tail,
     estimate_tail_index,
     find_longest_relevant,
-    has_heavy_tail,
+    is_subexponential,
 )
 from spn.simulation.estimators.pilots import find_spikes
 from spn.structural.bounds import bounds
@@ -54,6 +56,7 @@ MIN_LIFETIMES = 8  # longest delays per run, so that their build-up fits into a 
 MANY_ATTEMPTS = 10**6
 MIN_TAIL_INDEX = 2.001  # for a finite variance, with a margin for rounding
 MAX_DEGREE = 4  # stands for all faster growth
+ORDER_MARGIN = 0.05  # for polynomial factors, which shift an estimated order of growth
 
 
 def longest_branch_probability(distribution: Distribution) -> float:
@@ -84,6 +87,21 @@ def _find_degrees(expression: Node) -> Iterator[tuple[str, int]]:
             )
             if (degree := round(math.log2(high / low))) > 0:
                 yield place, min(degree, MAX_DEGREE)
+
+
+def _estimate_growth_order(expression: Node, place: str) -> float:
+    """Return the order a of an expression that grows like exp(n^a) with n tokens, else 0.
+
+    It is measured at the last three doublings of n before the value overflows.
+    """
+    ones, sizes = dict.fromkeys(places_of(expression), 1), []
+    for doublings in range(sys.float_info.mant_dig):
+        if (size := evaluate_size(expression, ones | {place: 2**doublings})) < math.inf:
+            sizes.append(math.log1p(size))
+        elif len(sizes) > 2:
+            first, second = np.diff(sizes[-3:])
+            return math.log2(second / first) if min(first, second) > 1 else 0.0
+    return 0.0
 
 
 def _find_crowded_ends(row: LeafRow) -> Iterator[float]:
@@ -118,7 +136,7 @@ class DrawChecks:
             for i, problem in self._retries
             if counters[[Counter.OFFERS, Counter.FIRINGS], i].any()
         )
-        yield from self._exponential_moments
+        yield from self._check_fast_rewards(open_ended=True)
         yield from self._growing_batches
         for i, transition in self.facts.timed.items():
             mean, variance = self.facts.moments[self.facts.distribution_index[i]]
@@ -258,7 +276,11 @@ class DrawChecks:
         """
         judged = np.isin(self.facts.families, self.facts.families[list(piloted)])
         active = self.facts.active_time(counters)
-        problems = list(self.check_moments(counters, np.zeros_like(active))) if open_ended else []
+        problems = list(
+            self.check_moments(counters, np.zeros_like(active))
+            if open_ended
+            else self._check_fast_rewards(open_ended=False)
+        )
         for i, transition in enumerate(self.facts.net.transitions):
             events = [] if judged[i] else [(self.facts.expected_firings(i, counters), 1.0, "fires")]
             if i in self._spikes:
@@ -436,27 +458,46 @@ class DrawChecks:
                 cancellers[name].append(j)
         return cancellers
 
-    @cached_property
-    def _exponential_moments(self) -> list[Problem]:
-        """The measures that grow exponentially with an open queue whose delays have heavy tails.
+    def _check_fast_rewards(self, *, open_ended: bool) -> Iterator[Problem]:
+        """Report measures that grow faster than any power of an unbounded token count.
 
-        The arrivals during one such delay have no finite exponential moment.
+        Their means depend on counts of any improbability. The tail of an open queue is at least
+        geometric, and heavier if its service is, unless a fixed time limits the arrivals.
         """
-        facts, problems = self.facts, []
-        for name, terms in facts.terms.items():
+        for (name, place), order in self._growth_orders.items():
+            servers = (
+                t.name
+                for t in self.facts.timed.values()
+                if float(t.servers) < math.inf
+                and any(arc.kind is ArcKind.INPUT and arc.place == place for arc in t.arcs)
+                and is_subexponential(t.distribution)
+            )
+            severity = Severity.UNRESOLVABLE
+            if order > 1 + ORDER_MARGIN:
+                cause = f"it grows faster than exponentially with the tokens in {place}"
+            elif not open_ended:
+                continue
+            elif server := next(servers, None):
+                cause = f"the heavy tail of {server} fills {place}, with which it grows too fast"
+            else:
+                cause = f"it grows faster than any power of the tokens in {place}"
+                severity = Severity.HEAVY_TAIL
+            message = f"the mean of {name} may be infinite: {cause}; give that place a capacity"
+            yield Problem(severity, message, frozenset([name]))
+
+    @cached_property
+    def _growth_orders(self) -> dict[tuple[str, str], float]:
+        """The order of each measure that grows faster than any power of an unbounded place."""
+        orders: dict[tuple[str, str], float] = {}
+        for name, terms in self.facts.terms.items():
             values = (p.value for p in terms if isinstance(p, TimeAverage | FiringRate))
-            degrees = (x for value in values if has_power(value) for x in _find_degrees(value))
-            queues = {place for place, degree in degrees if degree == MAX_DEGREE}
-            for t in facts.timed.values() if queues else ():
-                served = queues & {arc.place for arc in t.arcs if arc.kind is ArcKind.INPUT}
-                is_open = served - bounds(facts.net).most.keys()
-                if is_open and float(t.servers) < math.inf and has_heavy_tail(t.distribution):
-                    message = (
-                        f"the heavy tail of {t.name} can make the mean of {name} "
-                        "infinite; bound the delay or the queue"
-                    )
-                    problems.append(Problem(Severity.HEAVY_TAIL, message, frozenset([name])))
-        return problems
+            for value in filter(has_power, values):
+                unbounded = sorted(places_of(value) - bounds(self.facts.net).most.keys())
+                for place in unbounded[:MAX_PILOTED]:
+                    order = _estimate_growth_order(value, place)
+                    if order > orders.get((name, place), ORDER_MARGIN):
+                        orders[name, place] = order
+        return orders
 
     @cached_property
     def _growing_batches(self) -> list[Problem]:

@@ -12,6 +12,9 @@ from spn.core.distributions.base import Distribution, Floats
 from spn.core.distributions.empirical import Empirical
 from spn.core.distributions.histogram import Histogram
 from spn.core.distributions.leaves import leaves
+from spn.core.distributions.lognormal import Lognormal
+from spn.core.distributions.pareto import Pareto
+from spn.core.distributions.weibull import Weibull
 
 # Survival probabilities that delimit the cells of a discretised continuous distribution.
 CELL_EDGES = np.concatenate([np.linspace(1.0, 0.2, 9), np.geomspace(0.1, 1e-14, 40)])
@@ -123,6 +126,15 @@ def estimate_tail_index(distribution: Distribution) -> float:
 def has_heavy_tail(distribution: Distribution) -> bool:
     """Return whether the tail is clearly heavier than exponential, for which that power is 20."""
     return estimate_tail_index(distribution) < 17.5
+
+
+def is_subexponential(distribution: Distribution) -> bool:
+    """Return whether a component has no finite exponential moment, however remote its tail."""
+    return any(
+        isinstance(d := leaf.distribution, Lognormal | Pareto)
+        or (isinstance(d, Weibull) and d.shape < 1)
+        for leaf in leaves(distribution)
+    )
 
 
 def has_remote_mean(distribution: Distribution) -> bool:
