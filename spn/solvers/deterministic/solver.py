@@ -51,7 +51,6 @@ from spn.solvers.deterministic.rational_measures import (
 from spn.solvers.deterministic.state_graph import (
     Class,
     Graph,
-    TooManyStatesError,
     Weight,
     average,
     classes,
@@ -60,7 +59,7 @@ from spn.solvers.deterministic.state_graph import (
     length,
     state_limit_error,
 )
-from spn.solvers.deterministic.steps import ONE, TANGIBLE, ZERO
+from spn.solvers.deterministic.steps import ONE, TANGIBLE, ZERO, TooManyStatesError
 from spn.solvers.deterministic.transient import (
     TooManyVisitsError,
     accumulated_reward,

@@ -16,7 +16,15 @@ import numpy as np
 from spn.core import budget
 from spn.core.errors import LimitExceededError, SpnError, make_error
 from spn.core.net.model import Net
-from spn.solvers.deterministic.steps import ONE, TANGIBLE, ZERO, State, Step, Steps
+from spn.solvers.deterministic.steps import (
+    ONE,
+    TANGIBLE,
+    ZERO,
+    State,
+    Step,
+    Steps,
+    TooManyStatesError,
+)
 from spn.solvers.deterministic.unboundedness import Growth, growing_places, saturate
 from spn.solvers.markov.longrun import long_run
 from spn.statespace.components import closed, members, strong_components
@@ -49,21 +57,13 @@ class Graph:
         return sum(s.kind == TANGIBLE for s in self.states)
 
 
-class TooManyStatesError(Exception):
-    """The state limit was exceeded. `state` is the last state discovered."""
-
-    def __init__(self, state: State) -> None:
-        super().__init__()
-        self.state = state
-
-
 def explore(net: Net, max_states: int, *, growing: bool = False) -> Graph:
     """Build the state graph, or raise TooManyStatesError.
 
     With `growing`, places that grow without bound are saturated, which leaves the states of the
     long run.
     """
-    steps = Steps(net)
+    steps = Steps(net, max_states)
     search = _Search(steps, steps.first(), frozenset())
     if growing and not search.expand(min(max_states, GROWTH_CHECK_STATES)):
         places = growing_places(net, search.states)

@@ -8,6 +8,7 @@ then updated. Every random choice is a branch with a probability. The order of e
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
@@ -70,6 +71,14 @@ class Step:
     used: Mapping[str, Fraction]
 
 
+class TooManyStatesError(Exception):
+    """The state limit was exceeded. `state` is the last state discovered."""
+
+    def __init__(self, state: State) -> None:
+        super().__init__()
+        self.state = state
+
+
 def rational_probability(p: float) -> Fraction:
     """Convert a probability to a fraction, with a small denominator if one rounds to it."""
     near = Fraction(p).limit_denominator(MAX_DENOMINATOR)
@@ -80,10 +89,11 @@ class Steps:
     """The successor function of a net with discrete delays.
 
     `rounded` is set once an irrational quantity has been replaced by its decimal value.
+    A step with more than `max_states` successors raises TooManyStatesError.
     """
 
-    def __init__(self, net: Net) -> None:
-        self.rules = semantics.rules(net)
+    def __init__(self, net: Net, max_states: float = math.inf) -> None:
+        self.rules, self.max_states = semantics.rules(net), max_states
         self.rounded = False
         self.timed = self.rules.timed
         self.place = {t: k for k, t in enumerate(self.timed)}
@@ -250,20 +260,41 @@ class Steps:
         combinations: list[tuple[Fraction, tuple[Clocks, ...]]] = [(ONE, ())]
         for t, own, n in zip(self.timed, s.clocks, self.needed(s.marking), strict=True):
             budget.check()
-            outcomes = self._adjust(t, Clocks() if t in s.resets else own, n, s.marking)
+            outcomes = self._adjust(t, Clocks() if t in s.resets else own, n, s)
+            self._check_size(len(combinations) * len(outcomes), s)
             combinations = [
                 (p * q, (*before, o)) for p, before in combinations for o, q in outcomes.items()
             ]
         for p, clocks in combinations:
             yield Branch(p, State(TANGIBLE, s.marking, clocks))
 
-    def _adjust(self, t: int, own: Clocks, n: int, m: Marking) -> dict[Clocks, Fraction]:
+    def _adjust(self, t: int, own: Clocks, n: int, s: State) -> dict[Clocks, Fraction]:
         outcomes = {own: ONE}
         for _ in range(len(own.running) - n):
-            outcomes = _spread(outcomes, lambda c: self._stop_clock(t, c))
+            outcomes = self._spread(outcomes, lambda c: self._stop_clock(t, c), s)
         for _ in range(n - len(own.running)):
-            outcomes = _spread(outcomes, lambda c: self._start_clock(t, c, m))
+            outcomes = self._spread(outcomes, lambda c: self._start_clock(t, c, s.marking), s)
         return outcomes
+
+    def _spread(
+        self,
+        outcomes: Mapping[Clocks, Fraction],
+        step: Callable[[Clocks], Iterable[tuple[Fraction, Clocks]]],
+        s: State,
+    ) -> dict[Clocks, Fraction]:
+        """Apply a random step to a distribution, merging equal outcomes."""
+        after: dict[Clocks, Fraction] = {}
+        for c, p in outcomes.items():
+            budget.check()
+            for q, d in step(c):
+                after[d] = after.get(d, ZERO) + p * q
+            self._check_size(len(after), s)
+        return after
+
+    def _check_size(self, successors: int, s: State) -> None:
+        # Their number is exponential in that of the clocks which start together.
+        if successors > self.max_states:
+            raise TooManyStatesError(s)
 
     def _stop_clock(self, t: int, own: Clocks) -> Iterable[tuple[Fraction, Clocks]]:
         memory = self._transition(t).memory
@@ -308,15 +339,3 @@ def _wait(c: Clock, rate: Fraction) -> Fraction | None:
 def _without(clocks: tuple[Clock, ...], c: Clock) -> tuple[Clock, ...]:
     i = clocks.index(c)
     return clocks[:i] + clocks[i + 1 :]
-
-
-def _spread(
-    outcomes: Mapping[Clocks, Fraction], step: Callable[[Clocks], Iterable[tuple[Fraction, Clocks]]]
-) -> dict[Clocks, Fraction]:
-    """Apply a random step to a distribution, merging equal outcomes."""
-    after: dict[Clocks, Fraction] = {}
-    for c, p in outcomes.items():
-        budget.check()
-        for q, d in step(c):
-            after[d] = after.get(d, ZERO) + p * q
-    return after

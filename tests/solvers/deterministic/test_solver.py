@@ -11,6 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+import spn
 from spn.core.distributions.families import Deterministic, Empirical, Mixture
 from spn.core.errors import AnalysisError, SemanticsError
 from spn.core.expr.nodes import equal, tokens
@@ -263,6 +264,14 @@ def test_errors_name_the_unsupported_feature() -> None:
     with pytest.raises(AnalysisError) as error:
         solve(model(b, x=E("p0")), DeterministicSolver(algorithm="max-plus"))
     assert {d.code for d in error.value.diagnostics} == {"E0673", "E0674"}
+
+
+def test_state_limit_applies_within_one_step() -> None:
+    """The 64 clocks that start together have about 1e29 combinations of values."""
+    text = f"""units none  place a = 64, b  immediate sync : 64*b -> 64*a  measure x = throughput(sync)
+        timed work : a -> b ~ empirical({list(range(1, 41))}) servers inf"""
+    with pytest.raises(AnalysisError, match="within 1,000 states"):
+        solve(spn.parse(text), method=DeterministicSolver(algorithm="schedule", max_states=1000))
 
 
 def test_state_limit_is_reported() -> None:
