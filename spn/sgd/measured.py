@@ -15,10 +15,17 @@ from spn.core.distributions.base import Floats
 from spn.core.errors import DataError, SpnError, closest_match, make_error
 from spn.sgd.configuration import canonical_name
 from spn.traces.files import open_sources
+from spn.traces.labels import UNITS
 from spn.traces.readers.csv_rows import numbered_rows
 
 THROUGHPUT_COLUMNS = ("worker_steps_per_s", "steps_per_s", "throughput", "value", "steps")
-TIME_COLUMNS = {"step_time": 1.0, "step_s": 1.0, "step_ms": 1e-3}
+TIME_COLUMNS = {
+    "step_time": 1.0,
+    "step_s": 1.0,
+    "step_ms": 1e-3,
+    "step_time_s": 1.0,
+    "step_time_ms": 1e-3,
+}
 # Columns that label a run or report another of its results, and so are not settings.
 _DESCRIPTIVE = re.compile(
     r"(?i)(?!.*per[\W_])(.*[\W_])?(run|id|name|label|note|comment|description|date|timestamp|seed|trial|repeat"
@@ -107,6 +114,12 @@ def read_runs(
             raise _error(
                 path, f"must have positive numbers for workers and {columns[0]} in line {line}"
             )
+        if UNITS.get(row.get("unit", "")) not in (
+            None,
+            round(1e9 * TIME_COLUMNS.get(columns[0], 0)),
+        ):
+            help = "remove that column, and name that of the times step_s or step_ms"
+            raise _error(path, f"has the unit {row['unit']} for {columns[0]} in line {line}", help)
         name = canonical_name(row.get("mechanism") or mechanisms[0])
         if name not in labels:
             skipped.add(name)

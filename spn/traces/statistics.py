@@ -13,6 +13,7 @@ from spn.core.formatting import number, quantity
 from spn.core.table import Align, Column, Table
 
 CLOCK_TOLERANCE = 0.03  # relative difference between step times and timestamps that is reported
+TIMER_TOLERANCE = 0.1  # relative difference above which two timers are reported to disagree
 MIN_RESTARTS = 20  # with fewer, independent times can rise twice as often as they fall
 NAME_END = 22  # characters kept at each end of a long name; kernel names differ at the end
 

@@ -135,3 +135,60 @@ def test_ambiguous_separators(tmp_path: Path, pattern: str | None) -> None:
         read_times(tmp_path, "3,415s;2,871s", pattern)
     assert "comma that may be" in str(read_times(tmp_path, "3,415ms;2,871ms", pattern).problems)
     assert "point that may" in str(read_times(tmp_path, "950ms;1.250ms", pattern).problems)
+
+
+@pytest.mark.parametrize(
+    "stamp",
+    [
+        "174113278{i}.250",
+        "[174113278{i}250]",
+        "level=info ts=174113278{i}.25",
+        "Mar  4 10:00:0{i} node1 train[81]:",
+        "04.03.2025 10:00:0{i},250",
+        "[I 250304 10:00:0{i} trainer:31]",
+        "[   {i}.250]",
+    ],
+)
+@pytest.mark.parametrize("ms", [600, 1000])
+def test_timestamp_formats(tmp_path: Path, stamp: str, ms: int) -> None:
+    """The lines are one second apart."""
+    path = tmp_path / "train.log"
+    path.write_text("".join(f"{stamp.format(i=i)} step {i} time {ms} ms\n" for i in range(10)))
+    assert ("timestamps" in str(spn.read_trace(path).problems)) == (ms == 600)
+
+
+@pytest.mark.parametrize(
+    ("remark", "seconds", "is_partial"),
+    [
+        ("(per sample)", 0.5, True),
+        ("[forward only]", 0.5, True),
+        ("without data loading", 0.5, True),
+        ("(wall clock)", 0.5, False),
+        ("(10 steps)", 0.05, False),
+    ],
+)
+def test_words_after_the_time(
+    tmp_path: Path, remark: str, seconds: float, is_partial: bool
+) -> None:
+    trace = read_times(tmp_path, f"0.500s {remark}", None)
+    assert trace.duration_ns / 1e9 == pytest.approx([seconds] * 3)
+    assert ("part of a step" in str(trace.problems)) == is_partial
+
+
+@pytest.mark.parametrize(
+    ("pause", "share"),
+    [
+        ("evaluation took 3.0 s", "100%"),
+        ("saved checkpoint in 500 ms", "17%"),
+        ("saved in 1 ms", ""),
+    ],
+)
+def test_pause_between_steps(tmp_path: Path, pause: str, share: str) -> None:
+    """Two of the three pauses lie between the six steps, which take 6 s."""
+    trace = read_times(tmp_path, f"1.00s;1.00s\n{pause}", None)
+    assert [f"add {share} to" in p.example for p in trace.problems] == [True] * bool(share)
+
+
+@pytest.mark.parametrize("line", ["GLOBAL_RANK: 0, MEMBER: 1/8", "number of GPUs: 8", "n_gpu: 8"])
+def test_number_of_workers(tmp_path: Path, line: str) -> None:
+    assert read_times(tmp_path, f"1.00s\n{line}", None).origin.about["workers"] == 8

@@ -19,17 +19,22 @@ _SUFFIX = re.compile(
     r"(?:(?:/| per )[a-z]+)?",
     re.IGNORECASE,
 )
+_TRAILING_WORDS = re.compile(r" *[\[(] ?[a-zA-Z][a-zA-Z ./+-]*[\])]|( [a-zA-Z]+)+ *(?:[,|;]|$)")
 _BEFORE_KEY = re.compile(r".*(?:[|,;:=\t{\[\]<]| - |  |\((?![^()]*\)))|^[^(]*\)")
 
 
 class Timer(NamedTuple):
-    """A time or rate on a line. ``start`` is the position of its value."""
+    """A time or rate on a line. ``start`` is the position of its value.
+
+    ``remark`` holds the words that follow it, as in "12 ms (per sample)".
+    """
 
     name: str
     label: Label
     value: str
     unit: str
     start: int
+    remark: str
 
 
 def find_timers(text: str) -> Iterator[Timer]:
@@ -39,15 +44,15 @@ def find_timers(text: str) -> Iterator[Timer]:
     for value, following in pairwise([*values, None]):
         assert value is not None
         gap = text[value.end() : following.start() if following else None]
-        label, unit, next_key = _split_gap(key, gap, following is not None)
+        label, unit, remark, next_key = _split_gap(key, gap, following is not None)
         if label.role is not Role.OTHER:
-            yield Timer(key, label, value[0], unit, value.start())
+            yield Timer(key, label, value[0], unit, value.start(), remark)
         key = next_key
 
 
 @lru_cache(maxsize=4096)
-def _split_gap(key: str, gap: str, has_next: bool) -> tuple[Label, str, str]:
-    """Divide the text after a number; return its meaning, its unit, and the next key."""
+def _split_gap(key: str, gap: str, has_next: bool) -> tuple[Label, str, str, str]:
+    """Divide the text after a number; return its meaning, its unit, a remark and the next key."""
     suffix = _SUFFIX.match(gap)
     rest = gap[suffix.end() :] if suffix else gap
     if suffix and has_next:
@@ -56,16 +61,16 @@ def _split_gap(key: str, gap: str, has_next: bool) -> tuple[Label, str, str]:
         is_complete = bool(key) and (own.role is not Role.TIME or bool(own.unit))
         if re.match(r" *[:=]", rest) or (is_complete and not rest.strip()):
             suffix, rest = None, gap
+    trailing = _TRAILING_WORDS.match(rest + "0" * has_next)
+    remark = trailing[0].strip(" ,|;") if trailing else ""
     if suffix:
-        # In "122 ms forward", the name follows.
-        trailing = re.match(r"( [a-zA-Z]+){1,2} *(?:[,|;]|$)", rest + "0" * has_next)
-        key = key or (trailing[0] if trailing else "")
+        key = key or remark  # In "122 ms forward", the name follows.
         key = key + " " + re.sub(r"(?i)min\b", "minutes", suffix[0])
     elif re.match(r"[^\W\d]|%|/\D", gap):
         key = ""  # An unknown unit, as in "time 2.05m", must not be read as seconds.
     label = parse_label(key)
     # One timer may change its unit from line to line.
-    return label._replace(unit=""), label.unit, _extract_key(rest)
+    return label._replace(unit=""), label.unit, remark, _extract_key(rest)
 
 
 def _extract_key(text: str) -> str:

@@ -111,8 +111,14 @@ _PER_STEP: Final = compile_pattern(  # says that a time over several steps is th
 )
 _DATE_AND_TIME: Final = re.compile(r"\d{4}-\d\d-\d\d[ T]\d\d:\d\d:\d\d(?:[.,]\d+)?")
 _TIME_OF_DAY: Final = re.compile(
-    r"(?:\d\d[-/]\d\d(?:/\d{4})?[ ,]+|^[IWE]\d{4} |^\[?)(\d\d:\d\d:\d\d(?:[.,]\d+)?)"
+    # After a date, or before any word that could make it a duration.
+    r"(?:\d\d[-/]\d\d(?:/\d{4})?[ ,]+|^(?i:(?!eta\b|step|iter|batch|loss|time\b|dur|took|remain|left).){0,60}?)"
+    r"(?<!\d)(\d\d:\d\d:\d\d(?:[.,]\d+)?)(?!:)"
 )
+_UNIX_TIME: Final = re.compile(
+    r"(?:^\W?|\b(?:ts|timestamp)\W{1,3})(1\d{9})\.?((?<=\.)\d+|(?:\d{3})*)\b"
+)
+_SECONDS_SINCE_START: Final = re.compile(r"\[ *\+?(\d+\.\d+) ?s?\]")
 _NOT_TRAINING: Final = compile_pattern(
     r"\b(?:eval|valid|val(?![a-z])|dev\b|test|predict|infer|sanity|(?:down)?loading|fetching|"
     r"saving|dataloader|map\b)"
@@ -184,7 +190,7 @@ def match_line(
     # Lines with only a validation loss are probably those of an evaluation.
     last = len(FORMATS) + 3 * bool(losses and all(map(_NOT_TRAINING.search, losses)))
     has_phases = any(by_name(t.name) is Kind.COMPUTE for t in timers)
-    for name, meaning, value, unit, position in timers:
+    for name, meaning, value, unit, position, remark in timers:
         # Beside a forward pass, "step" may be that of the optimizer.
         is_update = (
             has_phases
@@ -193,7 +199,8 @@ def match_line(
         )
         label = meaning._replace(is_whole=False) if is_update else meaning
         fields = {_FIELD_OF_ROLE[label.role]: value} | ({"unit": unit} if unit else {})
-        if label.is_sum and label.role is Role.TIME:
+        fields |= {"remark": remark} if remark else {}
+        if (label.is_sum or (block and "per interval" in remark)) and label.role is Role.TIME:
             fields |= {"count": block[1]} if block else {"interval": fields.pop("time")}
             label = label._replace(is_per_step=True)
         order = last + (label.role is Role.SAMPLE_RATE)
@@ -260,6 +267,10 @@ def read_clock(text: str, fields: Mapping[str, str], step: int) -> float:
     if stamp := _DATE_AND_TIME.search(text):
         with suppress(ValueError):
             return datetime.fromisoformat(f"{stamp[0]}Z").timestamp()
+    if stamp := _UNIX_TIME.search(text):
+        return float(f"{stamp[1]}.{stamp[2]}")
+    if stamp := _SECONDS_SINCE_START.match(text):
+        return float(stamp[1])
     stamp = _TIME_OF_DAY.search(text)
     if clock := fields.get("clock", stamp and stamp[1].replace(",", ".")):
         return float(np.polyval([float(part) for part in clock.split(":")], 60))

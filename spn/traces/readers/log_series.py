@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import pairwise
-from statistics import median
+from statistics import mean, median
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -20,7 +20,7 @@ from numpy.typing import NDArray
 
 from spn.core.errors import DataError, make_error
 from spn.core.formatting import join_names
-from spn.traces.labels import UNITS
+from spn.traces.labels import UNITS, is_step_time
 from spn.traces.readers.csv_rows import MAY_BE_THOUSANDS, THOUSANDS, find_dotted_thousands
 from spn.traces.readers.log_fields import UNIT
 from spn.traces.readers.log_formats import (
@@ -34,9 +34,8 @@ from spn.traces.readers.log_formats import (
     find_named_counter,
     parse_number,
 )
-from spn.traces.statistics import CLOCK_TOLERANCE, find_usual_gap, is_running_total
+from spn.traces.statistics import CLOCK_TOLERANCE, TIMER_TOLERANCE, find_usual_gap, is_running_total
 
-TOLERANCE: Final = 0.1  # relative difference above which two timers are reported to disagree
 _REPEATING: Final = ("tqdm", "Keras", "DeepSpeed", "tf_cnn_benchmarks")  # redrawn, or by each rank
 _MAY_BE_SUM: Final = "time logged only every few steps, read as that of one step"
 _OTHER_PHASE: Final = re.compile(
@@ -58,6 +57,14 @@ class Line(NamedTuple):
     clock: float  # seconds; NaN if unknown
     batch: float  # NaN if unknown or ambiguous
     batch_is_global: bool  # whether the log says so
+
+
+class Pause(NamedTuple):
+    """A line that gives the duration of an evaluation or a checkpoint."""
+
+    position: int
+    seconds: float
+    text: str
 
 
 @dataclass
@@ -113,7 +120,7 @@ class Series:
             )
             if value > 0 and seconds > 0
         ]
-        if errors and name != "tf_cnn_benchmarks" and median(errors) > TOLERANCE:
+        if errors and name != "tf_cnn_benchmarks" and median(errors) > TIMER_TOLERANCE:
             example = f"rounding errors of up to {median(errors):.0%}; log more digits"
             self.problems["step time printed with too few digits"] = example
 
@@ -139,6 +146,18 @@ class Series:
         if texts:
             example = f"{len(texts):,} such as {texts[0][:80]!r}"
             self.problems["step lines whose time cannot be read, left out"] = example
+
+    def check_pauses(self, pauses: Sequence[Pause]) -> None:
+        """Report other activities that take a noticeable time between the steps."""
+        inside = [
+            x for x in pauses if self.lines[0].position < x.position < self.lines[-1].position
+        ]
+        steps = sum(max(gap, 1) for gap in self._gaps())
+        share = sum(x.seconds for x in inside) / (steps * mean(self.valid()))
+        if share > CLOCK_TOLERANCE and not self.is_confirmed:
+            self.problems["evaluation or checkpoint between steps, not counted"] = (
+                f"lines such as {inside[0].text[:80]!r} add {share:.0%} to the time"
+            )
 
     def _select_even_intervals(self) -> list[int]:
         """Return the lines to keep so that, say, ten single steps do not outweigh 500 later ones."""
@@ -184,7 +203,8 @@ class Series:
             self.problems["time without a unit, read as seconds"] = bare[0].text[:80]
         if "samples" in first.fields and math.isfinite(first.batch) and not first.batch_is_global:
             self.problems["batch size that may be per device, read as global"] = f"{first.batch:g}"
-        if not (timer.label.is_whole or self.is_confirmed):
+        is_restricted = not any(is_step_time(x.fields.get("remark", "")) for x in self.lines)
+        if (is_restricted or not timer.label.is_whole) and not self.is_confirmed:
             name = f"{timer.name!r} in " if timer.name else ""
             self.problems["timer that may cover only a part of a step"] = name + first.text[:80]
         if timer.format == GENERIC and first.step < 0 and not timer.caveat:
@@ -225,10 +245,17 @@ class Series:
                 "{step} and {interval}"
             )
         elif gap > 1:
-            self.problems["step time logged only every few steps"] = (
+            example = (
                 f"lines are {gap:g} steps apart; if their times are means, the variation between "
                 "steps is underestimated"
             )
+            if (
+                self.timer.format in (GENERIC, USER)
+                and "time" in self.lines[0].fields
+                and not self.is_confirmed
+            ):
+                example += "; if they are sums, give a --pattern with {step} and {interval}"
+            self.problems["step time logged only every few steps"] = example
 
     def _divide_by_gaps(self, sums: Sequence[float]) -> list[float]:
         return [s / n if n > 0 else math.nan for s, n in zip(sums, self._gaps(), strict=True)]
@@ -240,7 +267,7 @@ class Series:
             if seconds > 0:
                 kinds[extract_wording(line.text)].append((seconds, line.text))
         common = sorted(sorted(k)[len(k) // 2] for k in kinds.values() if len(k) > 2)
-        if common and not math.isclose(common[0][0], common[-1][0], rel_tol=2 * TOLERANCE):
+        if common and not math.isclose(common[0][0], common[-1][0], rel_tol=2 * TIMER_TOLERANCE):
             self.problems["lines of different kinds, all read as steps"] = " and ".join(
                 f"{seconds:.4g} s in {text[:60]!r}" for seconds, text in (common[0], common[-1])
             )
@@ -288,21 +315,21 @@ class Series:
                 f"{stated / gaps.sum():.4g} s is logged, but {elapsed / gaps.sum():.4g} s pass per step"
             )
             return
-        self.is_confirmed = elapsed > 1 / TOLERANCE and self.lines[0].step >= 0
+        self.is_confirmed = elapsed > 1 / TIMER_TOLERANCE and self.lines[0].step >= 0
 
     def _smooth_whole_seconds(self, wall: NDArray[np.float64]) -> list[float]:
         """Average the step times whose differences may be only the rounding of timestamps."""
         gaps = np.array(self._gaps())
         intervals = np.round(wall * gaps, 6)
         known = intervals[np.isfinite(intervals)]
-        if not len(known) or (known % 1).any() or np.median(known) >= 1 / TOLERANCE:
+        if not len(known) or (known % 1).any() or np.median(known) >= 1 / TIMER_TOLERANCE:
             return self.seconds if 0 in known and (known % 1).any() else list(wall)
         usual = intervals <= np.median(known) + 1  # longer ones are pauses, and stay visible
         seconds, steps = intervals[usual].sum(), gaps[usual].sum()
         self.problems["timestamps in whole seconds, which hide the variation of steps"] = (
             f"{steps} steps in {seconds:g} s are given their mean"
         )
-        is_too_short = 0 in known and seconds < 1 / TOLERANCE
+        is_too_short = 0 in known and seconds < 1 / TIMER_TOLERANCE
         return self.seconds if is_too_short else list(np.where(usual, seconds / steps, wall))
 
     def valid(self) -> list[float]:
@@ -370,12 +397,13 @@ def choose_series(
 
 
 def _differ(a: Line, b: Line) -> bool:
-    """Return whether two lines of one step have different times, or are seconds apart."""
-    return a.fields != b.fields or abs(a.clock - b.clock) > 1
+    """Return whether two lines of one step have different times, or seem to be different passes."""
+    is_other_pass = a.text != b.text and "micro" in a.text.lower()
+    return a.fields != b.fields or abs(a.clock - b.clock) > 1 or is_other_pass
 
 
 def _agree(a: Series, b: Series) -> bool:
-    return math.isclose(median(a.valid()), median(b.valid()), rel_tol=TOLERANCE)
+    return math.isclose(median(a.valid()), median(b.valid()), rel_tol=TIMER_TOLERANCE)
 
 
 def _rounding_error(line: Line) -> float:

@@ -27,7 +27,7 @@ from spn.traces.readers.log_formats import (
     parse_number,
     read_clock,
 )
-from spn.traces.readers.log_series import Line, Series, choose_series, extract_wording
+from spn.traces.readers.log_series import Line, Pause, Series, choose_series, extract_wording
 from spn.traces.records import NO_TIME, Kind, Layer, Origin, Trace
 from spn.traces.table import Marks, Table, finish
 
@@ -41,13 +41,17 @@ _RANK: Final = compile_pattern(
 _RANK_PREFIX: Final = compile_pattern(r"\[(?:rank ?|default|gpu ?)\d|^\[\d+,\d+\]<")
 _WORKERS: Final = compile_pattern(
     r"\b(data.parallel.size|(?<!local.)world.?size|nnodes|num.processes|nproc.per.node|nranks"
-    r"|num_gpus|gpu number(?=:)|rank \d+ of"
+    r"|num_gpus|n_?gpus?|number of gpus(?=:)|gpu number(?=:)|rank \d+ of|member: \d+(?=/)"
     # As Megatron prints them; inference engines have parallel sizes of their own.
     r"|(?<!expert.)(?:(?:pipe|pipeline|tensor).)?(?:model.)?parallel(?:_size(?= \.{3})| size(?=:))"
-    r"|(?:starting with|training on|using)(?= \d+ (?:processes|devices|gpus)))[\"' .:=]+(\d{1,6})\b"
+    r"|(?:starting with|training on|using)(?= \d+ (?:processes|devices|gpus)))[\"' .:=/]+(\d{1,6})\b"
 )
 _GPU_LIST: Final = compile_pattern(r"\b(?:using gpus |gpus=')(\d+(?:, ?\d+)+)")
 _OTHER_BAR: Final = compile_pattern(r"\b(?:downloading|start evaluation)\b(?!.*%)")
+_PAUSE: Final = compile_pattern(
+    r"\b(?:eval|valid|checkpoint|ckpt|sav(?:ed|ing))(?:(?!loss|step.time)[^|,;]){0,100}?"
+    r"(?:took|in|time\W|duration\W) *{time} ?{unit}(?! ?/| per )"
+)
 _BATCH: Final = compile_pattern(
     r"([a-z_ -]{0,30})batch[ _-]?size(?: \(w\. [^)]*\))?(?:\W+value)?[\"' .:=]+"
     r"(\d{1,3}(?:,\d{3})+|\d{1,12})\b(?!,\d{3}| ?tokens| per )"
@@ -105,8 +109,9 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
     if unit not in (*UNITS, ""):
         message = f"{unit!r} is not a unit of time (for {source.path})"
         raise make_error(DataError, "E0806", message, help="ns, us, ms, s, min or h")
-    candidates, n_lines, workers = _collect(source.lines(), pattern, unit)
+    candidates, n_lines, workers, pauses = _collect(source.lines(), pattern, unit)
     chosen, others = choose_series(candidates, source.path, pattern is not None)
+    chosen.check_pauses(pauses)
     table, first = Table(), chosen.lines[0]
     if unit and UNITS.get(first.fields.get("unit", "").lower()) != UNITS[unit]:
         message = f"the unit {unit} does not apply to line {first.position + 1} of {source.path}"
@@ -130,8 +135,9 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
 
 def _collect(
     lines: Iterable[str], pattern: re.Pattern[str] | None, unit: str = ""
-) -> tuple[list[Series], int, int]:
-    """Group the timers into series, and count all lines and the job's workers."""
+) -> tuple[list[Series], int, int, list[Pause]]:
+    """Group the timers into series, count all lines and the job's workers, and list pauses."""
+    pauses: list[Pause] = []
     groups: dict[tuple[object, ...], Series] = {}
     timed_ranks, rounded, heading, epochs = set[int](), "", "", 0
     untimed = defaultdict[str, list[str]](list)  # by their wording
@@ -147,6 +153,9 @@ def _collect(
         epochs += '"epoch_start"' in text
         sizes |= {rank: int(rank) + 1 for rank in ranks if _RANK_PREFIX.search(text)}
         in_epoch = in_epoch or text.startswith("Epoch ")
+        if pause := _PAUSE.search(text):
+            seconds = parse_number(pause["time"]) * UNITS.get(pause["unit"].lower(), 0) / 1e9
+            pauses.append(Pause(position, seconds, text.strip()))
         if pattern is None and (not _KEYWORD.search(text) or "Callback method" in text):
             continue  # The latter is a warning of Keras, with the time of one batch.
         if pattern is None and _ROUNDED_STEP.search(text):
@@ -181,7 +190,8 @@ def _collect(
     # Ranks beyond the data-parallel size hold parts of the same replicas.
     sizes.pop("para", 1)  # of another kind
     parts = max(*(sizes.pop(key, 1) for key in ("tens", "mode")), 1) * max(sizes.pop("pipe", 1), 1)
-    return list(groups.values()), position + 1, sizes.get("data") or max(sizes.values()) // parts
+    workers = sizes.get("data") or max(sizes.values()) // parts
+    return list(groups.values()), position + 1, workers, pauses
 
 
 def _update_sizes(sizes: dict[str, int], text: str) -> None:

@@ -18,6 +18,7 @@ from spn.traces.readers.csv_rows import OPERATION_COLUMNS, THOUSANDS, is_number
 _UNIT = re.compile(
     r"^(?:(?P<base>.*?)(?:[\s_.-]+|\s*(?=[\[(]))|)[\[(]?(?P<unit>[a-zµμ]+)[\])]?$", re.IGNORECASE
 )
+_CAMEL_CASE_UNIT = re.compile(r"(?<=[a-z])(?<!Per)(?=(?:[NUM]s|Millis|Sec|Seconds)$)")
 _PER_STEP = re.compile(r"(?i)(?:/|[ _]per[ _])(?:step|it|iter|iteration|batch)(?=[\])]?$)")
 TIME_WORD = r"(?:time|dur|latency|elapsed)"
 RATE = re.compile(
@@ -103,7 +104,7 @@ def nanoseconds(row: Sequence[str], column: Column, scale: int, line: int, path:
 
 def parse_column(index: int, text: str) -> Column:
     """Split a heading into its name and unit."""
-    match = _UNIT.match(_PER_STEP.sub("", text))
+    match = _UNIT.match(_CAMEL_CASE_UNIT.sub("_", _PER_STEP.sub("", text)))
     is_time = not (RATE.search(text) or _DOUBTFUL_UNIT.match(text))
     scale = UNITS.get(match["unit"].lower()) if match and is_time else None
     base = (match["base"] or "").strip() if match and scale else text

@@ -20,7 +20,7 @@ import numpy as np
 from spn.core.distributions.base import Floats
 from spn.core.errors import DataError, make_error
 from spn.traces.classify import by_name
-from spn.traces.labels import UNITS, Role, is_step_time, parse_label, split_words
+from spn.traces.labels import STEP, UNITS, Role, is_step_time, parse_label, split_words
 from spn.traces.readers.csv_rows import Report, Row
 from spn.traces.readers.table_columns import (
     TIME_WORD,
@@ -49,12 +49,14 @@ from spn.traces.readers.table_roles import (
     is_counter,
 )
 from spn.traces.records import CENSORING_IGNORED, Flags, Kind
-from spn.traces.statistics import CLOCK_TOLERANCE, find_usual_gap, is_running_total
+from spn.traces.statistics import CLOCK_TOLERANCE, TIMER_TOLERANCE, find_usual_gap, is_running_total
 
 _CLOCK = re.compile(
     r"(?i)elapsed|cum|since|stamp|wall|clock|total|relative|(run|up)_?time|start|\bend|_end|"
     r"^(t|ts|(train(ing)?[ _])?time|s|seconds)$"
 )
+_TIME_OF_DAY = re.compile(r"(?<!\d)(\d\d?):(\d\d):(\d\d(?:[.,]\d+)?)")
+_BLOCK = re.compile(rf"(?i)(?<![a-z\d])(?:last)?(?:[2-9]|[1-9]\d+|1k|n)[ _-]?{STEP}(?![a-z])")
 _STATISTIC = re.compile(
     r"(?i)(?<![a-z])(mean|avg|average|med|median|std|stddev|min|max|p\d\d|ema|smoothed)(?![a-z])"
 )
@@ -70,6 +72,7 @@ _PHASE = re.compile(
     r"data( ?load(er|ing)?| wait)?|load|loss|opt(im(i[sz]er)?)?( step)?|update|zero grad|"
     r"comm(unication)?|all ?reduce|checkpoint|ckpt)( pass)?( time| duration)?"
 )
+_UNIT_COLUMN = re.compile(r"(?i)((time|duration)[ _]?)?units?")
 _TRUE = re.compile(r"(?i)1(\.0*)?(e[+-]?0+)?|t|true|y|yes")
 _MISSING = frozenset({"", "NA", "N/A", "#N/A", "[N/A]", "null", "NULL", "None"})
 EXAMINED_ROWS = 20_000  # enough to reach the second part of most concatenated files
@@ -96,7 +99,7 @@ def interpret(
             raise
         return _interpret_phases(header, phases, chain(sample, rows), path, options, report)
     units = next(
-        (c for c in header if c.text.lower() in ("unit", "units") and UNITS.keys() & cells[c]), None
+        (c for c in header if _UNIT_COLUMN.fullmatch(c.text) and UNITS.keys() & cells[c]), None
     )
     is_stated = units is None or duration.scale is not None or "unit" in options
     has_one_unit = units is None or len(set(cells[units])) == 1
@@ -116,6 +119,8 @@ def interpret(
         return layout, rows
     if _STATISTIC.search(duration.base) and options.get("unit") != "min":
         report("column of statistics, which hides the variation between steps", duration.text)
+    if _BLOCK.search(duration.text):
+        report("column that seems to time several steps, read as one", duration.text)
     if "column" not in options and (
         _EPOCH.search(duration.text) or _has_row_per_epoch(cells, layout)
     ):
@@ -266,6 +271,13 @@ def _report_other_columns(
         if re.fullmatch(r"(?i)((n|num)[ _]?)?(steps|iters|iterations|batches)", column.text):
             if (values > 1).all() and not parse_label(layout.duration.text).is_per_step:
                 report("column with a number of steps, but each row is read as one", column.text)
+        elif parse_label(column.text).role is Role.STEP_RATE:
+            seconds = parse_floats(cells[layout.duration]) * layout.scale / 1e9
+            ratios = (values * seconds)[(values > 0) & (seconds > 0)]
+            is_total = _is_clock(layout.duration, cells[layout.duration])
+            if len(ratios) and not is_total and abs(np.median(ratios) - 1) > TIMER_TOLERANCE:
+                example = f"{column.text} times {layout.duration.text} is {np.median(ratios):.3g}"
+                report("step time that disagrees with the rate of steps", example)
         elif parse_label(column.text).role is Role.TIME and re.search(
             "(?i)data|load|wait", column.text
         ):
@@ -390,6 +402,15 @@ def _read_clock(cells: Mapping[Column, list[str]], layout: Layout) -> Floats:
             with suppress(ValueError):
                 dates = [datetime.fromisoformat(text) for text in texts]
                 return np.array([date.replace(tzinfo=UTC).timestamp() for date in dates])
+        # The order of day and month is unknown, but differences within a day need neither.
+        if (first := _TIME_OF_DAY.search(texts[0])) and (
+            first.start() or _CLOCK.search(column.base)
+        ):
+            matches = map(_TIME_OF_DAY.search, texts)
+            parts = [m.groups() if m else ("nan",) * 3 for m in matches]
+            return np.array(
+                [np.polyval([float(x.replace(",", ".")) for x in p], 60) for p in parts]
+            )
     return np.full(len(cells[layout.duration]), math.nan)
 
 

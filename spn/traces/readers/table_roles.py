@@ -43,7 +43,18 @@ _BIN = re.compile(r"(?i)bucket|(?<![a-z])(bin|le|upper)(?![a-z])")
 _BIN_SIZE = re.compile(r"(?i)(num[ _]|n_)?(samples|steps|requests|observations|hits)")
 _RANK = ("rank", "global_rank", "worker", "worker_id", "node", "local_rank", "gpu_id")
 _LIKELY_RANK = re.compile(r"(?i)(rank|worker|node|gpu|device|host|proc(ess)?)[ _]?(id|idx|name)?")
-WORKER_COLUMNS = ("world_size", "workers", "num_gpus", "n_gpus", "gpus")
+WORKER_COLUMNS = (
+    "world_size",
+    "worldsize",
+    "workers",
+    *(
+        n + kind
+        for kind in ("gpus", "gpu", "processes", "devices", "ranks", "replicas")
+        for n in ("num_", "n_", "n")
+    ),
+    "gpus",
+    "gpu_count",
+)
 _BYTES = re.compile(r"(?i)(?<![kmg])(?<![kmg]i)(?<![kmg]_)bytes|(?<=[a-z]{2}_)bytes")
 _MEMORY = re.compile(r"(?i)mem|alloc|peak|rss|reserved|free|used|disk|cache")
 _GROUP = ("group_size", "comm_group_size")

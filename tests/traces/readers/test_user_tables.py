@@ -209,6 +209,12 @@ def test_measured_runs_match_by_value(tmp_path: Path) -> None:
     assert any("omits 1 measured run" in warning for warning in result.warnings())
 
 
+def test_measured_unit_is_not_ignored(tmp_path: Path) -> None:
+    runs = write(tmp_path, "workers,step_time,unit\n2,400,ms\n")
+    with pytest.raises(spn.DataError, match="has the unit ms for step_time in line 2"):
+        spn.predict(workers=2, params=JOB, measured=runs)
+
+
 def test_measured_columns_must_agree(tmp_path: Path) -> None:
     runs = write(tmp_path, "workers,step_time,steps_per_s\n2,0.4,5\n2,0.4,2.5\n")
     with pytest.raises(spn.DataError, match="contradicts itself in line 3"):
@@ -326,3 +332,25 @@ def test_log_with_seconds_and_fractional_milliseconds(tmp_path: Path) -> None:
     path.write_text("".join(f"step {i} took 1s {62 + i % 3}.5ms\n" for i in range(6)))
     trace = spn.read_trace(path, pattern="step {step} took {time}{unit}")
     assert durations(trace)[0] == pytest.approx([1.0625, 1.0635, 1.0645] * 2)
+
+
+@pytest.mark.parametrize(
+    ("header", "row", "warning"),
+    [
+        ("step,timestamp,step_time_ms", "{i},03/04/2025 10:00:{i:02},600", "timestamps"),
+        ("step,timestamp,step_time_ms", "{i},03/04/2025 10:00:{i:02},1000", ""),
+        ("step,clock,step_time_ms", "{i},9:00:{i:02}.5,600", "timestamps"),
+        ("step,steps_per_s,step_time_ms", "{i},1.0,600", "rate of steps"),
+        ("step,steps_per_s,step_time_ms", "{i},1.67,600", ""),
+        ("loss,time_per_100_steps_s", "2.5,60", "several steps"),
+        ("loss,time_last_50_iters_s", "2.5,30", "several steps"),
+        ("loss,resnet50_step_ms", "2.5,600", ""),
+        ("Step,DurationMs", "{i},600", ""),
+    ],
+)
+def test_signs_that_a_row_is_not_one_step(
+    tmp_path: Path, header: str, row: str, warning: str
+) -> None:
+    text = "\n".join([header, *(row.format(i=i) for i in range(20))])
+    problems = spn.read_trace(write(tmp_path, text + "\n")).problems
+    assert [warning in problem.what for problem in problems] == [True] * bool(warning)
