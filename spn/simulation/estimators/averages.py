@@ -177,7 +177,11 @@ class AverageEstimation(Estimation):
 
         def judge(sample: Outcome) -> Sequence[float]:
             nonlocal required
-            state.problems = self._diagnose_long_runs(sample)
+            # All replications share the initial phases, so more of them would not reduce that bias.
+            state.problems = [
+                replace(p, severity=Severity.UNSAMPLED) if p.slow_start else p
+                for p in self._diagnose_long_runs(sample)
+            ]
             if state.blocked(Severity.UNSAMPLED):
                 self.settling_problems = state.problems
                 # The margin keeps the bias of each replication's ratio estimate small.

@@ -354,6 +354,12 @@ class Estimation:
             *self._diagnose_tails(sample),
             *self.checker.rounded_races,
         ]
+        # Runs that disagree while their phases still drift are not in different recurrent classes.
+        state.problems += [
+            replace(p, severity=Severity.UNSAMPLED)
+            for p in state.problems
+            if p.slow_start and sample.disagree
+        ]
         # Behaviour that a long run has not sampled can move its averages by any amount.
         for name in {
             name for p in state.problems if p.severity >= Severity.UNSAMPLED for name in p.measures

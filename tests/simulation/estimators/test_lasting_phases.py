@@ -313,3 +313,18 @@ def test_intervals_allow_for_timers_that_meet_ever_less_often(other: str) -> Non
     measure x = throughput(send)""")
     estimates = [spn.simulate(model, seed=seed).measures["x"] for seed in range(10)]
     assert sum(abs(x.value - 3.995992008) <= x.error for x in estimates) >= 7
+
+
+@pytest.mark.parametrize(("seed", "replications"), [(1, None), (7, None), (1, 64)])
+def test_runs_that_disagree_while_their_jobs_drift_apart(
+    seed: int, replications: int | None
+) -> None:
+    """Shorter replications would all stay near the initial phases, and give 0.345 +- 0.002.
+
+    By insensitivity, the throughput is 1 - 1 / sum(4! / (4 - k)! 0.1^k) = 0.353337.
+    """
+    model = spn.parse("""units none  place u = 4, d  link l(capacity = 1)
+        timed f : u -> d ~ normal(mean = 10, sd = 0.002) servers inf
+        timed r : d -> u ~ 1 over l  measure x = throughput(r)""")
+    result = spn.simulate(model, seed=seed, n_jobs=1, replications=replications, max_firings=6e6)
+    assert not result.converged or abs(result["x"] - 0.353337) < 2 * result.measures["x"].error

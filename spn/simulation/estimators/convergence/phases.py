@@ -203,7 +203,11 @@ class PhaseCheck:
             self._sensitive, persists = self._compare_with_dispersed(net, list(means), length)
             if persists:
                 self._sensitive |= facts.affected(("transition", facts.timed[busiest].name))
-        yield Problem(Severity.BIAS, "phases have not mixed", self._sensitive, slow_start=True)
+        message = (
+            f"the jobs of {INDICES.sub('', facts.timed[busiest].name)} start together and drift apart "
+            "very slowly; set a horizon, or give the delays more variance"
+        )
+        yield Problem(Severity.BIAS, message, self._sensitive, slow_start=True)
 
     def _find_unmixed(self, runs: Sequence[Activity], counters: Floats) -> dict[int, float]:
         """Return the busy transitions whose jobs have drifted by less than a cycle, each with its
