@@ -6,6 +6,7 @@ import math
 from collections.abc import Mapping
 from dataclasses import replace
 from fractions import Fraction
+from numbers import Real
 from typing import Any
 
 from spn.core import budget
@@ -71,7 +72,8 @@ def cdf(
         help = "for example 'time from push to update' or 'time until #queue == 0'"
         raise make_error(AnalysisError, "E0705", f"expected a time, got {of}", help=help)
     require(isinstance(points, int) and points >= 2, "points", "an integer of at least 2", points)
-    require(until is None or 0 < until < math.inf, "until", "positive and finite", until)
+    is_valid = until is None or (isinstance(until, Real) and 0 < until < math.inf)
+    require(is_valid, "until", "a positive, finite number of seconds", until)
 
     def evaluate(bodies: Mapping[str, Node], **targets: Any) -> Result:
         if options.keys() & {"absolute", "precision"}:

@@ -14,9 +14,9 @@ from typing import NamedTuple
 UNITS = {  # nanoseconds
     name: scale
     for names, scale in (
-        ("ns nanoseconds", 1),
-        ("us µs μs usec microseconds", 10**3),
-        ("ms msec millis milliseconds", 10**6),
+        ("ns nsec nsecs nanos nanoseconds", 1),
+        ("us µs μs usec usecs micros microseconds", 10**3),
+        ("ms msec msecs millis milliseconds", 10**6),
         ("s sec secs second seconds", 10**9),
         ("min mins minutes", 60 * 10**9),
         ("h hours", 3600 * 10**9),
@@ -32,6 +32,17 @@ _HARMLESS = re.compile(
     rf"{STEP}|{_UNIT}|{_TIME}|{_MEAN}|per|in|t|this|last|curr(ent)?|total|global|wall|clock|cost|"
     r"train(ing|er)?|perf|stats|metrics|speed|throughput|rate|ips|ups|info|done|ran|finished|completed|"
     r"value|interval"
+)
+# As in "time (100 ns)", "time_x10_ms" or "time (centi seconds)". "time_m_sec" is ambiguous.
+MULTIPLE_OF_UNIT = re.compile(
+    rf"(?i)(?:(?:[\[(] ?[x×*]?|(?<![a-z\d])[x×*]|\bof) ?\d[\d.^e*/-]*|pico|centi|deci|kilo|(?:tenths|hundredths) of an?)"
+    rf"[ _-]?(?:{_UNIT})\b|(?<![a-z])[mu][ _-]?sec(?:onds?|(?<=[ _-]sec)s?)\b|[a-z][ _-]n[ _-]secs?\b"
+)
+_PREFIXED_UNIT = re.compile(
+    r"(?i)(?:(milli|micro|nano|[µμ])[ _-]?sec(?:ond)?|(?<![a-z])([mun])sec)s?(?![a-z])"
+)
+_CAMEL_CASE_UNIT = re.compile(
+    r"(?<=[a-z]{2})(?<!Per)(?=(?:[NUM]s|[NUM][sS]ecs?|(?<![a-z][NUM])Sec(?:ond)?s?|Millis|Micros|Nanos)$)"
 )
 # From the least to the most reliable: batches may be accumulated, and W&B counts calls in _step.
 _COUNTERS = ("_step", "batch", "it", "update", "step")
@@ -72,9 +83,17 @@ class Label(NamedTuple):
     is_sum: bool = False
 
 
+def separate_unit(name: str) -> str:
+    """Write a unit such as that of ``timeMilliSeconds`` or ``time_mSec`` as one known word."""
+    name = _PREFIXED_UNIT.sub(
+        lambda m: f" {(m[1] or m[2]).lower().replace('micro', 'u')[0]}s", name
+    )
+    return re.sub(r"(?<=[\[(_/ ]) ", "", _CAMEL_CASE_UNIT.sub(" ", name)).strip()
+
+
 def split_words(name: str) -> list[str]:
     """Split a name into lower-case words, reading a slash as "per"."""
-    spaced = re.sub(r"(?<=[a-z])(?=[A-Z][a-z])", " ", name).replace("/", " per ")
+    spaced = re.sub(r"(?<=[a-z])(?=[A-Z][a-z])", " ", separate_unit(name)).replace("/", " per ")
     return re.findall(r"[^\W\d_]+", spaced.lower())
 
 
@@ -96,6 +115,7 @@ def parse_label(name: str) -> Label:
         return Label(Role.OTHER)
     elif has(rf"{_TIME}|{_UNIT}|{STEP} t"):
         role, unit = Role.TIME, ["", *re.findall(rf"\b(?:{_UNIT})\b", text)][-1]
+        unit = "" if MULTIPLE_OF_UNIT.search(name) else unit
     else:
         return Label(Role.OTHER)
     is_per_step = role is not Role.TIME or has("step|iter(ation)?|it|batch")

@@ -189,6 +189,18 @@ def test_pause_between_steps(tmp_path: Path, pause: str, share: str) -> None:
     assert [f"add {share} to" in p.example for p in trace.problems] == [True] * bool(share)
 
 
-@pytest.mark.parametrize("line", ["GLOBAL_RANK: 0, MEMBER: 1/8", "number of GPUs: 8", "n_gpu: 8"])
+@pytest.mark.parametrize(
+    "line",
+    [
+        "GLOBAL_RANK: 0, MEMBER: 1/8",
+        "number of GPUs: 8",
+        "n_gpu: 8",
+        "gpus: 8",
+        "devices=4 num_nodes=2",
+        "Running on 2 nodes x 4 GPUs",
+        "Using 4 GPUs per node on 2 nodes",
+        "world_size=32 tp_size=2 pp_size=2",
+    ],
+)
 def test_number_of_workers(tmp_path: Path, line: str) -> None:
     assert read_times(tmp_path, f"1.00s\n{line}", None).origin.about["workers"] == 8

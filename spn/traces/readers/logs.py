@@ -46,6 +46,17 @@ _WORKERS: Final = compile_pattern(
     r"|(?<!expert.)(?:(?:pipe|pipeline|tensor).)?(?:model.)?parallel(?:_size(?= \.{3})| size(?=:))"
     r"|(?:starting with|training on|using)(?= \d+ (?:processes|devices|gpus)))[\"' .:=/]+(\d{1,6})\b"
 )
+_SETTING: Final = r"[\"']?(?:=|: ?)(\d{1,6})\b(?![,.]\d| ?[x%/])"
+_GROUP_SIZES: Final = {
+    name: compile_pattern(pattern)
+    for name, pattern in {
+        "nnod": rf"\bnum_nodes{_SETTING}|\b(?:on|across) (\d{{1,6}}) nodes\b",
+        "npro": rf"(?<!available )(?<!visible )(?<!num )\b(?:gpus|devices|gpus_per_node){_SETTING}|"
+        r"\b(\d{1,3}) gpus per node\b|\bnodes? [x×] (\d{1,3}) gpus\b",
+        "tens": rf"\btp_size{_SETTING}",
+        "pipe": rf"\bpp_size{_SETTING}",
+    }.items()
+}
 _GPU_LIST: Final = compile_pattern(r"\b(?:using gpus |gpus=')(\d+(?:, ?\d+)+)")
 _OTHER_BAR: Final = compile_pattern(r"\b(?:downloading|start evaluation)\b(?!.*%)")
 _PAUSE: Final = compile_pattern(
@@ -198,9 +209,8 @@ def _update_sizes(sizes: dict[str, int], text: str) -> None:
     """Keep the largest number that a log gives for each kind of group, by four letters of its name."""
     stated = [(name[:4].lower(), int(size)) for name, size in _WORKERS.findall(text)]
     stated += [("list", devices.count(",") + 1) for devices in _GPU_LIST.findall(text)]
-    if "Namespace(" in text and (nodes := re.search(r"\bnum_nodes=(\d{1,6})\b", text)):
-        devices = re.search(r"\b(?:gpus|devices|gpus_per_node)=(\d{1,3})\b", text)
-        stated += [("nnod", int(nodes[1])), ("npro", int(devices[1]) if devices else 1)]
+    for name, pattern in _GROUP_SIZES.items():
+        stated += [(name, int("".join(match.groups("")))) for match in pattern.finditer(text)]
     for name, size in stated:
         sizes[name] = max(size, sizes.get(name, 0))
 

@@ -12,13 +12,12 @@ import numpy as np
 
 from spn.core.distributions.base import Floats
 from spn.core.errors import DataError, SpnError, closest_match, make_error
-from spn.traces.labels import UNITS
+from spn.traces.labels import MULTIPLE_OF_UNIT, UNITS, separate_unit
 from spn.traces.readers.csv_rows import OPERATION_COLUMNS, THOUSANDS, is_number
 
 _UNIT = re.compile(
     r"^(?:(?P<base>.*?)(?:[\s_.-]+|\s*(?=[\[(]))|)[\[(]?(?P<unit>[a-zµμ]+)[\])]?$", re.IGNORECASE
 )
-_CAMEL_CASE_UNIT = re.compile(r"(?<=[a-z])(?<!Per)(?=(?:[NUM]s|Millis|Sec|Seconds)$)")
 _PER_STEP = re.compile(r"(?i)(?:/|[ _]per[ _])(?:step|it|iter|iteration|batch)(?=[\])]?$)")
 TIME_WORD = r"(?:time|dur|latency|elapsed)"
 RATE = re.compile(
@@ -70,7 +69,7 @@ def scale_of(column: Column, options: Mapping[str, str], path: str) -> int:
 
     Raises DataError (E0806) if neither gives a unit, or if they disagree.
     """
-    if RATE.search(column.text):
+    if RATE.search(separate_unit(column.text)):
         message = f"column {column.text!r} of {path} is a rate, not a duration"
         help = "add a column such as duration_s, with the work per step divided by the rate"
         raise make_error(DataError, "E0806", message, help=help)
@@ -104,8 +103,12 @@ def nanoseconds(row: Sequence[str], column: Column, scale: int, line: int, path:
 
 def parse_column(index: int, text: str) -> Column:
     """Split a heading into its name and unit."""
-    match = _UNIT.match(_CAMEL_CASE_UNIT.sub("_", _PER_STEP.sub("", text)))
-    is_time = not (RATE.search(text) or _DOUBTFUL_UNIT.match(text))
+    match = _UNIT.match(separate_unit(_PER_STEP.sub("", text)))
+    is_time = not (
+        RATE.search(separate_unit(text))
+        or _DOUBTFUL_UNIT.match(text)
+        or MULTIPLE_OF_UNIT.search(text)
+    )
     scale = UNITS.get(match["unit"].lower()) if match and is_time else None
     base = (match["base"] or "").strip() if match and scale else text
     return Column(text=text, base=base or text, scale=scale, index=index)

@@ -98,6 +98,7 @@ def interpret(
         if "column" in options or not (phases := _find_phase_columns(cells)):
             raise
         return _interpret_phases(header, phases, chain(sample, rows), path, options, report)
+    _reject_split_duration(cells, duration, path)
     units = next(
         (c for c in header if _UNIT_COLUMN.fullmatch(c.text) and UNITS.keys() & cells[c]), None
     )
@@ -138,6 +139,22 @@ def interpret(
             raise make_error(DataError, "E0806", message, help=help)
         report("column of counts or weights, ignored", weights.text)
     return _check_series(cells, layout, rows, path, report) if has_one_unit else (layout, rows)
+
+
+def _reject_split_duration(cells: Mapping[Column, list[str]], duration: Column, path: str) -> None:
+    """Reject a duration that is divided into two units, such as secs and nanos."""
+    bases = {c: "" if c.base.lower() in UNITS else c.base for c in cells if c.scale}
+    for other in (
+        c for c in bases if bases[c] == bases.get(duration) and c.scale != duration.scale
+    ):
+        coarse, fine = sorted((duration, other), key=lambda c: -(c.scale or 0))
+        whole, ratio = parse_floats(cells[coarse]), (fine.scale or 0) / (coarse.scale or 1)
+        rest = parse_floats(cells[fine]) * ratio
+        if (whole >= 1).any() and not ((whole % 1 > 0) | (rest >= 1)).any():
+            message = (
+                f"{coarse.text!r} and {fine.text!r} in {path} seem to be parts of one duration"
+            )
+            raise make_error(DataError, "E0806", message, help="add them up in one column")
 
 
 def _find_phase_columns(cells: Mapping[Column, list[str]]) -> list[Column]:

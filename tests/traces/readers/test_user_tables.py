@@ -354,3 +354,56 @@ def test_signs_that_a_row_is_not_one_step(
     text = "\n".join([header, *(row.format(i=i) for i in range(20))])
     problems = spn.read_trace(write(tmp_path, text + "\n")).problems
     assert [warning in problem.what for problem in problems] == [True] * bool(warning)
+
+
+@pytest.mark.parametrize(
+    ("header", "seconds"),
+    [
+        ("duration_mSec", 0.25),
+        ("durationMSec", 0.25),
+        ("durationMilliSeconds", 0.25),
+        ("durationMilliseconds", 0.25),
+        ("Duration (Milli Seconds)", 0.25),
+        ("time_milli_seconds", 0.25),
+        ("time (micro-seconds)", 250e-6),
+        ("time (µ sec)", 250e-6),
+        ("elapsedMicros", 250e-6),
+        ("durationNanoSeconds", 250e-9),
+        ("durationSeconds", 250),
+        ("program_seconds", 250),
+        ("n_seconds", 250),
+    ],
+)
+def test_spelling_of_units(tmp_path: Path, header: str, seconds: float) -> None:
+    trace = spn.read_trace(write(tmp_path, f"{header}\n250\n250\n"))
+    assert trace.duration_ns / 1e9 == pytest.approx([seconds] * 2)
+    (log := tmp_path / "train.log").write_text(f"step 1 | {header}: 250\nstep 2 | {header}: 250\n")
+    assert spn.read_trace(log).duration_ns / 1e9 == pytest.approx([seconds] * 2)
+
+
+@pytest.mark.parametrize(
+    "header",
+    ["time (10^-3 s)", "time (x100 ms)", "time [100 ns]", "time_centi_seconds", "time_m_sec"],
+)
+def test_multiple_of_a_unit_is_no_unit(tmp_path: Path, header: str) -> None:
+    with pytest.raises(spn.DataError, match="names no unit"):
+        spn.read_trace(write(tmp_path, f"{header}\n250\n250\n"))
+
+
+@pytest.mark.parametrize(
+    "header", ["duration_sec,duration_nsec", "secs,nanos", "t.seconds,t.nanos"]
+)
+def test_duration_in_two_parts_is_an_error(tmp_path: Path, header: str) -> None:
+    column = header.partition(",")[0]
+    with pytest.raises(spn.DataError, match="parts of one duration"):
+        spn.read_trace(write(tmp_path, f"{header}\n2,684000000\n3,1000\n"), column=column)
+    trace = spn.read_trace(
+        write(tmp_path, f"{header}\n2,2000000000\n3,3000000000\n"), column=column
+    )
+    assert (trace.duration_ns / 1e9).tolist() == [2, 3]
+
+
+@pytest.mark.parametrize("header", ["tokensSec", "SamplesSec"])
+def test_rate_in_camel_case_is_no_duration(tmp_path: Path, header: str) -> None:
+    with pytest.raises(spn.DataError, match="is a rate"):
+        spn.read_trace(write(tmp_path, f"{header}\n250\n250\n"))
