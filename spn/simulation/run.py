@@ -104,7 +104,8 @@ def simulate(  # noqa: PLR0913
     horizon : float, optional
         Estimate averages from `warmup` to this time, in seconds, instead of long-run averages.
     warmup : float, optional
-        Simulated seconds to discard. For long-run averages the default is chosen by MSER-5.
+        Simulated seconds to discard. For long-run averages the default is chosen by MSER-5,
+        and replications also discard the firings that the convergence checks require.
     max_seconds : float, default 60
         Limit on the wall-clock time.
     max_firings : float, default 1e9

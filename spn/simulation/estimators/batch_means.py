@@ -485,8 +485,9 @@ def until_settled(
 
     def settle(engine: Engine) -> bool:
         """Run the warm-up and return whether the net was absorbed."""
-        if warmup is not None:
-            return simulator.run(engine, 2**62, warmup) is StopReason.STILL
+        # The convergence checks choose `length`, so a shorter warm-up would escape them.
+        if warmup is not None and simulator.run(engine, 2**62, warmup) is StopReason.STILL:
+            return True
         for _ in range(NEVER_SETTLES):
             if simulator.run(engine, length, np.inf) is StopReason.STILL:
                 return True

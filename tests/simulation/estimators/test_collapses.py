@@ -503,3 +503,24 @@ def test_collapse_of_a_backlog_behind_a_full_buffer(
     result = spn.simulate(model, seed=1, max_firings=2e6)
     assert result.converged == converged
     assert "backlog rises to" in str(result.notes)
+
+
+@pytest.mark.parametrize(("slowdown", "cause"), [(12, "q rises to"), (20, "takes very long")])
+def test_collapse_that_a_pilot_meets_before_the_sample(slowdown: int, cause: str) -> None:
+    """Most busy periods take about 2, but the birth-death formula gives means above 1e6."""
+    model = spn.parse(f"""units none  place q = 1 capacity 64  measure x = E(time until #q == 0)
+        timed arrive : -> q ~ exp(rate = 0.5)
+        timed serve : q -> ~ exp(rate = 1 / (1 + #q / {slowdown})) servers 1""")
+    assert spn.solve(model)["x"] > 1e6
+    result = spn.simulate(model, seed=1, n_jobs=1, replications=100, max_firings=1e7)
+    assert not result.converged
+    assert cause in str(result.notes)
+
+
+def test_replications_outlast_a_short_warm_up() -> None:
+    """The queue needs about 3,000 time units to approach its mean of 0.9 / 0.1."""
+    model = spn.parse("""units none  place q = 300 capacity 400  measure x = E(#q)
+        timed arrive : -> q ~ exp(rate = 0.9)  timed serve : q -> ~ exp(rate = 1) servers 1""")
+    result = spn.simulate(model, seed=1, n_jobs=1, replications=100, warmup=10)
+    assert result.converged
+    assert abs(result["x"] - 9) < 2 * result.measures["x"].error  # false alarms: 1e-4

@@ -15,7 +15,7 @@ import math
 from collections.abc import Hashable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace
 from functools import cache, cached_property, partial
-from itertools import islice
+from itertools import islice, product
 from textwrap import shorten
 
 import numpy as np
@@ -57,6 +57,7 @@ from spn.simulation.estimators.convergence.aftermath import (
     has_lasting_effect,
 )
 from spn.simulation.estimators.convergence.collapses import (
+    MIN_DISTANCE,
     Queue,
     can_recur,
     find_collapse,
@@ -407,8 +408,12 @@ class ScenarioSearch:
         assert self._baseline is not None
         # Later markings of the baseline may have collapsed themselves.
         early = sorted(self._baseline.markings[:5], key=queue.count)
-        usual, rates = early[len(early) // 2], root.counters[Counter.FIRINGS] / root.duration
-        for sign, verb in ((1, "rises"), (-1, "falls")):
+        starts, rates = [early[len(early) // 2]], root.counters[Counter.FIRINGS] / root.duration
+        # So may the first ones, if they follow many more replications than the sample has.
+        initial = initial_marking(root.net)
+        if root.repeats and abs(queue.count(initial) - queue.count(starts[0])) >= MIN_DISTANCE:
+            starts.append(initial)
+        for usual, (sign, verb) in product(starts, ((1, "rises"), (-1, "falls"))):
             try:
                 lengths = find_collapse(self.facts, usual, queue, sign, self._observer.pause, rates)
                 buffers = {k: find_full_buffers(self.facts, usual, queue, k) for k in lengths}
@@ -581,6 +586,16 @@ class ScenarioSearch:
             baseline = self._observer.observe(disable_transitions(root.net, unusual))
         except SpnError:  # One of them keeps the net out of an undefined marking.
             baseline = self._observer.observe(root.net)
+        if baseline.is_stuck and not (unusual or baseline.is_dead) and baseline.count > OBSERVED:
+            # One replication has made more firings than all those before it.
+            self.scenarios["lasts",] = Scenario(
+                key=("lasts",),
+                description="a replication takes very long",
+                measures=frozenset(self.facts.cones),
+                rate=1 / baseline.count,
+                reached=True,
+                seconds=baseline.duration,
+            )
         return replace(baseline, seconds=root.duration / root.count)
 
     def _expand(self, parent: Observation, *, is_root: bool) -> None:
