@@ -19,6 +19,7 @@ import numpy as np
 
 from spn.core.distributions.base import Floats
 from spn.core.errors import DataError, make_error
+from spn.core.formatting import join_names
 from spn.traces.classify import by_name
 from spn.traces.labels import STEP, UNITS, Role, is_step_time, parse_label, split_words
 from spn.traces.readers.csv_rows import Report, Row
@@ -73,6 +74,14 @@ _PHASE = re.compile(
     r"comm(unication)?|all ?reduce|checkpoint|ckpt)( pass)?( time| duration)?"
 )
 _UNIT_COLUMN = re.compile(r"(?i)((time|duration)[ _]?)?units?")
+_PLURAL = re.compile(r"(?i)[a-z](?<![su])s$")
+_NOT_A_TIME = re.compile(
+    r"(?i)(?<![a-z])(loss|lr|epochs?|acc(uracy)?|norm|ppl|mem(ory)?|[kmg]i?b|size|count|id|index|"
+    r"rate|tokens|samples)(?![a-z])"
+)
+_UNFINISHED = re.compile(
+    r"(?i)timed?[ _-]?out|killed|preempted|aborted|cancell?ed|deadline.exceeded"
+)
 _TRUE = re.compile(r"(?i)1(\.0*)?(e[+-]?0+)?|t|true|y|yes")
 _MISSING = frozenset({"", "NA", "N/A", "#N/A", "[N/A]", "null", "NULL", "None"})
 EXAMINED_ROWS = 20_000  # enough to reach the second part of most concatenated files
@@ -127,6 +136,7 @@ def interpret(
     ):
         report("column that seems to time whole epochs, not steps", duration.text)
     if "column" not in options:
+        _report_doubtful_choice(cells, layout, report)
         _report_other_columns(cells, layout, report)
     if weights := find_weights(cells, layout):
         has_counts = all(map(str.isdecimal, cells[weights])) and not SHARE.fullmatch(weights.text)
@@ -279,6 +289,30 @@ def _has_row_per_epoch(cells: Mapping[Column, list[str]], layout: Layout) -> boo
     )
 
 
+def _report_doubtful_choice(
+    cells: Mapping[Column, list[str]], layout: Layout, report: Report
+) -> None:
+    """Report a column that was chosen only for its unit, if it may be a rate or one of several."""
+    duration = layout.duration
+    if is_step_time(duration.text):
+        return
+    if _PLURAL.search(duration.base) and not re.search(f"(?i){TIME_WORD}", duration.base):
+        example = f"{duration.text}; confirm it with --column, or add a column of durations"
+        report("column that may be a rate, read as durations", example)
+    roles = duration, layout.start, layout.step, layout.rank, layout.bytes, layout.group
+    rivals = [
+        c.text
+        for c, texts in cells.items()
+        if not (c in roles or _NOT_A_TIME.search(c.text) or _is_clock(c, texts))
+        and len({x for x in parse_floats(texts).tolist() if x > 0}) > 1
+        and not (np.diff(parse_floats(texts)) == 1).all()  # an index
+        and not c.text.startswith(duration.text)  # its statistics
+    ]
+    if rivals:
+        example = f"{duration.text}, but not {join_names(rivals[:4])}; choose with --column"
+        report("only the column that ends in a unit is read", example)
+
+
 def _report_other_columns(
     cells: Mapping[Column, list[str]], layout: Layout, report: Report
 ) -> None:
@@ -288,6 +322,11 @@ def _report_other_columns(
         if re.fullmatch(r"(?i)((n|num)[ _]?)?(steps|iters|iterations|batches)", column.text):
             if (values > 1).all() and not parse_label(layout.duration.text).is_per_step:
                 report("column with a number of steps, but each row is read as one", column.text)
+        elif column is not layout.operation and (
+            state := next(filter(_UNFINISHED.fullmatch, cells[column]), None)
+        ):
+            example = f"{column.text} is {state}; mark them in a column of 0 and 1 for --censored"
+            report("unfinished rows, read as complete", example)
         elif parse_label(column.text).role is Role.STEP_RATE:
             seconds = parse_floats(cells[layout.duration]) * layout.scale / 1e9
             ratios = (values * seconds)[(values > 0) & (seconds > 0)]

@@ -346,12 +346,18 @@ def test_log_with_seconds_and_fractional_milliseconds(tmp_path: Path) -> None:
         ("loss,time_last_50_iters_s", "2.5,30", "several steps"),
         ("loss,resnet50_step_ms", "2.5,600", ""),
         ("Step,DurationMs", "{i},600", ""),
+        ("step,data_ms,total", "{i},60,6{noise}0", "ends in a unit"),
+        ("id,response_time,queue_ms", "{i},5{i}{i},60", "ends in a unit"),
+        ("step,forward_ms,time_ms_backward", "{i},60,1{i}{i}", "ends in a unit"),
+        ("step,loss,forward_pass_ms", "{i},2.{i},60", ""),
+        ("step,loss,seqs_s", "{i},2.{i},163", "may be a rate"),
+        ("step,status,latency_ms", "{i},timeout,400", "unfinished"),
     ],
 )
 def test_signs_that_a_row_is_not_one_step(
     tmp_path: Path, header: str, row: str, warning: str
 ) -> None:
-    text = "\n".join([header, *(row.format(i=i) for i in range(20))])
+    text = "\n".join([header, *(row.format(i=i, noise=7 * i % 10) for i in range(20))])
     problems = spn.read_trace(write(tmp_path, text + "\n")).problems
     assert [warning in problem.what for problem in problems] == [True] * bool(warning)
 
