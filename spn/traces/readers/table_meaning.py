@@ -325,7 +325,7 @@ def _report_other_columns(
         elif column is not layout.operation and (
             state := next(filter(_UNFINISHED.fullmatch, cells[column]), None)
         ):
-            example = f"{column.text} is {state}; mark them in a column of 0 and 1 for --censored"
+            example = f"{column.text} is {state}; `spn fit --censored` takes a column of 0 and 1"
             report("unfinished rows, read as complete", example)
         elif parse_label(column.text).role is Role.STEP_RATE:
             seconds = parse_floats(cells[layout.duration]) * layout.scale / 1e9
