@@ -164,7 +164,7 @@ def test_timestamp_formats(tmp_path: Path, stamp: str, ms: int) -> None:
         ("[forward only]", 0.5, True),
         ("without data loading", 0.5, True),
         ("(wall clock)", 0.5, False),
-        ("(10 steps)", 0.05, False),
+        ("per step over 10 steps", 0.5, False),
     ],
 )
 def test_words_after_the_time(
@@ -179,6 +179,7 @@ def test_words_after_the_time(
     ("pause", "share"),
     [
         ("evaluation took 3.0 s", "100%"),
+        ("evaluation took 1m 30s", "3000%"),
         ("saved checkpoint in 500 ms", "17%"),
         ("saved in 1 ms", ""),
     ],
@@ -199,8 +200,15 @@ def test_pause_between_steps(tmp_path: Path, pause: str, share: str) -> None:
         "devices=4 num_nodes=2",
         "Running on 2 nodes x 4 GPUs",
         "Using 4 GPUs per node on 2 nodes",
-        "world_size=32 tp_size=2 pp_size=2",
+        "world size: 8\nServerArgs(tp_size=2)",  # of an inference engine
     ],
 )
 def test_number_of_workers(tmp_path: Path, line: str) -> None:
     assert read_times(tmp_path, f"1.00s\n{line}", None).origin.about["workers"] == 8
+
+
+@pytest.mark.parametrize("remark", ["(10 steps)", "(last 10 steps)", "(avg over 10 steps)"])
+def test_time_of_several_steps_is_not_divided_on_a_guess(tmp_path: Path, remark: str) -> None:
+    trace = read_times(tmp_path, f"0.500s {remark}", None)
+    assert trace.duration_ns / 1e9 == pytest.approx([0.5] * 3)
+    assert "not their sum" in str(trace.problems)

@@ -30,6 +30,7 @@ _FIELDS: Final = {
 }
 _FIELD_OF_ROLE: Final = {Role.TIME: "time", Role.STEP_RATE: "rate", Role.SAMPLE_RATE: "samples"}
 _SMOOTHED: Final = "smoothed step time, which understates the variance"
+_SUM_OR_MEAN: Final = "time of several steps, read as their mean and not their sum"
 # In "[3/90][10/1251]", the epoch comes first.
 _LAST_FRACTION: Final = r"[\[(|] *{step} ?/ *\d+\b(?!.*[\[(] *\d+ ?/ *\d)"
 GENERIC: Final = "generic"
@@ -108,6 +109,7 @@ _BLOCK: Final = compile_pattern(  # as in "time for the last 100 steps", but not
 )
 _PER_STEP: Final = compile_pattern(  # says that a time over several steps is their mean
     r"\b(?:avg|average|mean)[ _](?:\w+[ _])?time|s ?/ ?(?:step|it)|\b(?:step|iter\w*|batch)[ _]time"
+    r"|\bper[ _](?:step|iter\w*|batch)\b"
 )
 _DATE_AND_TIME: Final = re.compile(r"\d{4}-\d\d-\d\d[ T]\d\d:\d\d:\d\d(?:[.,]\d+)?")
 _TIME_OF_DAY: Final = re.compile(
@@ -157,7 +159,7 @@ def match_line(
     raw: str, pattern: re.Pattern[str] | None
 ) -> Iterator[tuple[TimerKind, dict[str, str], bool]]:
     """Yield each timer of a line with its fields, and whether it times training."""
-    text = _COMPOUND_TIME.sub(_as_seconds, _BARE_FRACTION.sub("0.", raw))
+    text = normalise_durations(raw)
     if block := None if pattern else _BLOCK.search(text):
         field = next(part for part in (*re.split("[|,;]", text), text) if block[0] in part)
         is_mean = _PER_STEP.search(field.replace(block[0], " "))
@@ -200,16 +202,24 @@ def match_line(
         label = meaning._replace(is_whole=False) if is_update else meaning
         fields = {_FIELD_OF_ROLE[label.role]: value} | ({"unit": unit} if unit else {})
         fields |= {"remark": remark} if remark else {}
-        if (label.is_sum or (block and "per interval" in remark)) and label.role is Role.TIME:
+        if label.is_sum and label.role is Role.TIME:
             fields |= {"count": block[1]} if block else {"interval": fields.pop("time")}
             label = label._replace(is_per_step=True)
         order = last + (label.role is Role.SAMPLE_RATE)
-        timer = TimerKind(GENERIC, name, label, _SMOOTHED * label.is_mean, order)
+        # "0.4 s (last 10 steps)" can be a sum or a mean.
+        is_unclear = block and "per interval" in remark
+        caveat = _SUM_OR_MEAN if is_unclear else _SMOOTHED * label.is_mean
+        timer = TimerKind(GENERIC, name, label, caveat, order)
         yield timer, numbered | fields, _is_training(text, start, position)
     is_untimed = counter and "loss" in text.lower() and not any(t.label.is_whole for t in timers)
     if is_untimed and math.isfinite(read_clock(text, {}, -1)):
         timer = TimerKind(GENERIC, "timestamps", Label(Role.TIME, is_whole=True), order=last + 2)
         yield timer, numbered, _is_training(text, start, start)
+
+
+def normalise_durations(text: str) -> str:
+    """Rewrite durations such as ``1m 30s``, ``0:01:30.5`` and ``.9s`` as plain seconds."""
+    return _COMPOUND_TIME.sub(_as_seconds, _BARE_FRACTION.sub("0.", text))
 
 
 def find_named_counter(text: str) -> re.Match[str] | None:

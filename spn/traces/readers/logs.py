@@ -24,6 +24,7 @@ from spn.traces.readers.log_formats import (
     compile_pattern,
     compile_user_pattern,
     match_line,
+    normalise_durations,
     parse_number,
     read_clock,
 )
@@ -53,14 +54,13 @@ _GROUP_SIZES: Final = {
         "nnod": rf"\bnum_nodes{_SETTING}|\b(?:on|across) (\d{{1,6}}) nodes\b",
         "npro": rf"(?<!available )(?<!visible )(?<!num )\b(?:gpus|devices|gpus_per_node){_SETTING}|"
         r"\b(\d{1,3}) gpus per node\b|\bnodes? [x×] (\d{1,3}) gpus\b",
-        "tens": rf"\btp_size{_SETTING}",
-        "pipe": rf"\bpp_size{_SETTING}",
     }.items()
 }
 _GPU_LIST: Final = compile_pattern(r"\b(?:using gpus |gpus=')(\d+(?:, ?\d+)+)")
 _OTHER_BAR: Final = compile_pattern(r"\b(?:downloading|start evaluation)\b(?!.*%)")
+_PAUSE_WORD: Final = compile_pattern(r"\b(?:eval|valid|checkpoint|ckpt|sav(?:ed|ing))")
 _PAUSE: Final = compile_pattern(
-    r"\b(?:eval|valid|checkpoint|ckpt|sav(?:ed|ing))(?:(?!loss|step.time)[^|,;]){0,100}?"
+    rf"{_PAUSE_WORD.pattern}(?:(?!loss|step.time)[^|,;]){{0,100}}?"
     r"(?:took|in|time\W|duration\W) *{time} ?{unit}(?! ?/| per )"
 )
 _BATCH: Final = compile_pattern(
@@ -164,7 +164,7 @@ def _collect(
         epochs += '"epoch_start"' in text
         sizes |= {rank: int(rank) + 1 for rank in ranks if _RANK_PREFIX.search(text)}
         in_epoch = in_epoch or text.startswith("Epoch ")
-        if pause := _PAUSE.search(text):
+        if pause := _PAUSE_WORD.search(text) and _PAUSE.search(normalise_durations(text)):
             seconds = parse_number(pause["time"]) * UNITS.get(pause["unit"].lower(), 0) / 1e9
             pauses.append(Pause(position, seconds, text.strip()))
         if pattern is None and (not _KEYWORD.search(text) or "Callback method" in text):
