@@ -53,7 +53,8 @@ class _StrictCommand(TyperCommand):
         typed = ctx.meta["typed"] = {}
         for parameter in order:
             if parameter.param_type_name == "option":
-                name, value = parameter.opts[0], values.get(parameter.name or "")
+                name = parameter.opts[0]
+                value = values.get(parameter.name or "")
                 if parameter.name in typed and not parameter.multiple:
                     ctx.fail(f"{name} may be given only once")
                 if not all(
@@ -103,7 +104,8 @@ def _constructor(kind: type[Command], argv: Sequence[str]) -> Any:
 
     def construct(ctx: typer.Context, **values: Any) -> Command:
         command = kind(**values)
-        command.typed, command.argv = ctx.meta["typed"], argv
+        command.typed = ctx.meta["typed"]
+        command.argv = argv
         return command
 
     hints = get_type_hints(kind, include_extras=True) | {"ctx": typer.Context}

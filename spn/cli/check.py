@@ -56,9 +56,11 @@ class Check(ModelCommand):
         try:
             model = self.load(path, warn=False)
         except (ModelError, DataError) as error:
-            diagnostics, size = error.diagnostics, ""
+            diagnostics = error.diagnostics
+            size = ""
         else:
-            diagnostics, size = model.warnings, f" ({_describe_size(model)})"
+            diagnostics = model.warnings
+            size = f" ({_describe_size(model)})"
             record |= {
                 "ok": True,
                 "places": len(model.net.places),

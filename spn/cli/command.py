@@ -201,7 +201,8 @@ class ModelCommand(Command):
         """Return the values of -p, and those from files that any of the models declares."""
         from spn.io.loading import overridable_names
 
-        explicit, available = parse_assignments(self.parameter), self._file_parameters
+        explicit = parse_assignments(self.parameter)
+        available = self._file_parameters
         if not available and self.params is None:
             return explicit
         declared = {name for model in models for name in overridable_names(model)}

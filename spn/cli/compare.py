@@ -109,6 +109,7 @@ def _to_json(table: ResultTable) -> dict[str, Any]:
     unit, factor = table.unit(over)
     for row in (*data["rows"], *data["failures"]):
         x = row["parameters"].get(over)
-        row["mechanism"], row["at"] = row[MODEL], x / factor if isinstance(x, float) else x
+        row["mechanism"] = row[MODEL]
+        row["at"] = x / factor if isinstance(x, float) else x
         row["efficiency"] = row.get("measures", {}).get("efficiency", {}).get("value")
     return data | {"over": over, "over_unit": unit, "unit": table.measures[table.measure].unit}

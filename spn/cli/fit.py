@@ -83,7 +83,8 @@ class FitDurations(TraceCommand):
         fit = fit_file(
             path, every=True, **self.values("name", "mark", *FIT_OPTIONS), **self.reader_options()
         )
-        data, blocks = fit.to_dict(), list(self._describe(fit))
+        data = fit.to_dict()
+        blocks = list(self._describe(fit))
         if self.bootstrap is not None:
             data["bootstrap"], table = _summarise_bootstrap(
                 bootstrap(fit, self._sample(fit), self.bootstrap)
@@ -121,7 +122,8 @@ class FitDurations(TraceCommand):
         yield from islice(fit.blocks(), 1, None)
 
     def _list_contents(self, trace: Trace) -> int:
-        phases, operations = self._phases(trace), trace.to_records()
+        phases = self._phases(trace)
+        operations = trace.to_records()
         if self.json:
             print_json(trace.to_dict() | {"phases": phases})
             return Code.OK
@@ -157,7 +159,8 @@ class FitDurations(TraceCommand):
 
 
 def _summarise_bootstrap(sample: Bootstrap) -> tuple[dict[str, Any], Table]:
-    fitted, intervals = sample.figures(), sample.intervals()
+    fitted = sample.figures()
+    intervals = sample.intervals()
     data = {
         "replicates": len(sample),
         "seed": sample.seed,

@@ -77,7 +77,8 @@ class FormatFiles(ModelCommand):
             with suppress(SpnError):  # A library need not be a model on its own.
                 self.load(path)  # for the warnings about its fits, which the literals will lack
         after = format_model(subject, freeze=self.freeze)[1]
-        before, name = (path.read_bytes() if path else data).decode(), str(path or "stdin")
+        before = (path.read_bytes() if path else data).decode()
+        name = str(path or "stdin")
         if not self.check and (self.stdout or not path):
             sys.stdout.write(after)
         elif before != after and self.check:

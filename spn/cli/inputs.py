@@ -108,7 +108,8 @@ def parse_assignments(texts: Iterable[str] | None, code: str = "E0903") -> dict[
 
 def parse_names(text: str) -> list[str]:
     """Split at commas outside brackets, as in ``steps,busy[1,2]``."""
-    parts, depth = [""], 0
+    parts = [""]
+    depth = 0
     for character in text:
         depth += (character in "([") - (character in ")]")
         if character == "," and not depth:
@@ -123,7 +124,8 @@ def parse_values(text: str) -> list[int | str]:
     values: list[int | str] = []
     for part in parse_names(text):
         if match := re.fullmatch(r"([+-]?\d+)(?:\s*\.\.\s*([+-]?\d+))?", part):
-            first, last = int(match[1]), int(match[2] or match[1])
+            first = int(match[1])
+            last = int(match[2] or match[1])
             if last < first:
                 raise make_error(
                     ModelError, "E0904", f"the range {part} is empty", help=f"write {last}..{first}"

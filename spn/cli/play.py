@@ -59,7 +59,8 @@ class Play(ModelCommand):
         else:
             self.reject("without -o", "firings")
         view = View(self.load(self.file))
-        seed, recording = fresh_seed() if self.seed is None else self.seed, self._recording(view)
+        seed = fresh_seed() if self.seed is None else self.seed
+        recording = self._recording(view)
         if self.output:
             write(
                 standalone(view, seed, firings=self.firings, recording=recording).encode(),

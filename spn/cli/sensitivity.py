@@ -35,7 +35,8 @@ class Sensitivity(AnalysisCommand):
 
         if self.method not in ("auto", "simulate"):
             self.reject(f"with --method {self.method}", "seed", "precision")
-        model, measures = self.load(self.file), parse_names(self.measure) if self.measure else None
+        model = self.load(self.file)
+        measures = parse_names(self.measure) if self.measure else None
         if model.sweeps:
             print_note(f"sweeps are evaluated by `spn solve {self.file}`; set values with -p")
         return self.present(

@@ -113,15 +113,14 @@ class Solve(AnalysisCommand):
             sys.stdout.flush()
         with status.stage("checking properties"), budget.share(share):
             result = add_properties(measured, model, options).with_warnings(model.warnings)
-        data, blocks = (
-            result.to_dict(),
-            [*result.closing_blocks(self.verbose), *self.describe_inputs(model)],
-        )
+        data = result.to_dict()
+        blocks = [*result.closing_blocks(self.verbose), *self.describe_inputs(model)]
         if not self.verify:
             return self.present(result, [model], data, blocks)
         with status.stage("verifying"):
             check = verify(model, result, seed=self.seed)
-        data["verification"], agrees = check.details, check.details["agrees"]
+        data["verification"] = check.details
+        agrees = check.details["agrees"]
         blocks += check.summary if agrees and not self.verbose else check.blocks()
         return self.present(result, [model], data, blocks) or (
             Code.NEGATIVE if agrees is False else Code.OK

@@ -74,7 +74,8 @@ class ShowStructure(ModelCommand):
         from spn.structural.bottleneck import asymptotic
         from spn.structural.summary_format import asymptotic_lines, throughput_grid
 
-        limits, knee = bounds(model, *self.transition or ()), asymptotic(model.net)
+        limits = bounds(model, *self.transition or ())
+        knee = asymptotic(model.net)
         data = {
             "throughput": [record_to_json(b) for b in limits],
             "asymptotic": knee and record_to_json(knee),

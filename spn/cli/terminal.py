@@ -40,7 +40,8 @@ class Status:
 
     def __init__(self) -> None:
         self.finishing = False  # Output files are being written, so the time limit is lifted.
-        self._text, self._fraction = "", math.nan
+        self._text = ""
+        self._fraction = math.nan
         self._live: Any = None
         # Forked workers must not inherit an import or a write that another thread has begun.
         self._lock = threading.RLock()
@@ -54,7 +55,8 @@ class Status:
     def set(self, text: str, fraction: float = math.nan) -> None:
         """Say what the command is doing. Empty text hides the line."""
         with self._lock:
-            self._text, self._fraction = text, fraction
+            self._text = text
+            self._fraction = fraction
             if not text:
                 self._erase()
 
@@ -175,7 +177,8 @@ def supervise(max_seconds: float | None) -> Iterator[None]:
 
     Computations normally stop themselves (:mod:`spn.core.budget`), but compiled code cannot.
     """
-    done, started = threading.Event(), time.monotonic()
+    done = threading.Event()
+    started = time.monotonic()
     deadline = math.inf if max_seconds is None else time.monotonic() + 1.1 * max_seconds + GRACE
 
     def watch() -> None:

@@ -149,7 +149,9 @@ class Test(ModelCommand):
             self.reject("with --json", "verbose")
         if self.method not in ("auto", "simulate"):
             self.reject(f"with --method {self.method}", "seed")
-        paths, reports, interrupted = model_files(self.files), [], False
+        paths = model_files(self.files)
+        reports = []
+        interrupted = False
         try:
             for path in paths:
                 reports.append(_FileReport(path))
@@ -192,7 +194,8 @@ class Test(ModelCommand):
         except RunInterruptedError:
             raise
         except SpnError as error:
-            report.errors, report.code = error.diagnostics, error_code(error)
+            report.errors = error.diagnostics
+            report.code = error_code(error)
 
     def _exit_code(self, reports: list[_FileReport]) -> int:
         # A folder may also hold libraries, so one tested file in it is enough.

@@ -50,7 +50,8 @@ class Tabular(NotebookDisplay, ABC):
 
     def to_csv(self) -> str:
         """Return :meth:`to_records` as CSV. Missing values are empty."""
-        records, buffer = self.to_records(), io.StringIO()
+        records = self.to_records()
+        buffer = io.StringIO()
         names = dict.fromkeys(name for record in records for name in record)
         writer = csv.DictWriter(buffer, list(names), lineterminator="\n")
         writer.writeheader()

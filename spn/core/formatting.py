@@ -20,7 +20,8 @@ from spn.core.expr.text import decimal
 
 DIGITS: Final = 6
 
-_ONE, _KILO = Fraction(1), Fraction(1000)
+_ONE = Fraction(1)
+_KILO = Fraction(1000)
 _HUGE = Fraction(10**30)
 
 

@@ -390,7 +390,8 @@ def check_measures(measures: Sequence[Measure], net: Net) -> list[Diagnostic]:
 
     This is for measures built in Python. Model files are checked by :mod:`spn.lang`.
     """
-    places, links = {p.name for p in net.places}, {link.name for link in net.links}
+    places = {p.name for p in net.places}
+    links = {link.name for link in net.links}
     transitions = {t.name for t in net.transitions}
     declared = {
         "place": places,

@@ -338,7 +338,8 @@ def override_warnings(groups: Iterable[Iterable[Override]], share: float = 1) ->
         warnings.append(UNCHECKED_OVERRIDES)
     if not unused:
         return warnings
-    names, (first_unused, *others) = join_names([o.name for o in unused]), unused
+    names = join_names([o.name for o in unused])
+    (first_unused, *others) = unused
     subject = f"parameters {names} have" if others else f"parameter {names} has"
     return [
         *warnings,

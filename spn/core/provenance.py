@@ -52,7 +52,8 @@ def digest(model: Model) -> str:
 @cached_by_net
 def _net_text(net: Net) -> str:
     """Serialise a net field by field, which is much faster than node by node."""
-    timed, immediate = timed_transitions(net), immediate_transitions(net)
+    timed = timed_transitions(net)
+    immediate = immediate_transitions(net)
     arcs = [arc for t in net.transitions for arc in t.arcs]
     columns = [
         list(map(attrgetter(name), records))

@@ -368,7 +368,8 @@ class Result(Tabular):
 
     def _imprecise_measures(self) -> str:
         options = self.provenance.options if self.provenance else {}
-        relative, absolute = options.get("precision") or 0.0, options.get("absolute") or 0.0
+        relative = options.get("precision") or 0.0
+        absolute = options.get("absolute") or 0.0
         names = [
             name
             for name, e in self.measures.items()

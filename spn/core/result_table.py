@@ -262,7 +262,8 @@ class ResultTable(Tabular):
 
     def to_dict(self) -> dict[str, Any]:
         """Convert to JSON-compatible data. Measures are in their unit, ``parameters`` in base units."""
-        rows, failures = [], []
+        rows = []
+        failures = []
         for row in self.rows:
             parameters = value_to_json(row.coordinates)
             point = {MODEL: parameters.pop(MODEL, None), "parameters": parameters}

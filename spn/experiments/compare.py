@@ -137,7 +137,9 @@ def compare(
     >>> spn.compare(["sgd/async_ps.spn", "sgd/ring.spn"], {"workers": [8, 16]}).summary[0]
     'For workers = 8 to 16, ring has the highest value of steps.'
     """
-    started, grid, params = time.perf_counter(), grid or {}, params or {}
+    started = time.perf_counter()
+    grid = grid or {}
+    params = params or {}
     analyses = Analyses(
         **{f.name: options.pop(f.name) for f in fields(Analyses) if f.name in options}
     )

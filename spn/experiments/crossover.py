@@ -78,7 +78,8 @@ class _Bracket:
             if exact and all(self.probe(centre + side * RESOLUTION * scale) for side in (-1, 1)):
                 return
         for end in (self.low, self.high):
-            certain, uncertain = end, centre
+            certain = end
+            uncertain = centre
             for _ in range(BISECTIONS):
                 x = (
                     (certain + uncertain) // 2
@@ -96,7 +97,8 @@ def add_crossovers(
 ) -> ResultTable:
     """Locate the crossings of each pair of models in ``table = run(points)``."""
     point_of = {id(row): point for row, point in zip(table.rows, points, strict=True)}
-    measure, crossings = table.measure, []
+    measure = table.measure
+    crossings = []
 
     def solve_at(pair: Sequence[Point], x: float) -> float:
         step = run([p.with_params({over: x}) for p in pair], solver, context)

@@ -48,7 +48,8 @@ def add_differences(table: ResultTable, along: str) -> ResultTable:
 
     Within each group of rows, the intervals of the differences hold simultaneously.
     """
-    columns, sentences = {}, []
+    columns = {}
+    sentences = []
     baseline = table.label({along: table[along][0]})
     for _, (base, *others) in table.along(along):
         for row in others:
@@ -185,7 +186,9 @@ def describe_leaders(table: ResultTable, over: str, sign: int) -> Iterator[str]:
 
 def describe_curves(table: ResultTable, over: str) -> ResultTable:
     """Add a sentence on each curve, and the point from which it stays near its maximum."""
-    sentences, saturation, scaling = [], {}, is_scaling(table, over)
+    sentences = []
+    saturation = {}
+    scaling = is_scaling(table, over)
     for others, rows in table.along(over):
         points = {r.coordinates[over]: r.measures[table.measure] for r in rows if r.result}
         xs = sorted(x for x in points if isinstance(x, int | float))

@@ -176,10 +176,8 @@ def decide(e: Expectation, left: float, right: float, half_width: float | None) 
     """Decide an expectation from its sides and the half-width of their difference."""
     if math.isnan(left) or math.isnan(right):
         return Outcome.FAIL
-    finite, gap = (
-        math.isfinite(left) and math.isfinite(right),
-        0.0 if left == right else left - right,
-    )
+    finite = math.isfinite(left) and math.isfinite(right)
+    gap = 0.0 if left == right else left - right
     stated = float(e.tolerance) * (1.0 if e.absolute else abs(right)) if e.op == "==" else 0.0
     tolerance = (stated or ROUNDING * max(abs(left), abs(right))) if finite else 0.0
     excess = abs(gap) if e.op == "==" else gap if e.op.startswith("<") else -gap
@@ -195,5 +193,6 @@ def decide(e: Expectation, left: float, right: float, half_width: float | None) 
         passes = excess + half_width < tolerance
         fails = excess - half_width * (1 if half_width < tolerance else SEPARATION) > tolerance
     else:
-        passes, fails = excess <= -SEPARATION * half_width, excess > SEPARATION * half_width
+        passes = excess <= -SEPARATION * half_width
+        fails = excess > SEPARATION * half_width
     return Outcome.FAIL if fails else Outcome.PASS if passes else Outcome.UNDECIDED

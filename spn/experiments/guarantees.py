@@ -72,10 +72,13 @@ def add_guarantees(table: ResultTable, points: list[Point]) -> ResultTable:
     solved = [(at, p) for at, p in solved if at.get("workers", 0) == size]
     if len(solved) > MAX_ALTERNATIVES:
         solved = list({at[MODEL]: (at, p) for at, p in solved}.values())
-    rows, mechanisms, notes = [], {}, []
+    rows = []
+    mechanisms = {}
+    notes = []
     for k, (at, point) in enumerate(solved):
         label = table.label(at)
-        cells, reasons = dict.fromkeys(HEADINGS, UNDECIDED), dict.fromkeys(HEADINGS, _NO_TIME)
+        cells = dict.fromkeys(HEADINGS, UNDECIDED)
+        reasons = dict.fromkeys(HEADINGS, _NO_TIME)
         # One share of the time is left for the theorems and the output.
         with suppress(budget.TimeLimitError), budget.share(1 / (len(solved) - k + 1)):
             budget.check()
@@ -126,7 +129,8 @@ class _Mechanism:
             self._max_buffers,
             self._survives,
         )
-        cells, reasons = dict.fromkeys(HEADINGS, UNDECIDED), {}
+        cells = dict.fromkeys(HEADINGS, UNDECIDED)
+        reasons = {}
         for heading, check in zip(HEADINGS, checks, strict=True):
             try:
                 with budget.share(1 if heading == HEADINGS[-1] else 0.75):
@@ -355,7 +359,8 @@ def _covers_staleness(model: Model, claim: Property) -> bool:
 
 def _staleness_places(model: Model) -> tuple[set[str], set[str]]:
     """Return the updates that age the first worker's gradient, and the places in which they do."""
-    net, counted = model.net, dict[str, set[str]]()
+    net = model.net
+    counted = dict[str, set[str]]()
     for term in _staleness_terms(model):
         counted.setdefault(term.given or "", set()).update(places_of(term.value))
     if not counted or "" in counted:
@@ -374,7 +379,8 @@ def _staleness_places(model: Model) -> tuple[set[str], set[str]]:
 
 def _proves_no_gradient_ages(model: Model) -> bool:
     """Try to prove that the places of gradients are empty at every update."""
-    net, (updates, places) = model.net, _staleness_places(model)
+    net = model.net
+    (updates, places) = _staleness_places(model)
     computing = {p.name for p in net.places if p.name.startswith(_COMPUTING)}
     if not computing or not computing <= places or len(places) > MAX_TERMS:
         return False
@@ -413,7 +419,8 @@ def _bound_staleness(model: Model) -> int | None:
     The measure names the updates and the places of gradients. The first worker's gradient is
     followed through those places along the arcs.
     """
-    net, (updates, places) = model.net, _staleness_places(model)
+    net = model.net
+    (updates, places) = _staleness_places(model)
     computing = {p.name for p in net.places if p.name.startswith(_COMPUTING)}
     if not computing:
         raise _UndecidedError("the net has no place `ready[1, …]` or `fetched` for a computation")
@@ -435,7 +442,8 @@ def _follow_tokens(net: Net, start: Set[str], within: Set[str], stops: Set[str])
         for a in t.arcs:
             if a.kind is ArcKind.INPUT and t.name not in stops:
                 successors.setdefault(a.place, set()).update(outputs)
-    reached, new = set[str](), set(start)
+    reached = set[str]()
+    new = set(start)
     while new:
         reached |= new
         new = {q for p in new for q in successors.get(p, ())} - reached
@@ -498,7 +506,8 @@ def _stop_worker(net: Net) -> tuple[Net, set[str], set[str]]:
         entries = (
             {a.place for t in begins for a in t.arcs} if runs else {p.name for p in net.places}
         )
-        stopped, waiting = set(), {p for p in entries if p.startswith(_COMPUTING)}
+        stopped = set()
+        waiting = {p for p in entries if p.startswith(_COMPUTING)}
         if len(waiting) != 1:
             return net, stopped, set()
         another = Arc(place=min(waiting), kind=ArcKind.TEST, multiplicity=as_node(2))

@@ -123,7 +123,8 @@ def unseen_variance(observations: Floats, weights: Sequence[float]) -> float:
     """
     if not np.isfinite(observations).all():
         return 0.0
-    differences, n = observations - observations[0], observations.shape[1]
+    differences = observations - observations[0]
+    n = observations.shape[1]
     deviations = np.abs(differences - np.median(differences, axis=1, keepdims=True)).max(axis=0)
     if (deviations > ROUNDING * np.abs(observations).max()).sum() >= min(MIN_RARE_EVENTS, n // 2):
         return 0.0

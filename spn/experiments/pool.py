@@ -33,7 +33,9 @@ class LocalPool(ThreadPoolExecutor):
 
     def __init__(self, size: int) -> None:
         super().__init__(size)
-        self._size, self._closed, self._fork_lock = size, False, threading.Lock()
+        self._size = size
+        self._closed = False
+        self._fork_lock = threading.Lock()
         self._processes: list[BaseProcess] = []
         self._idle: SimpleQueue[Connection] = SimpleQueue()
 

@@ -59,18 +59,24 @@ def kim_nelson(
     variances += [[unseen_variance(np.array([a, b]), (1, -1)) for b in columns] for a in columns]
     np.fill_diagonal(variances, 0.0)
     last_stage = 2 * eta * (n - 1) * variances / indifference**2
-    active, sums, pending = np.arange(k), first_stage.sum(axis=0), first_stage[:0]
+    active = np.arange(k)
+    sums = first_stage.sum(axis=0)
+    pending = first_stage[:0]
     while True:
         margin = np.maximum(0.0, indifference / 2 * (last_stage[np.ix_(active, active)] - n))
         keep = (sums[:, None] >= sums[None, :] - margin).all(axis=1)
-        active, sums, pending = active[keep], sums[keep], pending[:, keep]
+        active = active[keep]
+        sums = sums[keep]
+        pending = pending[:, keep]
         if not margin[np.ix_(keep, keep)].any():  # one is left, or all that are left are equal
             return [int(active[0])]
         if not len(pending):
             if (batch := observe(active.tolist(), n)) is None:
                 return [int(i) for i in active]
             pending = batch
-        sums, pending, n = sums + pending[0], pending[1:], n + 1
+        sums = sums + pending[0]
+        pending = pending[1:]
+        n = n + 1
 
 
 def select_best(

@@ -161,7 +161,8 @@ class Context:
         require(seed >= 0, "seed", "a non-negative integer", seed)
         if self.seed is None and self.checkpoint:
             seed = Journal(self.checkpoint, seed).seed
-        workers, executor = int(min(self.n_jobs or available_cores(), max_workers)), self.executor
+        workers = int(min(self.n_jobs or available_cores(), max_workers))
+        executor = self.executor
         with budget.limit(self.max_seconds), ExitStack() as stack:
             if executor is None and workers > 1 and can_fork():
                 executor = stack.enter_context(LocalPool(workers))
@@ -193,7 +194,8 @@ def run(
     SpnError
         If an option is invalid or no point has a result.
     """
-    points, context = list(points), context or Context()
+    points = list(points)
+    context = context or Context()
     if not points:
         raise make_error(ModelError, "E0691", "there is no model or parameter value to solve")
     if context.seed is None:
@@ -202,7 +204,8 @@ def run(
         name = getattr(solver, "name", solver)
         require(name in (AUTO, Simulation.name), "method", "simulate for paired runs", name)
         solver = PairedSimulation()
-    started, interrupted = time.perf_counter(), False
+    started = time.perf_counter()
+    interrupted = False
     with context.session(len(points)) as session:
         batch = _Batch(points, solver, session)
         try:
@@ -314,7 +317,9 @@ class _Batch:
     """The state of one call of :func:`run`."""
 
     def __init__(self, points: Sequence[Point], solver: str | Solver, context: Context) -> None:
-        self.points, self.solver, self.context = points, solver, context
+        self.points = points
+        self.solver = solver
+        self.context = context
         solver_type = resolve_method(solver, context.options)
         self.is_random = solver_type is None or "seed" in solver_type.option_names()
         self.backend = None if context.executor is None else make_backend(context.executor)
@@ -367,7 +372,8 @@ class _Batch:
             raise budget.time_limit_error()
 
     def _task(self, i: int, share: float, workers: int) -> _Task:
-        context, options = self.context, dict(self.context.options)
+        context = self.context
+        options = dict(self.context.options)
         if self.is_random:
             options["seed"] = context.seed if context.paired else int(self.keys[i][:13], 16)
             options["n_jobs"] = max(1, (context.n_jobs or available_cores()) // workers)
@@ -417,7 +423,8 @@ def _build_rows(
 ) -> tuple[tuple[Row, ...], dict[str, tuple[str, float]]]:
     """Return the rows, with coordinates such as "10 Gbit/s" evaluated, and their display units."""
     evaluated: dict[str, dict[object, Any]] = {}
-    dimensions, rows = {}, []
+    dimensions = {}
+    rows = []
     own: dict[int, dict[str, Any]] = {i: {} for i in outcomes}
     for i, outcome in outcomes.items():
         for p in outcome.parameters:

@@ -22,13 +22,16 @@ from spn.experiments.runner import Context, ModelSource, Point, describe_unused,
 from spn.solvers import Solver
 from spn.solvers.methods import AUTO, METHODS
 
-EXACT_STEP, SIMULATED_STEP = Fraction(1, 1024), Fraction(1, 20)  # relative to the parameter
+# relative to the parameter
+EXACT_STEP = Fraction(1, 1024)
+SIMULATED_STEP = Fraction(1, 20)
 FINE_OFFSETS = (-2, -1, 1, 2)  # steps at which exact results are computed
 NOT_SMOOTH = "the measure is not smooth in the parameter"
 HIDDEN = "the numerical error of the measure hides its change; avoid differences such as 1 - P(…)"
 NOISE = 1e-11  # relative rounding error of an exact value
 # Factors by which the step shrinks where a measure is strongly curved.
-REFINEMENT, SIMULATED_REFINEMENT = 64, 5
+REFINEMENT = 64
+SIMULATED_REFINEMENT = 5
 BEND = 0.25  # relative disagreement of the two sides from which a large step is too coarse
 KINK = 1e-2  # relative disagreement of two formulas from which there is no derivative
 
@@ -99,7 +102,8 @@ def sensitivity(
     -0.25
     """
     options.setdefault("paired", options.get("horizon") is not None)
-    started, origin = time.perf_counter(), Point({}, model, measures=measures)
+    started = time.perf_counter()
+    origin = Point({}, model, measures=measures)
     with Context.from_options(method, options).session() as context:
         table = run([origin], method, context)
         base = table.rows[0].result
@@ -115,7 +119,8 @@ def sensitivity(
         for exact in (True, False):  # They need different steps.
             if names := [n for n, e in base.measures.items() if (e.kind == "exact") == exact]:
                 ranked |= _rank_factors(replace(origin, measures=names), base, method, context)
-    bottlenecks, model = {}, origin.load()
+    bottlenecks = {}
+    model = origin.load()
     candidates = "transitions and links" if model.net.links else "transitions"
     for name in base.measures:
         speeds = [r for r in ranked[name] if r.result and r.result.details["kind"] == "speed"]
@@ -202,10 +207,14 @@ def _solve_neighbours(
 def _factors(origin: Point, relative: Fraction, offsets: Sequence[int]) -> Iterator[_Factor]:
     model = origin.load()
     for p in model.parameters if model.variant else ():
-        kind, step, steps = "derivative", p.value * relative, offsets
+        kind = "derivative"
+        step = p.value * relative
+        steps = offsets
         if p.kind in ("count", "bool"):
             at_maximum = p.value == (1 if p.kind == "bool" else p.high)
-            kind, step, steps = "difference", Fraction(1), [-1 if at_maximum else 1]
+            kind = "difference"
+            step = Fraction(1)
+            steps = [-1 if at_maximum else 1]
         if step and not p.kind.startswith("["):
             points = {k: origin.with_params({p.name: p.value + k * step}) for k in steps}
             yield _Factor(p.name, kind, p.value, step, points)
@@ -270,7 +279,8 @@ def _differentiate(
     name = f"speed of {factor.name}" if factor.kind == "speed" else factor.name
     coordinates = {"of": measure, "parameter": name}
     results = {0: base} | {k: row.result for k, row in neighbours.items() if row.result}
-    step, notes = float(factor.step), base.notes
+    step = float(factor.step)
+    notes = base.notes
     estimates = [
         linear_combination([(w / step, results[k]) for k, w in formula.items()], measure)
         for formula in FORMULAS
@@ -280,10 +290,8 @@ def _differentiate(
         error = next(row.error for row in neighbours.values() if row.error)
         if not isinstance(error, ModelError | NotApplicableError):
             return Row(coordinates, error=error)
-        estimates, notes = (
-            [Estimate(value=math.nan)],
-            (f"cannot be varied: {error.diagnostics[0].message}",),
-        )
+        estimates = [Estimate(value=math.nan)]
+        notes = (f"cannot be varied: {error.diagnostics[0].message}",)
     derivative = replace(estimates[0], unit="", unit_factor=1.0, digits=4)
     if derivative.kind == "exact":
         noise = (derivative.error or 0.0) + NOISE * abs(base[measure] / step)
@@ -291,13 +299,15 @@ def _differentiate(
         value = 0.0 if abs(derivative.value) <= noise else derivative.value
         unit = abs(base[measure] / float(factor.value or 1))  # the derivative at elasticity 1
         if spread > noise + KINK * max(abs(value), unit):
-            value, notes = math.nan, (*notes, NOT_SMOOTH)
+            value = math.nan
+            notes = (*notes, NOT_SMOOTH)
         is_hidden = value == 0 and noise > KINK * unit > 0
         has_error = math.isfinite(value) and (value or spread > noise or is_hidden)
         derivative = replace(derivative, value=value, error=spread + noise if has_error else None)
         notes += (HIDDEN,) * is_hidden
     elif {-1, 1} <= results.keys() and _bends(results, factor, measure):
-        derivative, notes = replace(derivative, value=math.nan, error=None), (*notes, NOT_SMOOTH)
+        derivative = replace(derivative, value=math.nan, error=None)
+        notes = (*notes, NOT_SMOOTH)
     elif derivative.kind == "approximate":  # The large step adds an unknown truncation error.
         derivative = replace(derivative, error=None, digits=2)
     elasticity = derivative.scaled(

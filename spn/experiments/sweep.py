@@ -123,7 +123,8 @@ def grid_points(
     for name in grid:
         if name in params or name == MODEL:
             raise make_error(ModelError, "E0903", f"{name} cannot be both varied and set")
-    sources, requested = name_models(models), [*grid, *params]
+    sources = name_models(models)
+    requested = [*grid, *params]
     declared = {
         label: (*(p.name for p in m.parameters), *m.overridable)
         if isinstance(m, Model)

@@ -72,15 +72,14 @@ def add_input_uncertainty(
     bootstrap = run(bootstrap_points(points, replicates, context.seed or 0), solver, context)
     if bootstrap.interrupted:
         return replace(table, complete=False, interrupted=True)
-    n, confidence = len(points), context.options.get("confidence") or 0.95
+    n = len(points)
+    confidence = context.options.get("confidence") or 0.95
     tables = [
         derive(replace(bootstrap, rows=bootstrap.rows[k * n : (k + 1) * n]))
         for k in range(replicates)
     ]
-    rows, notes = (
-        [],
-        [f"the intervals include input uncertainty ({replicates} bootstrap replicates)"],
-    )
+    rows = []
+    notes = [f"the intervals include input uncertainty ({replicates} bootstrap replicates)"]
     for i, row in enumerate(table.rows):
         results = [r for t in tables if (r := t.rows[i].result) and r.converged]
         if row.result and len(results) < replicates:
@@ -135,7 +134,8 @@ def widen(
     Independently simulated replicates also vary by their sampling error, which is removed first.
     """
     values = np.array([e.value for e in replicates])
-    low, high = -math.inf, math.inf
+    low = -math.inf
+    high = math.inf
     if len(values) >= MIN_REPLICATES and np.isfinite(values).all():
         noise = sum(
             (e.error / NormalDist().inv_cdf((1 + e.confidence) / 2)) ** 2

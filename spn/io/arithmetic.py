@@ -132,7 +132,8 @@ def split_call(text: str) -> tuple[str, list[str]]:
     match = re.fullmatch(r"\s*(\w+)\s*[(\[](.*)[)\]]\s*", text, re.DOTALL)
     if match is None:
         return "", []
-    parts, depth = [""], 0
+    parts = [""]
+    depth = 0
     for c in match[2]:
         depth += (c in "([") - (c in ")]")
         if depth < 0:

@@ -33,7 +33,9 @@ from spn.io.plain import (
 from spn.statespace.explore import explore
 from spn.statespace.space import Floats, Ints, StateSpace
 
-PRISM, DRN, MATRIX = "the explicit files", "DRN", "MatrixMarket"
+PRISM = "the explicit files"
+DRN = "DRN"
+MATRIX = "MatrixMarket"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -234,7 +236,8 @@ def write_matrix(model: Model) -> ExportedModel:
 def write_drn(model: Model) -> ExportedModel:
     """Export rates, state rewards and the labels ``init`` and ``deadlock`` in one file."""
     chain = build_chain(model, DRN)
-    rates, exits = chain.space.rates, chain.space.rates.exits()
+    rates = chain.space.rates
+    exits = chain.space.rates.exits()
     lines = [
         "@type: CTMC",
         "@parameters",
@@ -248,7 +251,9 @@ def write_drn(model: Model) -> ExportedModel:
     ]
     lines.append("@model")
     first = int(chain.initial[0])
-    starts, columns, values = rates.indptr.tolist(), rates.columns.tolist(), rates.values.tolist()
+    starts = rates.indptr.tolist()
+    columns = rates.columns.tolist()
+    values = rates.values.tolist()
     for i in range(chain.n):
         rewards = (
             f" [{', '.join(_number(v[i]) for v in chain.rewards.values())}]"

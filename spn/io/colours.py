@@ -47,7 +47,8 @@ class Palette:
 
     def declare(self, e: Element, importer: Importer) -> None:
         """Read a class such as ``circular c{1..n} is A + {x, y} is B``, or a product ``C * D``."""
-        name, text = e.get("name"), e.get("definition")
+        name = e.get("name")
+        text = e.get("definition")
         if "{" not in text:
             self.domains[name] = [part.strip() for part in text.split("*")]
             return
@@ -75,7 +76,8 @@ class Palette:
             self.subclasses.update(dict.fromkeys(colours, colours))
             for colour, key in ((c, key) for c in colours for key in {c.name, match[3] or c.name}):
                 self.sets.setdefault(key, []).append(colour)
-        self.sets[name], self.domains[name] = members, [name]
+        self.sets[name] = members
+        self.domains[name] = [name]
 
     def domain(self, e: Element) -> list[str]:
         """Return the classes in the domain of a place, constant or variable."""
@@ -176,7 +178,8 @@ class ColouredExpression(Expression):
         raise self.error(f"has '{tree.children[0]}' where a colour is expected")
 
     def _shift(self, colour: Colour, step: int) -> Colour:
-        members, position = self.palette.sets[colour.owner], colour.position + step
+        members = self.palette.sets[colour.owner]
+        position = colour.position + step
         if colour.owner not in self.palette.circular and not 0 <= position < len(members):
             raise self.error(f"steps past {colour.name}, but {colour.owner} is not circular")
         return members[position % len(members)]

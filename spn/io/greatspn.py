@@ -155,7 +155,8 @@ class _Reader(Importer):
 
     def __init__(self, net: Element, choice: Choice) -> None:
         super().__init__(choice)
-        self.net, self.palette = net, Palette()
+        self.net = net
+        self.palette = Palette()
         self.binding: dict[str, Colour] = {}
         self.nodes = index_by("name", self._all("place", "transition"))
         self.variables = index_by("name", self._all("color-var"))
@@ -203,7 +204,8 @@ class _Reader(Importer):
 
     def read_places(self) -> None:
         for e in self._all("place"):
-            name, text = e.get("name"), e.get("marking")
+            name = e.get("name")
+            text = e.get("marking")
             if e.get("type", "DISCRETE").upper() != "DISCRETE":
                 raise element_error(
                     "E0832",
@@ -211,7 +213,8 @@ class _Reader(Importer):
                     e,
                     "only discrete places are supported",
                 )
-            what, instances = f"the initial marking of place {name}", self.palette.unfold_place(e)
+            what = f"the initial marking of place {name}"
+            instances = self.palette.unfold_place(e)
             marking = (
                 self._expression(text, what, e).multiset(self.palette.domain(e)) if text else {}
             )
@@ -272,7 +275,8 @@ class _Reader(Importer):
             )
 
     def _transition(self, e: Element, **fields: Any) -> Transition:
-        name, kind = e.get("name"), e.get("type").upper() or "EXP"
+        name = e.get("name")
+        kind = e.get("type").upper() or "EXP"
         if kind == "IMM":
             priority = self.integer(e.get("priority", "1"), f"the priority of {name}", e.span, 1)
             weight = self._expression(e.get("weight", "1"), f"the weight of {name}", e, real=True)
@@ -314,7 +318,9 @@ class _Reader(Importer):
 
     def _ends(self, e: Element) -> tuple[ArcKind, str, str]:
         """Return the kind, place and transition of an arc."""
-        kind, tail, head = e.get("kind", e.get("type")).upper(), e.get("tail"), e.get("head")
+        kind = e.get("kind", e.get("type")).upper()
+        tail = e.get("tail")
+        head = e.get("head")
         if kind == "INPUT_OR_OUTPUT":
             kind = "INPUT" if f"#{tail}" in self.names.terms else "OUTPUT"
         if kind not in KINDS:
@@ -334,7 +340,8 @@ class _Reader(Importer):
         return KINDS[kind], place, transition
 
     def read_measures(self, page: Element) -> None:
-        time, suffix = None, ""
+        time = None
+        suffix = ""
         for solver in page.children:
             if "TRANSIENT" in (solver.get("sol-time"), solver.get("index-time")):
                 time = number(solver.get("time-T", "1"), self.names, "the time", solver.span)
@@ -357,7 +364,8 @@ def distribution(text: str, reader: Importer, name: str, span: Span | None) -> D
 
     Raises ModelError for an unsupported family (E0832) or invalid arguments (E0831).
     """
-    (family, arguments), what = split_call(text), f"the distribution of {name}"
+    (family, arguments) = split_call(text)
+    what = f"the distribution of {name}"
     terms = [term.partition("*") for term in re.split(r"(?<=\])\s*\+", text)]
     if terms[1:] and all(split_call(part)[0] and "[" not in w for w, _, part in terms):
         weights = [number(w, reader.names, what, span) for w, _, _ in terms]
@@ -379,7 +387,8 @@ def _symmetric(low: Exact, high: Exact) -> Triangular:
 
 def _capped_exponential(rate: Exact, cap: Exact) -> Distribution:
     """Return the distribution of min(X, cap): GreatSPN keeps the tail as an atom at the cap."""
-    body, tail = truncated_exponential(float(rate), 0, float(cap)), math.exp(-rate * cap)
+    body = truncated_exponential(float(rate), 0, float(cap))
+    tail = math.exp(-rate * cap)
     return Mixture(parts=((1 - tail, body), (tail, Deterministic(value=cap)))) if tail else body
 
 
@@ -414,7 +423,8 @@ def write(model: Model) -> ExportedModel:
     """
     net = model.net
     reject_transfers(net, NAME)
-    places, place_capacities = {p.name for p in net.places}, capacities(net)
+    places = {p.name for p in net.places}
+    place_capacities = capacities(net)
     if shared := [t.name for t in net.transitions if t.name in places]:
         raise export_error(
             NAME,

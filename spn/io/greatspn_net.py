@@ -87,7 +87,8 @@ class _Scanner:
         """Consume the rest of the line."""
         end = self.source.text.find("\n", self.at)
         end = len(self.source.text) if end < 0 else end
-        text, self.at = self.source.text[self.at : end], end
+        text = self.source.text[self.at : end]
+        self.at = end
         return text.strip()
 
     def real(self, what: str) -> float:
@@ -159,14 +160,16 @@ class _Reader(Importer):
 
     def _parameter(self, kind: str) -> str:
         name = self.words.word("the name of a parameter")
-        literal, span = self.words.real(f"the value of {name}"), self.words.span
+        literal = self.words.real(f"the value of {name}")
+        span = self.words.span
         self.words.rest()
         self.define(name, self.default if literal == UNSET else str(literal), kind == "count", span)
         return name
 
     def _place(self, tokens: list[str]) -> Place:
         w = self.words
-        name, span = w.word("the name of a place").partition("|")[0], w.span
+        name = w.word("the name of a place").partition("|")[0]
+        span = w.span
         initial = w.integer(f"the initial marking of {name}")
         for _ in range(4):
             w.real("a coordinate")
@@ -207,9 +210,11 @@ class _Reader(Importer):
 
     def _transition(self, i: int, speeds: list[str], priorities: list[int]) -> Transition:
         w = self.words
-        name, span = w.word("the name of a transition").partition("|")[0], w.span
+        name = w.word("the name of a transition").partition("|")[0]
+        span = w.span
         literal = w.real(f"the rate of {name}")
-        servers, group = w.integer(f"the servers of {name}"), w.integer(f"the group of {name}", 0)
+        servers = w.integer(f"the servers of {name}")
+        group = w.integer(f"the group of {name}", 0)
         inputs = w.integer(f"the number of arcs to {name}", 0)
         for _ in range(7):  # rotation and three positions
             w.real("a coordinate")
@@ -277,11 +282,11 @@ class _Reader(Importer):
         for kind in KINDS:
             n_arcs = count if kind is ArcKind.INPUT else w.integer(f"a number of arcs of {name}", 0)
             for _ in range(n_arcs):
-                n, span = abs(w.integer("a multiplicity")), w.span  # the sign only affects drawing
-                place, points = (
-                    w.integer("the number of a place", 1),
-                    w.integer("a number of points", 0),
-                )
+                # the sign only affects drawing
+                n = abs(w.integer("a multiplicity"))
+                span = w.span
+                place = w.integer("the number of a place", 1)
+                points = w.integer("a number of points", 0)
                 if place > len(self.places) or n == 0:
                     what = (
                         f"place {place}, but there are {len(self.places)}"

@@ -241,7 +241,8 @@ def _updates(t: Transition) -> dict[str, Node]:
 
 def _net_effect(place: str, node: Node) -> Node:
     """Simplify ``#p - 1 + 2`` to ``#p + 1``."""
-    change, at = exact(0), node
+    change = exact(0)
+    at = node
     while (
         isinstance(at, Binary)
         and isinstance(at.right, Number)

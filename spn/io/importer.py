@@ -104,7 +104,8 @@ class Importer:
 
     def define(self, name: str, text: str, integer: bool, span: Span | None) -> None:
         """Define a parameter, or an abbreviation if the expression depends on the marking."""
-        overridden, what = name in self.choice.values, f"the constant {name}"
+        overridden = name in self.choice.values
+        what = f"the constant {name}"
         if overridden:
             node: Node = Number(
                 number(str(self.choice.values[name]), self.names, f"the value given for {name}")

@@ -120,13 +120,11 @@ class Scope:
             raise self.unsupported(
                 f"{name} is not a function of {len(arguments)} arguments", "", str(name)
             )
-        outer, self.bound = (
-            self.bound,
-            {
-                str(p["name"]): a
-                for p, a in zip(entries(function, "parameters"), arguments, strict=True)
-            },
-        )
+        outer = self.bound
+        self.bound = {
+            str(p["name"]): a
+            for p, a in zip(entries(function, "parameters"), arguments, strict=True)
+        }
         self.calls += 1
         if self.calls > MAX_DEPTH:
             raise self.unsupported(

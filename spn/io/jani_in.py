@@ -130,7 +130,8 @@ class _Edge:
 class _Reader(Importer):
     def __init__(self, document: dict[str, Any], scope: Scope, choice: Choice) -> None:
         super().__init__(choice)
-        self.document, self.scope = document, scope
+        self.document = document
+        self.scope = scope
         self.rewards: dict[str, Node] = {}  # the default value of each transient variable
         self.impulse_rewards: dict[str, list[tuple[str, Node]]] = {}  # (transition, reward) pairs
         self.choices: list[Sequence[_Edge]] = []  # the sets of edges that fire together
@@ -172,7 +173,8 @@ class _Reader(Importer):
             )
         owners = [self.document, *(declared[n] for n in names)]
         uses = Counter(str(v.get("name")) for a in owners for v in entries(a, "variables"))
-        automata, used = [], Counter[str]()
+        automata = []
+        used = Counter[str]()
         for a in owners[1:]:
             name = _unique_name(str(a.get("name")), used)
             local = {
@@ -224,7 +226,8 @@ class _Reader(Importer):
         return node
 
     def _variable(self, v: dict[str, Any]) -> None:
-        name, kind = str(v.get("name")), v.get("type")
+        name = str(v.get("name"))
+        kind = v.get("type")
         if name in self.scope.variables or name in self.scope.values:
             raise self.scope.unsupported(
                 f"the name {name} is used twice",
@@ -234,7 +237,8 @@ class _Reader(Importer):
         if v.get("transient"):
             self.rewards[name] = self._fold_constant(v.get("initial-value", 0), name)
             return
-        low, high = 0, None
+        low = 0
+        high = None
         if isinstance(kind, dict) and kind.get("kind") == "bounded" and kind.get("base") == "int":
             low = int(self._constant(kind.get("lower-bound"), f"the lower bound of {name}") or 0)
             limit = self._constant(kind.get("upper-bound"), f"the upper bound of {name}")
@@ -393,7 +397,8 @@ class _Reader(Importer):
                     {str(a.get("ref")): a.get("value") for a in assignments},
                 )
             )
-        guard, comment = e.get("guard"), str(e.get("comment", ""))
+        guard = e.get("guard")
+        comment = str(e.get("comment", ""))
         return _Edge(
             automaton=automaton,
             name=str(
@@ -554,7 +559,8 @@ class _Reader(Importer):
             or not isinstance(e.get("values"), dict)
         ):
             return None
-        values, states = e["values"], e.get("states")
+        values = e["values"]
+        states = e.get("states")
         if not isinstance(states, dict) or states.get("op") != "initial":
             return None
         inner = values.get("exp")
@@ -668,7 +674,8 @@ def _merge(edges: Sequence[_Edge], places: Mapping[str, str]) -> list[_Edge]:
     A broadcast to many automata then needs one transition, not one per combination of locations.
     """
     merged: list[_Edge] = []
-    layers, repeats = defaultdict(list), Counter[tuple[str, str]]()
+    layers = defaultdict(list)
+    repeats = Counter[tuple[str, str]]()
     for e in (e for e in edges if e.guard != ZERO):
         match e.destinations:
             case [(probability, to, changes)] if (probability, e.guard, e.rate, changes) == (
@@ -745,9 +752,11 @@ def _change(node: Node, place: str) -> Fraction | None:
             Binary(op=BinaryOp.ADD, left=Number(value=v), right=rest)
             | Binary(op=BinaryOp.ADD, left=rest, right=Number(value=v))
         ):
-            change, step = _change(rest, place), Fraction(v)
+            change = _change(rest, place)
+            step = Fraction(v)
         case Binary(op=BinaryOp.SUB, left=rest, right=Number(value=v)):
-            change, step = _change(rest, place), -Fraction(v)
+            change = _change(rest, place)
+            step = -Fraction(v)
         case _:
             return None
     return None if change is None or step.denominator != 1 else change + step

@@ -62,7 +62,8 @@ class _Reader:
         if region := self.sim.first("blockingRegion"):
             raise _unsupported_error("finite capacity regions are not supported", region)
         for c in self.sim.all("userClass"):
-            name, customers = c.attributes.get("name", ""), c.attributes.get("customers", "0")
+            name = c.attributes.get("name", "")
+            customers = c.attributes.get("customers", "0")
             if _number(customers, c) and not any(self._initial_tokens(n).get(name) for n in nodes):
                 raise _unsupported_error(f"the customers of {name} are not preloaded in places", c)
         place_names = {p.name for p in places}

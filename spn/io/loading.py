@@ -130,7 +130,8 @@ def load(
     8.089
     """
     file, net = split_net_name(path)
-    data, settings = _read_bytes(file), _merge_overrides(params, overrides)
+    data = _read_bytes(file)
+    settings = _merge_overrides(params, overrides)
     file_format = format_of(data, file.name)
     if file_format is not None:
         return _import_model(
@@ -429,7 +430,8 @@ def _build_model(
     settings: Mapping[str, Setting],
     bootstrap_seed: int | None = None,
 ) -> Model:
-    requested, settings = settings, _apply_fallbacks(file, base, settings)
+    requested = settings
+    settings = _apply_fallbacks(file, base, settings)
     files = Files(base, bootstrap_seed, settings)
     model, effective = _elaborate(file, name, settings, files)
     model = replace(model, warnings=(*model.warnings, *_warn_not_applied(model, requested)))

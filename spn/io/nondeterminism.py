@@ -43,7 +43,8 @@ def find_relevant_choice(
     that one expectation stands for all of them (Freivalds' technique). Further trials spread the
     values over many orders of magnitude, so that a rare outcome is not lost beside a likely one.
     """
-    random, n = np.random.default_rng(0), len(graph.vanishing)
+    random = np.random.default_rng(0)
+    n = len(graph.vanishing)
     distinct_rewards = dict.fromkeys(reward for earned in rewards for reward in earned)
     immediate = graph.vanishing[graph.source]
     source, target, fired, weight = (
@@ -51,8 +52,10 @@ def find_relevant_choice(
     )
     keys = source.astype(np.int64) * (max(choices) + 1) + np.asarray(choices)[fired]
     _, first, option = np.unique(keys, return_index=True, return_inverse=True)
-    state, mass = source[first], np.bincount(option, weight)
-    n_options, rivals = np.bincount(state, minlength=n), np.diff(state) == 0
+    state = source[first]
+    mass = np.bincount(option, weight)
+    n_options = np.bincount(state, minlength=n)
+    rivals = np.diff(state) == 0
     has_rare_outcomes = rivals.any() and len(first) < len(option)
     for decades in [1] + [DECADES] * TRIALS * bool(has_rare_outcomes):
         prices = {reward: 10 ** (decades * random.random()) for reward in distinct_rewards}
@@ -83,7 +86,8 @@ def ends_without_delay(net: Net, graph: Graph, condition: Node) -> bool:
     truth = [evaluate(condition, dict(zip(names, row, strict=True))) != 0 for row in rows.tolist()]
     holds = np.array(truth)[inverse.ravel()]
     unobserved = (graph.vanishing | ~holds)[graph.source]
-    source, target = graph.source[unobserved], graph.target[unobserved]
+    source = graph.source[unobserved]
+    target = graph.target[unobserved]
     arcs = coo_array((np.ones(len(source)), (source, target)), shape=(len(holds),) * 2)
     reached = breadth_first_order(arcs.tocsr(), 0, return_predecessors=False)
     return bool(np.isin(source[holds[source] & ~holds[target]], reached).any())

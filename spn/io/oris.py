@@ -180,10 +180,8 @@ class _Reader(Importer):
 
     def _apply_update(self, e: Element, arcs: list[Arc]) -> tuple[Arc, ...]:
         """Encode a marking update, whose assignments all read the marking that the arcs leave."""
-        text, what = (
-            _property(e, "11.default.markingUpdate", "marking-update"),
-            f"the marking update of {_name(e)}",
-        )
+        text = _property(e, "11.default.markingUpdate", "marking-update")
+        what = f"the marking update of {_name(e)}"
         values = {}
         for assignment in filter(str.strip, re.split(r";|,(?=\s*\w+\s*=[^=])", text)):
             place, _, value = assignment.partition("=")
@@ -250,7 +248,8 @@ class _Reader(Importer):
         multiplicities: Counter[tuple[str, str, ArcKind]] = Counter()
         spans = {}
         for e, source, target in self._resolve_joints():
-            first, last = self.nodes[source], self.nodes[target]
+            first = self.nodes[source]
+            last = self.nodes[target]
             if {first.name, last.name} != {"place", "transition"}:
                 raise make_error(
                     ModelError,
@@ -297,7 +296,9 @@ class _Reader(Importer):
         for e, source, first in ends:
             if self.nodes[source].name == "joint":
                 continue
-            last, target, visited = e, first, {source}
+            last = e
+            target = first
+            visited = {source}
             while self.nodes[target].name == "joint":
                 if target in visited or len(following.get(target, ())) != 1:
                     raise make_error(
@@ -366,7 +367,8 @@ def _find_tie(net: Net) -> Timed | None:
     }
     lowest = min((t.priority for t in immediate_transitions(net)), default=math.inf)
     rivals = [i for i, t in constant.items() if t.priority >= lowest and len(constant) > 1]
-    rules, pending = semantics.rules(net), [initial_marking(net)]
+    rules = semantics.rules(net)
+    pending = [initial_marking(net)]
     seen = set(pending)
     with suppress(SemanticsError):  # Timing may exclude the invalid marking.
         while rivals and pending and len(seen) < MAX_MARKINGS:
@@ -391,10 +393,8 @@ def _may_interrupt(t: Transition, clock: Timed, instant: set[tuple[ArcKind, str]
         return False
     own = {(a.kind, a.place) for a in t.arcs if a.kind is not ArcKind.INHIBITOR}
     for arc in clock.arcs:
-        removal, addition = (
-            {(ArcKind.INPUT, arc.place), (ArcKind.FLUSH, arc.place)},
-            (ArcKind.OUTPUT, arc.place),
-        )
+        removal = {(ArcKind.INPUT, arc.place), (ArcKind.FLUSH, arc.place)}
+        addition = (ArcKind.OUTPUT, arc.place)
         if arc.kind is ArcKind.INPUT and removal & own and addition in own | instant:
             return True
         if arc.kind is ArcKind.INHIBITOR and addition in own and removal & instant:

@@ -115,7 +115,8 @@ def without_tests(arcs: ConstantArcs, t: Transition, to: str) -> ConstantArcs:
     """Replace test arcs by self-loops. Only single-server and immediate transitions qualify."""
     if not arcs.tests:
         return arcs
-    takes, gives = dict(arcs.takes), dict(arcs.gives)
+    takes = dict(arcs.takes)
+    gives = dict(arcs.gives)
     for place, n in arcs.tests.items():
         extra = n - takes.get(place, 0)
         if extra > 0 and isinstance(t, Timed) and t.servers != 1:
@@ -233,7 +234,8 @@ def omission_warnings(
 
 def identifiers(names: Iterable[str], taken: Iterable[str] = ()) -> dict[str, str]:
     """Map names to unique ASCII identifiers that start with a letter and avoid ``taken``."""
-    used, mapping = set(taken), {}
+    used = set(taken)
+    mapping = {}
     candidates = {n: n if re.fullmatch(r"[A-Za-z]\w*", n, re.ASCII) else "" for n in names}
     used.update(i for i in candidates.values() if i)
     for n, identifier in candidates.items():
@@ -248,9 +250,11 @@ def identifiers(names: Iterable[str], taken: Iterable[str] = ()) -> dict[str, st
 def _unique_identifier(name: str, used: set[str]) -> str:
     base = re.sub(r"\W+", "_", name, flags=re.ASCII).strip("_") or "x"
     base = base if base[0].isalpha() else f"x_{base}"
-    candidate, k = base, 2
+    candidate = base
+    k = 2
     while candidate in used:
-        candidate, k = f"{base}_{k}", k + 1
+        candidate = f"{base}_{k}"
+        k = k + 1
     used.add(candidate)
     return candidate
 

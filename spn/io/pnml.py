@@ -139,7 +139,8 @@ class _Reader(Importer):
 
     def __init__(self, net: Element, choice: Choice) -> None:
         super().__init__(choice)
-        self.net, self.members = net, list(_members(net))
+        self.net = net
+        self.members = list(_members(net))
         self.settings = _stochastic_properties(net)
         self.nodes = index_by("id", (e for e in self.members if e.name in NODES))
         self.labels = {**self._unique_names("place"), **self._unique_names("transition")}
@@ -241,7 +242,8 @@ class _Reader(Importer):
         self, place: str, e: Element, label: str, default: str, what: str
     ) -> dict[str, Node]:
         """Parse a marking or inscription into a token count for each instance of a place."""
-        text, at = self._value(e, label, default), e.first(label) or e
+        text = self._value(e, label, default)
+        at = e.first(label) or e
         if text.startswith("["):
             raise element_error(
                 "E0825",
@@ -263,10 +265,8 @@ class _Reader(Importer):
 
     def _add_place(self, node_id: str, e: Element) -> None:
         what = f"the initial marking of place {self.labels[node_id]}"
-        marking, limit = (
-            self._counts(node_id, e, "initialMarking", "0", what),
-            _label(e, "capacity") or "0",
-        )
+        marking = self._counts(node_id, e, "initialMarking", "0", what)
+        limit = _label(e, "capacity") or "0"
         capacity = (
             None
             if limit.lower() in UNLIMITED
@@ -310,7 +310,8 @@ class _Reader(Importer):
         return guard
 
     def _transition(self, node_id: str, arcs: tuple[Arc, ...]) -> Transition:
-        name, e = self.labels[node_id], self.nodes[node_id]
+        name = self.labels[node_id]
+        e = self.nodes[node_id]
         fields: dict[str, Any] = {
             "name": name,
             "arcs": arcs,

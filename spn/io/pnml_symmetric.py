@@ -61,7 +61,8 @@ class _Unfolder:
             self.sort(e)
 
     def unfold(self, nodes: Mapping[str, Element], arcs: Sequence[Element]) -> Iterator[Element]:
-        domains, incident = {}, defaultdict(list)
+        domains = {}
+        incident = defaultdict(list)
         for key, e in nodes.items():
             if e.name == "place":
                 domains[key] = dict.fromkeys(self.sort(_structure(e, "type") or e))
@@ -91,7 +92,8 @@ class _Unfolder:
 
     def bindings(self, e: Element, variables: Mapping[str, list[Value]]) -> list[Binding]:
         """Enumerate the bindings that satisfy a guard, testing each conjunct as early as possible."""
-        guard, bound = _structure(e, "condition"), set[str]()
+        guard = _structure(e, "condition")
+        bound = set[str]()
         bindings: list[Binding] = [{}]
         for test in [*sorted(_conjuncts(guard), key=lambda x: len(_variables(x))), None]:
             needed = _variables(test) if test else variables.keys()
@@ -129,7 +131,8 @@ class _Unfolder:
             case "productsort", parts:
                 return [sum(values, ()) for values in _product([*map(self.sort, parts)], e)]
             case "finiteintrange", []:
-                low, high = _integer(e, "start"), _integer(e, "end")
+                low = _integer(e, "start")
+                high = _integer(e, "end")
                 check_size(high - low + 1, e)
                 names = {f"{low}..{high} {k}": str(k) for k in range(low, high + 1)}
             case "finiteenumeration" | "cyclicenumeration" | "partition", children:
@@ -162,7 +165,8 @@ class _Unfolder:
                 if values := [v for v in self.sort(sort) if v[0].name == e.get("value")]:
                     return values[0]
             case "successor" | "predecessor", [term] if len(v := self.value(term, binding)) == 1:
-                colours, step = self.classes[v[0].owner], 1 if e.name == "successor" else -1
+                colours = self.classes[v[0].owner]
+                step = 1 if e.name == "successor" else -1
                 return colours[(v[0].position + step) % len(colours)]
         raise _unsupported_error(e)
 
@@ -197,7 +201,8 @@ class _Unfolder:
             case "imply", [left, right]:
                 return self.holds(left, binding) <= self.holds(right, binding)
             case name, [left, right] if name in _COMPARISONS:
-                a, b = self.value(left, binding), self.value(right, binding)
+                a = self.value(left, binding)
+                b = self.value(right, binding)
                 if [c.owner for c in a] == [c.owner for c in b]:
                     return bool(_COMPARISONS[name](a, b))
         raise _unsupported_error(e)

@@ -52,7 +52,8 @@ _FAMILIES = {("UNIFORM", 2): "uniform", ("DETERMINISTIC", 1): "det"}
 
 def read(data: bytes, name: str, title: str, choice: Choice) -> Model:
     """Read an eDSPN. Other net classes raise ModelError (E0823)."""
-    root, reader = parse_xml(data, name), Importer(choice)
+    root = parse_xml(data, name)
+    reader = Importer(choice)
     if root.get("netclass") != "eDSPN":
         message = f"this TimeNET net is of class {root.get('netclass')}; only eDSPN is read"
         raise element_error("E0823", message, root)
@@ -70,7 +71,8 @@ def read(data: bytes, name: str, title: str, choice: Choice) -> Model:
     arcs: dict[str, list[Arc]] = {i: [] for i in nodes if i not in places}
     for e in (*root.all("arc"), *root.all("inhibit")):
         reader.allow(e, "graphics|inscription|handle", "id|type|fromNode|toNode")
-        place, transition = e.get("fromNode"), e.get("toNode")
+        place = e.get("fromNode")
+        transition = e.get("toNode")
         kind = ArcKind.INPUT if e.name == "arc" else ArcKind.INHIBITOR
         if place in arcs and e.name == "arc":
             place, transition, kind = transition, place, ArcKind.OUTPUT
@@ -126,7 +128,8 @@ def _transition(reader: Importer, e: Element, arcs: tuple[Arc, ...]) -> Transiti
         elif e.get(key):
             reader.lose(f"the {key} {e.get(key)} of {name} is not supported", e.span)
     default = "UNIFORM(0, 1)" if e.name == "generalTransition" else "1"
-    delay, what = e.get("delay", default).rstrip("; "), f"the delay of {name}"
+    delay = e.get("delay", default).rstrip("; ")
+    what = f"the delay of {name}"
     if e.name == "exponentialTransition":
         if wrapped := re.fullmatch(r"EXP\(([^()]*)\)", delay):
             delay = wrapped[1].strip()

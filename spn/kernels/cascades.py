@@ -78,14 +78,16 @@ def resolve_target(
     search: pointer[Search], arc: pointer[CascadeArc], t: Index, rate: double, emit: bint
 ) -> bint:
     """Point an arc at ``search.after``, which becomes a successor or a node of the cascade."""
-    cascade, marking = address(search.cascade), search.after.marking
+    cascade = address(search.cascade)
+    marking = search.after.marking
     n_choices = enabled_immediates(address(search.after), search.choices)
     if n_choices < 0:
         return reject_marking(search, marking)
     if n_choices == 0:
         arc.successor = search.n_successors
         return not emit or add_successor(search, marking, t, rate)
-    words, places = cast(pointer[uint64_t], marking), search.net.size.places
+    words = cast(pointer[uint64_t], marking)
+    places = search.net.size.places
     position: Index = hash_words(words, places) % CASCADE_SLOTS
     while cascade.slots[position].generation == cascade.generation:
         arc.node = cascade.slots[position].node
@@ -127,8 +129,10 @@ def add_cascade_node(search: pointer[Search], n_choices: Index) -> bint:
 def spread_probability(search: pointer[Search], emit: bint) -> bint:
     """Compute the probability of each node in topological order (Kahn's algorithm)."""
     cascade = address(search.cascade)
-    nodes, order = cascade.nodes, cascade.order
-    nodes[0].probability, order[0] = 1.0, 0
+    nodes = cascade.nodes
+    order = cascade.order
+    nodes[0].probability = 1.0
+    order[0] = 0
     ready: Index = 1 if nodes[0].waiting == 1 else 0
     done: Index = 0
     while done < ready:

@@ -46,9 +46,12 @@ def reserve_clocks(sim: pointer[Simulation], t: Index, count: int64_t) -> bint:
     """Move a transition's clocks to a larger region at the end of the pool."""
     state = sim.transitions + t
     if count > sim.max_clocks:
-        sim.status, sim.culprit, sim.requested_clocks = Status.TOO_MANY_CLOCKS, t, count
+        sim.status = Status.TOO_MANY_CLOCKS
+        sim.culprit = t
+        sim.requested_clocks = count
         return False
-    offset, used = sim.pool.size, state.capacity
+    offset = sim.pool.size
+    used = state.capacity
     capacity: Index = max(count, 2 * used)
     size: Index = 2 * capacity * (sizeof(Clock) + sizeof(Event) + sizeof(cython.int))
     if not resize_buffer(address(sim.pool), offset + size):
@@ -56,12 +59,14 @@ def reserve_clocks(sim: pointer[Simulation], t: Index, count: int64_t) -> bint:
         return False
     memset(sim.pool.data + offset, 0, size)
     source = clocks_of(sim, t)
-    state.clocks_offset, state.capacity = offset, capacity
+    state.clocks_offset = offset
+    state.capacity = capacity
     state.events_offset = offset + 2 * capacity * sizeof(Clock)
     state.positions_offset = state.events_offset + 2 * capacity * sizeof(Event)
     target = clocks_of(sim, t)
     for i in range(used):
-        target.running[i], target.suspended[i] = source.running[i], source.suspended[i]
+        target.running[i] = source.running[i]
+        target.suspended[i] = source.suspended[i]
         target.working.events[i] = source.working.events[i]
         target.delayed.events[i] = source.delayed.events[i]
         target.working.positions[i] = source.working.positions[i]
@@ -84,7 +89,8 @@ def count_running(sim: pointer[Simulation], t: Index) -> Index:
 @exceptval(check=False)
 def insert_clock(sim: pointer[Simulation], t: Index, clock: Clock) -> void:
     """Add a running clock to the heaps of ``t``. The caller ensures capacity."""
-    clocks, slot = clocks_of(sim, t), count_running(sim, t)
+    clocks = clocks_of(sim, t)
+    slot = count_running(sim, t)
     clocks.running[slot] = clock
     heap_set(clocks.delayed if clock.delayed else clocks.working, slot, clock.due)
     sim.transitions[t].changed = True
@@ -103,7 +109,8 @@ def remove_clock(sim: pointer[Simulation], t: Index, slot: Index) -> void:
         clocks.running[slot] = clocks.running[last]
         heap: Heap = clocks.delayed if clocks.running[slot].delayed else clocks.working
         position: Index = heap.positions[last] - 1
-        heap.positions[slot], heap.positions[last] = position + 1, 0
+        heap.positions[slot] = position + 1
+        heap.positions[last] = 0
         heap.events[position].item = slot
         if position > 0 and precedes(heap.events + position, heap.events + ((position - 1) >> 1)):
             heap_set(heap, slot, clocks.running[slot].due)  # the lower slot wins a tie

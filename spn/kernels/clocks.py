@@ -73,7 +73,8 @@ MAX_WINDOW = declare(double, 2.0**-16)
 @exceptval(check=False)
 def draw_work(sim: pointer[Simulation], t: Index) -> double:
     """Draw the work of a new clock, in ticks."""
-    transition, stream = sim.net.transitions + t, select_stream(sim, t)
+    transition = sim.net.transitions + t
+    stream = select_stream(sim, t)
     sim.transitions[t].draws += 1
     index: Index = transition.leaves.begin
     if span_size(transition.leaves) > 1:
@@ -167,7 +168,8 @@ def read_tape(sim: pointer[Simulation], t: Index, leaf: Index) -> double:
 @exceptval(check=False)
 def update_timed(sim: pointer[Simulation], t: Index) -> void:
     """Match the clocks of a timed transition to its enabling degree in a new tangible marking."""
-    transition, state = sim.net.transitions + t, sim.transitions + t
+    transition = sim.net.transitions + t
+    state = sim.transitions + t
     count: int64_t = min(tracked_degree(sim, t), transition.servers)
     if count < 0:
         sim.status = Status.UNDEFINED
@@ -188,7 +190,8 @@ def update_timed(sim: pointer[Simulation], t: Index) -> void:
 @exceptval(check=False)
 def update_single_clock(sim: pointer[Simulation], t: Index, enabled: bint) -> void:
     """Update a transition whose only clock is its entry in the event queue."""
-    state, spent = sim.transitions + t, sim.state.spent - 1
+    state = sim.transitions + t
+    spent = sim.state.spent - 1
     if not enabled:
         if t != spent:
             heap_discard(sim.queue, t)
@@ -217,7 +220,8 @@ def update_clocks(sim: pointer[Simulation], t: Index, count: int64_t) -> void:
         while count_running(sim, t) > 0:
             preempt_clock(sim, t, count_running(sim, t) - 1)
     if state.reset:
-        state.n_suspended, state.reset = 0, False
+        state.n_suspended = 0
+        state.reset = False
     while count_running(sim, t) > count:
         preempt_clock(sim, t, random_index(address(sim.stream), count_running(sim, t)))
     start_clocks(sim, t, count)
@@ -240,7 +244,8 @@ def start_clocks(sim: pointer[Simulation], t: Index, count: int64_t) -> void:
 @exceptval(check=False)
 def start_clock(sim: pointer[Simulation], t: Index) -> void:
     """Resume a random suspended clock, or else start a new one."""
-    transition, state = sim.net.transitions + t, sim.transitions + t
+    transition = sim.net.transitions + t
+    state = sim.transitions + t
     clock = declare(Clock)
     resumes: bint = state.n_suspended > 0 and not transition.repeats_work
     if state.n_suspended > 0:
@@ -252,7 +257,8 @@ def start_clock(sim: pointer[Simulation], t: Index) -> void:
     else:
         clock.work = draw_work(sim, t)
     if not resumes:
-        clock.started, clock.delayed = sim.state.now, transition.latency > 0.0
+        clock.started = sim.state.now
+        clock.delayed = transition.latency > 0.0
     start: Instant = sim.state.now
     if transition.group >= 0 and not clock.delayed:
         start = change_workload(sim, transition.group, 1)
@@ -269,7 +275,8 @@ def start_clock(sim: pointer[Simulation], t: Index) -> void:
 @exceptval(check=False)
 def preempt_clock(sim: pointer[Simulation], t: Index, slot: Index) -> void:
     """Stop a running clock, and suspend it if the memory policy keeps its work."""
-    transition, clocks = sim.net.transitions + t, clocks_of(sim, t)
+    transition = sim.net.transitions + t
+    clocks = clocks_of(sim, t)
     clock: Clock = clocks.running[slot]
     reached: Instant = sim.state.now
     if transition.group >= 0 and not clock.delayed:
@@ -297,7 +304,8 @@ def expire_clock(sim: pointer[Simulation], t: Index) -> void:
         return
     clocks = clocks_of(sim, t)
     slot = clocks.working.events[0].item
-    sim.expired.origin, sim.expired.work = clocks.running[slot].origin, clocks.running[slot].work
+    sim.expired.origin = clocks.running[slot].origin
+    sim.expired.work = clocks.running[slot].work
     if transition.group >= 0:
         change_workload(sim, transition.group, -1)
     remove_clock(sim, t, slot)
@@ -310,14 +318,16 @@ def expire_clock(sim: pointer[Simulation], t: Index) -> void:
 @exceptval(check=False)
 def schedule_transition(sim: pointer[Simulation], t: Index) -> void:
     """Enter a transition's earliest clocks in the event queue or in its group."""
-    transition, clocks = sim.net.transitions + t, clocks_of(sim, t)
+    transition = sim.net.transitions + t
+    clocks = clocks_of(sim, t)
     sim.transitions[t].changed = False
     if transition.group < 0:
         heap_forward(clocks.working, sim.queue, t)
         if sim.sets[TIED].size > 0:
             set_tied(sim, t, is_due(sim.queue, t, sim.state.now))
         return
-    group, members = sim.groups + transition.group, member_heap(sim, transition.group)
+    group = sim.groups + transition.group
+    members = member_heap(sim, transition.group)
     heap_forward(clocks.working, members, transition.member)
     if group.n_tied > 0:
         set_tied(sim, t, is_due(members, transition.member, group.tied_at))
@@ -427,7 +437,8 @@ def restore_ties(sim: pointer[Simulation]) -> void:
 @exceptval(check=False)
 def merge_events(sim: pointer[Simulation], window: double) -> void:
     """Give all events within ``window`` ticks of the first the time of the first exact one."""
-    count, first_group = list_earliest(sim.queue, sim.ties, window), sim.net.size.transitions
+    count = list_earliest(sim.queue, sim.ties, window)
+    first_group = sim.net.size.transitions
     exact: pointer[Event] = NULL
     for item in sim.ties[:count]:
         event = sim.queue.events + sim.queue.positions[item] - 1

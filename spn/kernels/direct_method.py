@@ -23,7 +23,8 @@ from spn.kernels.sampling import random_exponential, random_uniform
 @exceptval(check=False)
 def update_rate(sim: pointer[Simulation], t: Index) -> void:
     """Recompute the total rate of ``t`` and the partial sums above it in the rate tree."""
-    transition, tree = sim.net.transitions + t, sim.rate_tree
+    transition = sim.net.transitions + t
+    tree = sim.rate_tree
     clocks: int64_t = min(tracked_degree(sim, t), transition.servers)
     if clocks == cast(int64_t, sim.transitions[t].clocks.value) and transition.group < 0:
         return

@@ -19,12 +19,14 @@ def elimination_tree(
     indptr: Int64Vector, columns: Int64Vector, parent: Int64Vector, size: Int64Vector
 ) -> None:
     """Write each state's parent (-1 at roots), and add its number of entries to ``size``."""
-    n, arena = len(parent), Arena()
+    n = len(parent)
+    arena = Arena()
     seen = cast(pointer[Index], arena.allocate(n, sizeof(Index)))
     steps: Index = 0
     with nogil:
         for i in range(n):
-            parent[i], seen[i] = -1, i
+            parent[i] = -1
+            seen[i] = i
             for p in range(indptr[i], indptr[i + 1]):
                 k: Index = columns[p]
                 while k < i and seen[k] != i:
@@ -53,7 +55,8 @@ def reduce_states(
 
     Returns False if an exit rate underflows.
     """
-    n, arena = len(pi), Arena()
+    n = len(pi)
+    arena = Arena()
     filled = cast(pointer[Index], arena.allocate(n, sizeof(Index)))
     seen = cast(pointer[Index], arena.allocate(n, sizeof(Index)))
     stack = cast(pointer[Index], arena.allocate(n, sizeof(Index)))
@@ -75,7 +78,8 @@ def reduce_states(
             for position in range(row_pattern(indptr, columns, parent, i, seen, stack), n):
                 k = stack[position]
                 factor = row[k] / exits[k]
-                row[k], lower[start[k] + filled[k]] = 0.0, factor
+                row[k] = 0.0
+                lower[start[k] + filled[k]] = factor
                 filled[k] += 1
                 work += start[k + 1] - start[k]
                 if factor > 0.0:
@@ -123,7 +127,8 @@ def row_pattern(
         k: Index = columns[p]
         length: Index = 0
         while k < i and seen[k] != i:
-            seen[k], stack[length] = i, k
+            seen[k] = i
+            stack[length] = k
             length += 1
             k = parent[k]
         while length > 0:

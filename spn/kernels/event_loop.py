@@ -108,7 +108,8 @@ def process_event(sim: pointer[Simulation], horizon: double) -> void:
         return
     transition = sim.net.transitions + t
     if transition.local:
-        timed, averages = transition.dependents.timed, transition.dependents.averages
+        timed = transition.dependents.timed
+        averages = transition.dependents.averages
         update_tangible(
             sim,
             sim.net.indices + timed.begin,
@@ -144,7 +145,8 @@ def advance_time(sim: pointer[Simulation], horizon: double) -> bint:
     elif not time < INFINITY:
         sim.status = Status.UNDEFINED
     elif time > sim.state.time:
-        sim.state.time, sim.state.firings_at_instant = time, 0
+        sim.state.time = time
+        sim.state.firings_at_instant = 0
     elif sim.state.firings_at_instant > sim.max_firings_at_instant:
         sim.status = Status.ZERO_TIME_LOOP
     return sim.status == Status.RUNNING
@@ -156,17 +158,20 @@ def advance_time(sim: pointer[Simulation], horizon: double) -> bint:
 @exceptval(check=False)
 def fire(sim: pointer[Simulation], t: Index) -> bint:
     """Fire ``t`` and update rewards, counters and the log. Return False if it is undefined."""
-    transition, counted = sim.net.transitions + t, sim.state.started
+    transition = sim.net.transitions + t
+    counted = sim.state.started
     if (counted and not add_impulses(sim, transition)) or not move_tokens(
         address(sim.context), transition
     ):
-        sim.status, sim.culprit = Status.UNDEFINED, t
+        sim.status = Status.UNDEFINED
+        sim.culprit = t
         return False
     sim.state.firings += counted
     sim.state.firings_at_instant += 1
     sim.transitions[t].firings += 1
     if sim.logging and counted:
-        sim.expired.time, sim.expired.transition = sim.state.time, t
+        sim.expired.time = sim.state.time
+        sim.expired.transition = t
         sim.expired.instant = sim.state.now
         if not append_bytes(address(sim.log), address(sim.expired), sizeof(Firing)):
             sim.status = Status.OUT_OF_MEMORY

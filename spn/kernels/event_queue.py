@@ -99,7 +99,8 @@ def heap_set(heap: Heap, item: Index, due: Instant) -> void:
         heap.size[0] += 1
     if heap.size[0] == 1:
         heap.events[0].due = due
-        heap.events[0].item, heap.positions[item] = item, 1
+        heap.events[0].item = item
+        heap.positions[item] = 1
     else:
         sift(heap.events, heap.positions, heap.size[0], position, item, due.high, due.low)
 
@@ -124,7 +125,8 @@ def heap_discard(heap: Heap, item: Index) -> void:
 @exceptval(check=False)
 def heap_rename(heap: Heap, item: Index, new_item: Index) -> void:
     """Give the event of an item to one that is absent."""
-    heap.positions[new_item], heap.positions[item] = heap.positions[item], 0
+    heap.positions[new_item] = heap.positions[item]
+    heap.positions[item] = 0
     heap.events[heap.positions[new_item] - 1].item = new_item
 
 
@@ -221,7 +223,8 @@ def fill_hole(events: pointer[Event], positions: p_int, hole: Index, source: Ind
 @exceptval(check=False)
 def may_tie(heap: Heap) -> bint:
     """Return False if the first event is certainly earlier than all others."""
-    first, size = heap.events[0].due.high, heap.size[0]
+    first = heap.events[0].due.high
+    size = heap.size[0]
     return (size > 1 and heap.events[1].due.high == first) or (
         size > 2 and heap.events[2].due.high == first
     )
@@ -233,7 +236,8 @@ def may_tie(heap: Heap) -> bint:
 @exceptval(check=False)
 def is_crowded(heap: Heap, window: double) -> bint:
     """Return whether another event follows the first within ``window`` ticks."""
-    first, size = heap.events[0].due, heap.size[0]
+    first = heap.events[0].due
+    size = heap.size[0]
     return (size > 1 and elapsed(first, heap.events[1].due) <= window) or (
         size > 2 and elapsed(first, heap.events[2].due) <= window
     )

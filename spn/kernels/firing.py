@@ -90,7 +90,8 @@ def variable_degree(context: pointer[Context], transition: pointer[Transition]) 
                     return fits
                 break
             continue
-        count, tokens = arc_multiplicity(context, arc), context.marking[arc.place]
+        count = arc_multiplicity(context, arc)
+        tokens = context.marking[arc.place]
         if count < 0:
             return -1
         if 0 < count <= tokens if arc.type == ArcType.INHIBITOR else tokens < count:

@@ -73,7 +73,8 @@ def label_components(indptr: Int64Vector, columns: Int32Vector, label: Int64Vect
 
     Tarjan's algorithm with an explicit stack (SIAM J. Comput. 1 (1972) 146).
     """
-    n, arena = len(label), Arena()
+    n = len(label)
+    arena = Arena()
     index = cast(p_int, arena.allocate(n, sizeof(cython.int)))
     low = cast(p_int, arena.allocate(n, sizeof(cython.int)))
     path = cast(p_int, arena.allocate(n, sizeof(cython.int)))
@@ -92,7 +93,8 @@ def label_components(indptr: Int64Vector, columns: Int32Vector, label: Int64Vect
                     visited += 1
                     poll_signals(visited)
                     index[v] = low[v] = visited
-                    next_arc[depth], pending[n_pending] = indptr[v], v
+                    next_arc[depth] = indptr[v]
+                    pending[n_pending] = v
                     n_pending += 1
                 for p in range(next_arc[depth], indptr[v + 1]):
                     w = columns[p]

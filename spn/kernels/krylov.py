@@ -57,7 +57,8 @@ def pivots(
                 if p < indptr[i + 1] and columns[p] == sources[q]:
                     pivot -= values[p] / exits[i] * jumps[q] / d[sources[q]]
                 q += 1
-            split[i], d[i] = q, max(pivot, 1e-8)
+            split[i] = q
+            d[i] = max(pivot, 1e-8)
 
 
 @final
@@ -72,7 +73,11 @@ class Preconditioned:
     d: Vector
 
     def __init__(self, starts: Any, sources: Any, jumps: Any, split: Any, d: Any) -> None:
-        self.starts, self.sources, self.jumps, self.split, self.d = starts, sources, jumps, split, d
+        self.starts = starts
+        self.sources = sources
+        self.jumps = jumps
+        self.split = split
+        self.d = d
 
     @cfunc
     @inline
@@ -101,10 +106,12 @@ class Preconditioned:
 
     def lower_residual(self, right: Vector, x: Vector, r: Vector) -> tuple[float, float]:
         """Set r = (D + L)^-1 (right - A x). Return the L1 norms of right - A x and of x."""
-        error, norm = 0.0, 0.0
+        error = 0.0
+        norm = 0.0
         with nogil:
             for i in range(len(x)):
-                begin, end = self.starts[i], self.starts[i + 1]
+                begin = self.starts[i]
+                end = self.starts[i + 1]
                 residual = self.add_products(right[i] - x[i], begin, end, address(x[0]))
                 r[i] = self.add_products(residual, begin, self.split[i], address(r[0])) / self.d[i]
                 error += fabs(residual)
@@ -128,7 +135,8 @@ class Preconditioned:
         product with A (Eisenstat, SIAM J. Sci. Stat. Comput. 2 (1981) 1).
         """
         self.substitute_back(v, out)
-        first, second = 0.0, 0.0
+        first = 0.0
+        second = 0.0
         for i in range(len(self.d)):
             right = v[i] + (1.0 - 2.0 * self.d[i]) * out[i]
             work[i] = self.add_products(right, self.starts[i], self.split[i], work) / self.d[i]
@@ -154,11 +162,18 @@ class Preconditioned:
         variant of van Gijzen and Sonneveld, ACM Trans. Math. Softw. 38 (2011) 5, in their notation.
         """
         n = len(r)
-        p0, p1 = address(shadow[0, 0]), address(shadow[1, 0])
-        g0, g1 = address(work[0, 0]), address(work[1, 0])
-        u0, u1 = address(work[2, 0]), address(work[3, 0])
-        t, scratch = address(work[4, 0]), address(work[5, 0])
-        m00, m10, m11, omega = 1.0, 0.0, 1.0, 0.0
+        p0 = address(shadow[0, 0])
+        p1 = address(shadow[1, 0])
+        g0 = address(work[0, 0])
+        g1 = address(work[1, 0])
+        u0 = address(work[2, 0])
+        u1 = address(work[3, 0])
+        t = address(work[4, 0])
+        scratch = address(work[5, 0])
+        m00 = 1.0
+        m10 = 0.0
+        m11 = 1.0
+        omega = 0.0
         products: Index = 0
         interval: Index = 3 * (1 + CHECK_INTERVAL // (3 * (n + len(self.jumps))))
         with nogil:
@@ -167,7 +182,9 @@ class Preconditioned:
                     with gil:
                         check()
                 # Minimal residual step of the previous cycle.
-                square, f0, f1 = 0.0, 0.0, 0.0
+                square = 0.0
+                f0 = 0.0
+                f1 = 0.0
                 for i in range(n):
                     y[i] += omega * r[i]
                     r[i] -= omega * t[i]
@@ -185,13 +202,15 @@ class Preconditioned:
                 for i in range(n):
                     u0[i] = omega * (r[i] - c0 * g0[i] - c1 * g1[i]) + c0 * u0[i] + c1 * u1[i]
                 projections = self.multiply(u0, g0, scratch, p0, p1)
-                m00, m10 = projections.first, projections.second
+                m00 = projections.first
+                m10 = projections.second
                 products += 1
                 if not fabs(m00) > 1e-290:
                     break
                 beta: double = f0 / m00
                 f1 -= beta * m10
-                c1, square = f1 / m11, 0.0
+                c1 = f1 / m11
+                square = 0.0
                 for i in range(n):
                     r[i] -= beta * g0[i]
                     y[i] += beta * u0[i]
@@ -207,7 +226,8 @@ class Preconditioned:
                 products += 1
                 if not fabs(m11) > 1e-290:
                     break
-                beta, square = f1 / m11, 0.0
+                beta = f1 / m11
+                square = 0.0
                 for i in range(n):
                     g1[i] -= alpha * g0[i]
                     u1[i] -= alpha * u0[i]
@@ -230,7 +250,8 @@ class Preconditioned:
 @exceptval(check=False)
 def choose_omega(t: pointer[double], r: pointer[double], n: Index, norm: double) -> double:
     """Minimise |r - omega t|, but keep omega away from 0. Return 0 at a breakdown."""
-    tt, tr = 0.0, 0.0
+    tt = 0.0
+    tr = 0.0
     for i in range(n):
         tt += t[i] * t[i]
         tr += t[i] * r[i]

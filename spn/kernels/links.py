@@ -40,7 +40,8 @@ def share_links(
     """Compute speeds, bandwidths and link loads from the flows' counts; False if undefined."""
     net = context.net
     if component.uniform_group >= 0:
-        flow, group = network.flows + component.uniform_group, net.groups + component.uniform_group
+        flow = network.flows + component.uniform_group
+        group = net.groups + component.uniform_group
         flow.speed, flow.bandwidth = group.speed.value, equal_share(group, flow.count)
         for link in net.indices[group.links.begin : group.links.end]:
             network.loads[link].used = flow.count * flow.bandwidth
@@ -49,7 +50,8 @@ def share_links(
     for link in net.indices[component.links.begin : component.links.end]:
         network.loads[link].used = 0.0
     for g in net.indices[component.members.begin : component.members.end]:
-        flow, group = network.flows + g, net.groups + g
+        flow = network.flows + g
+        group = net.groups + g
         flow.bandwidth = 0.0
         if flow.count == 0:
             continue
@@ -113,7 +115,8 @@ def fill_to_bottleneck(
 @exceptval(check=False)
 def fix_bandwidth(net: pointer[Net], network: pointer[Network], g: Index, level: double) -> void:
     """Freeze a group at a level of progressive filling and add its load to its links."""
-    flow, group = network.flows + g, net.groups + g
+    flow = network.flows + g
+    group = net.groups + g
     flow.bandwidth = min(level * flow.share, group.cap)
     for link in net.indices[group.links.begin : group.links.end]:
         network.loads[link].used += flow.count * flow.bandwidth

@@ -52,7 +52,8 @@ def transpose_jumps(
             for p in range(indptr[i], indptr[i + 1]):
                 q = starts[columns[p]]
                 starts[columns[p]] = q + 1
-                sources[q], jumps[q] = i, values[p] / exits[i]
+                sources[q] = i
+                jumps[q] = values[p] / exits[i]
         for i in range(n, 0, -1):
             starts[i] = starts[i - 1]
         starts[0] = 0
@@ -62,7 +63,8 @@ def unbalance(
     starts: Int64Vector, sources: Int32Vector, jumps: Vector, x: Vector
 ) -> tuple[float, float]:
     """Return the L1 norms of T x - x and of x."""
-    error, norm = 0.0, 0.0
+    error = 0.0
+    norm = 0.0
     with nogil:
         for i in range(len(x)):
             inflow: double = 0.0
@@ -147,7 +149,8 @@ def uniformise(
     ends when the remaining ones cannot add up to ``tolerance`` and small entries have settled too. Calls ``check`` regularly and
     returns the number of products.
     """
-    n, arena = len(initial), Arena()
+    n = len(initial)
+    arena = Arena()
     x: pointer[double] = address(initial[0])
     y: pointer[double] = cast(pointer[double], arena.allocate(n, sizeof(double)))
     last: Index = first + len(weights) - 1
@@ -170,7 +173,8 @@ def uniformise(
                 y[i] = inflow
                 change += fabs(inflow - x[i])
             if k < last and change * (last - k) <= tolerance and is_settled(x, y, n, last - k):
-                weight, tail = 0.0, max(0, first - (k + 1))
+                weight = 0.0
+                tail = max(0, first - (k + 1))
                 for j in range(max(0, k + 1 - first), len(weights)):
                     weight += weights[j]
                     tail += survival[j]

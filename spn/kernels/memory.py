@@ -60,7 +60,8 @@ def resize_buffer(buffer: pointer[Buffer], size: Index) -> bint:
         data = realloc(buffer.data, capacity)
         if data == NULL:
             return False
-        buffer.data, buffer.capacity = cast(p_char, data), capacity
+        buffer.data = cast(p_char, data)
+        buffer.capacity = capacity
     buffer.size = size
     return True
 

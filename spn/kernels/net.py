@@ -39,7 +39,8 @@ class NetTables:
         net = address(self.net)
         net.size = tables.size
         net.ticks = tables.ticks
-        net.tolerance, net.max_tolerance = tables.tolerance, tables.max_tolerance
+        net.tolerance = tables.tolerance
+        net.max_tolerance = tables.max_tolerance
         net.timed = tables.timed
         net.ranked_timed = tables.ranked_timed
         net.ranked_immediates = tables.ranked_immediates

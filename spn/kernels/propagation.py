@@ -149,7 +149,8 @@ def general_degree(sim: pointer[Simulation], t: Index) -> int64_t:
 @exceptval(check=False)
 def check_private_conditions(sim: pointer[Simulation], t: Index) -> bint:
     """Test the conditions on unshared places, and watch the shared ones only if they hold."""
-    transition, state = sim.net.transitions + t, sim.transitions + t
+    transition = sim.net.transitions + t
+    state = sim.transitions + t
     first: Index = transition.conditions.begin
     end: Index = transition.conditions.end - (transition.gate >= 0)
     count: Index = transition.n_private
@@ -191,7 +192,8 @@ def set_watcher(sim: pointer[Simulation], watcher: Watcher, present: bint) -> vo
 @exceptval(check=False)
 def next_immediate(sim: pointer[Simulation]) -> Index:
     """Choose an enabled immediate transition. Return -1 if the choice is undefined."""
-    state, ranked = address(sim.state), sim.net.ranked_immediates
+    state = address(sim.state)
+    ranked = sim.net.ranked_immediates
     first = sim.sets + sim.enabled_sets[0]
     if state.n_enabled_sets == 1 and first.size == 1 and first.n_weighted + state.n_undefined == 0:
         return sim.net.indices[ranked.begin + first.checksum]

@@ -27,9 +27,11 @@ NORMAL_TAIL = declare(double, ziggurat.NORMAL_TAIL)
 @exceptval(check=False)
 def random_bits(stream: pointer[Stream]) -> uint64_t:
     """Return the next 64 bits of xoshiro256++."""
-    a, b = stream.a, stream.b
+    a = stream.a
+    b = stream.b
     total = a + stream.d
-    c, d = stream.c ^ a, stream.d ^ b
+    c = stream.c ^ a
+    d = stream.d ^ b
     stream[0] = Stream(a ^ d, b ^ c, c ^ (b << 17), (d << 45) | (d >> 19))
     return ((total << 23) | (total >> 41)) + a
 
@@ -129,7 +131,8 @@ def random_gamma(stream: pointer[Stream], shape: double) -> double:
         root = 1.0 + c * x
         if root <= 0.0:
             continue
-        v, square = root * root * root, x * x
+        v = root * root * root
+        square = x * x
         u = 1.0 - random_uniform(stream)
         if u < 1.0 - 0.0331 * (square * square) or log(u) < 0.5 * square + d * (1.0 - v + log(v)):
             return d * v
@@ -247,7 +250,8 @@ def random_phase_type(stream: pointer[Stream], phases: Index, initial: pointer[d
     ``initial`` points to the cumulative initial probabilities, followed by the total rate out of
     each phase and then one row of cumulative jump probabilities per phase.
     """
-    rates, jumps = initial + phases, initial + 2 * phases
+    rates = initial + phases
+    jumps = initial + 2 * phases
     total: double = 0.0
     phase: Index = bisect_right(initial, phases, random_uniform(stream))
     while phase < phases:

@@ -51,7 +51,8 @@ from spn.kernels.snapshots import allocate_simulation, load_state, save_state, s
 def add_counters(sim: pointer[Simulation], out: Matrix, sign: double) -> void:
     """Add or subtract the counters of all transitions."""
     for t in range(sim.net.size.transitions):
-        state, g = sim.transitions + t, sim.net.transitions[t].group
+        state = sim.transitions + t
+        g = sim.net.transitions[t].group
         grouped: bint = g >= 0 and sim.clock_rates == NULL
         progress = sim.groups[g].progress if grouped else state.progress
         out[0, t] += sign * state.firings
@@ -79,8 +80,11 @@ class Trajectory:
     tape_error: Any
 
     def __init__(self, tables: NetTables, clock_rates: Any, max_clocks: int64_t) -> None:
-        self.tables, self.arena = tables, Arena()
-        self.sim.net, self.sim.max_clocks, self.sim.culprit = tables.net, max_clocks, -1
+        self.tables = tables
+        self.arena = Arena()
+        self.sim.net = tables.net
+        self.sim.max_clocks = max_clocks
+        self.sim.culprit = -1
         allocate_simulation(address(self.sim), self.arena, clock_rates is not None)
         if clock_rates is not None:
             load_table(self.arena, clock_rates, address(self.sim.clock_rates))
@@ -108,7 +112,8 @@ class Trajectory:
         """
         sim = address(self.sim)
         data: p_char = start
-        size, n_times = len(start), len(times)
+        size = len(start)
+        n_times = len(times)
         firings: int64_t = 0
         status: Index = Status.HORIZON
         sim.slice_start = wall_time()
@@ -140,7 +145,9 @@ class Trajectory:
 
     def set_bounds(self, low: double, high: double) -> None:
         """Stop with CROSSED when the value of the last reward leaves [low, high)."""
-        self.sim.has_bounds, self.sim.low, self.sim.high = True, low, high
+        self.sim.has_bounds = True
+        self.sim.low = low
+        self.sim.high = high
 
     # --- observation
 
@@ -164,7 +171,8 @@ class Trajectory:
         """Write the totals and the current rates, shape (2, rewards)."""
         for i in range(self.sim.net.size.rewards):
             reward = read_reward(address(self.sim), i)
-            out[0, i], out[1, i] = reward.total, reward.value
+            out[0, i] = reward.total
+            out[1, i] = reward.value
 
     def read_counters(self, out: Matrix) -> None:
         """Write each :class:`spn.simulation.engines.protocol.Counter` of each transition."""
@@ -174,7 +182,8 @@ class Trajectory:
     def take_log(self) -> bytes:
         """Return the ``Firing`` records since the last call. The first call starts the log."""
         size = self.sim.log.size
-        self.sim.logging, self.sim.log.size = True, 0
+        self.sim.logging = True
+        self.sim.log.size = 0
         return self.sim.log.data[:size] if size else b""
 
     def clock_origins(self) -> set[int]:
@@ -223,7 +232,8 @@ class Trajectory:
 
     def use_tapes(self, draw_block: Any) -> None:
         """Take variates from the arrays that ``draw_block(transition, component)`` returns."""
-        self.draw_block, self.tape_blocks = draw_block, {}
+        self.draw_block = draw_block
+        self.tape_blocks = {}
         self.sim.owner = cast(p_void, self)
         self.sim.tapes = cast(
             pointer[Tape], self.arena.allocate(self.sim.net.size.leaves, sizeof(Tape))

@@ -47,7 +47,8 @@ from spn.kernels.net import new_context, span_size
 @exceptval(check=True)
 def allocate_simulation(sim: pointer[Simulation], arena: Arena, direct: bint) -> void:
     """Allocate the state of a simulation and register the regions that snapshots copy."""
-    size, state = sim.net.size, address(sim.state)
+    size = sim.net.size
+    state = address(sim.state)
     n_items: Index = 0 if direct else (2 if size.links else 1) * size.transitions + size.groups
     n_members: Index = 0 if direct or size.groups == 0 else span_size(sim.net.timed)
     sim.context = new_context(arena, address(sim.net))

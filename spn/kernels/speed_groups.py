@@ -59,7 +59,8 @@ def advance_group(sim: pointer[Simulation], group: pointer[GroupState]) -> void:
         work = group.rate * ticks
         is_integer: bint = fabs(snap(work) - work) <= 2.0**-50 * snap(work)  # PRODUCT_ROUNDING
         group.attained = add_ticks(group.attained, snap(work) if is_integer else work)
-    group.since, group.changed = sim.state.now, True
+    group.since = sim.state.now
+    group.changed = True
 
 
 @cfunc
@@ -70,7 +71,8 @@ def change_workload(sim: pointer[Simulation], g: Index, change: Index) -> Instan
     """Add or remove a working clock, and return the group's attained work."""
     group = sim.groups + g
     if sim.network.flows[g].count == 0:
-        group.attained, group.since = Instant(0.0, 0.0), sim.state.now
+        group.attained = Instant(0.0, 0.0)
+        group.since = sim.state.now
         group.busy_since = sim.state.now
         component = sim.net.components + sim.net.groups[g].component
         for other in sim.net.indices[component.members.begin : component.members.end]:
@@ -113,7 +115,8 @@ def update_group_rates(sim: pointer[Simulation]) -> void:
 @exceptval(check=False)
 def update_uniform_group(sim: pointer[Simulation], g: Index) -> void:
     """Reschedule a group that has its links to itself and shares them equally."""
-    group, count = sim.net.groups + g, sim.network.flows[g].count
+    group = sim.net.groups + g
+    count = sim.network.flows[g].count
     bandwidth = equal_share(group, count)
     set_group_rate(sim, g, group.speed.value * bandwidth)
     for link in sim.net.indices[group.links.begin : group.links.end]:
@@ -155,7 +158,8 @@ def set_group_rate(sim: pointer[Simulation], g: Index, rate: double) -> void:
 @exceptval(check=False)
 def schedule_group(sim: pointer[Simulation], g: Index) -> void:
     """Queue the next expiry of a group, or dequeue the group if it makes no progress."""
-    group, item = sim.groups + g, sim.net.size.transitions + g
+    group = sim.groups + g
+    item = sim.net.size.transitions + g
     group.changed = False
     progressing: bint = sim.network.flows[g].count > 0 and group.rate > 0.0
     set_integrand(address(group.progress), progressing, sim.state.time)
@@ -185,7 +189,8 @@ def ties_are_current(sim: pointer[Simulation], g: Index) -> bint:
 @exceptval(check=False)
 def next_expiry(sim: pointer[Simulation], g: Index) -> Instant:
     """Return the instant at which the first clock of a group expires at the current rate."""
-    group, now = sim.groups + g, sim.state.now
+    group = sim.groups + g
+    now = sim.state.now
     t = group_member(sim, g, member_heap(sim, g).events[0].item)
     clocks = clocks_of(sim, t)
     clock = clocks.running + clocks.working.events[0].item

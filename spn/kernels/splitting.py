@@ -65,13 +65,18 @@ class Splitter:
     def __init__(
         self, trajectory: Trajectory, levels: Any, tally: Any, sums: Any, whole: bint
     ) -> None:
-        self.trajectory, self.sim, self.whole = trajectory, address(trajectory.sim), whole
+        self.trajectory = trajectory
+        self.sim = address(trajectory.sim)
+        self.whole = whole
         self.arena = Arena()
-        self.top, self.n_rewards = len(levels.thresholds), len(sums)
+        self.top = len(levels.thresholds)
+        self.n_rewards = len(sums)
         load_table(self.arena, levels.thresholds, address(self.thresholds))
         load_table(self.arena, levels.factors, address(self.factors))
         load_table(self.arena, levels.weights(), address(self.weights))
-        self.arrays, self.hits, self.roots = (sums, tally.sums), tally.hits, tally.roots
+        self.arrays = (sums, tally.sums)
+        self.hits = tally.hits
+        self.roots = tally.roots
         self.counters = tally.counters
         self.rewards = cast(pointer[SplitReward], array_data(sums, sizeof(SplitReward)))
         self.tally = cast(pointer[RootSums], array_data(tally.sums, sizeof(RootSums)))
@@ -90,7 +95,8 @@ class Splitter:
         Returns PAUSED at ``max_firings`` of all paths, and RUNNING at the end of a time slice.
         """
         sim = self.sim
-        sim.has_bounds, sim.slice_start = True, wall_time()
+        sim.has_bounds = True
+        sim.slice_start = wall_time()
         status: Index = Status.RUNNING
         with nogil:
             while status == Status.RUNNING:
@@ -127,7 +133,9 @@ class Splitter:
                 if not resize_buffer(address(split.state), state_size(self.sim)):
                     return False
                 save_state(self.sim, split.state.data)
-                split.region, split.floor, split.retrials = self.region, self.floor, factor - 2
+                split.region = self.region
+                split.floor = self.floor
+                split.retrials = factor - 2
                 self.depth += 1
                 self.floor = self.region
         return True
@@ -188,7 +196,8 @@ class Splitter:
         """Accumulate the rewards earned since the last call, weighted by the current region."""
         weight = self.weights[self.region]
         for i in range(self.n_rewards):
-            reward, total = self.rewards + i, read_reward(self.sim, i).total
+            reward = self.rewards + i
+            total = read_reward(self.sim, i).total
             increment = total - reward.before
             reward.before = total
             reward.total += weight * increment
@@ -229,7 +238,8 @@ class Splitter:
             self.roots[k] += 1
         self.reached = 0
         for i in range(self.n_rewards):
-            sums, contribution = self.tally + i, self.rewards[i].root
+            sums = self.tally + i
+            contribution = self.rewards[i].root
             sums.sum += contribution
             sums.squares += contribution * contribution
             sums.largest = max(sums.largest, contribution)

@@ -79,8 +79,11 @@ class Explorer:
     def __init__(self, tables: NetTables, clock_rates: Any, eliminate: bint) -> None:
         self.tables = tables
         self.arena = arena = Arena()
-        search, size = address(self.search), tables.net.size
-        search.net, search.eliminate, search.progress.expanded = tables.net, eliminate, -1
+        search = address(self.search)
+        size = tables.net.size
+        search.net = tables.net
+        search.eliminate = eliminate
+        search.progress.expanded = -1
         load_table(arena, clock_rates, address(search.clock_rates))
         search.current = new_context(arena, address(search.net))
         search.after = new_context(arena, address(search.net))
@@ -143,7 +146,8 @@ class Explorer:
         A block that fails changes nothing, so the caller can enlarge an array and call again.
         ``canonicalise(count)``, if given, rewrites the successors and returns whether they fit.
         """
-        search, progress = address(self.search), address(self.search.progress)
+        search = address(self.search)
+        progress = address(self.search.progress)
         bind_arrays(search, arrays)
         max_arcs: Index = len(arrays["targets"])
         symmetric: bint = canonicalise is not None
@@ -245,7 +249,8 @@ def bind_arrays(search: pointer[Search], arrays: Any) -> void:
 @exceptval(check=False)
 def expand_block(search: pointer[Search], max_rows: Index) -> Index:
     """List the successors of the next states, and return for how many that succeeded."""
-    search.n_successors, search.status = 0, Status.DONE
+    search.n_successors = 0
+    search.status = Status.DONE
     first = search.progress.expanded
     if first < 0:  # a virtual state whose row is the initial distribution
         copy_marking(search, search.net.initial, search.after.marking)
@@ -269,18 +274,22 @@ def expand_block(search: pointer[Search], max_rows: Index) -> Index:
 @exceptval(check=False)
 def add_row(search: pointer[Search], begin: Index, end: Index) -> void:
     """Turn a range of successors into the arcs of the next state."""
-    source, first = search.progress.expanded, search.progress.arcs
-    targets, weights = search.targets + first, search.weights + first
+    source = search.progress.expanded
+    first = search.progress.arcs
+    targets = search.targets + first
+    weights = search.weights + first
     length: Index = 0
     for i in range(begin, end):
-        successor, target = search.successors[i], find_or_add_state(search, i, source)
+        successor = search.successors[i]
+        target = find_or_add_state(search, i, source)
         if i == begin or successor.transition != search.successors[i - 1].transition:
             search.progress.firings += 1
         if not search.eliminate:
             search.labels[first + length] = successor.transition
         elif target == source or not successor.weight > 0.0:
             continue
-        targets[length], weights[length] = target, successor.weight
+        targets[length] = target
+        weights[length] = successor.weight
         length += 1
     if search.eliminate:
         length = merge_row(targets, weights, length)
@@ -301,19 +310,23 @@ def merge_row(targets: p_int, rates: pointer[double], length: Index) -> Index:
         gap = 3 * gap + 1
     while gap > 0:
         for i in range(gap, length):
-            target, rate = targets[i], rates[i]
+            target = targets[i]
+            rate = rates[i]
             hole: Index = i
             while hole >= gap and targets[hole - gap] > target:
-                targets[hole], rates[hole] = targets[hole - gap], rates[hole - gap]
+                targets[hole] = targets[hole - gap]
+                rates[hole] = rates[hole - gap]
                 hole -= gap
-            targets[hole], rates[hole] = target, rate
+            targets[hole] = target
+            rates[hole] = rate
         gap //= 3
     kept: Index = 0
     for i in range(length):
         if kept > 0 and targets[kept - 1] == targets[i]:
             rates[kept - 1] += rates[i]
         else:
-            targets[kept], rates[kept] = targets[i], rates[i]
+            targets[kept] = targets[i]
+            rates[kept] = rates[i]
             kept += 1
     return kept
 
@@ -342,7 +355,8 @@ def reward_rate(search: pointer[Search], reward: Reward, words: pointer[uint64_t
 @exceptval(check=False)
 def cascade_reward(search: pointer[Search], reward: Reward) -> double:
     """Return the expected reward of the immediate firings in the current cascade."""
-    nodes, arcs = search.cascade.nodes, search.cascade.arcs
+    nodes = search.cascade.nodes
+    arcs = search.cascade.arcs
     context: Context = search.after
     total: double = 0.0
     for node in range(search.cascade.n_nodes):

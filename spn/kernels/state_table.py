@@ -54,7 +54,8 @@ def fits_field(search: pointer[Search], place: Index, tokens: int64_t) -> bint:
     if tokens <= search.fields[place].mask:
         return True
     search.status = Status.FIELD_OVERFLOW
-    search.progress.overflow_place, search.progress.overflow_tokens = place, tokens
+    search.progress.overflow_place = place
+    search.progress.overflow_tokens = tokens
     return False
 
 
@@ -136,7 +137,8 @@ def prefetch_successors(search: pointer[Search]) -> void:
 @exceptval(check=False)
 def find_or_add_state(search: pointer[Search], successor: Index, parent: Index) -> Index:
     """Return the state number of a successor, inserting it if it is new."""
-    width, code = search.width, search.successors[successor].hash
+    width = search.width
+    code = search.successors[successor].hash
     words = search.successor_markings + successor * width
     position: uint64_t = probe(search, code, code)
     while search.slots[position] != 0:
@@ -182,7 +184,8 @@ def new_successor(search: pointer[Search], t: Index, weight: double) -> pointer[
     if index == search.max_successors:
         search.status = Status.SUCCESSORS_FULL
         return NULL
-    search.successors[index].transition, search.successors[index].weight = t, weight
+    search.successors[index].transition = t
+    search.successors[index].weight = weight
     search.n_successors += 1
     return search.successor_markings + index * search.width
 

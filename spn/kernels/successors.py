@@ -30,7 +30,8 @@ from spn.kernels.state_table import (
 @exceptval(check=False)
 def pack_transition(search: pointer[Search], t: Index) -> void:
     """Translate a timed transition's conditions and effect to guarded fields, if they fit."""
-    transition, packed = search.net.transitions + t, search.packed + t
+    transition = search.net.transitions + t
+    packed = search.packed + t
     packed.testable = transition.guard < 0 and not transition.variable_enabling
     packed.rate = search.clock_rates[t] * transition.speed.value
     packed.fireable = (
@@ -52,7 +53,8 @@ def pack_transition(search: pointer[Search], t: Index) -> void:
         if condition.per_clock > 0 and transition.servers > 1:
             if packed.counted or condition.per_clock > 1:
                 packed.fireable = False
-            packed.counted, packed.input = True, field
+            packed.counted = True
+            packed.input = field
     for i in range(transition.changes.begin, transition.changes.end):
         change = search.net.changes[i]
         field = search.fields[change.place]
@@ -139,7 +141,8 @@ def add_successors(search: pointer[Search], words: pointer[uint64_t]) -> bint:
 @exceptval(check=False)
 def load_tangible(search: pointer[Search], words: pointer[uint64_t]) -> bint:
     """Unpack a tangible marking and share the links among its transfers."""
-    net, context = address(search.net), address(search.current)
+    net = address(search.net)
+    context = address(search.current)
     unpack_marking(search, words)
     if net.size.links == 0:
         return True
@@ -174,7 +177,8 @@ def firing_rate(search: pointer[Search], t: Index) -> double:
 @exceptval(check=False)
 def add_firing(search: pointer[Search], words: pointer[uint64_t], t: Index, weight: double) -> bint:
     """Append the successors of firing ``t``, following vanishing markings if requested."""
-    transition, marking = search.net.transitions + t, search.current.marking
+    transition = search.net.transitions + t
+    marking = search.current.marking
     if search.eliminate and transition.enables_immediate:
         return fire_copy(search, marking, t) and follow_cascade(search, t, weight, True)
     if transition.variable_effect:

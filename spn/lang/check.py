@@ -229,7 +229,8 @@ class Checker(QueryChecker):
 
     def _expect(self, e: ast.Expect) -> None:
         where = Context("an expectation", measures=True)
-        left, right = self.infer(e.left, where), self.infer(e.right, where)
+        left = self.infer(e.left, where)
+        right = self.infer(e.right, where)
         self.check_settings(e.where)
         if e.op is BinaryOp.NE:
             self.report.error("E0209", "an expectation compares with == < <= > or >=", e.span)

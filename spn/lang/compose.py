@@ -156,7 +156,8 @@ class Composition(Checker):
         }
 
     def _formal(self, formal: ast.Formal) -> None:
-        name, kind = formal.name.text, kind_of_formal(formal)
+        name = formal.name.text
+        kind = kind_of_formal(formal)
         where = Context(f"the default of {quoted(name)}")
         self.scope.statement = formal.span
         if kind is Kind.PARAM:
@@ -194,7 +195,9 @@ class Composition(Checker):
                 resolved.name if use.library is None else f"{use.library.text}.{resolved.name}"
             )
             return resolved
-        name, where, declared = use.component, "", self.scope.components
+        name = use.component
+        where = ""
+        declared = self.scope.components
         if use.library is not None:
             library = self.scope.libraries.get(use.library.text)
             if library is None:
@@ -211,7 +214,8 @@ class Composition(Checker):
                     help=help,
                 )
                 return None
-            where, declared = f" in {library.file.source.name}", library.scope.components
+            where = f" in {library.file.source.name}"
+            declared = library.scope.components
         near = self.report.nearest(name.text, declared)
         elsewhere = (
             [k for k, home in self.scope.libraries.items() if name.text in home.scope.components]

@@ -150,14 +150,16 @@ class _Reader:
 
     def block(self, at: int) -> tuple[Block, int]:
         """Read items up to a closing brace or the end of the text."""
-        block, lead = Block(), list[Piece]()
+        block = Block()
+        lead = list[Piece]()
         while at < len(self.tokens) and not self._closes(at):
             if self.tokens[at].kind == "comment":
                 end = self._run(at)
                 self._comments(block, list(self.tokens[at:end]), lead, self._continues_line(end))
             else:
                 statement, end = self.statement(at)
-                statement.lead, lead = lead, []
+                statement.lead = lead
+                lead = []
                 statement.blank = self.tokens[at - len(statement.lead)].breaks > 1
                 block.items.append(statement)
             at = end
@@ -165,7 +167,9 @@ class _Reader:
 
     def statement(self, at: int) -> tuple[Statement, int]:
         """Read one statement, excluding trailing comments."""
-        node, begin, last = Statement(), at, at
+        node = Statement()
+        begin = at
+        last = at
         while (
             at < len(self.tokens) and not self._closes(at) and (at == begin or not self._begins(at))
         ):

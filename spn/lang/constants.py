@@ -117,16 +117,21 @@ class ConstantEvaluator:
                 operand = compile_(node.operand)
                 return lambda v: not operand(v)
             case ast.Binary():
-                apply, left, right = _OPERATORS[node.op], compile_(node.left), compile_(node.right)
+                apply = _OPERATORS[node.op]
+                left = compile_(node.left)
+                right = compile_(node.right)
                 return lambda v: apply(left(v), right(v))
             case ast.Conditional():
                 test, then, otherwise = map(compile_, (node.test, node.then, node.otherwise))
                 return lambda v: then(v) if test(v) else otherwise(v)
             case ast.Call(function=ast.Name(text="min" | "max" as name), arguments=[x, y]):
-                pick, a, b = min if name == "min" else max, compile_(x.value), compile_(y.value)
+                pick = min if name == "min" else max
+                a = compile_(x.value)
+                b = compile_(y.value)
                 return lambda v: pick(a(v), b(v))
             case ast.Call(function=ast.Name(text="min" | "max" | "ceil" | "floor" as name)):
-                kind, arguments = Function(name), [compile_(a.value) for a in node.arguments]
+                kind = Function(name)
+                arguments = [compile_(a.value) for a in node.arguments]
                 return lambda v: function(kind, [a(v) for a in arguments])
         return lambda _: _rational(None)
 
@@ -149,7 +154,8 @@ def _memoise(compute: Closure, node: ast.Expr, variables: Variables) -> Closure:
     used = variables.keys() & {n.text for n in ast.walk(node) if isinstance(n, ast.Name)}
     if len(used) == len(variables):
         return compute
-    key, known = operator.itemgetter(*used) if used else lambda _: (), dict[object, object]()
+    key = operator.itemgetter(*used) if used else lambda _: ()
+    known = dict[object, object]()
 
     def lookup(variables: Variables) -> object:
         if (value := known.get(key(variables))) is None:

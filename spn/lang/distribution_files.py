@@ -36,7 +36,8 @@ def unify_dimensions(
 
 def check_file(inference: Inference, node: ast.Call) -> None:
     """Check the file name and options of a distribution that reads data."""
-    name, report = node.function.text, inference.report
+    name = node.function.text
+    report = inference.report
     options = FILE_OPTIONS[name]
     first, *rest = node.arguments or (None,)
     if first is None or first.name is not None or not isinstance(first.value, ast.Text):

@@ -229,7 +229,8 @@ def _check_bare_quantity(
 def _check_composite(
     inference: Inference, node: ast.Call, expected: Dimension | None, where: Context
 ) -> Dimension | None:
-    name, arguments = node.function.text, node.arguments
+    name = node.function.text
+    arguments = node.arguments
     weighted = name in ("mix", "total")
     count = max(1, len(arguments)) if weighted else 1 if name == "shared" else 2
     if name == "maximum" and len(arguments) in (5, 6):  # work, n, start, draw, and fractions
@@ -614,7 +615,8 @@ class Distributions:
         return sum(n for n, _ in inner), 1 + max(depth for _, depth in inner)
 
     def _call(self, node: ast.Call, what: str) -> Distribution:
-        name, arguments = node.function.text, node.arguments
+        name = node.function.text
+        arguments = node.arguments
         match name:
             case "mix":
                 parts = tuple(
@@ -624,18 +626,14 @@ class Distributions:
                 )
                 return self._try_build(node, lambda: Mixture(parts=parts))
             case "shift":
-                distribution, by = (
-                    self.build(arguments[0].value, what),
-                    self._number(arguments[1].value, "the shift"),
-                )
+                distribution = self.build(arguments[0].value, what)
+                by = self._number(arguments[1].value, "the shift")
                 return self._try_build(
                     node, lambda: Shifted(distribution=distribution, by=by) if by else distribution
                 )
             case "scale":
-                distribution, by = (
-                    self.build(arguments[0].value, what),
-                    self._number(arguments[1].value, "the factor"),
-                )
+                distribution = self.build(arguments[0].value, what)
+                by = self._number(arguments[1].value, "the factor")
                 if by == 1:
                     return distribution
                 # Scaling by 0 gives the constant 0, as in an all-reduce with one worker.
@@ -648,10 +646,8 @@ class Distributions:
                     )
                 return scaled
             case "maximum":
-                part, n = (
-                    self._independent(arguments[0].value, what),
-                    self._count(arguments[1].value),
-                )
+                part = self._independent(arguments[0].value, what)
+                n = self._count(arguments[1].value)
                 largest = (
                     self._try_build(node, lambda: self._last_arrival(part, n, node, what))
                     if arguments[2:]

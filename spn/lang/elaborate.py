@@ -136,7 +136,9 @@ def declarations(file: ast.File) -> tuple[Declared, ...]:
     report = Report()
     scope = declare(file, report)
     assert scope.file is not None
-    checker, values, declared = Checker(scope, report), Values(), []
+    checker = Checker(scope, report)
+    values = Values()
+    declared = []
     expansion = Expander(values, report)
     for p in file.statements:
         if isinstance(p, ast.Param) and checker.statement(p):
@@ -165,12 +167,10 @@ class _Elaboration:
     """The state of one elaboration, with values in base units."""
 
     def __init__(self, settings: Settings, resolver: Resolver, reader: Reader | None) -> None:
-        self.file, self.given, self.distribution_overrides, self.report = (
-            settings.file,
-            settings.numbers,
-            settings.distributions,
-            Report(),
-        )
+        self.file = settings.file
+        self.given = settings.numbers
+        self.distribution_overrides = settings.distributions
+        self.report = Report()
         self.home = Libraries(reader, self.report).home(self.file)
         self.scope: Scope = self.home.scope
         self.checker = Composition(self.scope, self.report)
@@ -502,7 +502,8 @@ class _Elaboration:
         clauses = {c.word: c for c in t.clauses}
         distribution, speed = self.distribution(t.distribution, t, self.factor(t, clauses, "speed"))
         if (scale := self.factor(t, clauses, "scaled")) == Number(Fraction(0)):
-            distribution, scale = Deterministic(value=Fraction(0)), ONE
+            distribution = Deterministic(value=Fraction(0))
+            scale = ONE
         self.transitions.append(
             Timed(
                 name=t.name.text,

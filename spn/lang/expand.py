@@ -36,7 +36,9 @@ MAX_STATEMENTS = 500_000  # after expansion, counting empty loop iterations
 MAX_TERMS = 200_000  # total over all reductions
 
 Index = tuple[int, ...]
-PLACE, PARAM = Kind.PLACE, Kind.PARAM  # looking up a member is slow in Python 3.11
+# looking up a member is slow in Python 3.11
+PLACE = Kind.PLACE
+PARAM = Kind.PARAM
 NODES = {Kind.PLACE: "places", Kind.LINK: "links", Kind.TRANSITION: "transitions"}  # of a Member
 TARGETS = {
     "throughput": (Kind.TRANSITION,),
@@ -409,7 +411,8 @@ class Expander:
                 (argument.value, caller) if argument is not None else (formal.default, inner)
             )
             assert node is not None
-            kind, key = kind_of_formal(formal), formal.name.text
+            kind = kind_of_formal(formal)
+            key = formal.name.text
             if kind is Kind.PARAM:
                 inner.numbers[key] = None
                 inner.numbers[key] = self._value_for(formal, node, where, inner)
@@ -486,7 +489,8 @@ class Expander:
     def _too_many(self, count: int, span: Span) -> None:
         if self.too_large:  # already reported
             raise ModelTooLargeError
-        self.left, self.too_large = -1, True
+        self.left = -1
+        self.too_large = True
         help = "check the range, or model identical replicas as tokens in one place"
         message = f"written out, this model has more than {MAX_STATEMENTS:,} statements"
         self.report.error(
@@ -497,7 +501,8 @@ class Expander:
     def _range(self, each: ast.Range, frame: Frame, least: int) -> range:
         """Evaluate a range, checking the size limit at ``least`` statements per iteration."""
         what = f"the range of {quoted(each.variable.text)}"
-        low, high = self._integer(each.low, frame, what), self._integer(each.high, frame, what)
+        low = self._integer(each.low, frame, what)
+        high = self._integer(each.high, frame, what)
         count = max(0, high - low + 1)
         if count * max(1, least) > self.left:
             self._too_many(count * max(1, least), each.span)
@@ -749,7 +754,8 @@ class Expander:
             used = [*frame.variables.keys() & {n.text for n in ast.names(node)}]
             self.expansions[id(node)] = used, {}
         used, known = self.expansions[id(node)]
-        key, terms = tuple(map(frame.variables.get, used)), self.terms
+        key = tuple(map(frame.variables.get, used))
+        terms = self.terms
         expanded = known.get(key) or self.expr(node, frame)
         if terms == self.terms:  # every copy of a sum counts towards the size limit
             known[key] = expanded
@@ -812,7 +818,8 @@ class Expander:
     def _argument(
         self, argument: ast.Argument, frame: Frame, kinds: tuple[Kind, ...] = ()
     ) -> ast.Argument:
-        value, target = argument.value, argument.value
+        value = argument.value
+        target = argument.value
         if kinds and isinstance(target, ast.Name):
             kind = next((k for k in kinds if frame.scope.leads_to(k, target)), kinds[-1])
             value = self._refs(kind, target, frame)[0]
@@ -830,7 +837,8 @@ class Expander:
 
     def _reduction(self, node: ast.Reduction, frame: Frame) -> ast.Expr:
         terms = [self.expr(node.body, inner) for inner in self._reduction_frames(node, frame)]
-        name, span = node.function.text, node.span
+        name = node.function.text
+        span = node.span
         match name:
             case "sum":
                 return (
@@ -857,7 +865,8 @@ class Expander:
         budget.check()
         frames = [frame]
         for r in node.ranges:
-            what, grown = f"the range of {quoted(r.variable.text)}", []
+            what = f"the range of {quoted(r.variable.text)}"
+            grown = []
             for f in frames:
                 low, high = (self._integer(end, f, what) for end in (r.low, r.high))
                 self.terms -= max(1, high - low + 1)
@@ -878,7 +887,8 @@ class Expander:
 
     def _expand_deferred(self, later: Deferred) -> ast.Statement:
         budget.check()
-        s, frame = later.statement, later.frame
+        s = later.statement
+        frame = later.frame
         if isinstance(s, ast.Transition) and later.name is not None:
             return self._transition(s, later.name, frame)
         if isinstance(s, ast.Sweep):  # its axes are re-evaluated for each point
@@ -898,11 +908,13 @@ class Expander:
         return expanded
 
     def _transition(self, s: ast.Transition, name: ast.Name, frame: Frame) -> ast.Transition:
-        arcs, clauses = self._arcs(s.arcs, frame), self._clauses(s.clauses, frame)
+        arcs = self._arcs(s.arcs, frame)
+        clauses = self._clauses(s.clauses, frame)
         for later in self.joins.get(name.text, ()):
             join = later.statement
             assert isinstance(join, ast.Join)
-            note, self.report.instance = self.report.instance, later.frame
+            note = self.report.instance
+            self.report.instance = later.frame
             arcs += self._arcs(join.arcs, later.frame)
             if join.clauses:
                 clauses = _merge_clauses(clauses, self._clauses(join.clauses, later.frame))

@@ -21,7 +21,8 @@ WIDTH = 100
 INDENT = "  "
 # Maximum indentation of a continuation line.
 HANGING = 24
-_OPEN, _SHUT = Piece("mark", "{", -1, 0), Piece("mark", "}", -1, 0)
+_OPEN = Piece("mark", "{", -1, 0)
+_SHUT = Piece("mark", "}", -1, 0)
 
 
 def format_source(source: Source) -> str:

@@ -24,7 +24,8 @@ def freeze_distributions(source: Source, resolver: Resolver) -> str:
     """
     file = parse(source)
     unit = "" if any(isinstance(s, ast.UnitsNone) for s in file.statements) else "s"
-    text, sizes = source.text, list[int]()
+    text = source.text
+    sizes = list[int]()
     for statement in sorted(statements(file), key=lambda s: s.span.start, reverse=True):
         calls = [
             n

@@ -208,7 +208,8 @@ def _sort_columns(
     """Return the positions of the columns ``x[1]``, ``x[2]``, ... in the order of their indices."""
     matches = {k: re.fullmatch(r"[^[]*\[ *(-?\d{1,9}) *\]", title) for title, k in titles.items()}
     positions = {int(match[1]): k for k, match in matches.items() if match}
-    name, first = array.name.text, min(positions, default=1)
+    name = array.name.text
+    first = min(positions, default=1)
     if isinstance(last := array.index[-1], ast.Range) and isinstance(last.low, ast.Number):
         first = int(last.low.value)
     if sorted(positions) != list(range(first, first + len(titles))):

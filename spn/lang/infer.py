@@ -298,15 +298,14 @@ class Inference:
                 )
                 self.report.error("E0203", message, r.variable.span, help="choose another name")
             else:
-                self.scope.values[name], self.types[name] = (
-                    Symbol(Kind.INDEX, r.variable, -1),
-                    Type(),
-                )
+                self.scope.values[name] = Symbol(Kind.INDEX, r.variable, -1)
+                self.types[name] = Type()
         yield
         for name, (symbol, kind) in before.items():
             self.scope.values.pop(name, None)
             if symbol is not None:
-                self.scope.values[name], self.types[name] = symbol, kind
+                self.scope.values[name] = symbol
+                self.types[name] = kind
 
     def check_index(self, node: ast.Expr) -> None:
         """Report an error unless an index is a dimensionless constant."""
@@ -369,7 +368,8 @@ class Inference:
         if node.op in (BinaryOp.AND, BinaryOp.OR):
             sides = [self.condition(side, where) for side in (node.left, node.right)]
             return CONDITION if all(sides) else None
-        left, right = self.infer(node.left, where), self.infer(node.right, where)
+        left = self.infer(node.left, where)
+        right = self.infer(node.right, where)
         if left is None or right is None:
             return None
         self._check_end_of_time(node, right)
@@ -437,7 +437,8 @@ class Inference:
 
     def _conditional(self, node: ast.Conditional, where: Context) -> Type | None:
         valid = self.condition(node.test, where)
-        then, otherwise = self.infer(node.then, where), self.infer(node.otherwise, where)
+        then = self.infer(node.then, where)
+        otherwise = self.infer(node.otherwise, where)
         if then is None or otherwise is None or not valid:
             return None
         if then.dimension != otherwise.dimension:
@@ -482,7 +483,8 @@ class Inference:
         return self._function(node, types) if len(types) == len(actual) else None
 
     def _function(self, node: ast.Call, types: Sequence[Type]) -> Type | None:
-        name, first = node.function.text, types[0].dimension
+        name = node.function.text
+        first = types[0].dimension
         if name == "sqrt":
             return Type(first ** Fraction(1, 2))
         if name in ("abs", "min", "max"):
@@ -569,7 +571,8 @@ class Inference:
         return as_number(actual) if resolved else None
 
     def _of_node(self, node: ast.Call, argument: ast.Argument) -> Type | None:
-        name, target = node.function.text, argument.value
+        name = node.function.text
+        target = argument.value
         if not isinstance(target, ast.Name) or argument.given:
             help = "P(…) and E(…) take expressions"
             if isinstance(target, ast.Marking):

@@ -74,7 +74,8 @@ def columns(inference: Inference, node: ast.Expr) -> Mapping[str, Dimension | No
 
 def _column_of(inference: Inference, name: str, values: ast.ListOf) -> Dimension | None:
     """Infer the dimension of an inline column from its first value that is not a bare 0."""
-    where, expected = Context(f"column {quoted(name)} of {TABLE}(…)"), None
+    where = Context(f"column {quoted(name)} of {TABLE}(…)")
+    expected = None
     for value in values.items:
         if expected is not None:
             if not (isinstance(value, ast.Number) and value.value == 0):
@@ -116,7 +117,8 @@ def column(
             help="write TABLE.COLUMN",
         )
         return None
-    name, listed = node.path[1].text, declared_columns(inference.works, table.text)
+    name = node.path[1].text
+    listed = declared_columns(inference.works, table.text)
     if table.text in inference.works:
         _no_table(inference, table)
         return None

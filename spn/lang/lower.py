@@ -110,7 +110,8 @@ def _call(node: ast.Call, values: Values) -> Node:
         case "P" | "E" if isinstance(first.value, ast.Until | ast.FromTo):
             return _lower_passage(node, first.value, None, values)
         case "quantile":
-            level, second = _query_constant(first.value, values), node.arguments[1]
+            level = _query_constant(first.value, values)
+            second = node.arguments[1]
             if isinstance(second.value, ast.Until | ast.FromTo):
                 return _lower_passage(node, second.value, level, values)
             return Quantile(

@@ -80,7 +80,8 @@ def apply(file: ast.File, overrides: Mapping[str, Setting]) -> Settings:
 
 def _array_values(array: ast.Param, value: Given | Sequence[float]) -> ast.Expr:
     """Convert text, a sequence of numbers, or one number for all elements."""
-    name, span = array.name.text, array.name.span
+    name = array.name.text
+    span = array.name.span
     if isinstance(value, str):
         return parse_constant(Source(f"<{name}>", value))
     try:

@@ -65,9 +65,11 @@ def bind_value(
     d: Declared, p: ast.Param, override: Given | None, report: Report, unitless: bool
 ) -> Parameter:
     """Bind a parameter to its override or default, or report and raise EvaluationError."""
-    value, text = d.default, d.text
+    value = d.default
+    text = d.text
     if override is not None:
-        value, text = _convert_override(override, p, report, unitless), str(override)
+        value = _convert_override(override, p, report, unitless)
+        text = str(override)
         check_value(value, p, (d.low, d.high), report, None, text)
     if value is None:
         name = quoted(d.name)
@@ -184,7 +186,8 @@ def check_value(
     the parameters that it names.
     """
     value_text = text or (span.text if span is not None else "")
-    problem, (low, high) = type_problem(value, _kind(p)), limits
+    problem = type_problem(value, _kind(p))
+    (low, high) = limits
     if not problem and low is not None and high is not None and not low <= value <= high:
         assert p.low is not None and p.high is not None
         problem = f"outside its range {p.low.span.text}..{p.high.span.text}"

@@ -57,7 +57,8 @@ def parse_constant(source: Source) -> ast.Expr:
         raise ModelError(problems[0])
     expression: ast.Expr = tree
     if (start := source.text.find("//", expression.span.end)) >= 0:
-        span, help = Span(source, start, start + 2), "for integer division write div"
+        span = Span(source, start, start + 2)
+        help = "for integer division write div"
         raise make_error(
             ModelError, "E0212", "a value cannot end in a comment", span=span, help=help
         )
@@ -71,7 +72,8 @@ def _run(source: Source, start: str) -> tuple[Any, list[Diagnostic]]:
     tree: Any = ()
     at = 0
     with _LOCK:
-        builder.source, builder.problems = source, problems
+        builder.source = source
+        builder.problems = problems
         while len(problems) < MAX_ERRORS:
             try:
                 tree = _tree(machine, source, at, start)
@@ -138,7 +140,8 @@ def _blank_prefix(text: str, at: int) -> str:
 @cache
 def _machine() -> tuple[lark.Lark, _Builder]:
     """Build the parser, caching its tables on disk with an atomic write."""
-    text, builder = grammar(), _Builder()
+    text = grammar()
+    builder = _Builder()
     build = partial(
         lark.Lark,
         text,
@@ -349,7 +352,8 @@ class _Builder(lark.Transformer[Token, Any]):
     def place(self, parts: list[Part]) -> ast.Place:
         options = dict(parts[1:])
         name, index = self._split_declaration(parts[0])
-        initial, capacity = options.get("initial"), options.get("capacity")
+        initial = options.get("initial")
+        capacity = options.get("capacity")
         return ast.Place(
             name=name, index=index, initial=initial, capacity=capacity, span=self._ends(parts)
         )
@@ -479,7 +483,8 @@ class _Builder(lark.Transformer[Token, Any]):
     def imported(self, parts: list[Part]) -> ast.Import | ast.Include:
         keyword, file, *alias = parts
         text = ast.Text(str(file)[1:-1], self._span([file]))
-        span, doc = self._span(parts), self._doc(keyword)
+        span = self._span(parts)
+        doc = self._doc(keyword)
         if not alias:
             return ast.Include(file=text, span=span, doc=doc)
         return ast.Import(file=text, name=self._name(alias[1]), span=span, doc=doc)
@@ -494,7 +499,8 @@ class _Builder(lark.Transformer[Token, Any]):
         keyword, test, (then, end), *rest = parts
         otherwise: tuple[ast.Statement, ...] = ()
         if rest and isinstance(rest[1], ast.If):
-            otherwise, end = (replace(rest[1], doc=""),), rest[1]
+            otherwise = (replace(rest[1], doc=""),)
+            end = rest[1]
         elif rest:
             otherwise, end = rest[1]
         return ast.If(
@@ -517,7 +523,8 @@ class _Builder(lark.Transformer[Token, Any]):
         return ast.Range(self._name(variable), low, high, self._span(parts))
 
     def ref(self, parts: list[Part]) -> ast.Name:
-        first, last = parts[0], parts[-1]
+        first = parts[0]
+        last = parts[-1]
         if isinstance(first, ast.Name) and len(parts) == 1:
             return first
         steps = tuple(p if isinstance(p, ast.Step) else ast.Step(p.text, (), p.span) for p in parts)
@@ -692,7 +699,8 @@ class _Builder(lark.Transformer[Token, Any]):
         if len(nodes) == 1:
             return nodes[0]
         half = len(nodes) // 2
-        left, right = self._balanced_tree(op, nodes[:half]), self._balanced_tree(op, nodes[half:])
+        left = self._balanced_tree(op, nodes[:half])
+        right = self._balanced_tree(op, nodes[half:])
         return ast.Binary(op, left, right, left.span.to(right.span))
 
     def number(self, parts: list[Part]) -> ast.Expr:
@@ -828,7 +836,8 @@ class _Builder(lark.Transformer[Token, Any]):
 
     def _close_span(self, span: Span) -> Span:
         """Extend a span over its missing closing parentheses, which have no node."""
-        end, text = span.end, self.source.text
+        end = span.end
+        text = self.source.text
         for _ in range(span.text.count("(") - span.text.count(")")):
             ahead = end
             while ahead < len(text) and text[ahead].isspace():

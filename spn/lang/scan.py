@@ -75,7 +75,10 @@ def next_statement(text: str, start: int) -> int | None:
 
     Blocks that open after the error are skipped entirely.
     """
-    depth, inner, around, closing = 0, 0, len(open_braces(text, start)), None
+    depth = 0
+    inner = 0
+    around = len(open_braces(text, start))
+    closing = None
     for token in tokens(text, start):
         if (
             not inner
@@ -85,11 +88,14 @@ def next_statement(text: str, start: int) -> int | None:
         ):
             return token.start
         if token.kind == "mark" and token.text == "{":
-            depth, inner = 0, inner + 1
+            depth = 0
+            inner = inner + 1
         elif token.kind == "mark" and token.text == "}" and inner:
-            depth, inner = 0, inner - 1
+            depth = 0
+            inner = inner - 1
         elif token.kind == "mark" and token.text == "}" and around:
-            depth, around = 0, around - 1
+            depth = 0
+            around = around - 1
             closing = token.start if closing is None else closing
         depth = depth_after(token, depth)
     return closing
@@ -106,7 +112,10 @@ class Brace:
 def open_braces(text: str, end: int) -> list[Brace]:
     """Return the braces open at an offset, outermost first."""
     braces: list[Brace] = []
-    last, closed, otherwise, depth = 0, 0, None, 0
+    last = 0
+    closed = 0
+    otherwise = None
+    depth = 0
     for token in tokens(text, 0):
         if token.start >= end:
             break
@@ -117,8 +126,10 @@ def open_braces(text: str, end: int) -> list[Brace]:
             otherwise = None
         elif token.kind == "mark" and token.text == "{":
             braces.append(Brace(last if otherwise is None else otherwise, token.start))
-            otherwise, depth = None, 0
+            otherwise = None
+            depth = 0
         elif token.kind == "mark" and token.text == "}":
-            closed, depth = (braces.pop().header if braces else 0), 0
+            closed = braces.pop().header if braces else 0
+            depth = 0
         depth = depth_after(token, depth)
     return braces

@@ -212,7 +212,8 @@ class Scope:
 
     def leads_to(self, kind: Kind, name: ast.Name) -> bool:
         """Return whether a name or path resolves to a symbol of this kind."""
-        scope, steps = self, name.path or (ast.Step(name.text, (), name.span),)
+        scope = self
+        steps = name.path or (ast.Step(name.text, (), name.span),)
         for step in steps[:-1]:
             symbol = scope.instances.get(step.text)
             inner = (
@@ -266,7 +267,8 @@ def _find_path(
     kind: Kind, name: ast.Name, scope: Scope, report: Report, stars: bool
 ) -> Symbol | None:
     """Resolve a path such as ``w[2].idle``."""
-    inside, within = scope, ""
+    inside = scope
+    within = ""
     for step in name.path[:-1]:
         symbol = inside.instances.get(step.text)
         if symbol is None or symbol.use is None:
@@ -280,7 +282,8 @@ def _find_path(
             or component is None
         ):
             return None
-        inside, within = component.scope, component.name
+        inside = component.scope
+        within = component.name
     last = name.path[-1]
     _check_indices(last, scope)
     member = inside.space(kind).get(last.text)
@@ -432,13 +435,14 @@ def declare(file: ast.File, report: Report, libraries: Mapping[str, Module] | No
 
 
 def _declare_component(component: Component, file: Scope, report: Report) -> None:
-    inner, statement = component.scope, component.statement
-    inner.outer, inner.within, inner.order = file.values, True, file.orders[id(statement)]
-    inner.unitless, inner.libraries, inner.components = (
-        file.unitless,
-        file.libraries,
-        file.components,
-    )
+    inner = component.scope
+    statement = component.statement
+    inner.outer = file.values
+    inner.within = True
+    inner.order = file.orders[id(statement)]
+    inner.unitless = file.unitless
+    inner.libraries = file.libraries
+    inner.components = file.components
     for formal in statement.formals:
         word = formal.type.text if isinstance(formal.type, ast.Name) else ""
         kind = FORMALS.get(word, Kind.PARAM)

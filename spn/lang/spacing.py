@@ -71,7 +71,9 @@ def words(pieces: Sequence[Piece], keyword: str) -> list[Word]:
 def _with_comments(pieces: Sequence[Piece], formatted: Sequence[Word]) -> list[Word]:
     """Reinsert comments, keeping the line breaks that they require."""
     merged: list[Word] = []
-    tokens, commented, hard = iter(formatted), False, False
+    tokens = iter(formatted)
+    commented = False
+    hard = False
     for at, piece in enumerate(pieces):
         if piece.kind != "comment":
             word = next(tokens)
@@ -85,7 +87,8 @@ def _with_comments(pieces: Sequence[Piece], formatted: Sequence[Word]) -> list[W
         merged.append(
             Word(piece.text, "  " if piece.line_comment else " ", rank, hard=hard or alone)
         )
-        commented, hard = True, piece.line_comment or alone
+        commented = True
+        hard = piece.line_comment or alone
     return merged
 
 
@@ -152,7 +155,8 @@ class _Spacing:
             self.region = "head" if text == "," else "value"
 
     def _advance(self, token: Piece, keyword: bool) -> None:
-        text, mark = token.text, token.kind == "mark"
+        text = token.text
+        mark = token.kind == "mark"
         self.signed = mark and text in ("+", "-") and not self.operand
         self.operand = text in (")", "]", "%") if mark else not keyword
         self.keyed = keyword
@@ -177,7 +181,8 @@ class _Spacing:
 
     def _close(self, at: int, keyword: bool) -> bool:
         """Return whether a token follows the previous one without a space."""
-        token, last = self.tokens[at], self.tokens[at - 1]
+        token = self.tokens[at]
+        last = self.tokens[at - 1]
         text = token.text
         if last.kind == "mark":
             if (
@@ -208,7 +213,8 @@ class _Spacing:
 
     def _tight_quotient(self, at: int) -> bool:
         """Return whether a slash joins units or literals, as in ``Gbit/s`` or ``2/3``."""
-        left, right = self.tokens[at - 1], self.tokens[at + 1]
+        left = self.tokens[at - 1]
+        right = self.tokens[at + 1]
         after = self.tokens[at + 2].text if at + 2 < len(self.tokens) else ""
         number = left.kind == "number" and (at < 2 or self.tokens[at - 2].text != "^")
         by_unit = (
@@ -225,8 +231,10 @@ class _Spacing:
     # --- breaks and columns
 
     def _breakable(self, at: int, keyword: bool) -> Word:
-        token, last = self.tokens[at], self.tokens[at - 1]
-        text, space = token.text, " "
+        token = self.tokens[at]
+        last = self.tokens[at - 1]
+        text = token.text
+        space = " "
         operator = keyword or token.kind == "mark"
         rank = column = None
         if last.kind == "mark" and last.text == ",":
@@ -244,7 +252,8 @@ class _Spacing:
             if self.keyword in TRANSITIONS:
                 rank = {"->": _OUTPUTS, "~": _DISTRIBUTION, ":": None}.get(text, rank)
                 if keyword and text in CLAUSES:
-                    rank, space = _CLAUSE, "  "
+                    rank = _CLAUSE
+                    space = "  "
         return Word(
             text, space, None if rank is None else rank + _DEEPER * self.depth, column=column
         )

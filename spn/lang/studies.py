@@ -129,7 +129,8 @@ class SweepEvaluator:
         changed = replace(values, numbers=dict(values.numbers), constants={})
         expander = Expander(changed, self.report)
         for p in self.statements:
-            name, parameter = p.name.text, self.parameters.get(p.name.text)
+            name = p.name.text
+            parameter = self.parameters.get(p.name.text)
             if name in overrides:
                 changed.numbers[name] = overrides[name]
             elif p.index or p.derived:

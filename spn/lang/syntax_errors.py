@@ -132,7 +132,8 @@ def _error_context(source: Source, begin: int, at: int, expected: frozenset[str]
         if token.start >= at or token.end > at:
             return ErrorContext(source, tuple(before), token, tuple(islice(scanned, 3)), expected)
         if begins_statement(token, depth):
-            before, depth = [], 0
+            before = []
+            depth = 0
         before.append(token)
         depth = depth_after(token, depth)
     return ErrorContext(source, tuple(before), Tok("end", "", len(source.text), True), (), expected)
@@ -545,7 +546,8 @@ def _odd_name(m: ErrorContext) -> Diagnostic | None:
         or not (m.token.kind == "number" or m.token.text in tuple("-.+/\\@$&'!?*"))
     ):
         return None
-    text, tokens = _run(m, m.last.start), ""
+    text = _run(m, m.last.start)
+    tokens = ""
     if m.token.kind == "number":
         text = f"{m.last.text} {m.token.text}"
         tokens = (

@@ -206,7 +206,8 @@ class _Values:
 
 def _fold_binary(node: ast.Binary) -> ast.Expr:
     """Fold an operation on a substituted parameter if the result is a short exact decimal."""
-    left, right = _constant(node.left), _constant(node.right)
+    left = _constant(node.left)
+    right = _constant(node.right)
     put_in = isinstance(node.left, ast.Value) or isinstance(node.right, ast.Value)
     if left is None or right is None or not put_in or node.op not in _ARITHMETIC:
         return node

@@ -94,7 +94,8 @@ def decimal(value: Exact) -> str:
         return f"({exact.numerator}/{exact.denominator})"
     places = max(twos, fives)
     digits = str(exact.numerator * 10**places // exact.denominator).rjust(places + 1, "0")
-    integer, part = digits[: len(digits) - places], digits[len(digits) - places :]
+    integer = digits[: len(digits) - places]
+    part = digits[len(digits) - places :]
     if part.startswith("0000") and integer == "0":
         return _scientific(part.lstrip("0"), places)
     shorter = integer.rstrip("0")
@@ -329,7 +330,8 @@ def _tolerance(e: ast.Expect) -> str:
 
 
 def _property(p: ast.Property) -> str:
-    claim, given = write(p.claim), f" | {write(p.given)}" if p.given else ""
+    claim = write(p.claim)
+    given = f" | {write(p.given)}" if p.given else ""
     if p.called:
         return f"property {write(p.name)} : {claim}({_list(p.arguments)}){given}"
     return f"property {write(p.name)} : {' '.join([claim, *map(write, p.arguments)])}{given}"

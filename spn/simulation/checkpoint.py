@@ -237,7 +237,9 @@ def _encode_log(
     label: str, number: int, t: RunLog, arrays: dict[str, NDArray[Any]]
 ) -> dict[str, Any]:
     """Add the arrays of a log, which another thread may be extending, and return its metadata."""
-    snapshot, drew, points = t.snapshot, t.drew, dict(t.points)
+    snapshot = t.snapshot
+    drew = t.drew
+    points = dict(t.points)
     boundaries = list(points.values())
     arrays[f"{label}.targets"] = np.array(list(points), dtype=np.int64)
     arrays[f"{label}.firings"] = np.array([p.firings for p in boundaries], dtype=np.int64)
@@ -245,7 +247,8 @@ def _encode_log(
     arrays[f"{label}.still"] = np.array([p.absorbed for p in boundaries], dtype=np.bool_)
     metadata: dict[str, Any] = {"label": label, "number": number, "drew": drew, "snapshot": None}
     if snapshot is not None:
-        names, rest = list(snapshot.arrays), snapshot.rest
+        names = list(snapshot.arrays)
+        rest = snapshot.rest
         metadata["snapshot"] = {
             "engine": snapshot.engine,
             "firings": snapshot.firings,
@@ -257,7 +260,8 @@ def _encode_log(
 
 
 def _decode_log(metadata: Mapping[str, Any], arrays: Arrays) -> tuple[int, RunLog]:
-    label, saved = metadata["label"], metadata["snapshot"]
+    label = metadata["label"]
+    saved = metadata["snapshot"]
     columns = zip(
         *(arrays[f"{label}.{name}"] for name in ("targets", "firings", "points", "still")),
         strict=True,
@@ -299,7 +303,8 @@ def _encode_section(
 def _decode_section(
     metadata: Mapping[str, Any], arrays: Arrays
 ) -> tuple[int, dict[int, Replication]]:
-    label, keys = metadata["label"], [_tuple(key) for key in metadata["keys"]]
+    label = metadata["label"]
+    keys = [_tuple(key) for key in metadata["keys"]]
     columns = [
         arrays[f"{label}.{name}"]
         for name in ("rows", "firings", "flags", "keys", "markings", "sizes")

@@ -32,8 +32,11 @@ from spn.simulation.estimators.transient import LONG_RUN, measure_kinds
 from spn.simulation.streams import EngineChoice, Simulator
 
 # Numbers are inverted in growing blocks, which is cheap for short and long runs alike.
-FIRST_BLOCK, LARGEST_BLOCK = 128, 4096
-MIN_UNIFORM, MAX_UNIFORM = 2.0**-54, 1 - 2.0**-53  # the quantiles at 0 and 1 may be infinite
+FIRST_BLOCK = 128
+LARGEST_BLOCK = 4096
+# the quantiles at 0 and 1 may be infinite
+MIN_UNIFORM = 2.0**-54
+MAX_UNIFORM = 1 - 2.0**-53
 Key = tuple[int, int]  # seed, replication
 
 
@@ -119,9 +122,11 @@ class PairedEstimation(AverageEstimation):
 
     def _details(self, sample: Outcome) -> dict[str, Any]:
         assert isinstance(sample, Sample)
-        rows, n = sample.each[:, 1:], len(sample.each)
+        rows = sample.each[:, 1:]
+        n = len(sample.each)
         leave_one_out = (rows.sum(axis=0) - rows) / (n - 1)
-        functions, values = self.functions.items(), self.assessment.intervals
+        functions = self.functions.items()
+        values = self.assessment.intervals
         effects = [
             (s, x) for s, count, x in self._scenario_effects(sample) if count < MIN_RARE_EVENTS
         ]

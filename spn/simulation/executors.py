@@ -71,10 +71,8 @@ def make_backend(candidate: object) -> ExecutionBackend:
         return candidate
     if isinstance(candidate, Executor):
         return ExecutionBackend(candidate, lambda: getattr(candidate, "_max_workers", None))
-    executor, nthreads = (
-        getattr(candidate, "get_executor", None),
-        getattr(candidate, "nthreads", None),
-    )
+    executor = getattr(candidate, "get_executor", None)
+    nthreads = getattr(candidate, "nthreads", None)
     if executor is not None and nthreads is not None:
         return ExecutionBackend(executor(pure=False), _ThreadCount(nthreads))
     message = (
@@ -240,7 +238,8 @@ def _handle_result(
     follow_up = take(job.number, outcome)
     if follow_up is None:
         return None
-    job.unit, job.tries = follow_up, 1
+    job.unit = follow_up
+    job.tries = 1
     return job
 
 

@@ -145,7 +145,8 @@ class _Recorder:
             log = engine.take_log()
             markings = engine.replay(start, log["transition"].copy())
             chunk.markings = list(map(tuple, markings[1:].tolist()))
-            chunk.fired, chunk.times = log["transition"].tolist(), log["time"].tolist()
+            chunk.fired = log["transition"].tolist()
+            chunk.times = log["time"].tolist()
 
     def _listen(self, engine: Trajectory, chunk: _Chunk, count: int) -> None:
         def on_firing(t: int, marking: Marking, time: float) -> None:
@@ -301,7 +302,9 @@ class _Parquet:
             self.arrow.array(c, type=f.type) for c, f in zip(columns, self.schema, strict=True)
         ]
         self.writer.write_table(self.arrow.Table.from_arrays(arrays, schema=self.schema))
-        self.times, self.transitions, self.markings = [], [], []
+        self.times = []
+        self.transitions = []
+        self.markings = []
 
     def close(self) -> None:
         if self.times:
@@ -373,7 +376,8 @@ def write_path(
     seed = validate_run(validate_model(model), horizon, seed, engine)
     control = Control(n_jobs=1, max_seconds=max_seconds, max_firings=max_firings)
     follower = _Recorder(model, float(horizon), seed, control, engine)
-    firings, stopped = 0, ""
+    firings = 0
+    stopped = ""
     try:
         sink: _Sink = kind(target, model.net, follower.initial)
         try:

@@ -44,7 +44,8 @@ def read_path(model: Model, file: str | os.PathLike[str], *, most: int | None = 
     DataError
         If the file is missing (E0901) or is not a trajectory of this model (E0930).
     """
-    path, net = Path(file), validate_model(model).net
+    path = Path(file)
+    net = validate_model(model).net
     if not path.is_file():
         raise make_error(DataError, "E0901", f"there is no file {path}")
     rows = _read_parquet(path) if path.suffix.lower() == ".parquet" else _read_csv(path)

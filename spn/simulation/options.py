@@ -83,7 +83,9 @@ def check_options(options: SimulationOptions) -> None:
     for name in ("absolute", "horizon"):
         value = getattr(options, name)
         require(value is None or 0 < value < math.inf, name, "positive and finite", value)
-    replications, warmup, estimator = options.replications, options.warmup, options.estimator
+    replications = options.replications
+    warmup = options.warmup
+    estimator = options.estimator
     require(0 < options.confidence < 1, "confidence", "between 0 and 1", options.confidence)
     require(options.seed >= 0, "seed", "a non-negative integer", options.seed)
     require(replications is None or replications >= 2, "replications", "at least 2", replications)

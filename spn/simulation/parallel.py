@@ -42,7 +42,8 @@ def extend(simulator: Simulator, streams: Sequence[Stream], count: int) -> None:
 
 def _take_turns(simulator: Simulator, streams: Sequence[Stream], count: int) -> None:
     """Share few threads among the runs, always advancing the shortest, so that all end together."""
-    free, lock = list(streams), Lock()
+    free = list(streams)
+    lock = Lock()
 
     def work(_: int) -> None:
         while True:

@@ -75,7 +75,8 @@ class RunLog:
 
     def take(self, engine: Engine) -> None:
         """Save a snapshot of the engine."""
-        self.snapshot, self.taken = engine.snapshot(), time.monotonic()
+        self.snapshot = engine.snapshot()
+        self.taken = time.monotonic()
 
     def old(self) -> bool:
         """Return whether a new snapshot is due."""

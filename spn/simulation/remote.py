@@ -92,7 +92,9 @@ def run_segment(payload: bytes, segment: Segment, remaining: RemainingBudget) ->
     )
     track = RunLog(snapshot=segment.snapshot)
     stream = segment.maker(simulator, segment.number, simulator.trajectory(segment.number), track)
-    stream.batch, stream.firings, stream.last = segment.batch, segment.firings, segment.last
+    stream.batch = segment.batch
+    stream.firings = segment.firings
+    stream.last = segment.last
     stream.catch_up()
     simulator.control.started = time.monotonic()  # replaying does not count as run time
     with suppress(SimulationStoppedError):

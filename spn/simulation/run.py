@@ -294,7 +294,8 @@ def _estimate(
                 return None
             raise
         finally:
-            control.firings, control.interrupted = own.firings, own.interrupted
+            control.firings = own.firings
+            control.interrupted = own.interrupted
 
     result = add_rounding_error(result, model, repeat, options.precision or PRECISION)
     totals = {"firings": control.firings, "interrupted": control.interrupted}
@@ -376,7 +377,8 @@ def merge_results(model: Model, results: Sequence[Result]) -> Result:
     """
     values = {name: value for r in results for name, value in r.measures.items()}
     counts = {k: sum(r.details[k] for r in results) for k in ("firings", "replications", "batches")}
-    first, notes = results[0], [n for r in results for n in r.notes]
+    first = results[0]
+    notes = [n for r in results for n in r.notes]
     assert first.provenance is not None
     merged = replace(
         first,

@@ -214,7 +214,8 @@ class Stream:
             point = self._simulate_batch(target)
         else:
             return None
-        self.firings, self.absorbed = point.firings, point.absorbed
+        self.firings = point.firings
+        self.absorbed = point.absorbed
         return point.now
 
     def complete(self, engine: Engine) -> bool:

@@ -91,7 +91,8 @@ class Tracks:
 
     def place(self, process: str, track: str, start: int, end: int) -> Slice:
         """Put a slice on a track where it overlaps no other. Slices must arrive by end time."""
-        pid, lanes = self.process(process), self._lanes.setdefault((process, track), [])
+        pid = self.process(process)
+        lanes = self._lanes.setdefault((process, track), [])
         if start == end and lanes:
             return Slice(pid, self._first_threads[process, track], start, end)
         if idle := bisect_right(lanes, (start, 0)):  # take the lane that became idle last
@@ -124,8 +125,11 @@ class Recording(CompiledTrajectory):
     ) -> None:
         super().__init__(compiled, rng)
         self.events: list[Event] = []
-        self.tracks, self.steps = tracks, frozenset(steps)
-        self.step, self.timeless = 0, 0  # steps that are complete, and those that took no time
+        self.tracks = tracks
+        self.steps = frozenset(steps)
+        # steps that are complete, and those that took no time
+        self.step = 0
+        self.timeless = 0
         self._step_began = 0
         self._flows = 0
         # By firing number: the start time and the cause of the clocks that it started.
@@ -210,7 +214,8 @@ class Recording(CompiledTrajectory):
                 **span,
             }
         )
-        self.step, self._step_began = self.step + 1, now
+        self.step = self.step + 1
+        self._step_began = now
 
     def pop_events(self) -> list[Event]:
         """Convert the firings logged since the last call to trace events."""
@@ -221,7 +226,8 @@ class Recording(CompiledTrajectory):
             self._origins[number] = now, self._cause
         needed = self.kernel.clock_origins()
         self._origins = {k: origin for k, origin in self._origins.items() if k in needed}
-        events, self.events = self.events, []
+        events = self.events
+        self.events = []
         return events
 
 
@@ -372,7 +378,8 @@ def write_timeline(
     AnalysisError
         If the horizon, seed or step is invalid (E0705).
     """
-    target, model = Path(file), validate_model(model)
+    target = Path(file)
+    model = validate_model(model)
     if not replaceable(target):
         message = f"{target} exists and is not a simulated timeline, so it is not overwritten"
         raise make_error(DataError, "E0914", message, help="give another path, or remove it")
@@ -393,7 +400,8 @@ def write_timeline(
         simulator.compiled, generator(seed, 0), tracks, (number[name] for name in steps)
     )
     engine.check = control.check
-    stopped, ending = "", StopReason.FIRINGS
+    stopped = ""
+    ending = StopReason.FIRINGS
     about = {"writer": TIMELINE, "model": model.name, "seed": seed, "steps": list(steps)}
     try:
         out = _File(target, about)

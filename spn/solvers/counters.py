@@ -99,7 +99,8 @@ def solve_reduced(model: Model, options: Mapping[str, Any], solver: SolveFunctio
     names = [m.name for m in model.measures]
 
     def solve_for(measures: list[Measure]) -> Result:
-        reduced, own = _restrict(model, measures, counters), dict(options)
+        reduced = _restrict(model, measures, counters)
+        own = dict(options)
         if own.get("precise_for"):
             absent = set(names) - {m.name for m in measures}
             own["precise_for"] = [name for name in own["precise_for"] if name not in absent] or None
@@ -216,7 +217,8 @@ def _count_firings(body: Node, model: Model, counters: Set[str]) -> Node:
         and isinstance(body.measure, Average)
     ):
         return body
-    net, form = model.net, linear_form(body.measure.value)
+    net = model.net
+    form = linear_form(body.measure.value)
     if form is None or not form[0] or not form[0].keys() <= counters:
         return body
     # Firings at either end of the interval must be impossible.

@@ -99,7 +99,9 @@ def _rests_on_underflow(net: Net, verdict: Verdict) -> bool:
     decaying = {t.name for t in timed_transitions(net) if has_power(t.speed)}
     if decaying.isdisjoint(verdict.firings):
         return False
-    rules, index, marking = semantics.rules(net), transition_index(net), initial_marking(net)
+    rules = semantics.rules(net)
+    index = transition_index(net)
+    marking = initial_marking(net)
     for name in verdict.firings:
         if name in decaying and semantics.speed(rules, index[name], marking) < TINY_SPEED:
             return True
@@ -159,7 +161,8 @@ def _delay_range(t: Timed) -> tuple[tuple[float | Fraction, int], ...] | None:
 
     Each has a second entry that moves it inwards if its probability is 0.
     """
-    scale, speed = constant(fold(t.scale)), constant(fold(t.speed))
+    scale = constant(fold(t.scale))
+    speed = constant(fold(t.speed))
     if t.transfer or not scale or not speed or _is_tabulated(t.distribution):
         return None
     ends: list[tuple[float | Fraction, int]] = []
@@ -204,7 +207,8 @@ def _check_schedule(
         True for _ in correlated_rows(net)
     ):
         return
-    steps, pending = Steps(net), dict(properties)
+    steps = Steps(net)
+    pending = dict(properties)
     # A short prefix often shows the counterexample, so that it is in time under a short limit.
     for work in (SCHEDULE_WORK // 50, SCHEDULE_WORK):
         if not pending:
@@ -248,9 +252,11 @@ def _explore_schedule(
     """Return the timed states in breadth-first order, their graph, and whether it is complete."""
     states = [steps.first()._replace(kind=SETTLING)]  # This kind reports the initial firings too.
     index = {states[0]: 0}
-    parents, via = [-1], [-1]
+    parents = [-1]
+    via = [-1]
     arcs: list[tuple[int, int, int]] = []
-    work, complete = 0, True
+    work = 0
+    complete = True
     for source, state in enumerate(states):
         budget.check()
         work += _step_cost(steps, state)
@@ -307,7 +313,8 @@ def _plan_runs(net: Net, limits: Limits) -> list[tuple[Callable[[], Net], int]]:
     long = max(
         short, min(LONGEST_RUN, 5 * limits.states, LONG_RUN_WORK // (size + len(net.places)))
     )
-    medium, unchanged = max(short, long // 1000), cache(lambda: net)
+    medium = max(short, long // 1000)
+    unchanged = cache(lambda: net)
     (extremes, *corners), (windows, *single_windows) = (
         [cache(partial(favour, net, seed)) for seed in range(1 + min(CORNERS, runs // 2))]
         for favour in (favour_extremes, favour_windows)
@@ -448,7 +455,8 @@ def _simulate_run(
     engine.take_log()
     ending = StopReason.FIRINGS
     while ending is StopReason.FIRINGS and engine.firings < length:
-        start, final = engine.marking, False
+        start = engine.marking
+        final = False
         try:
             ending = engine.run(min(length, 1 + SEGMENT // (1 + len(start))), math.inf)
             final = ending is StopReason.STILL and not semantics.may_fire(rules, engine.marking)

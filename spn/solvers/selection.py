@@ -420,7 +420,8 @@ def resolve_method(method: str | Solver, options: Mapping[str, Any]) -> type[Sol
     """Return the solver class, or None for ``auto``, and reject options that it lacks."""
     solver_type: type[Solver] | None
     if isinstance(method, Solver):
-        solver_type, method = type(method), method.name
+        solver_type = type(method)
+        method = method.name
     else:
         check_choice("method", method, [*METHODS, AUTO])
         solver_type = METHODS.get(method)

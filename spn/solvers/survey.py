@@ -241,7 +241,8 @@ def verify(
     """
     if not result.measures:
         return _unverified_table("there are no measures to compare")
-    reason, passed_over = "no other method applies", ""
+    reason = "no other method applies"
+    passed_over = ""
     related: ResultTable | None = None  # agreement of a method that shares code with the first
     for solver in _verifiers(model, result, seed, max_seconds):
         name = solver.name

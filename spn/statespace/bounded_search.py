@@ -26,7 +26,9 @@ def visit_markings(net: Net) -> Iterator[Visit]:
     r = semantics.rules(net)
     start = initial_marking(net)
     limit = max(2, min(MAX_MARKINGS, MAX_WORK // max(1, len(net.transitions))))
-    queue, seen, yielded = deque([start]), {start}, set[Marking]()
+    queue = deque([start])
+    seen = {start}
+    yielded = set[Marking]()
     while queue and len(seen) < limit:
         visit = _visit(r, queue.popleft())
         yield visit
@@ -60,7 +62,8 @@ def _visit(r: Rules, m: Marking) -> Visit:
 
 def max_concurrent_clocks(net: Net, chosen: Sequence[Timed]) -> tuple[int, ...]:
     """Return the clock counts of ``chosen`` in the sampled marking with the largest total."""
-    r, index = semantics.rules(net), transition_index(net)
+    r = semantics.rules(net)
+    index = transition_index(net)
     indices = [index[t.name] for t in chosen]
     tangible = (m for m, vanishing, _ in visit_markings(net) if not vanishing)
     counts = (tuple(semantics.running_clocks(r, t, m) for t in indices) for m in tangible)

@@ -40,7 +40,8 @@ def _sweeps_connect(indptr: Ints, columns: Halves) -> bool:
 def reaching(sources: Whole, targets: Whole, goal: Bools, through: Bools) -> Bools:
     """Return a mask of the vertices in ``goal`` or with a path to it within ``through``."""
     indptr = np.concatenate([[0], np.cumsum(np.bincount(targets, minlength=len(goal)))])
-    predecessors, queue = np.empty(len(sources), np.int32), np.empty(len(goal), np.int32)
+    predecessors = np.empty(len(sources), np.int32)
+    queue = np.empty(len(goal), np.int32)
     keys, values = (np.ascontiguousarray(ends, np.int32) for ends in (targets, sources))
     kernels.group_by_key(keys, values, indptr.copy(), predecessors)
     count = np.count_nonzero(goal)

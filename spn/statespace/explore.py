@@ -57,7 +57,8 @@ def explore(
         If the net is unbounded or exceeds the limits.
     """
     limits = limits or Limits()
-    compiled, rates = compile_net(net, list(dict.fromkeys(rewards))), distribution_array(net)
+    compiled = compile_net(net, list(dict.fromkeys(rewards)))
+    rates = distribution_array(net)
     full = Search(compiled, rates, limits, eliminate=False, canonical=canonical)
     if not full.run(np.inf if canonical else MAX_GRAPH_STATES):
         chain = Search(compiled, rates, limits, eliminate=True)
@@ -70,7 +71,8 @@ def explore(
 
 def _chain_of(search: Search, rewards: Rewards) -> StateSpace:
     """Return the chain of a finished search that has eliminated its vanishing markings."""
-    arrays, arcs = search.arrays, search.arcs
+    arrays = search.arrays
+    arcs = search.arcs
     terminal = np.flatnonzero(arrays["row_lengths"][: search.count] == 0)
     enabled, moving = np.zeros((2, len(terminal)), dtype=np.uint8)
     search.kernel.activity(search.markings.words[terminal], enabled, moving)
@@ -131,7 +133,9 @@ def state_space_of(net: Net, graph: Graph, rewards: Sequence[Reward], limits: Li
 
 def _rates(graph: Graph, timed: Ints, passing: Passages, number: Ints, n: int) -> Rates:
     """Sum the direct rates between tangible states and those through vanishing states."""
-    source, target, weight = graph.source[timed], graph.target[timed], graph.weight[timed]
+    source = graph.source[timed]
+    target = graph.target[timed]
+    weight = graph.weight[timed]
     into = np.flatnonzero(graph.vanishing[target])
     direct = np.flatnonzero(~graph.vanishing[target])
     arc, at = passing.spread(target[into])
@@ -170,7 +174,8 @@ def _firing_rates(
 ) -> Floats:
     """Return reward rates, shape (states, rewards), including ensuing immediate firings."""
     per_firing = values[timed] + passing.rewards[graph.target[timed]]
-    source, weight = number[graph.source[timed]], graph.weight[timed]
+    source = number[graph.source[timed]]
+    weight = graph.weight[timed]
     columns = [np.bincount(source, weight * per_firing[:, k], n) for k in range(values.shape[1])]
     return np.array(columns, dtype=np.float64).T.reshape(n, values.shape[1])
 

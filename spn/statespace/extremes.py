@@ -148,16 +148,20 @@ def avoid_tiny_draws(net: Net) -> Net:
     """
     draws = {(t.distribution, bool(t.transfer)) for t in timed_transitions(net)}
     sizes = (d.mean() for d, is_size in draws if is_size and d.mean() < math.inf)
-    least_size, work = MIN_SIZE * max(sizes, default=0.0), clockwork(net)
+    least_size = MIN_SIZE * max(sizes, default=0.0)
+    work = clockwork(net)
     least_time = MIN_TIME * min(work.tolerance.usual, work.tolerance.most) / work.ticks
 
     def narrow(leaf: Leaf, least: float) -> Distribution:
         """Map the range of a component linearly onto its part at least that far from the ends."""
-        d, scale, shift = leaf.distribution, leaf.scale, leaf.shift
+        d = leaf.distribution
+        scale = leaf.scale
+        shift = leaf.shift
         low, high = (float(scale) * d.quantile(np.array([0.0, 1.0]))).tolist()
         if d.atoms() is None and high - low > 4 * least:
             loss = 2 * least / (high - low)
-            scale, shift = scale * exact(1 - loss), shift + exact(least + loss * low)
+            scale = scale * exact(1 - loss)
+            shift = shift + exact(least + loss * low)
         return Shifted(distribution=Scaled(distribution=d, by=scale), by=shift)
 
     narrowed = {

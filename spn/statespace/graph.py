@@ -60,7 +60,9 @@ def explore_graph(net: Net, limits: Limits, *, canonical: Canonical | None = Non
 
 def graph_of(search: Search) -> Graph:
     """Return the graph of a finished search that has kept its vanishing markings."""
-    arrays, states, arcs = search.arrays, search.count, search.arcs
+    arrays = search.arrays
+    states = search.count
+    arcs = search.arcs
     lengths = arrays["row_lengths"][:states]
     immediate = np.array([not isinstance(t, Timed) for t in search.net.transitions], dtype=bool)
     vanishing = lengths > 0

@@ -24,7 +24,9 @@ class Watch:
     def __init__(
         self, rules: Rules, limits: Limits, token_bounds: Mapping[str, int] | None = None
     ) -> None:
-        self.rules, self.limits, self._token_bounds = rules, limits, token_bounds
+        self.rules = rules
+        self.limits = limits
+        self._token_bounds = token_bounds
         self.next_check = FIRST_CHECK
 
     @property
@@ -59,7 +61,8 @@ class Watch:
         """Create the error for an exceeded limit, naming the place with the most tokens."""
         most = history.most()
         place = self.rules.net.places[int(most.argmax())]
-        size, count = int(most.max()), history.count
+        size = int(most.max())
+        count = history.count
         reason = (
             f"the limit of {self.limits.states:,} states"
             if count > self.limits.states

@@ -47,7 +47,8 @@ class Fields:
 def fields(most: Sequence[int]) -> Fields:
     """Lay out fields for token bounds below 2^63, with guard bits if they cost no word."""
     bits = [min(MAX_FIELD_BITS, max(1, int(k).bit_length())) for k in most]
-    plain, guarded = _lay_out(bits, 0), _lay_out(bits, 1)
+    plain = _lay_out(bits, 0)
+    guarded = _lay_out(bits, 1)
     return guarded if guarded.width <= plain.width else plain
 
 

@@ -123,7 +123,8 @@ def decide(
                 verdicts[i] = replace(proof, untimed=proof.holds)
     if not undecided():
         return tuple(verdicts)
-    checker, failure = None, None
+    checker = None
+    failure = None
     try:
         with suppress(budget.TimeLimitError), budget.share(0.5):
             budget.check()
@@ -328,7 +329,8 @@ class Monitor:
     """
 
     def __init__(self, rules: Rules, p: Property, checker: GraphChecker | None) -> None:
-        self.rules, self.property = rules, p
+        self.rules = rules
+        self.property = p
         self.traps: set[bytes] = set()
         self.refutable = p.claim != "bounded" and (
             checker is None or checker.verdict(p).holds is False
@@ -440,7 +442,8 @@ def _search_feasible(
             successors = [(t, semantics.fire(r, t, m)) for t in enabled]
             final = not enabled
         except SpnError:  # Reported by the exploration or by a timed run.
-            successors, final = [], False
+            successors = []
+            final = False
         for i, monitor in list(monitors.items()):
             if reason := monitor.violation(m, final=final, waiting=i in waiting):
                 del monitors[i]
@@ -559,7 +562,10 @@ class GraphChecker:
     """
 
     def __init__(self, rules: Rules, graph: Graph, noun: str = "markings") -> None:
-        self.net, self.rules, self.graph, self.noun = rules.net, rules, graph, noun
+        self.net = rules.net
+        self.rules = rules
+        self.graph = graph
+        self.noun = noun
         self.n = len(self.graph.markings)
         self.indptr = np.concatenate(
             [[0], np.cumsum(np.bincount(self.graph.source, minlength=self.n))]

@@ -55,7 +55,9 @@ class Rewards(Mapping[Reward, Floats]):
     """
 
     def __init__(self, compiled: CompiledNet, markings: Markings, rates: Floats) -> None:
-        self.compiled, self.markings, self.rates = compiled, markings, rates
+        self.compiled = compiled
+        self.markings = markings
+        self.rates = rates
         self._index = {reward: i for i, reward in enumerate(compiled.rewards)}
         names = {t.name for t in compiled.net.transitions if isinstance(t, Immediate)}
         self._immediate = [
@@ -89,7 +91,8 @@ class Rewards(Mapping[Reward, Floats]):
 
     def _blocks(self) -> Iterator[tuple[Explorer, Ints, slice]]:
         """Yield a kernel with blocks of packed markings, checking the time limit in between."""
-        kernel, fields = Explorer(self.compiled.tables, self.rates, True), self.markings.fields
+        kernel = Explorer(self.compiled.tables, self.rates, True)
+        fields = self.markings.fields
         assert len(fields.table) >= len(self.compiled.net.places)
         kernel.set_fields(fields.table, fields.width, False)
         for begin in range(0, len(self.markings), BLOCK):

@@ -60,7 +60,9 @@ class Search:
         eliminate: bool,
         canonical: Canonical | None = None,
     ) -> None:
-        self.net, self.rates, self.canonical = compiled.net, rates, canonical
+        self.net = compiled.net
+        self.rates = rates
+        self.canonical = canonical
         self.rules = semantics.rules(self.net)
         self.watch = Watch(self.rules, limits)
         self._check_tokens(initial_marking(self.net))
@@ -183,7 +185,8 @@ class Search:
                 ["successors", "successor_markings"], 4 * len(self.arrays["successors"]), 0
             )
         elif status == Status.FIELD_OVERFLOW:
-            most, progress = self.fields.most.tolist(), self.kernel.progress()
+            most = self.fields.most.tolist()
+            progress = self.kernel.progress()
             most[progress["overflow_place"]] = progress["overflow_tokens"]
             self._repack(most)
         elif self.count >= TIGHT_FROM and not self._tight:
@@ -220,7 +223,8 @@ class Search:
 
     def _repack(self, most: Sequence[int]) -> None:
         """Change to fields that hold the given token counts."""
-        old, self.fields = self.markings, fields(most)
+        old = self.markings
+        self.fields = fields(most)
         for name in ("markings", "successor_markings"):
             rows = len(self.arrays["parents" if name == "markings" else "successors"])
             self.arrays[name] = np.empty((rows, self.fields.width), dtype=np.int64)
@@ -276,16 +280,15 @@ class Search:
         for t in immediates or [t for t, speed in speeds.items() if speed > 0]:
             self._check_tokens(semantics.fire(self.rules, t, marking))
         where = semantics.marking_text(self.net, marking)
-        message, span = (
-            f"a quantity cannot be computed in double precision in marking {where}",
-            None,
-        )
+        message = f"a quantity cannot be computed in double precision in marking {where}"
+        span = None
         for t, speed in speeds.items():
             if math.isinf(
                 float(self.rates[t]) * speed * semantics.running_clocks(self.rules, t, marking)
             ):
                 transition = self.net.transitions[t]
-                message, span = f"the rate of {transition.name} overflows", transition.span
+                message = f"the rate of {transition.name} overflows"
+                span = transition.span
         return make_error(
             NotApplicableError, "E0603", message, span=span, help="scale the model's units"
         )

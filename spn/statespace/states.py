@@ -257,7 +257,8 @@ def _summary(name: str, net: Net, r: Rules, graph: Graph) -> States:
 
 def _absorbing_masks(r: Rules, graph: Graph, firings: Ints) -> tuple[Bools, Bools]:
     """Return masks of the dead states and the stuck states."""
-    dead, stuck = np.zeros(len(firings), dtype=bool), np.zeros(len(firings), dtype=bool)
+    dead = np.zeros(len(firings), dtype=bool)
+    stuck = np.zeros(len(firings), dtype=bool)
     terminal = np.flatnonzero(firings == 0)
     if not len(terminal):
         return dead, stuck
@@ -268,7 +269,8 @@ def _absorbing_masks(r: Rules, graph: Graph, firings: Ints) -> tuple[Bools, Bool
         enabled = np.zeros(len(part), dtype=bool)
         for t in r.timed:
             enabled |= clocks.running(t, rows) > 0
-        dead[part], stuck[part] = ~enabled, enabled
+        dead[part] = ~enabled
+        stuck[part] = enabled
     return dead, stuck
 
 

@@ -130,7 +130,8 @@ def path_to(state: int, parent: Whole) -> list[int]:
 
 def complete_path(r: Rules, waypoints: Sequence[Marking]) -> Path:
     """Fill in the firings and vanishing markings between consecutive markings."""
-    markings, firings = [waypoints[0]], list[int]()
+    markings = [waypoints[0]]
+    firings = list[int]()
     for before, after in pairwise(waypoints):
         for t, m in _between(r, before, after):
             firings.append(t)
@@ -178,7 +179,8 @@ def _covered_positions(waypoints: Sequence[Marking]) -> list[int]:
 
 
 def _repeatable(r: Rules, path: Path, at: int) -> Growth | None:
-    cycle, firings = path.markings[at:], path.firings[at:]
+    cycle = path.markings[at:]
+    firings = path.firings[at:]
     grown = frozenset(p for p, (a, b) in enumerate(zip(cycle[0], cycle[-1], strict=True)) if b > a)
     if not grown or not all(
         _is_monotone(r, t, m, grown) for m, t in zip(cycle, firings, strict=False)

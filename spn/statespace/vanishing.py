@@ -78,7 +78,8 @@ def _leaves_first(graph: Graph) -> Iterator[tuple[list[Ints], Ints]]:
     states = np.flatnonzero(graph.vanishing)
     number = np.cumsum(graph.vanishing) - 1
     inner = np.flatnonzero(graph.vanishing[graph.source] & graph.vanishing[graph.target])
-    source, target = number[graph.source[inner]], number[graph.target[inner]]
+    source = number[graph.source[inner]]
+    target = number[graph.target[inner]]
     structure = compressed(len(states), source, target, np.ones(len(inner)))
     count, label = strong_components(structure.indptr, structure.columns)
     looping = np.bincount(label, minlength=count) > 1
@@ -104,11 +105,15 @@ class _PassageBuilder:
     def __init__(self, graph: Graph, values: Floats, memory: float) -> None:
         n = len(graph.markings)
         self.memory = memory
-        self.graph, self.values = graph, values
+        self.graph = graph
+        self.values = values
         self.start = np.searchsorted(graph.source, np.arange(n + 1))
         self.rewards = np.zeros((n, values.shape[1]))
-        self.first, self.count = np.zeros(n, dtype=np.int64), np.zeros(n, dtype=np.int64)
-        self.targets, self.probabilities, self.used = np.zeros(64, dtype=np.int64), np.zeros(64), 0
+        self.first = np.zeros(n, dtype=np.int64)
+        self.count = np.zeros(n, dtype=np.int64)
+        self.targets = np.zeros(64, dtype=np.int64)
+        self.probabilities = np.zeros(64)
+        self.used = 0
 
     def singles(self, states: Ints) -> None:
         """Compute the passages of loop-free states by mixing those of their successors."""
@@ -145,7 +150,8 @@ class _PassageBuilder:
         """Store passages, summing entries with the same target."""
         n = len(self.graph.markings)
         unique, inverse = np.unique(rows * n + targets, return_inverse=True)
-        row, size = unique // n, len(unique)
+        row = unique // n
+        size = len(unique)
         if (self.used + size) * ENTRY > self.memory:
             raise _too_much(self.memory, self.graph)
         while self.used + size > len(self.targets):
@@ -201,7 +207,9 @@ def reduce_loop(inside: Floats, exits: Floats, gain: Floats) -> tuple[Floats, Fl
     The rows of [inside | exits] are probability vectors. Each pivot is the sum of outgoing
     probabilities, so accuracy holds even for an exit probability of 1e-300.
     """
-    a, x, g = inside.copy(), exits.copy(), gain.copy()
+    a = inside.copy()
+    x = exits.copy()
+    g = gain.copy()
     n = len(a)
     for k in range(n - 1, -1, -1):
         out = a[k, :k].sum() + x[k].sum()

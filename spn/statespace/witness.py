@@ -44,7 +44,9 @@ MIN_MARGIN = 1e-8  # relative to the longest required delay; 100 times the solve
 def list_ranges(distribution: Distribution) -> Iterator[tuple[float, float]]:
     """Yield the ends of some ranges in which a delay can take any value, whatever other draws are."""
     for leaf in leaves(distribution):
-        d, shift, scale = leaf.distribution, float(leaf.shift), float(leaf.scale)
+        d = leaf.distribution
+        shift = float(leaf.shift)
+        scale = float(leaf.scale)
         if isinstance(d, Column) or not (leaf.prob and scale):
             continue
         if d.family in FULL_SUPPORT:
@@ -81,7 +83,8 @@ def is_schedulable(net: Net, firings: Sequence[str]) -> bool:
         return False
     # The variables are the times before each firing, and the margin of all strict inequalities.
     *times, margin = np.eye(len(firings) + 1)
-    inequalities, equations = [(margin - time, 0.0) for time in times], [(0 * margin, 0.0)]
+    inequalities = [(margin - time, 0.0) for time in times]
+    equations = [(0 * margin, 0.0)]
     for clock in clocks:
         fastest = max(clock.speeds.values()) or 1.0
         work = sum((v / fastest * times[k] for k, v in clock.speeds.items()), 0 * margin)
@@ -111,15 +114,19 @@ def is_schedulable(net: Net, firings: Sequence[str]) -> bool:
 
 def _follow_clocks(net: Net, firings: Sequence[str]) -> list[_Clock] | None:
     """Return all clocks of a run in which the oldest of a transition fires; None if unsupported."""
-    rules, index, marking = semantics.rules(net), transition_index(net), initial_marking(net)
+    rules = semantics.rules(net)
+    index = transition_index(net)
+    marking = initial_marking(net)
     timed = {i: t for i, t in enumerate(net.transitions) if isinstance(t, Timed)}
     running: dict[int, list[_Clock]] = {i: [] for i in timed}
-    clocks, suspended = list[_Clock](), set[int]()
+    clocks = list[_Clock]()
+    suspended = set[int]()
     for position, fired in enumerate(index[name] for name in firings):
         budget.check()
         rates = semantics.clock_rates(rules, marking) if fired in timed else {}
         for i, t in timed.items() if rates else ():
-            needed, own = semantics.running_clocks(rules, i, marking), running[i]
+            needed = semantics.running_clocks(rules, i, marking)
+            own = running[i]
             if needed < len(own) and t.memory is not Memory.RESTART:
                 suspended.add(i)
             del own[needed:]  # Any clocks may be the ones that stop.

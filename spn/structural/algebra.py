@@ -74,9 +74,11 @@ def row_reduce(rows: Iterable[Vector], clock: StepBudget) -> dict[int, Row]:
 
 def _eliminate(row: Row, by: Row, pivot: int, clock: StepBudget) -> Row:
     """Eliminate the pivot entry of ``row`` with a multiple of ``by``."""
-    a, b = by[pivot], row[pivot]
+    a = by[pivot]
+    b = row[pivot]
     divisor = math.gcd(a, b)
-    a, b = a // divisor, b // divisor
+    a = a // divisor
+    b = b // divisor
     clock.spend(ENTRY * (len(row) + len(by)) * _words(a * b))
     return linear_combination(row, abs(a), by, -b if a > 0 else b)
 

@@ -244,7 +244,8 @@ def structure(model: Net | HasNet, *, most: int = 2_000, seconds: float = 5.0) -
             f"the limits are most = {most!r}, seconds = {seconds!r}; both must be positive",
         )
     net = net_of(model)
-    matrix, limits = incidence(net), search.Limits(most=most, seconds=seconds)
+    matrix = incidence(net)
+    limits = search.Limits(most=most, seconds=seconds)
     p_flows = _place_flows(matrix, limits)
     t_flows = _transition_flows(matrix, limits)
     bounds = place_bounds(net)
@@ -381,7 +382,8 @@ def _behaviour(net: Net, matrix: Incidence) -> dict[str, bool | None]:
     """Decide boundedness, conservativeness, consistency and repetitiveness by certificates."""
     columns = [c.changes for c in matrix.columns]
     rows = matrix.by_place()
-    n, m = len(matrix.places), len(columns)
+    n = len(matrix.places)
+    m = len(columns)
     varies = bool(matrix.varying)
     # These can stop the firings that would fill a place.
     is_limited = not {"inhibitor arcs", "guards", "capacities"}.isdisjoint(obstacles(net))

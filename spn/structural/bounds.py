@@ -115,15 +115,14 @@ def max_firings_while_held(net: Net, transitions: Set[str], places: Set[str]) ->
     """
     matrix = incidence(net)
     single = add_sum(matrix, places)
-    names, tokens, total, n = (
-        single.places,
-        single.initial[-1],
-        len(matrix.places),
-        len(single.places),
-    )
+    names = single.places
+    tokens = single.initial[-1]
+    total = len(matrix.places)
+    n = len(single.places)
     if best_bound(single, total) != 1:
         return None
-    columns, varying = [], matrix.varying
+    columns = []
+    varying = matrix.varying
     for c in single.columns:
         counted = c.amount is None and matrix.transitions[c.transition] in transitions
         second = {p + n: v for p, v in c.changes.items()}
@@ -155,7 +154,8 @@ def nonincreasing_weights(matrix: Incidence, place: int) -> dict[int, int] | Non
     """Find verified non-increasing weights y >= 0 that minimise y . m0 / y[place], or None."""
     n = len(matrix.places)
     changes = _distinct(matrix)
-    low, high = [0.0] * n, [math.inf] * n
+    low = [0.0] * n
+    high = [math.inf] * n
     low[place] = high[place] = 1.0
     cost = {p: float(k) for p, k in enumerate(matrix.initial) if k}
     rows = [{p: float(v) for p, v in c.items()} for c in changes]
@@ -263,7 +263,8 @@ def refilled_once(net: Net, places: Set[str]) -> frozenset[str]:
             if sum(flow.weights.get(p, 0) * k for p, k in needs.items()) >= flow.total
             for place in outputs & flow.weights.keys()
         }
-        changes, varying = _changes(t), {a.place for a in t.arcs if constant(a) is None}
+        changes = _changes(t)
+        varying = {a.place for a in t.arcs if constant(a) is None}
         proven -= {
             p for p in outputs if p not in empty or p in varying or needs.get(p, 0) + changes[p] > 1
         }

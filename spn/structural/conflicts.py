@@ -37,10 +37,8 @@ def conflict_sets(net: Net) -> tuple[ConflictSet, ...]:
             k = parent[k]
         return k
 
-    consumers, readers = (
-        _users(net, (ArcKind.INPUT, ArcKind.FLUSH)),
-        _users(net, (ArcKind.INPUT, ArcKind.TEST)),
-    )
+    consumers = _users(net, (ArcKind.INPUT, ArcKind.FLUSH))
+    readers = _users(net, (ArcKind.INPUT, ArcKind.TEST))
     for place, taking in consumers.items():
         for other in readers.get(place, ()):
             for t in taking:

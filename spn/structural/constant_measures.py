@@ -39,7 +39,8 @@ def substitute_constant_averages(model: Model) -> Model:
 
 
 def _constant_value(model: Model, expression: Node, transition: str) -> Fraction | None:
-    net, form = model.net, linear_form(expression)
+    net = model.net
+    form = linear_form(expression)
     if form is None:
         return None
     claim = whenever_enabled(Binary(BinaryOp.EQ, expression, as_node(0)), transition, net)

@@ -21,7 +21,8 @@ def wrap_cyclic_counters(model: Model) -> Model:
 
     They would otherwise grow for ever, which hides that the measures have a steady state.
     """
-    net, measured = model.net, [atom for m in model.measures for atom in atoms(m.body)]
+    net = model.net
+    measured = [atom for m in model.measures for atom in atoms(m.body)]
     arcs = [arc for t in net.transitions for arc in t.arcs]
     counters = {p.name for p in net.places if p.capacity is None}
     counters -= {arc.place for arc in arcs if arc.kind is not OUTPUT}
@@ -59,7 +60,8 @@ def _find_period(node: Node, place: str) -> int:
         case Binary(op=BinaryOp.MOD, left=count, right=Number(value=period)) if period % 1 == 0:
             match count:
                 case Binary(op=BinaryOp.IDIV, right=Number(value=divisor)):
-                    count, period = count.left, period * divisor
+                    count = count.left
+                    period = period * divisor
             form = linear_form(count)
             if form and place in form[0] and form[0][place] % 1 == 0 == period % 1:
                 return abs(int(period))

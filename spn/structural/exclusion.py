@@ -23,7 +23,9 @@ from spn.structural.invariants import Constraints, basic_constraints, extended_c
 from spn.structural.proof import negate
 
 # A larger net gets more time, because exploring its markings is no alternative.
-SECONDS, SECONDS_PER_PLACE, MAX_SECONDS = 1.0, 0.004, 8.0
+SECONDS = 1.0
+SECONDS_PER_PLACE = 0.004
+MAX_SECONDS = 8.0
 
 
 def no_dead_marking(net: Net) -> bool:
@@ -45,7 +47,8 @@ def is_unsatisfiable(condition: Node, index: Mapping[str, int], upper: Sequence[
 
     Conjuncts that are not linear are left out, which only weakens the condition.
     """
-    choices, pending = [], [fold(condition)]
+    choices = []
+    pending = [fold(condition)]
     while pending:
         node = pending.pop()
         if isinstance(node, Binary) and node.op is BinaryOp.AND:

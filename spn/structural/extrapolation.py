@@ -93,7 +93,9 @@ def _find_far_tails(model: Model, n: int, count_draws: DrawCount) -> Iterator[tu
     """Yield a subject and advice for what fewer than 1 of n durations reach."""
 
     def is_beyond(work: Timed, seconds: float) -> bool:
-        d, k, mean = work.distribution, count_draws(work.distribution), _mean_delay(work)
+        d = work.distribution
+        k = count_draws(work.distribution)
+        mean = _mean_delay(work)
         return bool(k and mean and d.survival(seconds / mean * d.mean()) < k / (n + k))
 
     subjects: dict[Node, str] = {}
@@ -290,7 +292,8 @@ def _count_workers(net: Net, maxima: Maxima, count_draws: DrawCount, only_maxima
 
 def _bound_draws(net: Net, measured: Sequence[tuple[Timed, int]]) -> int:
     """Maximise the clocks of transitions, each times its draws, subject to the state equation."""
-    matrix, index = incidence(net), place_index(net)
+    matrix = incidence(net)
+    index = place_index(net)
     first = len(matrix.columns)  # The variables are firing counts, and then numbers of clocks.
     rows = [{j: -change for j, change in row.items()} for row in matrix.by_place()]
     # An open net has no bound, but only the tokens of one job wait for each other.

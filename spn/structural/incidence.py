@@ -79,7 +79,8 @@ def constant(arc: Arc) -> int | None:
 def incidence(net: Net) -> Incidence:
     """Build the incidence matrix of a validated net."""
     index = place_index(net)
-    first, rest = [], []
+    first = []
+    rest = []
     for k, t in enumerate(net.transitions):
         plain = {index[a.place]: _SIGNS.get(a.kind, 0) for a in t.arcs if a.multiplicity is ONE}
         if len(plain) == len(t.arcs) and all(plain.values()):

@@ -113,7 +113,9 @@ class _Search:
 
     def _equations_have_solution(self, case: _Case) -> bool:
         """Solve the equations for the variables that are not fixed, which bounds cannot do."""
-        one, rows = len(case.low), []  # a further variable multiplies the constants
+        # a further variable multiplies the constants
+        one = len(case.low)
+        rows = []
         for a in self._of(tuple(sorted(case.asserted))):
             free = {p: w for p, w in a.weights.items() if case.low[p] < case.high[p]}
             free[one] = (
@@ -161,7 +163,8 @@ class _Search:
 
     def _propagate(self, case: _Case, new: Iterable[int], choices: Iterable[int] = ()) -> bool:
         """Assert inequalities and propagate bounds; return False on a contradiction."""
-        waiting, chosen = dict.fromkeys(new), dict.fromkeys(choices)
+        waiting = dict.fromkeys(new)
+        chosen = dict.fromkeys(choices)
         times: Counter[int] = Counter()
         case.asserted.update(waiting)
         while waiting or chosen:
@@ -216,9 +219,11 @@ def _tighten(a: AtLeast, best: float, case: _Case) -> list[int]:
         if others:
             return []
         rest = _max_value(AtLeast({q: v for q, v in a.weights.items() if q != p}, 0), case)
-        before, case.low[p] = case.low[p], max(case.low[p], -((int(rest) - a.total) // w))
+        before = case.low[p]
+        case.low[p] = max(case.low[p], -((int(rest) - a.total) // w))
         return [p] if case.low[p] > before else []
-    slack, tightened = int(best) - a.total, []
+    slack = int(best) - a.total
+    tightened = []
     for p, w in a.weights.items():
         if w > 0 and (least := int(case.high[p]) - slack // w) > case.low[p]:
             case.low[p] = least

@@ -46,7 +46,8 @@ class Constraints:
 
 def basic_constraints(net: Net) -> Constraints:
     """Collect the semiflows and place bounds of a net."""
-    matrix, most = incidence(net), bounds(net).most
+    matrix = incidence(net)
+    most = bounds(net).most
     sums = tuple(a for y in _flows(matrix) for a in exactly(y, _initial(matrix, y)))
     return Constraints(sums, tuple(most.get(p.name, math.inf) for p in net.places))
 
@@ -76,12 +77,14 @@ def _shorten(basis: list[Row], clock: StepBudget) -> None:
                 users.setdefault(p, []).append(i)
         for i in range(len(basis)):
             for j, p in {k: q for q in basis[i] for k in users.get(q, ()) if k != i}.items():
-                x, y = basis[i], basis[j]
+                x = basis[i]
+                y = basis[j]
                 clock.spend(min(len(x), len(y)))
                 if p in x and p in y and 2 * len(x.keys() & y.keys()) > len(y):
                     clock.spend(len(x))
                     if len(shorter := linear_combination(x, y[p], y, -x[p])) < len(x):
-                        basis[i], progress = shorter, True
+                        basis[i] = shorter
+                        progress = True
 
 
 def extended_constraints(net: Net, first: Constraints) -> Constraints | None:

@@ -312,10 +312,8 @@ def _check_lags(row: str, sequence: Sequence[tuple[str, Timed]]) -> Iterator[Dia
     first, t = sequence[0]
     for column, late in dict(sequence).items():
         lags = list(accumulate((c == first) - (c == column) for c, _ in sequence))
-        fall, rise = (
-            max(map(sub, accumulate(lags, max), lags)),
-            max(map(sub, lags, accumulate(lags, min))),
-        )
+        fall = max(map(sub, accumulate(lags, max), lags))
+        rise = max(map(sub, lags, accumulate(lags, min)))
         # Readers that start together in any order are up to one draw ahead or behind.
         if (min(lags) >= 0 and fall > 1) or min(fall, rise) > 2:
             yield _warning(
@@ -344,8 +342,10 @@ def _check_repeated_columns(
 
 def _random_starts(net: Net) -> Iterator[Timed]:
     """Yield the transitions whose clocks start in a short, random, untimed run."""
-    rules, rng = semantics.rules(net), random.Random(0)
-    marking, running = initial_marking(net), set[int]()
+    rules = semantics.rules(net)
+    rng = random.Random(0)
+    marking = initial_marking(net)
+    running = set[int]()
     for _ in range(math.isqrt(MAX_STEPS)):
         if not (enabled := semantics.may_fire(rules, marking)):
             return
@@ -365,7 +365,8 @@ def once_at_most(net: Net, names: Set[str]) -> frozenset[str]:
     r = semantics.rules(net)
     open_ = {t for t in r.timed if net.transitions[t].name in names}
     waiting = deque([initial_marking(net)])
-    seen, steps = set(waiting), 0
+    seen = set(waiting)
+    steps = 0
     try:
         while waiting and open_:
             m = waiting.popleft()
@@ -533,11 +534,9 @@ def _find_confusions(net: Net) -> Iterator[tuple[str, str, str]]:
 
 def _can_enable(u: Transition, w: Transition, *, beside: Transition) -> bool:
     """Return whether ``u`` supplies tokens that ``w`` can lack while ``beside`` stays enabled."""
-    outputs, present, needed = (
-        _places(u, (ArcKind.OUTPUT,)),
-        _required_tokens(beside),
-        _required_tokens(w),
-    )
+    outputs = _places(u, (ArcKind.OUTPUT,))
+    present = _required_tokens(beside)
+    needed = _required_tokens(w)
     return all(enabling_limit(beside, p) != 0 for p in outputs) and any(
         needed.get(p, math.inf) > present.get(p, 0) for p in outputs & _places(w, NEEDS)
     )

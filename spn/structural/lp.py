@@ -98,7 +98,9 @@ def _sparse(rows: Rows, n: int) -> Any:
 
     if not rows:
         return None
-    starts, columns, data = [0], [], []
+    starts = [0]
+    columns = []
+    data = []
     for row in rows:
         columns += list(row)
         data += [float(v) for v in row.values()]
@@ -116,12 +118,11 @@ def is_optimal(solution: Solution, cost: Mapping[int, float], rows: Rows, ends: 
 
     if solution.x is None:
         return False
-    x, y = np.maximum(solution.x, 0.0), np.r_[np.minimum(solution.duals, 0.0), solution.prices]
-    a, b, c = (
-        _sparse(rows, len(x)),
-        np.array(ends, dtype=float),
-        _sparse([cost], len(x)).toarray()[0],
-    )
+    x = np.maximum(solution.x, 0.0)
+    y = np.r_[np.minimum(solution.duals, 0.0), solution.prices]
+    a = _sparse(rows, len(x))
+    b = np.array(ends, dtype=float)
+    c = _sparse([cost], len(x)).toarray()[0]
     excess = np.where(np.arange(len(b)) < len(solution.duals), a @ x - b, abs(a @ x - b))
     return bool(
         np.all(excess <= ROUNDING * (abs(a) @ x))
@@ -138,7 +139,8 @@ class ExactSimplex:
     """
 
     def __init__(self, rows: Rows, ends: Sequence[Real], n: int) -> None:
-        self.slacks, self.clock = range(n, n + len(rows)), StepBudget(SECONDS / 2)
+        self.slacks = range(n, n + len(rows))
+        self.clock = StepBudget(SECONDS / 2)
         # Each basic variable as an affine function of the others.
         self.basic = {
             k: {j: -Fraction(v) for j, v in {**row, CONSTANT: -end}.items() if v}

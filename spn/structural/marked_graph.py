@@ -45,7 +45,8 @@ def precedence_graph(net: Net) -> Precedence | None:
             end[a.place] = t.name
     graph: Precedence = {t.name: [] for t in net.transitions}
     for p in net.places:
-        source, target = producer.get(p.name), consumer.get(p.name)
+        source = producer.get(p.name)
+        target = consumer.get(p.name)
         if p.capacity is not None or source is None or target is None:
             return None
         graph[source].append((target, p.initial))
@@ -56,7 +57,8 @@ def precedence_graph(net: Net) -> Precedence | None:
 def _is_strongly_connected(successors: dict[str, list[str]]) -> bool:
     """Return whether paths lead from the first transition to every other, and back."""
     first = next(iter(successors))
-    order, predecessors = [first], {first: list[str]()}
+    order = [first]
+    predecessors = {first: list[str]()}
     for t in order:
         for u in successors[t]:
             if u in predecessors:
@@ -98,7 +100,8 @@ def count_steps_across(net: Net) -> int:
     from scipy.sparse import csr_array
     from scipy.sparse.csgraph import dijkstra
 
-    index, size = place_index(net), len(net.places) + len(net.transitions)
+    index = place_index(net)
+    size = len(net.places) + len(net.transitions)
     lengths: dict[tuple[int, int], float] = {}
     for i, t in enumerate(net.transitions, len(net.places)):
         for arc in t.arcs:
@@ -143,7 +146,8 @@ def empty_circuit(graph: Precedence) -> list[str]:
     path: dict[str, int] = {}
     t = next(iter(waits_for), "")
     while t and t not in path:
-        path[t], t = len(path), waits_for[t]
+        path[t] = len(path)
+        t = waits_for[t]
     return [*path][path[t] :][::-1] if t else []
 
 
@@ -161,7 +165,8 @@ def dominates(first: Net, second: Net) -> bool:
     use. Shared links void it, because a transfer that starts earlier can delay another. False is
     inconclusive.
     """
-    weak, strong = precedence_graph(first), precedence_graph(second)
+    weak = precedence_graph(first)
+    strong = precedence_graph(second)
     if weak is None or strong is None or not is_live_marked_graph(second):
         return False
     if any(isinstance(t, Timed) and t.transfer for n in (first, second) for t in n.transitions):
@@ -189,7 +194,8 @@ def _implies(graph: Precedence, source: str, target: str, tokens: int) -> bool:
 
 def _token_distances(graph: Precedence, source: str) -> Iterator[tuple[str, int]]:
     """Yield the fewest tokens on a non-empty path to each transition, in ascending order."""
-    heap, seen = sorted((k, 0, u) for u, k in graph[source]), set()
+    heap = sorted((k, 0, u) for u, k in graph[source])
+    seen = set()
     while heap:
         distance, length, name = heapq.heappop(heap)
         if name not in seen:

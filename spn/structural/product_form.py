@@ -221,7 +221,8 @@ def _linkage_classes(bags: list[Bag], moves: list[Move]) -> list[list[Bag]] | No
     for i, o, _ in moves:
         successors[i].add(o)
         predecessors[o].add(i)
-    parts, seen = [], set[Bag]()
+    parts = []
+    seen = set[Bag]()
     for b in bags:
         if b in seen:
             continue
@@ -234,7 +235,8 @@ def _linkage_classes(bags: list[Bag], moves: list[Move]) -> list[list[Bag]] | No
 
 
 def _reachable(start: Bag, successors: Mapping[Bag, set[Bag]]) -> set[Bag]:
-    seen, waiting = {start}, [start]
+    seen = {start}
+    waiting = [start]
     while waiting:
         new = successors[waiting.pop()] - seen
         seen |= new
@@ -251,7 +253,9 @@ def _visits(moves: list[Move], parts: list[list[Bag]], clock: StepBudget) -> dic
         scale = math.lcm(*(r.denominator for *_, r in inside))
         rows: list[dict[int, int]] = [{} for _ in part]
         for i, o, r in inside:
-            rate, a, b = int(r * scale), number[i], number[o]
+            rate = int(r * scale)
+            a = number[i]
+            b = number[o]
             rows[a][a] = rows[a].get(a, 0) - rate
             rows[b][a] = rows[b].get(a, 0) + rate
         (solution,) = kernel(rows, range(len(part)), clock)

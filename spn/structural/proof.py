@@ -75,7 +75,8 @@ def _prove(net: Net, condition: Node) -> str | None:
 
 def _neighbourhood(matrix: Incidence, names: Set[str]) -> Incidence:
     """Keep the places nearest to the named ones. Their invariants hold in the whole net."""
-    rows, visited = matrix.by_place(), set[int]()
+    rows = matrix.by_place()
+    visited = set[int]()
     order = [p for p, place in enumerate(matrix.places) if place in names]
     index = {p: i for i, p in enumerate(order)}
     limit = MAX_SIZE + len(order)
@@ -117,13 +118,12 @@ def _refute(matrix: Incidence, token_bounds: Bounds, system: System) -> list[str
     for a in system:
         if (reasons := _refute_directly(matrix, token_bounds, a)) is not None:
             return reasons
-    k, n = len(system), len(matrix.places)
+    k = len(system)
+    n = len(matrix.places)
     bounded = list(limits)
     # One known invariant often contradicts the plain sum, which saves importing the LP solver.
-    index, read = (
-        {p: i for i, p in enumerate(matrix.places)},
-        {p for a in system for p in a.weights},
-    )
+    index = {p: i for i, p in enumerate(matrix.places)}
+    read = {p for a in system for p in a.weights}
     for flow in token_bounds.flows:
         if all(matrix.places[p] in flow.weights for p in read):
             guess = dict.fromkeys(range(k), 1) | {k + index[p]: w for p, w in flow.weights.items()}
@@ -207,7 +207,8 @@ def _verify(
     vector: Mapping[int, int],
 ) -> list[str] | None:
     """Verify a certificate in integers and describe it; return None if it is invalid."""
-    k, n = len(system), len(matrix.places)
+    k = len(system)
+    n = len(matrix.places)
     factors = [vector.get(i, 0) for i in range(k)]
     u = {p: vector[k + p] for p in range(n) if vector.get(k + p)}
     beta = {p: vector[k + n + j] for j, p in enumerate(bounded) if vector.get(k + n + j)}

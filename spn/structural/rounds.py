@@ -160,10 +160,8 @@ class _CycleFinder:
         if not marking:
             raise _NotForkJoinError("no token is left", self.net.span)
         lone = sum(marking.values()) == 1  # with a single token, every transition is a gate
-        branches, joins = (
-            [self._branch(p, n, BEGINNING, lone) for p, n in marking.items()],
-            list[Join](),
-        )
+        branches = [self._branch(p, n, BEGINNING, lone) for p, n in marking.items()]
+        joins = list[Join]()
         paths = _Paths(branches, joins)
         at: dict[str, list[int]] = {}  # where the branches wait
         gates: dict[str, Transition] = {}
@@ -262,7 +260,8 @@ class _Paths:
     """Series-parallel reduction of a phase; ``put`` counts each join's unmerged paths."""
 
     def __init__(self, branches: Sequence[Branch], joins: Sequence[Join]) -> None:
-        self.branches, self.joins = branches, joins
+        self.branches = branches
+        self.joins = joins
         self.put: list[int] = []
 
     def merge(self, t: Transition, joined: Sequence[int]) -> tuple[int, tuple[Path, ...]]:

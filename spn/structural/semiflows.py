@@ -54,11 +54,13 @@ def extreme_rays(equations: Iterable[Vector], variables: Sequence[int], limits: 
     distinct = list({_equation_key(e): None for e in map(primitive, equations) if e})
     rays = _unit_rays(distinct, variables)
     sides = Counter(_signs(rays))
-    clock, processed = StepBudget(limits.seconds), 0
+    clock = StepBudget(limits.seconds)
+    processed = 0
     try:
         while sides:
             clock.spend(ENTRY * sides.total())
-            e, processed = _select_equation(sides), processed + 1
+            e = _select_equation(sides)
+            processed = processed + 1
             on_plane = [r for r in rays if e not in r.values]
             capacity = max(0, limits.most + 1 - len(on_plane))
             new = list(islice(_intersect(rays, e, processed, clock), capacity))
@@ -132,14 +134,14 @@ def _adjacent(masks: list[int], union: int, u: int, d: int, clock: StepBudget) -
 
 def _combine(u: _Ray, d: _Ray, e: int) -> _Ray:
     """Combine two rays to satisfy equation ``e``, and divide by the common divisor."""
-    a, b = -d.values[e], u.values[e]
-    vector, values = _sum(u.vector, a, d.vector, b), _sum(u.values, a, d.values, b)
+    a = -d.values[e]
+    b = u.values[e]
+    vector = _sum(u.vector, a, d.vector, b)
+    values = _sum(u.values, a, d.values, b)
     divisor = math.gcd(*vector.values())
     if divisor > 1:
-        vector, values = (
-            {k: v // divisor for k, v in vector.items()},
-            {k: v // divisor for k, v in values.items()},
-        )
+        vector = {k: v // divisor for k, v in vector.items()}
+        values = {k: v // divisor for k, v in values.items()}
     return _Ray(u.mask | d.mask, vector, values)
 
 

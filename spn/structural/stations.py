@@ -282,7 +282,8 @@ class _RoutingGraph:
 
     def of(self, place: str) -> tuple[str, ...] | None:
         """Return the terminal component reachable from a place, or None if there are several."""
-        inside, at = reachable(place, self.successors), place
+        inside = reachable(place, self.successors)
+        at = place
         component = inside
         while left := component - reachable(at, self.predecessors):
             at = min(left, key=self.order.__getitem__)
@@ -296,7 +297,8 @@ class _RoutingGraph:
 
 def reachable(start: str, routes: Mapping[str, Sequence[str]]) -> set[str]:
     """Return the nodes reachable from ``start``, including itself."""
-    seen, waiting = {start}, [start]
+    seen = {start}
+    waiting = [start]
     while waiting:
         new = set(routes[waiting.pop()]) - seen
         seen |= new

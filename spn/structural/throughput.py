@@ -199,7 +199,8 @@ def _solve(program: _Program, cost: Mapping[int, float]) -> Solution:
             "immediate transitions enable each other for ever"
         )
         raise make_error(AnalysisError, "E0681", message, help=help)
-    sides, n = solution.duals[len(program.at_most) :], len(program.equal)
+    sides = solution.duals[len(program.at_most) :]
+    n = len(program.equal)
     return replace(solution, prices=tuple(sides[k] - sides[k + n] for k in range(len(sides) // 2)))
 
 
@@ -461,7 +462,8 @@ def inputs(t: Transition, index: Mapping[str, int]) -> dict[int, int | None]:
     totals: dict[int, int | None] = {}
     for a in t.arcs:
         if a.kind is ArcKind.INPUT:
-            p, k = index[a.place], constant(a)
+            p = index[a.place]
+            k = constant(a)
             before = totals.get(p, 0)
             totals[p] = None if k is None or before is None else before + k
     return totals

@@ -76,7 +76,8 @@ def find_token_path(net: Net, first: str, second: str) -> TokenPath:
 
 class _Finder:
     def __init__(self, net: Net, first: str, second: str) -> None:
-        self.first, self.second = first, second
+        self.first = first
+        self.second = second
         self.transitions = {t.name: t for t in net.transitions}
         self.takes = {t.name: _places(t, ArcKind.INPUT) for t in net.transitions}
         self.gives = {t.name: _places(t, ArcKind.OUTPUT) for t in net.transitions}
@@ -110,7 +111,8 @@ class _Finder:
     def sets(self) -> list[Places]:
         """Return the place sets that conserve tokens between the two transitions."""
         waiting = deque(frozenset({p}) for p in sorted(self.gives[self.first] & self.between))
-        seen, candidates = set(waiting), []
+        seen = set(waiting)
+        candidates = []
         while waiting and len(seen) < MAX_SETS:
             places = waiting.popleft()
             leaking = next(
@@ -156,7 +158,8 @@ def _varying(matrix: Incidence) -> Places:
 
 
 def _reachable(start: Iterable[str], after: Callable[[str], Iterable[str]]) -> Places:
-    seen, waiting = set(start), list(start)
+    seen = set(start)
+    waiting = list(start)
     while waiting:
         new = set(after(waiting.pop())) - seen
         seen |= new

@@ -15,7 +15,8 @@ GRADIENT = "torch::autograd::AccumulateGrad"  # runs once for each parameter ten
 MAX_INTEGER = 2**62  # bound on sizes and other integer fields
 TIMELINE = "spn simulated timeline"  # format name of exported simulation runs
 # Event categories written by spn.simulation.timeline.
-SIMULATED, SENT = "simulated work", "simulated transfer"
+SIMULATED = "simulated work"
+SENT = "simulated transfer"
 DEVICE_COPIES = "gpu_user_annotation"  # duplicate of a host range on the device
 
 _DEVICE = {
@@ -168,7 +169,8 @@ def size(arguments: Mapping[str, Any]) -> int:
     value = arguments.get("bytes")
     if isinstance(value, int | float) and 0 <= value < MAX_INTEGER:
         return int(value)
-    elements, kind = arguments.get("In msg nelems"), arguments.get("dtype")
+    elements = arguments.get("In msg nelems")
+    kind = arguments.get("dtype")
     if isinstance(elements, int) and elements >= 0 and str(kind).lower() in _SIZES:
         return _size_or_unknown(elements * _SIZES[str(kind).lower()])
     return _size_or_unknown(

@@ -202,14 +202,16 @@ def _read_chunks(path: Path, display_path: str, digest: hashlib._Hash) -> Iterat
 
 def _decompress(chunks: Iterable[bytes], path: str) -> Iterator[bytes]:
     """Decompress gzip members in bounded chunks, allowing only zeros as padding."""
-    decompressor, begun = zlib.decompressobj(31), False
+    decompressor = zlib.decompressobj(31)
+    begun = False
     try:
         for chunk in chunks:
             data = chunk
             while data:
                 if decompressor.eof:
                     data = data.lstrip(b"\0")
-                    decompressor, begun = zlib.decompressobj(31), False
+                    decompressor = zlib.decompressobj(31)
+                    begun = False
                     continue
                 begun = True
                 yield decompressor.decompress(data, CHUNK)
@@ -235,10 +237,12 @@ class _Stream:
     """Minimal forward-only file object for ``tarfile``."""
 
     def __init__(self, chunks: Iterator[bytes]) -> None:
-        self._chunks, self._rest = chunks, b""
+        self._chunks = chunks
+        self._rest = b""
 
     def read(self, size: int) -> bytes:
-        parts, missing = [self._rest], size - len(self._rest)
+        parts = [self._rest]
+        missing = size - len(self._rest)
         while missing > 0 and (chunk := next(self._chunks, None)) is not None:
             parts.append(chunk)
             missing -= len(chunk)

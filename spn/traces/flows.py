@@ -66,7 +66,9 @@ def count_partial_overlaps(
     """
     chosen = np.flatnonzero(among)
     order = chosen[np.lexsort((-duration[chosen], start[chosen], thread[chosen]))]
-    count, current, stack = 0, -1, [0]
+    count = 0
+    current = -1
+    stack = [0]
     for block in range(0, len(order), _BLOCK):  # limits the memory used by Python integers
         part = order[block : block + _BLOCK]
         rows = zip(
@@ -77,7 +79,8 @@ def count_partial_overlaps(
         )
         for on, begin, end in rows:
             if on != current:
-                current, stack = on, []
+                current = on
+                stack = []
             while stack and stack[-1] <= begin:
                 stack.pop()
             if stack and end > stack[-1] + slack and begin < stack[-1] - slack:

@@ -25,7 +25,8 @@ def union(start: Ints, end: Ints) -> Intervals:
     if len(start) == 0:
         return Intervals(start, end)
     order = np.argsort(start, kind="stable")
-    start, latest_end = start[order], np.maximum.accumulate(end[order])
+    start = start[order]
+    latest_end = np.maximum.accumulate(end[order])
     first = np.concatenate(([True], start[1:] > latest_end[:-1]))
     last = np.concatenate((first[1:], [True]))
     return Intervals(start[first], latest_end[last])
@@ -65,7 +66,8 @@ def without(a: Intervals, b: Intervals) -> Intervals:
     if len(b.start) == 0 or len(a.start) == 0:
         return a
     edges = np.unique(np.concatenate((a.start, a.end, b.start, b.end)))
-    start, end = edges[:-1], edges[1:]
+    start = edges[:-1]
+    end = edges[1:]
     keep = covers(a, start) & ~covers(b, start)
     return union(start[keep], end[keep])
 

@@ -106,15 +106,18 @@ def parse_label(name: str) -> Label:
     def has(pattern: str) -> bool:
         return re.search(rf"\b(?:{pattern})\b", text) is not None
 
-    per_second, unit = rf"per (?:s|secs?|second)(?! per {STEP})", ""
+    per_second = rf"per (?:s|secs?|second)(?! per {STEP})"
+    unit = ""
     if has(rf"{STEP} {per_second}|ups"):
         role = Role.STEP_RATE
     elif has(rf"{SAMPLES} {per_second}"):
-        role, text = Role.SAMPLE_RATE, re.sub(rf"\b{SAMPLES}\b", "", text)
+        role = Role.SAMPLE_RATE
+        text = re.sub(rf"\b{SAMPLES}\b", "", text)
     elif has(rf"eta|remaining|left|epochs?|per (?:{_UNIT})(?! per {STEP})|per (?:token|sample)"):
         return Label(Role.OTHER)
     elif has(rf"{_TIME}|{_UNIT}|{STEP} t"):
-        role, unit = Role.TIME, ["", *re.findall(rf"\b(?:{_UNIT})\b", text)][-1]
+        role = Role.TIME
+        unit = ["", *re.findall(rf"\b(?:{_UNIT})\b", text)][-1]
         unit = "" if MULTIPLE_OF_UNIT.search(name) else unit
     else:
         return Label(Role.OTHER)

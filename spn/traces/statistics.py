@@ -29,13 +29,15 @@ def duration_statistics(name: str, nanoseconds: NDArray[Any]) -> dict[str, Any]:
 def is_running_total(values: Sequence[float]) -> bool:
     """Return whether times are cumulative, possibly starting again every three or more lines."""
     changes = np.diff(values)
-    rises, falls = int((changes > 0).sum()), int((changes < 0).sum())
+    rises = int((changes > 0).sum())
+    falls = int((changes < 0).sum())
     # A short rise can be a coincidence, unless the time more than doubles or is a Unix time.
     is_clear = rises > 0 and (max(values) > 2 * values[0] or 1e9 < values[0] < 2e9)
     if rises >= 5 * falls + (3 if is_clear else 20):
         return True
     # After each of many restarts, a total holds one step, which is also what it usually rises by.
-    restarts, steps = np.asarray(values)[1:][changes < 0], changes[changes > 0]
+    restarts = np.asarray(values)[1:][changes < 0]
+    steps = changes[changes > 0]
     is_periodic = falls >= MIN_RESTARTS and rises >= 2 * falls - 1
     return is_periodic and bool(np.median(restarts) < 1.5 * np.quantile(steps, 0.25))
 

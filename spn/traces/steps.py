@@ -27,7 +27,9 @@ from spn.traces.records import (
 )
 
 PHASES = ("step", "compute", "communication", "exposed", "update", "local", "wait")
-MARKS, OPTIMIZER, PERIODIC = "marks", "optimizer calls", "repeated structure, each beginning with"
+MARKS = "marks"
+OPTIMIZER = "optimizer calls"
+PERIODIC = "repeated structure, each beginning with"
 MIN_STEPS = 5  # steps needed before any is dropped for missing transfers
 MIN_AGREEMENT = 0.8  # fraction of steps that must transfer the same number of bytes
 # An initial step is warm-up if it exceeds this multiple of the median of later steps.
@@ -211,7 +213,9 @@ def steps(trace: Trace, mark: str | None = None, warmup: int | None = None) -> S
     ).reshape(-1, 8)
     if not simulated:
         complete, transfer_problems = _check_transfers(rows[:, 5], boundaries.number[at])
-        at, rows, problems = at[complete], rows[complete], problems + transfer_problems
+        at = at[complete]
+        rows = rows[complete]
+        problems = problems + transfer_problems
     compute, communication, exposed, update, wait, sent, device_start, device_end = rows.T
     return Steps(
         number=boundaries.number[at],
@@ -282,7 +286,8 @@ def busy(trace: Trace, among: Flags | None = None) -> Busy:
 
 
 def _view(trace: Trace, chosen: Ints) -> _View:
-    start, node = trace.start_ns[chosen], trace.thread_node[trace.thread[chosen]]
+    start = trace.start_ns[chosen]
+    node = trace.thread_node[trace.thread[chosen]]
     return _View(
         trace.kind[chosen],
         trace.layer[chosen],
@@ -381,10 +386,8 @@ def _bytes(view: _View) -> int:
     sized = _sized_transfers(view)
     if not sized.any():
         return -1
-    sent, received = (
-        sized & (view.collective == Collective.SEND),
-        sized & (view.collective == Collective.RECV),
-    )
+    sent = sized & (view.collective == Collective.SEND)
+    received = sized & (view.collective == Collective.RECV)
     total = int(view.size[sized].sum())
     if not sent.any() or not received.any():
         return total
@@ -463,7 +466,8 @@ def _from_operation(trace: Trace, mark: str, by: str) -> _Boundaries:
     chosen = trace.named(mark) & trace.timed()
     if not chosen.any():
         raise unknown_operation(trace, mark)
-    end, timed = trace.start_ns + trace.duration_ns, trace.timed()
+    end = trace.start_ns + trace.duration_ns
+    timed = trace.timed()
     if (chosen & (trace.layer == Layer.DEVICE)).any():
         timed &= trace.layer == Layer.DEVICE
         chosen &= timed
@@ -476,7 +480,8 @@ def _from_operation(trace: Trace, mark: str, by: str) -> _Boundaries:
 
 def _from_optimizer(trace: Trace) -> _Boundaries | None:
     """End a step with the last optimizer call that follows each backward pass."""
-    calls, gradients = trace.matching(r"^Optimizer\.step") & trace.timed(), trace.named(GRADIENT)
+    calls = trace.matching(r"^Optimizer\.step") & trace.timed()
+    gradients = trace.named(GRADIENT)
     processes = [p for p in _processes(trace, calls) if (p & calls).any() and (p & gradients).any()]
     edges = []
     for process in processes:
@@ -530,7 +535,8 @@ def _processes(trace: Trace, marks: Flags) -> Iterator[Flags]:
 
 def _ranks(trace: Trace, boundaries: _Boundaries) -> Ints:
     """Return the rank of each step, or -1 if it has none or several."""
-    lowest, highest = np.full(len(boundaries.number), 2**31), np.full(len(boundaries.number), -1)
+    lowest = np.full(len(boundaries.number), 2**31)
+    highest = np.full(len(boundaries.number), -1)
     inside = boundaries.step_of >= 0
     np.minimum.at(lowest, boundaries.step_of[inside], trace.rank[inside])
     np.maximum.at(highest, boundaries.step_of[inside], trace.rank[inside])
@@ -548,7 +554,8 @@ def _select_complete(
     warm: list[int] = []
     truncated: list[int] = []
     for run in _runs(boundaries, ranks):
-        duration, record_counts = boundaries.duration[run], records[run]
+        duration = boundaries.duration[run]
+        record_counts = records[run]
         # Without a mark to end it, the last step can lack a pause or contain the program's exit.
         is_open = len(run) > 3 and boundaries.by not in (MARKS, OPTIMIZER)
         if (is_open and not _is_usual(duration[-1], duration[:-1])) or (

@@ -93,18 +93,22 @@ def phases(
     if not len(chosen):
         empty = np.zeros(0, dtype=np.int64)
         return Phases(**dict.fromkeys(Phases.__slots__, empty))
-    node, source = trace.node()[chosen].astype(np.int64), _sources(trace)[chosen]
+    node = trace.node()[chosen].astype(np.int64)
+    source = _sources(trace)[chosen]
     # A record with a remote source runs on a link or at the receiver.
     sender = (trace.collective[chosen] == Collective.SEND) & (source < 0)
-    source, target = np.where(sender, node, source), np.where(sender, -1, node)
-    mark, start = (
-        (trace.step if step is None else step)[chosen].astype(np.int64),
-        trace.start_ns[chosen],
-    )
-    end, size = start + trace.duration_ns[chosen], trace.bytes[chosen]
+    source = np.where(sender, node, source)
+    target = np.where(sender, -1, node)
+    mark = (trace.step if step is None else step)[chosen].astype(np.int64)
+    start = trace.start_ns[chosen]
+    end = start + trace.duration_ns[chosen]
+    size = trace.bytes[chosen]
     keys = np.stack([source, target, mark, trace.part[chosen]])
     order = np.lexsort((start, *keys))
-    keys, start, end, size = keys[:, order], start[order], end[order], size[order]
+    keys = keys[:, order]
+    start = start[order]
+    end = end[order]
+    size = size[order]
     new = _phase_starts(np.append(True, (keys[:, 1:] != keys[:, :-1]).any(axis=0)), start, end)
     first = np.flatnonzero(new)
     unknown = np.logical_or.reduceat(size < 0, first)
@@ -123,7 +127,8 @@ def phases(
 
 def _phase_starts(first: Flags, start: Ints, end: Ints) -> Flags:
     """Mark transfers that are first in their group or start after all earlier ones end."""
-    new, latest_end = first.copy(), 0
+    new = first.copy()
+    latest_end = 0
     for i, (begins, at, until) in enumerate(
         zip(first.tolist(), start.tolist(), end.tolist(), strict=True)
     ):

@@ -176,7 +176,8 @@ def _estimate_series(
 
 
 def _line_chart(table: ResultTable, x: str, y: str, measured: Measurements) -> Chart:
-    (unit, factor), first = table.unit(x), table.measures[y]
+    (unit, factor) = table.unit(x)
+    first = table.measures[y]
     series = []
     for name, group in _groups(table, x):
         rows = [

@@ -82,11 +82,13 @@ def format_report(prediction: Prediction, command: str) -> str:
 
 def _timelines(prediction: Prediction, job: Job, replayed: Configuration) -> Iterator[Chart]:
     steps = max(SHOWN_STEPS, job.schedule.period if job.schedule else 1)
-    horizon, seed = min(steps, len(job.runs[0])) * job.step_time, prediction.seed or 0
+    horizon = min(steps, len(job.runs[0])) * job.step_time
+    seed = prediction.seed or 0
     simulated = _simulate_lanes(replayed, horizon, seed)
     yield _span_chart("Measured", _measure_lanes(job, steps, simulated.keys()), horizon)
     yield _span_chart("Simulated", simulated, horizon)
-    focus, horizon = prediction.focus, (steps + 1) * _focus_time(prediction)
+    focus = prediction.focus
+    horizon = (steps + 1) * _focus_time(prediction)
     title = f"Predicted for {focus.mechanism} with {count(focus.workers, 'worker')}"
     yield _span_chart(title, _simulate_lanes(focus, horizon, seed), horizon)
 
@@ -116,7 +118,8 @@ def _simulate_lanes(configuration: Configuration, horizon: float, seed: int) -> 
     by_layer = operations[-1].startswith("backward") and not staged
     lanes: Lanes = defaultdict(list)
     for fired, start, end in zip(*record_activities(model, 2 * horizon, seed, 10**6), strict=True):
-        name, lane = model.net.transitions[fired].name, "compute"
+        name = model.net.transitions[fired].name
+        lane = "compute"
         if name.startswith(_TRANSFERS):
             lane = "communication"
         elif name.startswith("optimize"):
@@ -129,7 +132,8 @@ def _simulate_lanes(configuration: Configuration, horizon: float, seed: int) -> 
 
 
 def _span_chart(title: str, lanes: Lanes, horizon: float) -> Chart:
-    series, names = [], tuple(name for name in _LANES if name in lanes)
+    series = []
+    names = tuple(name for name in _LANES if name in lanes)
     for lane, name in enumerate(names):
         starts, ends = np.clip(np.reshape(lanes[name], (-1, 2)), 0, horizon).T * 1e3
         low, high = union(starts[starts < ends], ends[starts < ends])

@@ -110,7 +110,8 @@ def _draw(axes: Axes, chart: Chart) -> None:
             for k, artist in enumerate(a for a in axes.get_children() if a not in before):
                 artist.set_gid(f"series-{i}.{k}")
             if marked := s.marked():
-                x, y = [s.x[k] for k in marked], [s.y[k] for k in marked]
+                x = [s.x[k] for k in marked]
+                y = [s.y[k] for k in marked]
                 axes.plot(
                     x,
                     y,
@@ -132,11 +133,9 @@ def _draw(axes: Axes, chart: Chart) -> None:
 
 
 def _series(axes: Axes, s: Series, i: int) -> None:
-    colour, marker, name = (
-        COLOURS[i % len(COLOURS)],
-        MARKERS[i % len(MARKERS)],
-        _escape_math(s.name) or "_",
-    )
+    colour = COLOURS[i % len(COLOURS)]
+    marker = MARKERS[i % len(MARKERS)]
+    name = _escape_math(s.name) or "_"
     match s.kind:
         case "ideal":
             axes.plot(s.x, s.y, color=GREY, linestyle=DASHED, linewidth=1, zorder=1, label=name)
@@ -184,7 +183,8 @@ def _markers(axes: Axes, s: Series, colour: str, marker: str) -> None:
     rest = [i for i in range(len(s.x)) if s.estimated(i)]
     axes.plot([s.x[i] for i in exact], [s.y[i] for i in exact], marker, color=colour, zorder=3)
     if rest:
-        x, y = [s.x[i] for i in rest], [s.y[i] for i in rest]
+        x = [s.x[i] for i in rest]
+        y = [s.y[i] for i in rest]
         axes.errorbar(
             x,
             y,
@@ -240,7 +240,8 @@ def _bars(axes: Axes, chart: Chart) -> None:
         with_interval = [k for k in range(len(s.y)) if s.estimated(k)]
         if with_interval and not chart.stacked:
             reach = {"xerr" if chart.flat else "yerr": _errors(s, with_interval)}
-            middle, ends = [at[k] for k in with_interval], [heights[k] for k in with_interval]
+            middle = [at[k] for k in with_interval]
+            ends = [heights[k] for k in with_interval]
             places = (ends, middle) if chart.flat else (middle, ends)
             axes.errorbar(
                 *places, fmt="none", ecolor="#333333", elinewidth=1, capsize=2, **cast(Any, reach)

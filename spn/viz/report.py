@@ -84,9 +84,11 @@ def _parameter_table(model: Model, varied: set[str]) -> Table:
     rows = []
     for p in model.parameters:  # in dependency order
         if p.name in varied:
-            value, origin = "", "varied"
+            value = ""
+            origin = "varied"
         elif not p.given and varied.intersection(re.findall(r"\w+", p.text)):
-            value, origin = p.text, "computed"
+            value = p.text
+            origin = "computed"
             varied.add(p.name)
         else:
             value = quantity(p.value, NUMBER if model.unitless else p.dimension)
@@ -111,7 +113,8 @@ def _comment(doc: str, span: Span | None) -> str:
 def _provenance_blocks(table: ResultTable, command: str) -> Iterator[Block]:
     if command:
         yield Verbatim(command)
-    rows, versions = [], {}
+    rows = []
+    versions = {}
     for row in table.rows:
         if row.result and (source := row.result.provenance):
             seed = "" if source.seed is None else str(source.seed)

@@ -73,7 +73,8 @@ def parse_valid_statements(source: Source, problems: tuple[Diagnostic, ...]) -> 
 
 def _statement_offsets(text: str) -> list[int]:
     """Return the offsets of the keywords that begin statements."""
-    offsets, depth = [], 0
+    offsets = []
+    depth = 0
     for token in tokens(text, 0):
         if begins_statement(token, depth):
             offsets.append(token.start)

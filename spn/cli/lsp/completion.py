@@ -89,7 +89,8 @@ def complete(analysis: Analysis, offset: int) -> list[Proposal]:
 
 def _statement(before: list[Tok]) -> list[Tok]:
     """Return the tokens of the last statement, or none directly after a brace."""
-    depth, start = 0, len(before)
+    depth = 0
+    start = len(before)
     for at, token in enumerate(before):
         if token.text in "{}" and token.kind == "mark":
             start = len(before) if at == len(before) - 1 else start
@@ -105,7 +106,8 @@ def _statement(before: list[Tok]) -> list[Tok]:
 def _proposals(cursor: _Cursor) -> list[Proposal]:
     if not cursor.before:
         return _keywords(help.STATEMENTS)
-    last, keyword = cursor.last, cursor.keyword
+    last = cursor.last
+    keyword = cursor.keyword
     if last.text == "." and last.kind == "mark":
         return _members(cursor)
     if last.kind == "number":
@@ -126,7 +128,8 @@ def _proposals(cursor: _Cursor) -> list[Proposal]:
 
 
 def _complete_transition(cursor: _Cursor) -> list[Proposal]:
-    words, last = cursor.words(), cursor.last.text
+    words = cursor.words()
+    last = cursor.last.text
     if ":" not in words:
         return _names(cursor, Space.TRANSITION) if cursor.keyword == "join" else []
     clause = next((w for w in reversed(words) if w in AFTER_ARCS or w in (":", "->", "~")), "")
@@ -405,7 +408,8 @@ def _values(cursor: _Cursor) -> list[Proposal]:
 
 def _members(cursor: _Cursor) -> list[Proposal]:
     """Propose the members of the instance, library or table before a dot."""
-    at, depth = len(cursor.before) - 2, 0
+    at = len(cursor.before) - 2
+    depth = 0
     while at > 0 and (depth or cursor.before[at].text == "]"):
         depth += {"]": 1, "[": -1}.get(cursor.before[at].text, 0)
         at -= 1

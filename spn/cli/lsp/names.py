@@ -316,10 +316,8 @@ class _Reader:
         """Return the symbol and scope of the component that a ``use`` statement instantiates."""
         file = region.file
         if s.library is None:
-            symbol, inside = (
-                region.find(Space.COMPONENT, s.component.text),
-                file.inside.get(s.component.text),
-            )
+            symbol = region.find(Space.COMPONENT, s.component.text)
+            inside = file.inside.get(s.component.text)
         else:
             library = file.libraries.get(s.library.text)
             symbol = (

@@ -289,7 +289,8 @@ def _offset(position: lsp.Position, line_index: Lines) -> int:
 
 
 def _range(span: Span, line_index: Lines) -> lsp.Range:
-    start, end = line_index.position(span.start), line_index.position(span.end)
+    start = line_index.position(span.start)
+    end = line_index.position(span.end)
     return lsp.Range(lsp.Position(*start), lsp.Position(*end))
 
 

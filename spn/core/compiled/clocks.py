@@ -114,7 +114,9 @@ def _choose_tolerance(net: Net, ticks: int) -> Tolerance:
         return Tolerance()
     marking = {p.name: max(1, p.initial) for p in net.places}
     capacities = {link.name: link.capacity for link in net.links}
-    longest, longest_rounded, limit = 0.0, 0.0, MAX_TOLERANCE
+    longest = 0.0
+    longest_rounded = 0.0
+    limit = MAX_TOLERANCE
     examples = {
         (id(t.distribution), id(t.transfer), t.name in rounded): t for t in timed_transitions(net)
     }
@@ -124,7 +126,8 @@ def _choose_tolerance(net: Net, ticks: int) -> Tolerance:
             factor *= abs(float(evaluate(t.scale, marking) / evaluate(t.speed, marking))) or 1.0
         for leaf in leaves(t.distribution):
             d = getattr(leaf.distribution, "marginal", leaf.distribution)
-            scale, shift = factor * float(leaf.scale), factor * float(leaf.shift)
+            scale = factor * float(leaf.scale)
+            shift = factor * float(leaf.shift)
             delay = shift + scale * d.mean()
             longest = max(longest, delay if t.name in rounded or d.atoms() else 0.0)
             longest_rounded = max(longest_rounded, delay if t.name in rounded else 0.0)
@@ -190,7 +193,8 @@ def components(speed_groups: Sequence[Group]) -> Iterator[list[int]]:
             users.setdefault(link, []).append(g)
     seen: set[int] = set()
     for start in range(len(speed_groups)):
-        members, pending = [], [start]
+        members = []
+        pending = [start]
         while pending:
             if (g := pending.pop()) not in seen:
                 seen.add(g)
@@ -338,7 +342,8 @@ def common_tick(needs: dict[int, int | None]) -> tuple[int, frozenset[int]]:
     Denominators join the least common multiple in ascending order, unless that would exceed
     ``MAX_TICKS``.
     """
-    ticks, served = 1, set()
+    ticks = 1
+    served = set()
     for i, n in sorted(
         ((i, n) for i, n in needs.items() if n is not None), key=lambda item: item[1]
     ):
@@ -352,7 +357,8 @@ def _factor(t: Timed) -> Exact:
     """Return scale / speed, taking marking-dependent terms and transfer speeds as 1."""
     if t.scale is t.speed is ONE:
         return ONE.value
-    scale, speed = constant(fold(t.scale)), constant(fold(t.speed))
+    scale = constant(fold(t.scale))
+    speed = constant(fold(t.speed))
     numerator = scale if scale is not None and 0 <= scale < math.inf else Fraction(1)
     denominator = (
         speed if t.transfer is None and speed is not None and is_positive(speed) else Fraction(1)
@@ -430,7 +436,8 @@ def _find_limits(leaf: Leaf, *, is_size: bool) -> tuple[float, float]:
     d = leaf.distribution.marginal if isinstance(leaf.distribution, Column) else leaf.distribution
     ends = d.quantile(np.array([0.0, 1.0])) if d.family in _BOUNDED else (0.0, math.inf)
     low, high = (float(leaf.shift) + float(leaf.scale) * float(x) for x in ends)
-    least, most = low * (1 + MARGIN), high * (1 - MARGIN)
+    least = low * (1 + MARGIN)
+    most = high * (1 - MARGIN)
     if d.family in (*PEAKED, *_BOUNDED):
         # The mean of a Weibull distribution can be far above its usual values.
         typical = min(d.mean(), getattr(d, "scale", math.inf))

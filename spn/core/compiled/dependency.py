@@ -34,7 +34,8 @@ def token_changes(t: Transition) -> dict[str, int | None]:
         if arc.kind is FLUSH:
             changes[arc.place] = None
         elif sign := _SIGNS.get(arc.kind):
-            count, total = _constant_count(arc), changes.get(arc.place, 0)
+            count = _constant_count(arc)
+            total = changes.get(arc.place, 0)
             changes[arc.place] = None if count is None or total is None else total + sign * count
     if 0 in changes.values():
         return {place: change for place, change in changes.items() if change != 0}

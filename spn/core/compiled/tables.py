@@ -101,8 +101,10 @@ class Tables:
         self.initial = [min(place.initial, UNLIMITED) for place in net.places]
         self.bandwidths = [float(link.capacity) for link in net.links]
 
-        self._net, self._clockwork = net, clockwork
-        self._places, self._transitions = place_index(net), transition_index(net)
+        self._net = net
+        self._clockwork = clockwork
+        self._places = place_index(net)
+        self._transitions = transition_index(net)
         self._links = {link.name: i for i, link in enumerate(net.links)}
         self._capacities = {p.name: p.capacity for p in net.places if p.capacity is not None}
         self._programs = Programs(self._places)
@@ -157,7 +159,8 @@ class Tables:
 
     def _transition(self, i: int, t: Transition) -> Record:
         budget.check()
-        changes, weight = self._changes[i], self._quantity(t.weight)
+        changes = self._changes[i]
+        weight = self._quantity(t.weight)
         record = DEFAULTS | {
             "guard": -1 if t.guard is None else self._programs.add(t.guard),
             "variable_enabling": self._conditions[i] is None,
@@ -206,7 +209,8 @@ class Tables:
         key: object = id(distribution)
         joint = column = -1
         if isinstance(distribution, Column):
-            key, joint = id(distribution.values), self._clockwork.joint[distribution.row]
+            key = id(distribution.values)
+            joint = self._clockwork.joint[distribution.row]
             if isinstance(distribution, SharedDraw):
                 key = id(distribution.marginal), distribution.interval
             column = self._columns.setdefault(
@@ -231,7 +235,8 @@ class Tables:
     def _rank(self, indices: Sequence[int]) -> Record:
         """Order transitions by priority, and return the span of that order."""
         priorities = {i: -self._net.transitions[i].priority for i in indices}
-        ranked, end = sorted(indices, key=priorities.__getitem__), 0
+        ranked = sorted(indices, key=priorities.__getitem__)
+        end = 0
         for _, level in groupby(ranked, key=priorities.__getitem__):
             records = [self.transitions[i] for i in level]
             weighted = any(record["weighted"] for record in records)
@@ -407,7 +412,8 @@ class Tables:
         for i, (t, record) in enumerate(zip(self._net.transitions, self.transitions, strict=True)):
             resets = [self._transitions[name] for name in t.resets]
             readers: list[tuple[str, int]] = []
-            changed_shared, enables = [], False
+            changed_shared = []
+            enables = False
             for p, k in self._changes[i].items():
                 if p in shared:
                     changed_shared.append(shared[p])
@@ -440,9 +446,12 @@ class Tables:
 
     def _enabling_places(self, immediates: Sequence[int]) -> tuple[set[str], set[str]]:
         """Return the places where more tokens, or fewer, can enable an immediate transition."""
-        on_increase, on_decrease, on_change = set[str](), set[str](), set[str]()
+        on_increase = set[str]()
+        on_decrease = set[str]()
+        on_change = set[str]()
         for i in immediates:
-            t, conditions = self._net.transitions[i], self._conditions[i]
+            t = self._net.transitions[i]
+            conditions = self._conditions[i]
             if conditions is None or t.guard is not None:
                 on_change |= enabling_reads(t, self._capacities)
             else:

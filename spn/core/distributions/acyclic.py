@@ -72,8 +72,11 @@ class Acyclic(Distribution):
         flat = np.maximum(np.ravel(to_floats(x)), 0.0)
         fastest = max(self.rates)
         stay = 1 - np.array(self.rates) / fastest
-        p, total, left = np.array(self.alpha), np.zeros(len(flat)), 1.0
-        steps, max_steps = 0, _steps(fastest * float(flat.max(initial=0.0)))
+        p = np.array(self.alpha)
+        total = np.zeros(len(flat))
+        left = 1.0
+        steps = 0
+        max_steps = _steps(fastest * float(flat.max(initial=0.0)))
         while steps < max_steps and left > 1e-15:
             budget.check()
             out = p * (1 - stay)
@@ -91,7 +94,8 @@ class Acyclic(Distribution):
         return invert_unbounded(self.cdf, p)
 
     def draw(self, rng: Source) -> float:
-        u, i = rng.random(), 0
+        u = rng.random()
+        i = 0
         sums = np.cumsum(self.alpha)
         while i < len(sums) - 1 and u >= sums[i]:
             i += 1

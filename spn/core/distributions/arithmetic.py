@@ -156,7 +156,8 @@ class Total(Combination):
         return above
 
     def quantile(self, p: Floats | float) -> Floats:
-        levels, (low, high) = np.asarray(p), self._range
+        levels = np.asarray(p)
+        (low, high) = self._range
         return np.where(levels <= 0, low, np.where(levels < 1, self._convolution.quantile(p), high))
 
     def spelling(self, style: Style) -> str:

@@ -131,7 +131,8 @@ class Distribution(ABC):
 
     def cv(self) -> float:
         """Return the coefficient of variation: 0 for a constant, NaN if undefined."""
-        mean, variance = self.mean(), self.variance()
+        mean = self.mean()
+        variance = self.variance()
         if variance == 0:
             return 0.0
         return (

@@ -41,13 +41,15 @@ class Beta(Distribution):
     family: ClassVar[str] = "beta"
 
     def __post_init__(self) -> None:
-        alpha, beta = positive("alpha", self.alpha), positive("beta", self.beta)
+        alpha = positive("alpha", self.alpha)
+        beta = positive("beta", self.beta)
         if min(alpha, beta) < LEAST:
             raise ValueError(
                 f"alpha and beta must be at least {LEAST:g}; for a two-point distribution use "
                 "mix(p: det(low), q: det(high))"
             )
-        low, high = not_negative("low", self.low), finite("high", self.high)
+        low = not_negative("low", self.low)
+        high = finite("high", self.high)
         if high <= low:
             raise ValueError(f"beta needs low < high, but {low:g} is not below {high:g}")
         assign(self, alpha=alpha, beta=beta, low=low, high=high)
@@ -78,7 +80,8 @@ class Beta(Distribution):
 
     def draw(self, rng: Source) -> float:
         while True:
-            g, h = rng.standard_gamma(self.alpha), rng.standard_gamma(self.beta)
+            g = rng.standard_gamma(self.alpha)
+            h = rng.standard_gamma(self.beta)
             if g + h > 0:
                 return self.low + (self.high - self.low) * (g / (g + h))
 

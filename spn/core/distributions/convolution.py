@@ -32,7 +32,8 @@ from spn.core.distributions.histogram import (
 
 TERM_TOLERANCE = 1e-6  # relative error in the tail probabilities of a single term
 GRID_TOLERANCE = 3e-4  # bound on second differences, which are about ten times the error
-MIN_POINTS, MAX_POINTS = 2**10, 2**17
+MIN_POINTS = 2**10
+MAX_POINTS = 2**17
 ZOOM = 8  # ratio of successive ranges
 MAX_RANGES = 200
 RESOLUTION = 1e-8  # shortest range, relative to a typical value
@@ -55,7 +56,8 @@ class _Term:
 
     def on_grid(self, step: float, size: int, threshold: float) -> Floats:
         """Return the masses on a grid of the atoms above ``threshold``, and those of the rest."""
-        start, exact = self.limits()[0], self.probabilities > threshold
+        start = self.limits()[0]
+        exact = self.probabilities > threshold
         atoms = _deposit((self.values[exact] - start) / step, self.probabilities[exact], size)
         rest = _deposit((self.values[~exact] - start) / step, self.probabilities[~exact], size)
         if part := self.continuous:
@@ -106,7 +108,8 @@ def _add(a: _Term, b: _Term, ticks: int) -> _Term:
         atoms = _add_atoms(a, b, threshold, ticks)
     if not any(x.continuous or (x.probabilities <= threshold).any() for x in (a, b)):
         return _Term(*atoms, 0.0, None)
-    (start, end), pieces = np.add(a.limits(), b.limits()), []
+    (start, end) = np.add(a.limits(), b.limits())
+    pieces = []
     width = 1.01 * (end - start)
     medians = [float(term.continuous.quantile(0.5)) for term in (a, b) if term.continuous]
     shortest = max(
@@ -121,7 +124,8 @@ def _add(a: _Term, b: _Term, ticks: int) -> _Term:
         pieces.append(piece[:, upper])
     x, below, above = np.concatenate([[[0], [0], [1]], piece, *pieces[::-1]], axis=1)
     above[0] = above[1] + below[1]
-    below, above = np.maximum.accumulate(below), np.maximum.accumulate(above[::-1])[::-1]
+    below = np.maximum.accumulate(below)
+    above = np.maximum.accumulate(above[::-1])[::-1]
     masses = bin_masses(below, np.maximum(above, 0.0))
     # The grid must not spread a bounded sum beyond its range.
     weight, part = trim(np.minimum(start + x, end), masses, CUTOFF)
@@ -130,20 +134,23 @@ def _add(a: _Term, b: _Term, ticks: int) -> _Term:
 
 def _add_atoms(a: _Term, b: _Term, threshold: float, ticks: int) -> tuple[Floats, Floats]:
     """Return the sums of the atoms that are more likely than ``threshold``."""
-    i, j = a.probabilities > threshold, b.probabilities > threshold
+    i = a.probabilities > threshold
+    j = b.probabilities > threshold
     sums = np.add.outer(a.values[i], b.values[j]).ravel()
     values, index = np.unique(np.rint(sums * ticks) / ticks if ticks else sums, return_inverse=True)
     weights = np.bincount(index, np.outer(a.probabilities[i], b.probabilities[j]).ravel())
     possible = weights > CUTOFF**2
     if not threshold and len(values):  # The extremes decide whether a deadline can be missed.
-        possible[[0, -1]], weights = True, np.maximum(weights, LEAST_PROBABILITY)
+        possible[[0, -1]] = True
+        weights = np.maximum(weights, LEAST_PROBABILITY)
     return values[possible], weights[possible].astype(float)
 
 
 def _convolve_range(a: _Term, b: _Term, width: float, threshold: float) -> Floats:
     """Return points within ``width`` of the least sum, and the continuous mass on either side."""
     # No grid resolves the jumps at thousands of unlikely atoms.
-    size, limit = MIN_POINTS, MAX_POINTS // 16 if threshold else MAX_POINTS
+    size = MIN_POINTS
+    limit = MAX_POINTS // 16 if threshold else MAX_POINTS
     while True:
         budget.check()
         step = width / (size - 1)
@@ -151,7 +158,8 @@ def _convolve_range(a: _Term, b: _Term, width: float, threshold: float) -> Float
         second = first if b is a else np.fft.rfft(b.on_grid(step, size, threshold), 2 * size)
         masses = np.fft.irfft(first[1] * second.sum(axis=0) + first[0] * second[1])
         # The last point of a grid also holds all the mass beyond it.
-        below, above = np.cumsum(masses[: size - 2]), np.cumsum(masses[::-1])[::-1][1 : size - 1]
+        below = np.cumsum(masses[: size - 2])
+        above = np.cumsum(masses[::-1])[::-1][1 : size - 1]
         second_difference = np.diff(masses[: size - 1])
         curvature = np.abs(second_difference) / allowed_error(below, above, GRID_TOLERANCE)
         excess = curvature[size // ZOOM :].max()

@@ -55,7 +55,8 @@ class Coxian(Markovian):
         assign(self, rates=rates, completion=completion)
 
     def draw(self, rng: Source) -> float:
-        total, last = 0.0, len(self.rates) - 1
+        total = 0.0
+        last = len(self.rates) - 1
         for i, rate in enumerate(self.rates):
             total += rng.standard_exponential() / rate
             if i < last and rng.random() < self.completion[i]:
@@ -63,7 +64,9 @@ class Coxian(Markovian):
         return total
 
     def phase_type(self) -> PhaseType:
-        n, r, c = len(self.rates), self.rates, self.completion
+        n = len(self.rates)
+        r = self.rates
+        c = self.completion
         rows = (
             tuple(-r[i] if j == i else r[i] * (1 - c[i]) if j == i + 1 else 0.0 for j in range(n))
             for i in range(n)

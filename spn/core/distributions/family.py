@@ -178,7 +178,8 @@ def probabilities(name: str, values: Sequence[Exact]) -> tuple[float, ...]:
 
 def cumulative(probs: Sequence[float]) -> tuple[float, ...]:
     """Return cumulative probabilities, with the last set to exactly 1."""
-    total, sums = 0.0, []
+    total = 0.0
+    sums = []
     for p in probs:
         total += p
         sums.append(total)

@@ -79,7 +79,8 @@ class Gamma(Distribution):
 
 def by_moments(arguments: Arguments) -> Gamma:
     """Build a gamma distribution from the arguments ``mean`` and ``cv``."""
-    mean, cv = positive("mean", scalar(arguments, "mean")), spread("cv", scalar(arguments, "cv"))
+    mean = positive("mean", scalar(arguments, "mean"))
+    cv = spread("cv", scalar(arguments, "cv"))
     return Gamma(shape=1 / cv**2, scale=mean * cv**2)
 
 

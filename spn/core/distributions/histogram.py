@@ -21,7 +21,8 @@ from spn.core.expr.nodes import Exact
 from spn.kernels import Sampler
 
 # Errors are relative down to these probabilities. Maxima magnify the upper tail.
-LOWER_TAIL, UPPER_TAIL = 1e-6, 1e-10
+LOWER_TAIL = 1e-6
+UPPER_TAIL = 1e-10
 ROUNDING = 1e-15  # absolute error of a computed probability
 JUMP_WIDTH = 1e-12  # relative half-width of the bin around an atom
 LEAST_PROBABILITY = 1e-300  # given to extreme values that are even less likely
@@ -36,7 +37,8 @@ class Histogram(Distribution):
     edges: Floats
     masses: Floats
     family: ClassVar[str] = "histogram"
-    __eq__, __hash__ = object.__eq__, object.__hash__
+    __eq__ = object.__eq__
+    __hash__ = object.__hash__
 
     def __post_init__(self) -> None:
         assign(self, sample_size=0)  # only subclasses with slots get the default
@@ -55,7 +57,8 @@ class Histogram(Distribution):
         return float(self.masses @ (self.edges[1:] + self.edges[:-1]) / 2)
 
     def variance(self) -> float:
-        low, high = self.edges[:-1] - self.mean(), self.edges[1:] - self.mean()
+        low = self.edges[:-1] - self.mean()
+        high = self.edges[1:] - self.mean()
         return float(self.masses @ (low * low + low * high + high * high) / 3)
 
     def cdf(self, x: Floats | float) -> Floats:
@@ -68,7 +71,9 @@ class Histogram(Distribution):
         return np.asarray(np.interp(p, self._below, self.edges))
 
     def draw(self, rng: Source) -> float:
-        u, levels, edges = rng.random(), self._below, self.edges
+        u = rng.random()
+        levels = self._below
+        edges = self.edges
         i = bisect_right(levels, u)
         fraction = (u - levels[i - 1]) / (levels[i] - levels[i - 1])
         return float(edges[i - 1] + (edges[i] - edges[i - 1]) * fraction)
@@ -129,7 +134,8 @@ def decompose(distribution: Distribution, support: Distribution, tolerance: floa
     jumps = np.array(values, dtype=float)
     margin = JUMP_WIDTH * jumps + np.finfo(float).tiny
     x = np.union1d(np.setdiff1d(breakpoints([support]), jumps), [jumps - margin, jumps + margin])
-    below, above = distribution.cdf(x), distribution.survival(x)
+    below = distribution.cdf(x)
+    above = distribution.survival(x)
     pending = np.setdiff1d(np.arange(len(x) - 1), np.searchsorted(x, jumps) - 1)
     for _ in range(MAX_HALVINGS):
         budget.check()
@@ -137,7 +143,8 @@ def decompose(distribution: Distribution, support: Distribution, tolerance: floa
         if not len(pending) or len(x) > MAX_BINS:
             break
         middle = (x[pending] + x[pending + 1]) / 2
-        low, high = distribution.cdf(middle), distribution.survival(middle)
+        low = distribution.cdf(middle)
+        high = distribution.survival(middle)
         linear = [(tail[pending] + tail[pending + 1]) / 2 for tail in (below, above)]
         error = np.where(low < high, low - linear[0], high - linear[1])
         coarse = np.abs(error) > allowed_error(low, high, tolerance)
@@ -160,9 +167,11 @@ def decompose(distribution: Distribution, support: Distribution, tolerance: floa
 
 def trim(edges: Floats, masses: Floats, cutoff: float) -> tuple[float, Histogram | None]:
     """Return the total mass, and the histogram without the ends of probability below ``cutoff``."""
-    below, above = np.cumsum(masses), np.cumsum(masses[::-1])[::-1]
+    below = np.cumsum(masses)
+    above = np.cumsum(masses[::-1])[::-1]
     kept = np.flatnonzero((below > cutoff) & (above > cutoff))
     if not len(kept):
         return 0.0, None
-    edges, masses = edges[kept[0] : kept[-1] + 2], masses[kept[0] : kept[-1] + 1]
+    edges = edges[kept[0] : kept[-1] + 2]
+    masses = masses[kept[0] : kept[-1] + 1]
     return min(1.0, float(above[0])), Histogram(edges=edges, masses=masses / masses.sum())

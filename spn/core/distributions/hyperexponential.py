@@ -42,7 +42,8 @@ class HyperExponential(Distribution):
     family: ClassVar[str] = "hyperexp"
 
     def __post_init__(self) -> None:
-        probs, rates = probabilities("probs", self.probs), positive_rates(self.rates)
+        probs = probabilities("probs", self.probs)
+        rates = positive_rates(self.rates)
         if len(probs) != len(rates):
             raise ValueError(
                 f"probs and rates must have the same length, got {len(probs)} and {len(rates)}"

@@ -59,7 +59,8 @@ class HypoExponential(Distribution):
         return total
 
     def phase_type(self) -> PhaseType:
-        n, r = len(self.rates), self.rates
+        n = len(self.rates)
+        r = self.rates
         rows = (
             tuple(-r[i] if j == i else r[i] if j == i + 1 else 0.0 for j in range(n))
             for i in range(n)

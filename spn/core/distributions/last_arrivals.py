@@ -53,8 +53,11 @@ def _sample_pareto_fronts(first: Distribution, second: Distribution, n: int) -> 
     the rectangle of quantiles between them. The sample is a fixed Latin hypercube. The result has
     shape (2, pairs, ROWS) and is padded with zeros.
     """
-    rng, both = np.random.default_rng(0), (first, second)
-    remaining, low, high = np.full(ROWS, n), np.zeros((2, 1)), np.ones((2, 1))
+    rng = np.random.default_rng(0)
+    both = (first, second)
+    remaining = np.full(ROWS, n)
+    low = np.zeros((2, 1))
+    high = np.ones((2, 1))
     pairs: list[Floats] = []
     while remaining.any():
         cells = rng.permuted(np.tile(np.arange(ROWS), (5, 1)), axis=1)
@@ -79,12 +82,14 @@ def _equal_cell_means(distribution: Distribution) -> Floats:
     if (atoms := distribution.atoms()) is not None:
         values, weights = np.array(sorted(atoms), dtype=float).T
     else:
-        values, weights = distribution.quantile((LEVELS[1:] + LEVELS[:-1]) / 2), np.diff(LEVELS)
+        values = distribution.quantile((LEVELS[1:] + LEVELS[:-1]) / 2)
+        weights = np.diff(LEVELS)
         # A gap between two modes must not lie within a cell.
         is_gap = np.diff(values) * weights[1:] > MAX_MEAN_ERROR / 2 * distribution.mean()
         if is_gap.any():
             levels = np.union1d(LEVELS, distribution.cdf((values[1:] + values[:-1])[is_gap] / 2))
-            values, weights = distribution.quantile((levels[1:] + levels[:-1]) / 2), np.diff(levels)
+            values = distribution.quantile((levels[1:] + levels[:-1]) / 2)
+            weights = np.diff(levels)
         ratio = distribution.mean() / (values @ weights)
         if not abs(ratio - 1) < MAX_MEAN_ERROR:
             raise ValueError(f"the tail of {distribution.describe()} is too heavy to tabulate")

@@ -16,7 +16,8 @@ from spn.core.distributions.family import cumulative
 from spn.core.distributions.random import Source
 from spn.core.expr.nodes import Exact
 
-ONE, ZERO = Fraction(1), Fraction(0)
+ONE = Fraction(1)
+ZERO = Fraction(0)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -38,7 +38,8 @@ class Lognormal(Distribution):
     family: ClassVar[str] = "lognormal"
 
     def __post_init__(self) -> None:
-        mu, sigma = finite("mu", self.mu), spread("sigma", self.sigma)
+        mu = finite("mu", self.mu)
+        sigma = spread("sigma", self.sigma)
         if abs(mu) > 600 or sigma > MAX_SIGMA:
             raise ValueError(
                 f"lognormal(mu={mu:g}, sigma={sigma:g}) overflows; mu is "
@@ -98,7 +99,8 @@ def _normal_quantile(p: Floats | float) -> Floats:
         from scipy.special import ndtri
 
         return np.asarray(ndtri(p))
-    inverse, ends = NormalDist().inv_cdf, {0: -math.inf, 1: math.inf}
+    inverse = NormalDist().inv_cdf
+    ends = {0: -math.inf, 1: math.inf}
     values = [inverse(x) if 0 < x < 1 else ends.get(x, math.nan) for x in np.ravel(p).tolist()]
     return np.reshape(values, np.shape(p))
 
@@ -108,7 +110,8 @@ def _exp(x: float) -> float:
 
 
 def _by_moments(arguments: Arguments) -> Lognormal:
-    mean, cv = positive("mean", scalar(arguments, "mean")), spread("cv", scalar(arguments, "cv"))
+    mean = positive("mean", scalar(arguments, "mean"))
+    cv = spread("cv", scalar(arguments, "cv"))
     square = math.log1p(cv * cv)
     return Lognormal(mu=math.log(mean) - square / 2, sigma=math.sqrt(square))
 

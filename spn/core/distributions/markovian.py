@@ -89,7 +89,8 @@ def _uniformise(chain: PhaseType, x: Floats) -> Floats:
     sizes = np.minimum(2 ** np.ceil(np.log2(_steps(mean))), len(absorption)).astype(int)
     sums = np.empty((2, len(x)))
     for size in np.unique(sizes).tolist():
-        k, group = np.arange(size)[:, None], np.flatnonzero(sizes == size)
+        k = np.arange(size)[:, None]
+        group = np.flatnonzero(sizes == size)
         for part in np.array_split(group, 1 + len(group) * size // BLOCK):
             budget.check()
             logs = k * log_mean[part] - gammaln(k + 1.0)
@@ -170,10 +171,12 @@ class Walk:
 
 def walk(chain: PhaseType) -> Walk:
     """Tabulate the exit rates and cumulative jump probabilities used to sample a chain."""
-    totals, jumps = [], []
+    totals = []
+    jumps = []
     for i, row in enumerate(chain.generator):
         total = -row[i]
-        sums, running = [], 0.0
+        sums = []
+        running = 0.0
         for j, rate in enumerate(row):
             running += 0.0 if j == i else rate / total
             sums.append(running)

@@ -61,7 +61,8 @@ class Mixture(Distribution):
     def quantile(self, p: Floats | float) -> Floats:
         """Find quantiles by bisection between the extreme quantiles of the components."""
         ends = np.array([distribution.quantile(p) for _, distribution in self.parts])
-        low, high = ends.min(axis=0), ends.max(axis=0)
+        low = ends.min(axis=0)
+        high = ends.max(axis=0)
         enough = (self.cdf(low) >= p) | (low == high)
         between = invert(self.cdf, p, np.where(enough, high, low), high)
         return np.where(np.asarray(p) >= 1, high, np.where(enough, low, between))
@@ -105,7 +106,8 @@ class Mixture(Distribution):
 
 def _block_diagonal(probs: list[float], chains: list[PhaseType]) -> PhaseType:
     alpha = tuple(p * a for p, chain in zip(probs, chains, strict=True) for a in chain.alpha)
-    rows, before = [], 0
+    rows = []
+    before = 0
     for chain in chains:
         after = len(alpha) - before - len(chain.alpha)
         rows += [(0.0,) * before + row + (0.0,) * after for row in chain.generator]

@@ -39,7 +39,8 @@ class TruncatedNormal(Distribution):
     family: ClassVar[str] = "normal"
 
     def __post_init__(self) -> None:
-        mu, sigma = finite("mean", self.mu), spread("sd", self.sigma)
+        mu = finite("mean", self.mu)
+        sigma = spread("sd", self.sigma)
         share = math.erfc(-mu / sigma / math.sqrt(2)) / 2
         if share < MIN_SHARE:
             raise ValueError(

@@ -110,7 +110,8 @@ def doublings(
     survival: Callable[[Floats], Floats], last: float, size: float, share: float = NEGLIGIBLE
 ) -> list[float]:
     """Return successive doublings of ``last`` until the tail is below ``share * size``."""
-    end, points = last or size, [] if last else [size]
+    end = last or size
+    points = [] if last else [size]
     while end < MAX_TIME and end * float(survival(np.array([end]))[0]) > share * size:
         end *= 2
         points.append(end)
@@ -128,10 +129,8 @@ def _power_tail(survival: Callable[[Floats], Floats], end: float) -> tuple[float
     ).tolist()
     if now == 0:
         return 0.0, 0.0
-    index, other = (
-        math.log2(before / now) / TAIL_OCTAVES,
-        math.log2(earlier / before) / TAIL_OCTAVES,
-    )
+    index = math.log2(before / now) / TAIL_OCTAVES
+    other = math.log2(earlier / before) / TAIL_OCTAVES
     if index <= 1:
         return math.inf, 0.0
     integral = end * now / (index - 1)
@@ -147,7 +146,8 @@ def breakpoints(distributions: Sequence[Distribution]) -> Floats:
     points: set[float] = {0.0}
     for distribution in distributions:
         for leaf in leaves(distribution):
-            scale, shift = float(leaf.scale), float(leaf.shift)
+            scale = float(leaf.scale)
+            shift = float(leaf.shift)
             atoms = leaf.distribution.atoms()
             inner = (
                 np.array([float(v) for v, _ in atoms])
@@ -160,7 +160,8 @@ def breakpoints(distributions: Sequence[Distribution]) -> Floats:
 
 def _grade(points: Floats) -> Floats:
     """Divide intervals that are much wider than a neighbour, whose mode has its tail in them."""
-    gaps, factors = np.diff(points[np.isfinite(points)]), 8.0 ** np.arange(1, 17)
+    gaps = np.diff(points[np.isfinite(points)])
+    factors = 8.0 ** np.arange(1, 17)
     graded = [points]
     for point, left, right in zip(points[1:], gaps, gaps[1:], strict=False):
         steps = factors[factors * (8 * min(left, right)) < max(left, right)]
@@ -187,7 +188,8 @@ def integrate(
     ``tolerance`` is relative to the largest integral plus ``more``, the size of any term that the
     caller will add.
     """
-    low, high = points[:-1], points[1:]
+    low = points[:-1]
+    high = points[1:]
     total = error = np.zeros(1)
     for k in range(HALVINGS + 1):
         if not len(low):
@@ -203,10 +205,8 @@ def integrate(
         open_ &= open_.sum() <= max(MAX_INTERVALS, 8 * len(points))
         total = total + halves[:, ~open_].sum(axis=1)
         error = error + deviation[:, ~open_].sum(axis=1)
-        low, high = (
-            np.concatenate([low[open_], middle[open_]]),
-            np.concatenate([middle[open_], high[open_]]),
-        )
+        low = np.concatenate([low[open_], middle[open_]])
+        high = np.concatenate([middle[open_], high[open_]])
     return np.asarray(total), np.asarray(error)
 
 

@@ -56,7 +56,8 @@ class PhaseTypeDistribution(Markovian):
         assign(self, alpha=alpha, generator=generator, walk=walk(chain))
 
     def draw(self, rng: Source) -> float:
-        total, phase = 0.0, _pick(self.walk.first, rng.random())
+        total = 0.0
+        phase = _pick(self.walk.first, rng.random())
         while phase < len(self.alpha):
             total += rng.standard_exponential() / self.walk.totals[phase]
             phase = _pick(self.walk.jumps[phase], rng.random())

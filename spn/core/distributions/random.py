@@ -74,7 +74,8 @@ class Random:
         a, b, c, d = self.words
         total = (a + d) & _WORD
         result = (((total << 23) & _WORD | total >> 41) + a) & _WORD
-        c, d = c ^ a, d ^ b
+        c = c ^ a
+        d = d ^ b
         self.words = a ^ d, b ^ c, c ^ ((b << 17) & _WORD), ((d << 45) & _WORD) | d >> 19
         return result
 
@@ -86,7 +87,8 @@ class Random:
         """Exponential with mean 1."""
         while True:
             bits = self.bits() >> 3
-            layer, steps = bits & 0xFF, bits >> 8
+            layer = bits & 0xFF
+            steps = bits >> 8
             x = steps * EXPONENTIAL_LAYERS[layer]["width"]
             if steps < EXPONENTIAL_LAYERS[layer]["accept"]:
                 return x
@@ -100,7 +102,9 @@ class Random:
         """Sample a standard normal variate by the ziggurat method."""
         while True:
             bits = self.bits() >> 2
-            sign, layer, steps = 1.0 - 2.0 * (bits & 1), bits >> 1 & 0xFF, bits >> 9
+            sign = 1.0 - 2.0 * (bits & 1)
+            layer = bits >> 1 & 0xFF
+            steps = bits >> 9
             x = steps * NORMAL_LAYERS[layer]["width"]
             if steps < NORMAL_LAYERS[layer]["accept"]:
                 return sign * x

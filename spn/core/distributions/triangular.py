@@ -34,11 +34,9 @@ class Triangular(Distribution):
     family: ClassVar[str] = "triangular"
 
     def __post_init__(self) -> None:
-        low, mode, high = (
-            not_negative("low", self.low),
-            finite("mode", self.mode),
-            finite("high", self.high),
-        )
+        low = not_negative("low", self.low)
+        mode = finite("mode", self.mode)
+        high = finite("high", self.high)
         if not low <= mode <= high or low == high:
             raise ValueError(
                 f"triangular needs low <= mode <= high and low < high, not {low:g}, {mode:g}, "
@@ -50,13 +48,15 @@ class Triangular(Distribution):
         return (self.low + self.mode + self.high) / 3
 
     def variance(self) -> float:
-        rise, width = self.mode - self.low, self.high - self.low
+        rise = self.mode - self.low
+        width = self.high - self.low
         return (width * width - rise * width + rise * rise) / 18
 
     def cdf(self, x: Floats | float) -> Floats:
         at = np.clip(to_floats(x), self.low, self.high)
         width = self.high - self.low
-        rise, fall = max(self.mode - self.low, 5e-324), max(self.high - self.mode, 5e-324)
+        rise = max(self.mode - self.low, 5e-324)
+        fall = max(self.high - self.mode, 5e-324)
         left = ((at - self.low) / width) * (np.minimum(at - self.low, rise) / rise)
         right = 1 - ((self.high - at) / width) * (np.minimum(self.high - at, fall) / fall)
         return np.asarray(np.where(at < self.mode, left, right))
@@ -71,7 +71,9 @@ class Triangular(Distribution):
 
     def quantile(self, p: Floats | float) -> Floats:
         u = np.asarray(p, dtype=float)
-        width, rise, fall = self.high - self.low, self.mode - self.low, self.high - self.mode
+        width = self.high - self.low
+        rise = self.mode - self.low
+        fall = self.high - self.mode
         return np.asarray(
             np.where(
                 u * width < rise,
@@ -82,7 +84,9 @@ class Triangular(Distribution):
 
     def draw(self, rng: Source) -> float:
         u = rng.random()
-        width, rise, fall = self.high - self.low, self.mode - self.low, self.high - self.mode
+        width = self.high - self.low
+        rise = self.mode - self.low
+        fall = self.high - self.mode
         if u * width < rise:
             return self.low + math.sqrt(u * width * rise)
         return self.high - math.sqrt((1 - u) * width * fall)

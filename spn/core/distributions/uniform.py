@@ -32,7 +32,8 @@ class Uniform(Distribution):
     family: ClassVar[str] = "uniform"
 
     def __post_init__(self) -> None:
-        low, high = not_negative("low", self.low), finite("high", self.high)
+        low = not_negative("low", self.low)
+        high = finite("high", self.high)
         if high <= low:
             raise ValueError(f"uniform needs low < high, but {low:g} is not below {high:g}")
         assign(self, low=low, high=high)

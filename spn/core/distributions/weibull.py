@@ -24,7 +24,8 @@ from spn.core.distributions.family import (
 from spn.core.distributions.random import Source
 from spn.kernels import Sampler
 
-LOW_CV, HIGH_CV = 1e-4, 1e4
+LOW_CV = 1e-4
+HIGH_CV = 1e4
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -91,7 +92,8 @@ def _exp_minus_1(x: float) -> float:
 def _shape_of(cv: float) -> float:
     """Find the shape for a coefficient of variation by bisection on a log scale."""
     target = math.log1p(cv * cv)
-    low, high = math.log(0.02), math.log(1e6)
+    low = math.log(0.02)
+    high = math.log(1e6)
     while True:
         middle = (low + high) / 2
         if middle in (low, high):
@@ -113,7 +115,8 @@ def _by_shape(arguments: Arguments) -> Weibull:
 
 
 def _by_moments(arguments: Arguments) -> Weibull:
-    mean, cv = positive("mean", scalar(arguments, "mean")), spread("cv", scalar(arguments, "cv"))
+    mean = positive("mean", scalar(arguments, "mean"))
+    cv = spread("cv", scalar(arguments, "cv"))
     if not LOW_CV <= cv <= HIGH_CV:
         raise ValueError(
             f"weibull(mean=, cv=) takes cv from {LOW_CV:g} to {HIGH_CV:g}, not {cv:g}; give "

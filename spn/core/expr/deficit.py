@@ -130,7 +130,8 @@ def _operand_deficit(x: Node) -> Node:
 
 
 def _comparison_deficit(c: Binary) -> Node:
-    a, b = c.left, c.right
+    a = c.left
+    b = c.right
     match c.op:
         case BinaryOp.GE:
             return _above_zero(b - a)
@@ -156,7 +157,8 @@ def _negate(x: Node) -> Node | None:
         case Binary(op=op, left=a, right=b) if op in _OPPOSITE:
             return Binary(_OPPOSITE[op], a, b)
         case Binary(op=BinaryOp.AND | BinaryOp.OR as op, left=a, right=b):
-            left, right = _negate(a), _negate(b)
+            left = _negate(a)
+            right = _negate(b)
             if left is None or right is None:
                 return None
             return Binary(BinaryOp.OR if op is BinaryOp.AND else BinaryOp.AND, left, right)

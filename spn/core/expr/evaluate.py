@@ -30,10 +30,9 @@ from spn.core.expr.nodes import (
 )
 
 MAX_BITS = 4096  # larger powers are computed in floating point
-ROUNDING, MAX_ROUNDED = (
-    2.0**-49,
-    2.0**30,
-)  # relative error that floor and ceil forgive, up to that size
+# relative error that floor and ceil forgive, up to that size
+ROUNDING = 2.0**-49
+MAX_ROUNDED = 2.0**30
 
 
 class UndefinedError(ArithmeticError):
@@ -203,7 +202,8 @@ def fold(node: Node) -> Node:
         case Unary(operand=x):
             folded: Node = replace(node, operand=fold(x))
         case Binary(left=a, right=b):
-            left, right = fold(a), fold(b)
+            left = fold(a)
+            right = fold(b)
             folded = node if left is a and right is b else replace(node, left=left, right=right)
         case Conditional(test=c, then=a, otherwise=b):
             test = fold(c)

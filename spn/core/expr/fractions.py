@@ -49,7 +49,8 @@ def _split(node: Node) -> tuple[Node, Node]:
     """Return a numerator, and a denominator that is 0 wherever the expression divides by 0."""
     match node:
         case Binary(op=BinaryOp.ADD | BinaryOp.SUB | BinaryOp.MUL | BinaryOp.DIV as op):
-            (a, b), (c, d) = _split(node.left), _split(node.right)
+            (a, b) = _split(node.left)
+            (c, d) = _split(node.right)
             if op is BinaryOp.MUL:
                 return _times(a, c), _times(b, d)
             if op is not BinaryOp.DIV:
@@ -67,13 +68,15 @@ def _split(node: Node) -> tuple[Node, Node]:
             a, b = _split(x)
             return call("abs", a), b if b is ONE else call("abs", b)
         case Call(function=Function.MIN | Function.MAX as f, arguments=(x, y)):
-            (a, b), (c, d) = _split(x), _split(y)
+            (a, b) = _split(x)
+            (c, d) = _split(y)
             if (common := _times(b, d)) is not ONE:
                 # The square is positive, so multiplying by it keeps the order.
                 scaled = (_times(p, common) for p in (_times(a, d), _times(c, b)))
                 return Call(f, tuple(scaled)), _times(common, common)
         case Conditional(test=test):
-            (a, b), (c, d) = _split(node.then), _split(node.otherwise)
+            (a, b) = _split(node.then)
+            (c, d) = _split(node.otherwise)
             if _times(b, d) is not ONE:
                 return Conditional(test, a, c), Conditional(test, b, d)
     return node, ONE

@@ -135,10 +135,8 @@ def _add_clock_arcs(
 def _adjustments(t: Timed, net: Net, place: str) -> list[Immediate]:
     """Build immediates that start a missing clock and drop a disabled restart clock."""
     enabled = running_clocks(t, net) > 0
-    none, start = (
-        Arc(kind=ArcKind.INHIBITOR, place=place),
-        Arc(kind=ArcKind.OUTPUT, place=place, multiplicity=as_node(2)),
-    )
+    none = Arc(kind=ArcKind.INHIBITOR, place=place)
+    start = Arc(kind=ArcKind.OUTPUT, place=place, multiplicity=as_node(2))
     immediates = [Immediate(name=f"{place} starts", arcs=(none, start), guard=enabled, span=t.span)]
     if t.memory is not Memory.RESUME and not repeats(t):
         stop = (Arc(kind=ArcKind.TEST, place=place), Arc(kind=ArcKind.FLUSH, place=place))

@@ -40,7 +40,9 @@ NEEDS = (ArcKind.INPUT, ArcKind.TEST)  # arcs that require tokens
 
 
 # For loops over all arcs: Python 3.11 takes as long for ``ArcKind.INPUT`` as for three calls.
-INPUT, OUTPUT, FLUSH = ArcKind.INPUT, ArcKind.OUTPUT, ArcKind.FLUSH
+INPUT = ArcKind.INPUT
+OUTPUT = ArcKind.OUTPUT
+FLUSH = ArcKind.FLUSH
 
 
 class Memory(StrEnum):

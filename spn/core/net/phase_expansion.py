@@ -175,7 +175,8 @@ def skeleton(net: Net) -> Net:
 
 def phases_of(t: Timed) -> PhaseType:
     """Return the phase-type representation of the scaled work, or raise ValueError."""
-    chain, scale = t.distribution.phase_type(), constant(t.scale)
+    chain = t.distribution.phase_type()
+    scale = constant(t.scale)
     if chain is None or scale is None or not 0 < scale < float("inf") or t.memory is Memory.REPEAT:
         raise ValueError(f"{t.name} has no phase-type expansion")
     if scale == 1:
@@ -214,7 +215,8 @@ def _start_arcs(arcs: tuple[Arc, ...], direct_starts: DirectStarts) -> Iterator[
             continue
         ended = any(a.kind is ArcKind.INPUT and a.place == place for a in arcs)
         if put or ended:
-            before, servers = Tokens(place), as_node(int(max_clocks))
+            before = Tokens(place)
+            servers = as_node(int(max_clocks))
             after = _sum(
                 [before, *(a.multiplicity for a in put), *([as_node(-1)] if ended else [])]
             )
@@ -276,7 +278,10 @@ class _Expander(ABC):
     def __init__(
         self, t: Timed, distribution: PhaseType, level: int, net: Net, name: Callable[[str], str]
     ) -> None:
-        self.t, self.distribution, self.level, self.name = t, distribution, level, name
+        self.t = t
+        self.distribution = distribution
+        self.level = level
+        self.name = name
         self.n = len(distribution.alpha)
         self.persistent = is_persistent(t, net)
         self.resumes = t.memory is Memory.RESUME and not self.persistent
@@ -345,12 +350,11 @@ class _Expander(ABC):
 
         The branches of a clock form a single transfer, so they divide its share and cap.
         """
-        distribution, transfer = Exponential(rate=rate), self.t.transfer
+        distribution = Exponential(rate=rate)
+        transfer = self.t.transfer
         if transfer is not None and branches > 1:
-            distribution, transfer = (
-                Exponential(rate=rate * branches),
-                _split_transfer(transfer, branches),
-            )
+            distribution = Exponential(rate=rate * branches)
+            transfer = _split_transfer(transfer, branches)
         return replace(
             self.t,
             name=name,
@@ -443,7 +447,8 @@ class _SingleServer(_Expander):
         )
 
     def adjustments(self) -> list[Transition]:
-        enabled, idle = self.clocks > 0, _arc(ArcKind.INHIBITOR, self.stage)
+        enabled = self.clocks > 0
+        idle = _arc(ArcKind.INHIBITOR, self.stage)
         save_phase = [
             Arc(kind=ArcKind.OUTPUT, place=p, multiplicity=Tokens(self.stage))
             for p in self.suspended
@@ -536,7 +541,8 @@ class _MultiServer(_Expander):
         transitions: list[Transition] = []
         if not self.running:
             return transitions
-        fewer, more = Tokens(self.running[0]) < self.clocks, Tokens(self.running[0]) > self.clocks
+        fewer = Tokens(self.running[0]) < self.clocks
+        more = Tokens(self.running[0]) > self.clocks
         for i, alpha in enumerate(self.distribution.alpha):
             runs = [self.phase[i], *self.running]
             suspended = [*self.suspended[i : i + 1], *self.held]
@@ -640,7 +646,8 @@ def _test_conditions(t: Timed) -> Iterable[Node]:
 def _capacity_conditions(t: Timed, net: Net) -> Iterable[Node]:
     """Yield the conditions that no output place exceeds its capacity after firing."""
     capacity = {p.name: p.capacity for p in net.places if p.capacity is not None}
-    taken, flushed = _multiplicities(t, ArcKind.INPUT), _multiplicities(t, ArcKind.FLUSH)
+    taken = _multiplicities(t, ArcKind.INPUT)
+    flushed = _multiplicities(t, ArcKind.FLUSH)
     for place, multiplicities in _multiplicities(t, ArcKind.OUTPUT).items():
         if place in capacity:
             left: Node = as_node(0) if place in flushed else Tokens(place)

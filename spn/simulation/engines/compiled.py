@@ -52,7 +52,8 @@ class CompiledTrajectory:
         clock_rates: Sequence[float] | None = None,
         check: Callable[[], None] = budget.check,
     ) -> None:
-        self.compiled, self.check = compiled, check
+        self.compiled = compiled
+        self.check = check
         self.kernel = kernels.Trajectory(compiled.tables, clock_rates, max_clocks())
         self._limit = min(zero_time_limit(compiled.net, compiled.tokens), MAX_FIRINGS)
         self.kernel.limit_firings_at_instant(self._limit)
@@ -109,7 +110,8 @@ class CompiledTrajectory:
         """Translate a kernel status, or raise the error that it stands for."""
         if status in STOP_REASONS:
             return STOP_REASONS[status]
-        net, (culprit, clocks) = self.compiled.net, self.kernel.failure()
+        net = self.compiled.net
+        (culprit, clocks) = self.kernel.failure()
         if status == Status.OUT_OF_MEMORY:
             raise MemoryError("the state of the simulation does not fit into memory")
         if status == Status.TOO_MANY_CLOCKS:

@@ -213,7 +213,8 @@ class Trajectory:
 
     def take_log(self) -> NDArray[np.void]:
         """See :meth:`spn.simulation.engines.protocol.Engine.take_log`; without origin and work."""
-        log, self._log = self._log, []
+        log = self._log
+        self._log = []
         self.on_firing = lambda t, _, time: self._log.append((time, self.now, t, -1, math.nan))
         return np.array(log, dtype=FIRING)
 
@@ -254,13 +255,13 @@ class Trajectory:
         for source, state in zip(self._sources(), rest["sources"], strict=True):
             if draws:
                 set_source(source, state)
-        self.now, self.time, self.firings = _instant(rest["now"]), rest["time"], rest["firings"]
+        self.now = _instant(rest["now"])
+        self.time = rest["time"]
+        self.firings = rest["firings"]
         self.marking = tuple(rest["marking"])
-        self._started, self._limit, self._at_instant = (
-            rest["started"],
-            rest["limit"],
-            list(rest["at_instant"]),
-        )
+        self._started = rest["started"]
+        self._limit = rest["limit"]
+        self._at_instant = list(rest["at_instant"])
         for s, running, suspended in zip(
             self.stations.values(), rest["running"], rest["suspended"], strict=True
         ):
@@ -280,7 +281,9 @@ class Trajectory:
                     _instant(saved[name]) if isinstance(saved[name], Sequence) else saved[name],
                 )
         for row, (level, value, used) in zip(self.current.values(), rest["rows"], strict=True):
-            row.level, row.value, row.given = level, value, set(used)
+            row.level = level
+            row.value = value
+            row.given = set(used)
         self.meter.set_state(rest["meter"])
 
     def _sources(self) -> list[Source]:
@@ -334,10 +337,8 @@ class Trajectory:
         self.now = instant
         for speed_group in self.speed_groups:
             if speed_group.due == instant:
-                speed_group.attained, speed_group.since = (
-                    self._first_clock(speed_group).due,
-                    instant,
-                )
+                speed_group.attained = self._first_clock(speed_group).due
+                speed_group.since = instant
 
     # --- what happens next ------------------------------------------------------------------------
 
@@ -400,11 +401,9 @@ class Trajectory:
                 if c.entering and c.due == self.now:
                     assert s.group is not None
                     self._begin_work(self.speed_groups[s.group])
-                    c.due, c.entering, entered = (
-                        add(self.speed_groups[s.group].attained, c.total),
-                        False,
-                        True,
-                    )
+                    c.due = add(self.speed_groups[s.group].attained, c.total)
+                    c.entering = False
+                    entered = True
         if entered:
             self._update_rates()
             self.meter.changed(self.marking, self._running(), self._used(), self._progressing())
@@ -589,10 +588,8 @@ class Trajectory:
 
     def _draw(self, s: TransitionClocks) -> float:
         """Draw the work of a new clock, in ticks."""
-        rows, source = (
-            self.compiled.clockwork.rows[s.index],
-            self.work_streams.get(s.index, self.random),
-        )
+        rows = self.compiled.clockwork.rows[s.index]
+        source = self.work_streams.get(s.index, self.random)
         row = rows[0]
         if len(rows) > 1:
             u = source.random()
@@ -619,7 +616,8 @@ class Trajectory:
         Return the leaf that applies, which a shared mixture selects among the adjacent ones, and
         its value.
         """
-        row, source = self.current[column.row], self.row_streams.get(column.row, self.random)
+        row = self.current[column.row]
+        source = self.row_streams.get(column.row, self.random)
         if used := not row.given or column.column in row.given:
             row.level = source.random()
             row.given.clear()
@@ -648,7 +646,8 @@ class Trajectory:
     def _begin_work(self, speed_group: SpeedGroup) -> None:
         """Add a clock to a group. The attained work of an idle group restarts at 0."""
         if speed_group.working == 0:
-            speed_group.attained, speed_group.since = ZERO, self.now
+            speed_group.attained = ZERO
+            speed_group.since = self.now
             peers = (g for g in self.speed_groups if g.component == speed_group.component)
             speed_group.busy_since = next((g.busy_since for g in peers if g.working), self.now)
         self._advance_virtual_time(speed_group)

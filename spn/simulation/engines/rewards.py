@@ -100,7 +100,8 @@ class RewardAccumulator:
     def record_choice(self, weighted: Sequence[tuple[int, float]]) -> None:
         """Count the unlikely branches of a choice among (transition, weight) pairs."""
         weights = [weight for _, weight in weighted]
-        threshold, total = UNLIKELY * max(weights), sum(weights)
+        threshold = UNLIKELY * max(weights)
+        total = sum(weights)
         for t, weight in weighted:
             if weight < threshold:
                 self.counters[Counter.OFFERS][t] += 1
@@ -128,6 +129,8 @@ class RewardAccumulator:
 
     def set_state(self, state: Mapping[str, Any]) -> None:
         """Restore the state from a snapshot."""
-        self.sums, self.rates = list(state["sums"]), list(state["rates"])
+        self.sums = list(state["sums"])
+        self.rates = list(state["rates"])
         self.counters = [list(row) for row in state["counters"]]
-        self._clocks, self._progressing = state["clocks"], state["progressing"]
+        self._clocks = state["clocks"]
+        self._progressing = state["progressing"]

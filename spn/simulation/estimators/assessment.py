@@ -63,7 +63,9 @@ class Assessment:
     def __init__(
         self, measures: Sequence[Measure], options: SimulationOptions, *, has_own_rule: bool
     ) -> None:
-        self.measures, self.options, self.has_own_rule = measures, options, has_own_rule
+        self.measures = measures
+        self.options = options
+        self.has_own_rule = has_own_rule
         self.intervals: dict[str, Interval] = {}
         self.problems: list[Problem] = []
         self.unseen: dict[str, tuple[Reward, ...]] = {}

@@ -139,7 +139,8 @@ class AverageEstimation(Estimation):
             )
             if required <= length or self.control.exhausted():
                 return sample
-            length, verified = required, []
+            length = required
+            verified = []
 
     def _select_regimes(self, sample: Sample) -> list[list[int]]:
         """Return groups of replications that are not absorbed: the lowest and highest, if they differ.
@@ -280,7 +281,8 @@ class AverageEstimation(Estimation):
             return
         if not self.graph.class_of().keys().isdisjoint(ends):
             return
-        net, marking = self.model.net, min(self.graph.closed[0].markings)
+        net = self.model.net
+        marking = min(self.graph.closed[0].markings)
         counts = zip(net.places, marking, strict=True)
         goal = balanced_tree(
             BinaryOp.AND, [Binary(BinaryOp.EQ, Tokens(p.name), as_node(k)) for p, k in counts]
@@ -306,7 +308,8 @@ class AverageEstimation(Estimation):
             or self.assessment.blocked(Severity.UNSAMPLED)
         ):
             return
-        net, check = self.model.net, self.checker.facts.check_time
+        net = self.model.net
+        check = self.checker.facts.check_time
         if not self._has_sought_deadlock and self.checker.facts.graph.conflicting():
             is_dead = partial(semantics.is_dead, semantics.rules(net))
             # Only the first start has the true clocks, and only the second shows that the risk remains.
@@ -391,7 +394,8 @@ class AverageEstimation(Estimation):
         groups = {}
         for m in self.model.measures:
             own = measure_rewards(m.body, self.model.net)
-            columns, labels = np.array([index[p] for p in own]), family_labels(map(repr, own))
+            columns = np.array([index[p] for p in own])
+            labels = family_labels(map(repr, own))
             groups[m.name] = [columns[labels == label].tolist() for label in np.unique(labels)]
         return groups
 

@@ -213,7 +213,8 @@ class Estimation:
 
     def _sample(self) -> Outcome | None:
         """Simulate, and return the last sample; None if a limit applied before the first."""
-        collector, self.terminating = self._replications(), True
+        collector = self._replications()
+        self.terminating = True
         assert collector is not None
         return self._collect(collector)
 
@@ -390,7 +391,8 @@ class Estimation:
         """Widen the intervals for a start that is not forgotten, and by the largest relative bias."""
         state = self.assessment
         for name in {name for p in state.problems if p.slow_start for name in p.measures}:
-            interval, function = state.intervals[name], self.functions[name]
+            interval = state.intervals[name]
+            function = self.functions[name]
             bias = sample.estimate_initial_bias(function) if isinstance(sample, Sample) else 0.0
             bias = min(bias, MAX_INITIAL_BIAS * interval.half_width)
             # If correlations fall as 1 / sqrt(t), 16 batches show half of the standard error.
@@ -413,7 +415,8 @@ class Estimation:
         effort = _count_own_firings(sample) or state.effort
         for name, interval in state.intervals.items() if sample.random else ():
             # The margin keeps a widened interval within its target.
-            skewness, excess = min(1.0, self._skewness(sample, name)), MARGIN * state.excess(name)
+            skewness = min(1.0, self._skewness(sample, name))
+            excess = MARGIN * state.excess(name)
             if not (skewness > MAX_SKEWNESS and 0 < excess < math.inf):
                 continue
             unreliable = (
@@ -446,7 +449,8 @@ class Estimation:
             with np.errstate(invalid="ignore"):  # Passage times can be infinite.
                 i = sample.interval(term, self.options.confidence)
             # Twice the half-width allows for the repeated tests of a sequential procedure.
-            low, high = step(i.value - 2 * i.half_width), step(i.value + 2 * i.half_width)
+            low = step(i.value - 2 * i.half_width)
+            high = step(i.value + 2 * i.half_width)
             if 0 < high - low <= MAX_STEPS:
                 message = f"{name} rounds or compares an estimate that is too close to a threshold"
                 yield Problem(Severity.UNSAMPLED, message, frozenset([name]))
@@ -473,7 +477,8 @@ class Estimation:
 
     def _diagnose_unseen(self, sample: Outcome) -> Iterator[Problem]:
         """Report measures that magnify a probability which was always 0 or 1, as 1 / P(…) does."""
-        state, means = self.assessment, sample.averages()
+        state = self.assessment
+        means = sample.averages()
         for name, unseen in state.unseen.items():
             events = [
                 isinstance(p, TimeAverage) and p in unseen and deficit(p.value) is not None
@@ -542,19 +547,21 @@ class Estimation:
             return [Problem(Severity.UNSAMPLED, message, frozenset(self.functions))]
         if not isinstance(sample, Sample) or sample.mean_activity is None or not sample.random:
             return []
-        duration, counters = (
-            float(sample.mean_activity[0]),
-            sample.mean_activity[1:].reshape(len(Counter), len(self.simulator.net.transitions)),
+        duration = float(sample.mean_activity[0])
+        counters = sample.mean_activity[1:].reshape(
+            len(Counter), len(self.simulator.net.transitions)
         )
         mean_times = frozenset(
             name
             for name, terms in self.checker.facts.terms.items()
             if any(isinstance(p, Passage) and p.within is p.quantile is None for p in terms)
         )
-        search, problems = self.checker.search, list[Problem]()
+        search = self.checker.search
+        problems = list[Problem]()
         if self.terminating and duration and not self.is_rerun:
             try:
-                end, n = self._replication_end(), sample.replications
+                end = self._replication_end()
+                n = sample.replications
                 if mean_times and (
                     endless := self.checker.check_passage_start(counters, mean_times)
                 ):
@@ -623,7 +630,8 @@ class Estimation:
             for scenario in search.scenarios.values():
                 if not scenario.rate or search.count_observed(scenario) >= MIN_RARE_EVENTS:
                     continue
-                expected, means = scenario.rate * exposure, sample.averages()
+                expected = scenario.rate * exposure
+                means = sample.averages()
                 rate = 1 / exposure if expected >= MIN_RARE_EVENTS else scenario.rate
                 shifted = means + rate * np.array(self._excess_rewards(scenario))
                 functions = ((x, self.functions[x]) for x in sorted(scenario.measures & measures))
@@ -689,7 +697,8 @@ class Estimation:
             FiringRate: RULE_OF_THREE / sample.exposure,
             TimeAverage: RULE_OF_THREE / max(1, self.assessment.effort),
         }
-        means, function = sample.averages(), self.functions[name]
+        means = sample.averages()
+        function = self.functions[name]
         shift = [bounds[type(p)] / len(missing) if p in missing else 0.0 for p in self.rewards]
         return float(np.nan_to_num(abs(function(means + shift) - function(means)), posinf=math.inf))
 

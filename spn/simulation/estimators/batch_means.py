@@ -254,7 +254,8 @@ class Batches:
         self.count = BATCHES
         # In a large net, a round is about one firing per transition. Finding it now saves runs.
         if batch > FIRST_BATCH and (aligned := self._whole_rounds(batch, PILOT_ROUNDS * size)):
-            batch, self._barrier = aligned, None
+            batch = aligned
+            self._barrier = None
             if barrier is not None and _few_rounds_suffice(simulator.net, barrier):
                 self.count = GROUPS
         self.streams = (
@@ -289,7 +290,8 @@ class Batches:
         first = self.streams[0]
         if self._barrier is None or first.log.count_firings(self._barrier) < PILOT_ROUNDS:
             return
-        batch, self._barrier = self._whole_rounds(first.batch, first.firings), None
+        batch = self._whole_rounds(first.batch, first.firings)
+        self._barrier = None
         if batch:
             self.streams = [Stream(self.simulator, k, batch) for k in range(STREAMS)]
             self.count = BATCHES
@@ -351,7 +353,8 @@ class Batches:
         Until then the throughput approaches its limit like a power law, too slowly for MSER to see
         it. That takes about length^1.5 steps (Kardar, Parisi and Zhang, Phys. Rev. Lett. 56, 1986).
         """
-        net, first = self.simulator.net, self.streams[0]
+        net = self.simulator.net
+        first = self.streams[0]
         if self.warmup is not None or not first.drew:
             return False
         return first.firings < len(net.transitions) * math.pow(count_steps_across(net), 1.5)
@@ -390,9 +393,13 @@ def _few_rounds_suffice(net: Net, barrier: int) -> bool:
         parts = leaves(d)
         if len(parts) == 1 and isinstance(parts[0].distribution, Deterministic):
             continue
-        kind, source = id(d), t.name  # replicas share their distribution
+        # replicas share their distribution
+        kind = id(d)
+        source = t.name
         if len(parts) == 1 and isinstance(column := parts[0].distribution, Column):
-            kind, source = id(column.marginal), column.row  # the columns of a row are one draw
+            # the columns of a row are one draw
+            kind = id(column.marginal)
+            source = column.row
         sources.setdefault((kind, float(parts[0].scale)), set()).add(source)
     often = all(len(names) * GROUPS >= BATCHES for names in sources.values())
     return often and regenerates_at(net, net.transitions[barrier].name)
@@ -497,7 +504,8 @@ def until_settled(
 
     def replicate(engine: Engine) -> tuple[Floats, FinalState]:
         if not settle(engine):
-            time, before = engine.time, engine.totals()
+            time = engine.time
+            before = engine.totals()
             ending = simulator.run(engine, length, np.inf)
             while ending is not StopReason.STILL and engine.time == time:
                 # Continue until time passes or the engine reports a zero-time loop.

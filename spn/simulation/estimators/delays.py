@@ -70,7 +70,8 @@ class TokenStream(Stream):
     ) -> None:
         super().__init__(simulator, number, batch)
         self.summarise = summarise
-        index, places = transition_index(simulator.net), place_index(simulator.net)
+        index = transition_index(simulator.net)
+        places = place_index(simulator.net)
         self.ends = [index[p.transition] for p in simulator.rewards if isinstance(p, FiringRate)]
         self.engine.run(0, np.inf)  # resolve a vanishing initial marking first
         self.engine.take_log()
@@ -229,7 +230,8 @@ class TokenDelayEstimation(Estimation):
         for m in self.model.measures:
             for p in measure_rewards(m.body, self.model.net):
                 if isinstance(p, Delay) and p.quantile is not None:
-                    function, column = self.functions[m.name], self.rewards.index(p)
+                    function = self.functions[m.name]
+                    column = self.rewards.index(p)
                     estimate = partial(self._quantile, runs, float(p.quantile), function, column)
                     self.assessment.intervals[m.name] = confirm_single_value(estimate, self.options)
                     self.assessment.unseen.pop(m.name, None)

@@ -145,12 +145,14 @@ def _choose_bins(
         return [_Range(a, b) for a, b in pairwise([-math.inf, *map(float, bins), math.inf])]
     max_bins = bins or DEFAULT_BINS
     control = Control(n_jobs=1, max_seconds=options.get("max_seconds", 60.0), max_firings=math.inf)
-    horizon, engine = options.get("horizon"), options.get("engine", "auto")
+    horizon = options.get("horizon")
+    engine = options.get("engine", "auto")
     trial = SupportFinder(
         model.net, average.value, average.given, options["seed"], horizon, control, engine
     )
     support = trial.support(marking_graph(model.net))
-    low, high = support.values[0], support.values[-1]
+    low = support.values[0]
+    high = support.values[-1]
     values = (
         [float(x) for x in range(round(low), round(high) + 1)]
         if support.is_integer and high - low < max_bins
@@ -177,17 +179,16 @@ def _share(average: Average, r: _Range) -> Average:
     e = average.value
     if r.single:
         slack = 0.0 if r.low.is_integer() else TOLERANCE * abs(r.low)
-        low, high = (
-            Binary(BinaryOp.GE, e, _number(r.low - slack)),
-            Binary(BinaryOp.LE, e, _number(r.low + slack)),
-        )
+        low = Binary(BinaryOp.GE, e, _number(r.low - slack))
+        high = Binary(BinaryOp.LE, e, _number(r.low + slack))
         return Average(
             Binary(BinaryOp.EQ, e, _number(r.low))
             if not slack
             else Binary(BinaryOp.AND, low, high),
             average.given,
         )
-    above, below = Binary(BinaryOp.GE, e, _number(r.low)), Binary(BinaryOp.LT, e, _number(r.high))
+    above = Binary(BinaryOp.GE, e, _number(r.low))
+    below = Binary(BinaryOp.LT, e, _number(r.high))
     if math.isinf(r.low):
         return Average(below, average.given)
     return Average(

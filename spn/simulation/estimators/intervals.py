@@ -376,7 +376,8 @@ def halves(runs: Sequence[Floats]) -> float:
 
 def _differs(series: Floats, cut: int) -> bool:
     """Return whether the first ``cut`` values have a significantly different mean from the rest."""
-    early, rest = series[:cut], series[cut:]
+    early = series[:cut]
+    rest = series[cut:]
     error = float(rest.std(ddof=1)) * math.sqrt(1 / len(early) + 1 / len(rest))
     return abs(float(early.mean() - rest.mean())) > UNLIKE * error
 
@@ -385,7 +386,8 @@ def disagreement(streams: Sequence[Floats]) -> float:
     """Return the p-value of a one-way ANOVA between runs, Bonferroni-corrected over rewards."""
     from scipy.special import fdtrc
 
-    k, n = len(streams), len(streams[0])
+    k = len(streams)
+    n = len(streams[0])
     if k < 2 or n < 2:
         return 1.0
     rates = np.array([s[:, 1:] / s[:, :1] for s in streams])

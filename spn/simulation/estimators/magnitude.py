@@ -107,7 +107,8 @@ def _time_average_of(n: Node) -> Node | None:
         case Binary(op=op, left=a, right=b) if (
             op in SUMS or (op is BinaryOp.MUL and _one_is_constant(a, b)) or _divides(op, b)
         ):
-            left, right = _time_average_of(a), _time_average_of(b)
+            left = _time_average_of(a)
+            right = _time_average_of(b)
             return None if left is None or right is None else Binary(op, left, right)
     return None
 

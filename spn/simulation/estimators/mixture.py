@@ -109,7 +109,8 @@ class ClassMixture:
     ) -> VarianceComponent:
         """Apply the jackknife to the class counts; runs in the same class share a pseudo-value."""
         assert self.ends is not None
-        n, seen = float(self.ends.sum()), np.flatnonzero(self.ends)
+        n = float(self.ends.sum())
+        seen = np.flatnonzero(self.ends)
         leave_one_out = []
         for c in seen:
             left = self.ends.copy()

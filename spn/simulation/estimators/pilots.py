@@ -46,7 +46,9 @@ MIN_BARRIER = 8  # tokens; a smaller barrier has rounds that are short compared 
 REMOTE_RUN = 200_000  # firings from a very large token count
 FOLLOWING_RUN = 1_000_000  # firings that follow if it has covered too little time
 MIN_DRAINED = 25  # of these firings must take tokens away
-CORNERS, CORNER_FIRINGS = 12, 50_000  # improbable runs, and their length
+# improbable runs, and their length
+CORNERS = 12
+CORNER_FIRINGS = 50_000
 CORNER_SIZE = 400  # transitions of all these runs together, unless that leaves fewer than two
 MAX_LOG = 500_000  # firings
 NOISE = 0.02  # relative half-width of the delays of a net with jitter
@@ -113,7 +115,8 @@ class Excursion:
                     self.check()
                     trial = start_pilot(displaced, 4 * self.spacing, seed)
                     if not trial.marking[self.place]:
-                        engine, marking = trial, trial.marking
+                        engine = trial
+                        marking = trial.marking
                         break
                 if not self._returns(engine):
                     return marking[self.place]
@@ -125,7 +128,8 @@ class Excursion:
 
         A small cost per token, such as a retry rate of 1e-5, overloads a queue only that far out.
         """
-        net, limit = self.compiled.net, self.remote
+        net = self.compiled.net
+        limit = self.remote
         is_direct = not obstacle(net)
         pools = [t for t in timed_transitions(net) if float(t.servers) > self.target]
         if not all(isinstance(t.distribution, Exponential) for t in pools):
@@ -134,7 +138,8 @@ class Excursion:
             limit = min(limit, REMOTE_RUN)  # The event queue keeps a clock for each token.
         name = net.places[self.place].name
         drains = [i for i, own in enumerate(all_token_changes(net)) if (own.get(name) or 0) < 0]
-        usual, target = start_pilot(self.compiled, WARM_UP), self.target
+        usual = start_pilot(self.compiled, WARM_UP)
+        target = self.target
         while 0 < 2 * target < limit:
             target = min(3 * target, limit)
             if not (marking := replace(self, target=target)._extrapolate(path)):
@@ -168,10 +173,13 @@ class Excursion:
 
         Returns the markings on the way, and whether progress ended early.
         """
-        rng, attempts = np.random.default_rng(0), min(ATTEMPTS, self.max_firings // self.spacing)
+        rng = np.random.default_rng(0)
+        attempts = min(ATTEMPTS, self.max_firings // self.spacing)
         states = {self._progress(engine.marking): engine.marking}
         snapshots = dict.fromkeys(states, engine.snapshot())
-        levels, last_record, fertile = list(states), 0, set()
+        levels = list(states)
+        last_record = 0
+        fertile = set()
         # A state keeps its clocks, which may prevent any progress, so lower ones are retried too.
         depths, lengths = rng.geometric([[0.3], [0.3 / self.spacing]], (2, attempts))
         for attempt in range(attempts):
@@ -184,7 +192,8 @@ class Excursion:
             if level > levels[-1]:
                 last_record = attempt
             if level not in states or level == start or (level > start and level not in fertile):
-                states[level], snapshots[level] = marking, engine.snapshot()
+                states[level] = marking
+                snapshots[level] = engine.snapshot()
                 levels = sorted(states)
                 # A snapshot can hold thousands of clocks, and deeper ones are never restored.
                 snapshots = {x: snapshots[x] for x in levels[-depths.max() :]}
@@ -195,7 +204,8 @@ class Excursion:
 
     def _extrapolate(self, path: Sequence[Marking]) -> Marking | None:
         """Repeat a late part of a path up to the target, which preserves all place invariants."""
-        net, p = self.compiled.net, self.place
+        net = self.compiled.net
+        p = self.place
         limits = [bounds(net).most.get(place.name, math.inf) for place in net.places]
         # The last marking may be the only one in which a small place is occupied.
         for last, earlier in islice(combinations(reversed(path), 2), ATTEMPTS):
@@ -339,6 +349,7 @@ def count_round_firings(compiled: CompiledNet, barrier: int, firings: int) -> in
     engine.run(min(firings, 10 * MAX_LOG), math.inf)
     log = engine.take_log()
     ends = np.flatnonzero(log["transition"] == barrier)
-    lengths, durations = np.diff(ends), np.diff(log["time"][ends])
+    lengths = np.diff(ends)
+    durations = np.diff(log["time"][ends])
     regular = len(lengths) > 1 and np.ptp(lengths) == 0
     return int(lengths[0]) if regular and np.ptp(durations) > 1000 * math.ulp(engine.time) else 0

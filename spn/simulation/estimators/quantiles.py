@@ -129,7 +129,8 @@ def order_statistic_interval(
     times: Floats, level: float, confidence: float, function: Callable[[float], float]
 ) -> QuantileInterval:
     """Estimate a function of a quantile from independent times in [0, inf]."""
-    n, ordered = len(times), np.sort(times)
+    n = len(times)
+    ordered = np.sort(times)
     middle, low, high = ranks(n, level, confidence)
     inside = np.unique(ordered[max(low, 1) - 1 : min(high, n)]).tolist()
     outside = [0.0] * (low < 1) + [math.inf] * (high > n)
@@ -214,7 +215,8 @@ class Support:
     def _choose_real_cuts(self, observed: list[float], low: float, high: float) -> list[float]:
         """Cut at and just below each observed value, which reveals others between them."""
         known = [x for x in (low, *observed, high) if math.isfinite(x)]
-        first, last = known[0], known[-1]
+        first = known[0]
+        last = known[-1]
         size = max(abs(first), abs(last))
         cuts = [*observed, *(_just_below(x) for x in (*observed, high) if x in self.values)]
         if not cuts and last - first > self.resolution * size:

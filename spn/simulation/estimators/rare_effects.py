@@ -113,8 +113,10 @@ class RareEffectCheck:
 
         An interval can be much narrower than the precision requires, as for an availability near 1.
         """
-        unseen, total = sum(x.unseen for x in effects), sum(x.total for x in effects)
-        share, interval = total / SCENARIOS_PER_EVENT, self.assessment.intervals[name]
+        unseen = sum(x.unseen for x in effects)
+        total = sum(x.total for x in effects)
+        share = total / SCENARIOS_PER_EVENT
+        interval = self.assessment.intervals[name]
         is_significant = self._is_significant(name, share)
         if is_significant or unseen > max(interval.half_width / 4, ROUNDING * abs(interval.value)):
             self.assessment.allow_for_bias(name, total if is_significant else unseen)

@@ -129,7 +129,9 @@ class RegenerationChecker:
         """Return the transitions whose firing clears the age of ``u``; None if it has none
         anyway.
         """
-        t, ran, runs = _timed_transition(self.rules, u), self._clocks(before), self._clocks(after)
+        t = _timed_transition(self.rules, u)
+        ran = self._clocks(before)
+        runs = self._clocks(after)
         assert ran is not None and runs is not None
         if t.memory is Memory.RESTART and (ran[u] == 0 or runs[u] == 0):
             return None
@@ -153,7 +155,8 @@ class RegenerationChecker:
         """Return the timed transitions that can cause this step; None if the search is too
         large.
         """
-        r, candidates = self.rules, set()
+        r = self.rules
+        candidates = set()
         for t in r.timed:
             if semantics.enabling_degree(r, t, before) == 0:
                 continue
@@ -166,7 +169,9 @@ class RegenerationChecker:
 
     def _ends(self, m: Marking) -> set[Marking] | None:
         """Return the tangible markings that immediate firings can reach from ``m``."""
-        seen, waiting, ends = {m}, [m], set()
+        seen = {m}
+        waiting = [m]
+        ends = set()
         while waiting:
             m = waiting.pop()
             chosen = semantics.enabled_immediates(self.rules, m)
@@ -301,7 +306,8 @@ class RegenerativeStream(Stream):
             first = self.advance_to(0, simulate=simulate)
             if first is None:
                 return
-            self.last, self.begun = first, float(first[0])
+            self.last = first
+            self.begun = float(first[0])
         super().extend(count, simulate=simulate)
 
     def complete(self, engine: Engine) -> bool:
@@ -324,10 +330,8 @@ def _run_to_regeneration(
     engine: Engine, entries: RegenerationChecker, point: RegenerationPoint
 ) -> bool:
     """Fire one transition at a time until the net regenerates; return False if absorbed."""
-    before, limit = (
-        engine.marking,
-        engine.firings + int(CHECK_FIRINGS * point.every) + CHECK_FIRINGS,
-    )
+    before = engine.marking
+    limit = engine.firings + int(CHECK_FIRINGS * point.every) + CHECK_FIRINGS
     while engine.firings < limit:
         if engine.run(1, np.inf) is StopReason.STILL:
             return False

@@ -139,7 +139,8 @@ class SteadyStateQuantiles(AverageEstimation):
         )
 
     def _function(self, m: Measure) -> Function:
-        level, of = float(self.quantiles[m.name].level), self._transform(m)
+        level = float(self.quantiles[m.name].level)
+        of = self._transform(m)
 
         def function(means: Floats) -> float:
             shares = [share(means) for share in self.cuts.shares]
@@ -160,13 +161,17 @@ class SteadyStateQuantiles(AverageEstimation):
         for _ in range(ROUNDS):
             if outcome is None or not self.finer or self.control.exhausted():
                 break
-            cuts, begun, reason = list(self.cuts.at), self.begun, self.reason
+            cuts = list(self.cuts.at)
+            begun = self.begun
+            reason = self.reason
             self.simulator, self.begun = self._with_cuts(sorted(self.finer)), self.control.firings
             refined = None
             with suppress(SimulationStoppedError):
                 refined = super()._sample()
             if refined is None:  # A limit was reached, so the coarser estimate stands.
-                self.simulator, self.begun, self.reason = self._with_cuts(cuts), begun, reason
+                self.simulator = self._with_cuts(cuts)
+                self.begun = begun
+                self.reason = reason
                 break
             outcome = refined
         over = "time" if self.given is None else f"the firings of {self.given}"
@@ -193,7 +198,8 @@ class SteadyStateQuantiles(AverageEstimation):
 
     def _estimate(self, sample: Outcome) -> None:
         band = cache(lambda confidence: [sample.interval(f, confidence) for f in self.cuts.shares])
-        self.assessment.unseen, self.assessment.intervals = {}, {}
+        self.assessment.unseen = {}
+        self.assessment.intervals = {}
         for m in self.model.measures:
             estimate = partial(self._quantile, m, band, sample)
             self.assessment.intervals[m.name] = confirm_single_value(estimate, self.options)
@@ -202,7 +208,8 @@ class SteadyStateQuantiles(AverageEstimation):
     def _quantile(
         self, m: Measure, band: Callable[[float], list[Interval]], sample: Outcome, c: float
     ) -> QuantileInterval:
-        of, level = self._transform(m), float(self.quantiles[m.name].level)
+        of = self._transform(m)
+        level = float(self.quantiles[m.name].level)
         shares = band(c)
         n = max(s.samples for s in shares)
         if any(math.isnan(s.value) for s in shares):
@@ -243,10 +250,8 @@ class SteadyStateQuantiles(AverageEstimation):
             t = transition_index(self.model.net)[self.given]
             observed = sum(r.counters[Counter.FIRINGS, t] for runs in sample.activity for r in runs)
         for m in self.model.measures:
-            level, estimate = (
-                float(self.quantiles[m.name].level),
-                self.assessment.intervals[m.name].value,
-            )
+            level = float(self.quantiles[m.name].level)
+            estimate = self.assessment.intervals[m.name].value
             extreme = (
                 self.support.values[-1 if level > 0.5 else 0] if self.support.complete else None
             )

@@ -55,7 +55,8 @@ class SupportFinder:
 
     def _observe(self) -> Support:
         """Return the values observed in independent pilot runs."""
-        expression, transition = self.expression, self.given
+        expression = self.expression
+        transition = self.given
         rewards: Sequence[Reward] = (
             (TimeAverage(expression),)
             if transition is None

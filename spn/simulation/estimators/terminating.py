@@ -76,7 +76,9 @@ def _can_miss(net: Net, target: Node, check: Callable[[], None]) -> bool | None:
 
     None means that a count which only grows may pass it, but no such run is known.
     """
-    rules, ends, is_open = semantics.rules(net), list(run_extreme_pilots(net, check)), False
+    rules = semantics.rules(net)
+    ends = list(run_extreme_pilots(net, check))
+    is_open = False
     if any(semantics.is_dead(rules, m) and not semantics.value(rules, target, m) for m in ends):
         return True
     for beyond in _list_overshoots(net, target):
@@ -199,7 +201,8 @@ class PassageEstimation(TransientEstimation):
 
         However improbable a miss is, it makes the mean time infinite.
         """
-        rules, classes = semantics.rules(self.stopped), closed_classes(self.stopped)
+        rules = semantics.rules(self.stopped)
+        classes = closed_classes(self.stopped)
         if classes is None:
             try:
                 return _can_miss(self.stopped, self.condition, self.checker.facts.check_time)

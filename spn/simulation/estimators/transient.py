@@ -194,7 +194,8 @@ def _sum_trajectories(
         simulator.control.count(firings)
     else:
         start = engine.snapshot() if count > 1 else None
-        sums, firings = np.zeros((2, len(times), len(simulator.rewards))), 0
+        sums = np.zeros((2, len(times), len(simulator.rewards)))
+        firings = 0
         for _ in range(count):
             if start is not None:
                 engine.restore(start, draws=False)
@@ -258,7 +259,8 @@ def run_until(
 
     def replicate(engine: Engine) -> tuple[Floats, FinalState]:
         start = engine.snapshot() if repeats > 1 else None
-        times, firings = np.empty(repeats), 0
+        times = np.empty(repeats)
+        firings = 0
         for k in range(repeats):
             if start is not None:
                 firings += engine.firings

@@ -37,14 +37,16 @@ def find_blind_spots(
 
     The main paths lasted ``duration`` seconds.
     """
-    active, busiest = facts.active_time(counters), counters[Counter.FIRINGS].max()
+    active = facts.active_time(counters)
+    busiest = counters[Counter.FIRINGS].max()
     pooled = _pool_expected_firings(facts, counters)
     # A transition that is seldom enabled may fire often enough on the copied paths.
     exposed = (active > RARE * duration) | (counters[Counter.OFFERS] > RARE * busiest)
     missed = exposed & (pooled > 0) & (pooled < MIN_RARE_EVENTS)
     # Near the event, the same holds for all paths together.
     total = counters + retrials
-    near, everywhere = facts.active_time(total), _pool_expected_firings(facts, total)
+    near = facts.active_time(total)
+    everywhere = _pool_expected_firings(facts, total)
     exposed = (near > RARE * near.max()) | (RARE * total[Counter.OFFERS] > everywhere)
     missed |= exposed & (everywhere > 0) & (everywhere < MIN_RARE_EVENTS)
     for i in np.flatnonzero(missed).tolist():

@@ -57,7 +57,8 @@ class Pilot:
     """Finds the levels for runs up to ``horizon``, which is infinite for long-run averages."""
 
     def __init__(self, simulator: SplittingSimulator, horizon: float) -> None:
-        self.simulator, self.horizon = simulator, horizon
+        self.simulator = simulator
+        self.horizon = horizon
         self.notes: list[str] = []
         self.random = np.random.default_rng(
             np.random.SeedSequence(simulator.seed, spawn_key=(FIRST,))
@@ -85,7 +86,8 @@ class Pilot:
     def _run_stages(self) -> Levels:
         thresholds: list[float] = []
         shares: list[float] = []
-        path, entrances = self._path(), list[SavedState]()
+        path = self._path()
+        entrances = list[SavedState]()
         while len(thresholds) < MAX_LEVELS:
             low = thresholds[-1] if thresholds else -math.inf
             threshold, met = self._stage(path, entrances, low)
@@ -118,7 +120,8 @@ class Pilot:
         """Return the next (threshold, fraction reaching it), and the fraction that hit the
         event.
         """
-        effort, excursions = EFFORT, list[Excursion]()
+        effort = EFFORT
+        excursions = list[Excursion]()
         while True:
             while len(excursions) < effort:
                 excursions.append(self._excursion(path, entrances, low))
@@ -247,7 +250,8 @@ def _next_threshold(highest: Sequence[float], low: float) -> tuple[float, float]
 def _factors(shares: Sequence[float]) -> tuple[int, ...]:
     """Round the factors 1 / share to integers without accumulating error in their products."""
     factors: list[int] = []
-    target, product = 1.0, 1.0
+    target = 1.0
+    product = 1.0
     for share in shares:
         target /= share
         factor = min(MAX_PATHS, max(1, round(target / product)))

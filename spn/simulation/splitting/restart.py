@@ -68,7 +68,8 @@ class Tally:
 
     def __init__(self, levels: Levels, width: int, transitions: int) -> None:
         m = len(levels.thresholds)
-        self.hits, self.roots = np.zeros(m, dtype=np.int64), np.zeros(m, dtype=np.int64)
+        self.hits = np.zeros(m, dtype=np.int64)
+        self.roots = np.zeros(m, dtype=np.int64)
         self.sums = np.zeros(width, dtype=ROOT_SUMS)
         self.counters = np.zeros((len(Counter), transitions))
         self.count = 0
@@ -102,7 +103,10 @@ class Restart:
         *,
         whole: bool = False,
     ) -> None:
-        self.path, self.levels, self.tally, self.count_firings = path, levels, tally, count_firings
+        self.path = path
+        self.levels = levels
+        self.tally = tally
+        self.count_firings = count_firings
         self.sums = np.zeros(len(tally.sums), dtype=RUN_SUMS)
         path.engine.run(0, 0.0)
         self.kernel = Splitter(path.engine.kernel, levels, tally, self.sums, whole)
@@ -156,10 +160,14 @@ class Restart:
     def run(self, firings: int, horizon: float) -> StopReason:
         """Advance the main path by ``firings`` firings, including all retrials on the way."""
         self.sums["final_rate"] = 0.0
-        kernel, tally = self.kernel, self.tally
-        until, status = min(self.firings + firings, 2**62), Status.PAUSED
+        kernel = self.kernel
+        tally = self.tally
+        until = min(self.firings + firings, 2**62)
+        status = Status.PAUSED
         while status == Status.PAUSED:
-            before, original, roots = kernel.all_firings, kernel.main_firings, kernel.n_roots
+            before = kernel.all_firings
+            original = kernel.main_firings
+            roots = kernel.n_roots
             limit = before + CHECK_INTERVAL
             # Report at fixed counts, so that the pilot does not depend on the machine's speed.
             while (status := kernel.run(until, limit, horizon)) == Status.RUNNING:

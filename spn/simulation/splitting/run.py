@@ -300,7 +300,9 @@ class _Split(Estimation):
         importance: Importance,
         thresholds: tuple[float, ...] | None,
     ) -> None:
-        self.sort, self.importance, self.thresholds = sort, importance, thresholds
+        self.sort = sort
+        self.importance = importance
+        self.thresholds = thresholds
         self.remarks: list[str] = []
         super().__init__(model, options, control, None, engine)
 
@@ -346,7 +348,8 @@ class _Split(Estimation):
                 duration = sum(run.duration for run in sample.activity[0])
             else:
                 totals = sample.replications * sample.mean_activity
-                duration, counters = totals[0], totals[1:].reshape(len(Counter), -1)
+                duration = totals[0]
+                counters = totals[1:].reshape(len(Counter), -1)
             problems = find_blind_spots(
                 self.checker.facts, counters, duration, simulator.tally.counters
             )
@@ -372,7 +375,8 @@ class _Split(Estimation):
 
     def _doubt(self, k: int) -> str:
         tally = self._split_simulator().tally
-        total, carried = self._total(tally, k), int(tally.sums["positive"][k])
+        total = self._total(tally, k)
+        carried = int(tally.sums["positive"][k])
         if total == 0:
             return "the rare event was never observed"
         if tally.sums["sum"][k] < MOSTLY * total or not len(tally.hits):
@@ -413,13 +417,15 @@ class _Split(Estimation):
         if k is None or not len(tally.hits):
             return None
         shift = tally.sums["sum"][k] ** 2 / tally.count if self.sort.at_end else 0.0
-        now, before = tally.sums["squares"][k] - shift, plain[k] - shift
+        now = tally.sums["squares"][k] - shift
+        before = plain[k] - shift
         return (
             float(before / now * tally.original / tally.firings) if now > 0 and before > 0 else None
         )
 
     def _details(self, sample: Outcome) -> dict[str, Any]:
-        tally, levels = self._split_simulator().tally, self._split_simulator().levels
+        tally = self._split_simulator().tally
+        levels = self._split_simulator().levels
         gain = self._gain()
         own = {"gain": gain} if gain is not None else {}
         rows = zip(

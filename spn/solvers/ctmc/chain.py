@@ -107,10 +107,8 @@ def _build_unlumped(net: Net, requested: Sequence[Reward], limits: Limits) -> Ex
         limits = replace(limits, bounded=True)
     firing = {p: _completions(expansion, p) for p in requested if isinstance(p, FiringRate)}
     space = explore(expansion.net, list(chain.from_iterable(firing.values())), limits)
-    own, others = (
-        space.markings.first(len(net.places)),
-        [p for p in requested if not isinstance(p, FiringRate)],
-    )
+    own = space.markings.first(len(net.places))
+    others = [p for p in requested if not isinstance(p, FiringRate)]
     # Enabling and speeds do not depend on the distributions.
     inside = state_rewards(skeleton(net) if expansion.phases else net, own, others)
     rewards = Sums(

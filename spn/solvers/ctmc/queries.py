@@ -53,7 +53,8 @@ ROUNDING = 2e-15  # relative error of a computed term, which a subtraction can e
 TINY = math.ulp(0)  # stands for 0 where a logarithm or a quotient must stay defined
 MAX_PERTURBATIONS = 16  # further terms of a measure are perturbed together
 # These keep quantiles independent of rounding in cumulative probabilities. The smaller one applies.
-SLACK, RELATIVE_SLACK = 1e-12, 1e-9
+SLACK = 1e-12
+RELATIVE_SLACK = 1e-9
 
 
 def special_queries(model: Model) -> tuple[Special, ...]:
@@ -180,7 +181,8 @@ def quantile_of(values: Floats, weights: Floats, level: Exact) -> float:
     if not len(support):
         return math.nan
     order = support[np.argsort(values[support], kind="stable")]
-    shares, tail = weights[order] / weights[order].sum(), float(min(level, 1 - level))
+    shares = weights[order] / weights[order].sum()
+    tail = float(min(level, 1 - level))
     slack = min(SLACK, RELATIVE_SLACK * tail)
     # Each tail is summed from its own end, so that it keeps its relative accuracy.
     if level <= 0.5:
@@ -202,7 +204,8 @@ def propagate_error(
     The result is None if no term is in `errors`, and `bounds` and rounding leave all displayed
     digits intact.
     """
-    terms, nominal = measure_rewards(m.body, net), value(m.body, net, values)
+    terms = measure_rewards(m.body, net)
+    nominal = value(m.body, net, values)
     absolute = {p: errors.get(p, 0.0) + bounds.get(p, 0.0) for p in terms}
     error = _estimate_error(m.body, net, values, absolute)
     # The slope says nothing near a pole, as in ln(p) if p cannot be distinguished from 0.
@@ -217,7 +220,8 @@ def _estimate_error(
     body: Node, net: Net, values: Mapping[Reward, float], errors: Mapping[Reward, float]
 ) -> float:
     """Return the sum of the changes that the errors of the terms and rounding cause."""
-    terms, nominal = measure_rewards(body, net), value(body, net, values)
+    terms = measure_rewards(body, net)
+    nominal = value(body, net, values)
 
     def perturb(group: Sequence[Reward], sign: int) -> float:
         shifted = {

@@ -212,7 +212,8 @@ class _Solution:
     """
 
     def __init__(self, model: Model, options: CTMCSolver) -> None:
-        self.model, self.options = model, options
+        self.model = model
+        self.options = options
         requested = tuple(
             dict.fromkeys(
                 chain.from_iterable(measure_rewards(m.body, model.net) for m in model.measures)
@@ -243,8 +244,10 @@ class _Solution:
         net = self.model.net
         steady = [q for q in special if isinstance(q, Quantile)]
         explored = self._explore(net, (*self.long_run, *queries.required_rewards(special, net)))
-        self.first, self.rewards = explored, explored.rewards
-        space, rewards = explored.space, explored.rewards
+        self.first = explored
+        self.rewards = explored.rewards
+        space = explored.space
+        rewards = explored.rewards
         timed = [q for q in special if isinstance(q, Horizon)]
         queries.solve_transient(timed, net, space, rewards, self.others)
         if self.long_run or steady or not special:
@@ -254,7 +257,9 @@ class _Solution:
 
     def _solve_steady_state(self, explored: Explored) -> LongRun:
         """Set the long-run averages, by elimination if iteration cannot resolve a tiny one."""
-        space, options, rewards = explored.space, self.options, explored.rewards
+        space = explored.space
+        options = self.options
+        rewards = explored.rewards
         solution = long_run(space.rates, space.initial, options.tolerance, solver=options.solver)
         self.values = averages(rewards, self.long_run, solution.pi, explored.alike)
         bounds: dict[Reward, float] = {

@@ -48,7 +48,8 @@ def solve_delays(
     The values are stored in `results`. The caller must have checked that tokens pass from the
     first transition to the second in FIFO order.
     """
-    first, second = queries[0].first, queries[0].second
+    first = queries[0].first
+    second = queries[0].second
     tagged = tag_token(net, first, second, find_token_path(net, first, second).held)
     untagged = explore(expand(net).net, [], limits)
     steady_state = long_run(untagged.rates, untagged.initial, tolerance)
@@ -82,7 +83,8 @@ def _passage(
     """
     columns = {p.name: i for i, p in enumerate(space.net.places)}
     markings = np.asarray(space.markings)
-    free, ahead = markings[:, columns[tagged.free]], markings[:, columns[tagged.ahead]]
+    free = markings[:, columns[tagged.free]]
+    ahead = markings[:, columns[tagged.ahead]]
     index = {m: i for i, m in enumerate(map(tuple, np.asarray(untagged.markings).tolist()))}
     own = markings[:, [columns[p.name] for p in untagged.net.places]]
     before = np.flatnonzero(free == 1)

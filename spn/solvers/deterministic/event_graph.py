@@ -144,7 +144,8 @@ def delay(t: Transition) -> Fraction | None:
         or not t.speed.value > 0
     ):
         return None
-    work, speed = exact(atoms[0][0]), exact(t.speed.value)
+    work = exact(atoms[0][0])
+    speed = exact(t.speed.value)
     scale = exact(t.scale.value)
     if not (
         isinstance(work, Fraction) and isinstance(speed, Fraction) and isinstance(scale, Fraction)
@@ -163,8 +164,10 @@ def _delays(net: Net) -> Iterator[Fraction | None]:
 
 def build_edges(net: Net) -> tuple[list[Edge], dict[int, str]]:
     """Return the edges, and the transitions with an input place that is never refilled."""
-    before, after = _ends(net.transitions, OUTPUT), _ends(net.transitions, INPUT)
-    edges, starved = [], {}
+    before = _ends(net.transitions, OUTPUT)
+    after = _ends(net.transitions, INPUT)
+    edges = []
+    starved = {}
     delays = [Fraction(0) if value is None else value for value in _delays(net)]
     for p in net.places:
         if p.name in after:

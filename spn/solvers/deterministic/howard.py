@@ -98,7 +98,8 @@ def maximum_cycle_ratio(n: int, edges: Sequence[Edge]) -> Cycle:
         if best and ratio == _ratio(edges, weight, best):
             cycle = best  # the same cycle as before: potentials go on growing
         best = cycle
-        p, q = ratio.numerator, ratio.denominator
+        p = ratio.numerator
+        q = ratio.denominator
         gain = [q * w - p * e.tokens for w, e in zip(weight, edges, strict=True)]
         potential = _potentials(edges, gain, policy, cycle, into)
         better = _improve_policy(edges, gain, policy, potential, out, order)
@@ -119,7 +120,8 @@ def _best_cycle(
     best: list[int] = []
     ratio = Fraction(-1)
     for root in range(len(policy)):
-        v, path = root, []
+        v = root
+        path = []
         while seen[v] < 0:
             seen[v] = root
             path.append(policy[v])
@@ -128,7 +130,8 @@ def _best_cycle(
             cycle = path[next(k for k, e in enumerate(path) if edges[e].tail == v) :]
             candidate = _ratio(edges, weight, cycle)
             if candidate > ratio:
-                best, ratio = cycle, candidate
+                best = cycle
+                ratio = candidate
     return best, ratio
 
 
@@ -177,6 +180,8 @@ def _improve_policy(
         best_gain = gain[k] + potential[edges[k].head]
         for j in out[v]:
             if gain[j] + potential[edges[j].head] > best_gain:
-                k, best_gain = j, gain[j] + potential[edges[j].head]
-        improved[v], potential[v] = k, best_gain
+                k = j
+                best_gain = gain[j] + potential[edges[j].head]
+        improved[v] = k
+        potential[v] = best_gain
     return improved

@@ -43,7 +43,8 @@ def _limit(
     number: Callable[[Exact], Fraction],
 ) -> Fraction:
     """Return the rate per weight at which a transfer hits its cap or saturates a link."""
-    transfer, rising = transfer_of(r, t), weight.keys() - rate.keys()
+    transfer = transfer_of(r, t)
+    rising = weight.keys() - rate.keys()
     levels = [] if transfer.cap is None else [number(transfer.cap) / weight[t]]
     for name in transfer.links:
         used = sum((rate[u] * transfers[u] for u in rate if _uses(r, u, name)), Fraction(0))

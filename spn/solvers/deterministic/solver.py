@@ -210,7 +210,8 @@ class _Solution:
     """The values of all rewards, per closed class and overall."""
 
     def __init__(self, model: Model, graph: Graph) -> None:
-        self.model, self.graph = model, graph
+        self.model = model
+        self.graph = graph
         self.cache: dict[tuple[Node, Marking], Fraction] = {}
         self.running = {t.name: k for k, t in enumerate(timed_transitions(model.net))}
         self.classes = classes(graph)
@@ -254,7 +255,8 @@ class _Solution:
 
     def rate(self, p: Reward) -> Callable[[int], Fraction] | None:
         """Return the rate reward as a function of the state, or None."""
-        states, after = self.graph.states, self.graph.after
+        states = self.graph.states
+        after = self.graph.after
         match p:
             case TimeAverage(value=v):
                 return lambda i: self._expression(v, states[i].marking)
@@ -268,7 +270,8 @@ class _Solution:
         """Return the impulse reward as a function of state and transition, or None."""
         if not isinstance(p, FiringRate):
             return None
-        number, node = self.graph.steps.number[p.transition], p.value
+        number = self.graph.steps.number[p.transition]
+        node = p.value
         return lambda i, fired: (
             self._expression(node, self.graph.states[i].marking) if fired == number else ZERO
         )

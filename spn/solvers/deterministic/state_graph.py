@@ -82,7 +82,8 @@ class _Search:
     """Breadth-first search with saturated `places`, whose token changes go into `gains`."""
 
     def __init__(self, steps: Steps, first: State, places: frozenset[int]) -> None:
-        self.steps, self.places = steps, places
+        self.steps = steps
+        self.places = places
         self.states = [first]
         self.number = {first: 0}
         self.branches = 0
@@ -332,7 +333,8 @@ def _absorption(rows: list[dict[int, Fraction]], first: int, ends: int) -> list[
 
 def _redirect_unreachable(rows: list[dict[int, Fraction]]) -> list[dict[int, Fraction]]:
     """Redirect the states that are unreachable from state 0 to state 0."""
-    visited, work = {0}, [0]
+    visited = {0}
+    work = [0]
     while work:
         new = [j for j in rows[work.pop()] if j not in visited]
         visited.update(new)
@@ -412,7 +414,8 @@ def find_period(g: Graph) -> tuple[Fraction, Fraction | None] | None:
 def _next_timed_state(g: Graph, i: int) -> int | None:
     """Return the next state in which time passes, or None unless it is unique."""
     successors: set[int] = set()
-    seen, work = {i}, [i]
+    seen = {i}
+    work = [i]
     while work:
         j = work.pop()
         if g.after[j].wait != 0:

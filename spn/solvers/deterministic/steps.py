@@ -21,9 +21,12 @@ from spn.core.net import semantics
 from spn.core.net.model import Marking, Memory, Net, Timed, initial_marking
 from spn.solvers.deterministic.sharing import link_rates
 
-ZERO, ONE = Fraction(0), Fraction(1)
+ZERO = Fraction(0)
+ONE = Fraction(1)
 MAX_DENOMINATOR = 10**6  # of a probability that is kept as a double
-TANGIBLE, SETTLING, BEGINNING = 0, 1, 2
+TANGIBLE = 0
+SETTLING = 1
+BEGINNING = 2
 
 
 class Clock(NamedTuple):
@@ -93,7 +96,8 @@ class Steps:
     """
 
     def __init__(self, net: Net, max_states: float = math.inf) -> None:
-        self.rules, self.max_states = semantics.rules(net), max_states
+        self.rules = semantics.rules(net)
+        self.max_states = max_states
         self.rounded = False
         self.timed = self.rules.timed
         self.place = {t: k for k, t in enumerate(self.timed)}
@@ -218,7 +222,8 @@ class Steps:
             ]
         total = sum(w for _, w in weighted)
         for t, w in weighted:
-            k, after = self.place[t], semantics.fire(self.rules, t, m)
+            k = self.place[t]
+            after = semantics.fire(self.rules, t, m)
             ended = Counter(c for c in clocks[k].running if not c.entering and c.left == 0)
             for c, n in ended.items():
                 own = Clocks(_without(clocks[k].running, c), clocks[k].suspended)

@@ -123,7 +123,8 @@ def first_passage(g: Graph, holds: Sequence[bool], until: Fraction | None = None
     """
     can_reach = _leading_to(g, holds)
     masses: dict[Fraction, Fraction] = {}
-    settled, truncated = ZERO, ZERO
+    settled = ZERO
+    truncated = ZERO
     for v in visits(g, lambda i: not holds[i] and can_reach[i]):
         if until is not None and v.time > until:
             break
@@ -141,7 +142,8 @@ def first_passage(g: Graph, holds: Sequence[bool], until: Fraction | None = None
 def mean_passage(g: Graph, holds: Sequence[bool]) -> Weight:
     """Return the mean first-passage time, as the mean cycle of a chain that then starts again."""
     can_reach = _leading_to(g, holds)
-    states, index = [0], {0: 0}
+    states = [0]
+    index = {0: 0}
     rows: list[dict[int, Fraction]] = []
     for i in states:
         budget.check()

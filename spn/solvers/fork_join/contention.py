@@ -97,7 +97,8 @@ class Contention:
 
     def check(self) -> str:
         """Return why the length of the phase has no exact solution, or "" if it has one."""
-        routes, station = self.routes, self.station
+        routes = self.routes
+        station = self.station
         if len(self.phase.joins) > 1:
             return "the round has nested joins"
         if not any(r.visits for r in routes):
@@ -184,7 +185,8 @@ class Contention:
             return last_arrival, error
         arrivals = [time for r in routes if isinstance(time := r.arrival_time(), Distribution)]
         counts = tuple(r.tokens for r in routes)
-        work, tail = first.steps[first.visits[0]].distribution.mean(), first.tail_time()
+        work = first.steps[first.visits[0]].distribution.mean()
+        tail = first.tail_time()
         deadlines = needs(sum(counts), lambda n: tail + self.station.batch_time(n, work))
         queue = Arrivals(
             distributions=tuple(a.cdf for a in arrivals), counts=counts, needs=deadlines

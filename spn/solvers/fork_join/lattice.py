@@ -24,7 +24,9 @@ from spn.core.distributions.base import Distribution, Floats
 from spn.core.distributions.leaves import Leaf, leaves
 from spn.core.expr.nodes import Exact
 
-FIRST, LAST = 13, 18  # binary logarithms of the numbers of points
+# binary logarithms of the numbers of points
+FIRST = 13
+LAST = 18
 TOLERANCE = 1e-10  # relative error at which no more points are taken
 TAIL = 1e-8  # probability beyond the last point
 ROUNDING = 1e-13
@@ -65,7 +67,8 @@ def mean_of_largest_time(parts: Sequence[tuple[Time, int]]) -> tuple[float, floa
         [x for distribution in distributions for x in _corners(distribution)]
         + list(_shifts(largest))
     )
-    top, terms = _upper_limit(largest, divisor), _count_terms(largest)
+    top = _upper_limit(largest, divisor)
+    terms = _count_terms(largest)
     typical = max(float(d.quantile(1 - 0.1 / terms)) for d in distributions) or math.inf
     lattice_mean = cache(lambda step, points: _Lattice(step, points).mean(largest))
 
@@ -86,7 +89,8 @@ def mean_of_largest_time(parts: Sequence[tuple[Time, int]]) -> tuple[float, floa
 
 def _extrapolate(means: Sequence[float]) -> tuple[float, float]:
     """Return the best entry of Romberg's table and twice its last change as the error."""
-    column, best = list(means), (means[-1], math.inf)
+    column = list(means)
+    best = (means[-1], math.inf)
     for order in range(1, 4):
         error = 2 * abs(column[-1] - column[-2])
         if error < best[1]:
@@ -193,7 +197,8 @@ class _Lattice:
     """Distributions on the first `points` multiples of `step`."""
 
     def __init__(self, step: float, points: int) -> None:
-        self.step, self.points = step, points
+        self.step = step
+        self.points = points
         self._cache: dict[Time, tuple[Floats, float]] = {}
 
     def mean(self, time: Time) -> float:
@@ -241,11 +246,13 @@ class _Lattice:
         whole = math.floor(shift / self.step * (1 + 1e-14))
         rest = min(1.0, max(0.0, shift / self.step - whole))
         moved = np.concatenate([np.zeros(min(whole + 1, self.points + 1)), below])
-        first, second = moved[1 : self.points + 1], moved[: self.points]
+        first = moved[1 : self.points + 1]
+        second = moved[: self.points]
         return np.asarray((1 - rest) * first + rest * second)
 
     def _largest(self, time: Largest) -> tuple[Floats, float]:
-        below, tail = np.ones(self.points), 0.0
+        below = np.ones(self.points)
+        tail = 0.0
         for part, n in time.parts:
             one, mean = self._of(part)
             below = below * one**n
@@ -261,7 +268,8 @@ class _Lattice:
 def cell_averages(leaf: Leaf, step: float, points: int) -> Floats:
     """Average a CDF over each cell, working in units of `step` to keep widths exact."""
     cell = np.arange(points)
-    scale, shift = float(leaf.scale), float(leaf.shift)
+    scale = float(leaf.scale)
+    shift = float(leaf.shift)
     atoms = leaf.distribution.atoms()
     if atoms is not None:
         averages = np.zeros(points)
@@ -271,7 +279,8 @@ def cell_averages(leaf: Leaf, step: float, points: int) -> Floats:
     # Quantiles divide the cells further, since a distribution can be narrower than a cell.
     inner = np.clip((shift + scale * _quantiles(leaf.distribution)) / step, 0, points)
     edges = np.unique(np.concatenate([cell, [points], inner]))
-    low, width = edges[:-1], np.diff(edges)
+    low = edges[:-1]
+    width = np.diff(edges)
     at = low + width * (1 + NODES[:, None]) / 2
     averages = WEIGHTS @ leaf.distribution.cdf((at * step - shift) / scale) / 2
     return np.asarray(np.bincount(low.astype(np.int64), averages * width, points))

@@ -59,28 +59,29 @@ class Arrivals:
             if len(self.distributions) > 1
             else np.ones(before.shape)
         )
-        n, rest = self.counts[0], self.counts[1] if len(self.distributions) > 1 else 0
+        n = self.counts[0]
+        rest = self.counts[1] if len(self.distributions) > 1 else 0
         first = 0
         # Joint probabilities of `first` + row arrivals of class 1 and column arrivals of class 2.
         state = np.zeros((len(times), 1, rest + 1))
         state[:, 0, 0] = 1.0
-        at, beside = np.zeros(len(times)), np.zeros(len(times))
+        at = np.zeros(len(times))
+        beside = np.zeros(len(times))
         for (k, _), f, g in zip(self.needs, many.T, few.T, strict=True):
             state = _poisson(state, n * np.maximum(0.0, f - at), n - first + 1)
             if rest:
                 state = state @ _binomial(
                     rest, np.divide(g - beside, 1 - beside, out=np.zeros(len(g)), where=beside < 1)
                 )
-            at, beside = f, g
+            at = f
+            beside = g
             have = first + np.arange(state.shape[1])[:, None] + np.arange(rest + 1)
             state = np.where(have >= k, state, 0.0)
             significant = np.flatnonzero(state.max(axis=(0, 2)) > NEGLIGIBLE)
             if not len(significant):
                 return np.zeros(len(times))
-            state, first = (
-                state[:, significant[0] : significant[-1] + 1],
-                first + int(significant[0]),
-            )
+            state = state[:, significant[0] : significant[-1] + 1]
+            first = first + int(significant[0])
         last = n - first
         if last >= state.shape[1]:
             return np.zeros(len(times))

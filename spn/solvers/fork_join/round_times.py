@@ -148,6 +148,7 @@ def sum_distribution(distributions: Sequence[Distribution]) -> Time:
 
 def work_factor(t: Timed) -> Exact:
     """Return the constant scale of a transition divided by its constant speed."""
-    scale, speed = constant(t.scale), constant(t.speed)
+    scale = constant(t.scale)
+    speed = constant(t.speed)
     assert scale is not None and speed is not None
     return scale / speed

@@ -42,7 +42,9 @@ def solve_aggregation(
     """
     members = _BlockSystem(rates, label)
     pi = np.full(rates.n, 1.0 / rates.n) if start is None else start
-    last, error, rounds = math.inf, math.inf, 0
+    last = math.inf
+    error = math.inf
+    rounds = 0
     while rounds < MAX_ROUNDS:
         budget.check()
         rounds += 1
@@ -82,7 +84,9 @@ class _BlockSystem:
         from scipy.sparse import csc_array
         from scipy.sparse.linalg import splu
 
-        n, sources, self.exits = rates.n, rates.sources(), rates.exits()
+        n = rates.n
+        sources = rates.sources()
+        self.exits = rates.exits()
         inside = label[sources] == label[rates.columns]
         jumps = rates.values / self.exits[sources]
         rows = np.concatenate([rates.columns[inside], np.arange(n)])

@@ -43,7 +43,8 @@ def aggregates(rates: Rates) -> list[Ints]:
     """
     if rates.n < 2 or len(rates.values) == 0:
         return []
-    low, high = np.log10(rates.values.min()), np.log10(rates.values.max())
+    low = np.log10(rates.values.min())
+    high = np.log10(rates.values.max())
     sources = rates.sources()
     partitions: dict[int, Ints] = {}
     for threshold in np.arange(high, low, -DECADES)[1:][-LEVELS:]:

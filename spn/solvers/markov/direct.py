@@ -80,5 +80,6 @@ def _solve(rates: Rates, pinned: int) -> tuple[Floats, float]:
         step_size = float(np.abs(correction).sum() / np.abs(flow).sum())
         if not step_size < error:
             break
-        flow, error = flow + correction, step_size
+        flow = flow + correction
+        error = step_size
     return flow, max(error, ROUNDING)

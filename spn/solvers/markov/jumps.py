@@ -51,22 +51,22 @@ class Solution:
 
 def build_jump_chain(rates: Rates) -> JumpChain:
     """Build the jump chain in linear time, using 12 bytes per rate."""
-    n, count = rates.n, len(rates.values)
+    n = rates.n
+    count = len(rates.values)
     columns = rates.columns.astype(np.int32, copy=False)
     exits = np.empty(n)
     kernels.exit_rates(rates.starts, rates.values, exits)
-    starts, sources, values = (
-        np.zeros(n + 1, dtype=np.int64),
-        np.empty(count, dtype=np.int32),
-        np.empty(count),
-    )
+    starts = np.zeros(n + 1, dtype=np.int64)
+    sources = np.empty(count, dtype=np.int32)
+    values = np.empty(count)
     kernels.transpose_jumps(rates.starts, columns, rates.values, exits, starts, sources, values)
     return JumpChain(rates, columns, exits, starts, sources, values)
 
 
 def _search(indptr: Ints, columns: Int32s) -> tuple[int, int]:
     """Return the number of states reachable from state 0, and their breadth-first levels."""
-    queue, seen = np.zeros(len(indptr) - 1, np.int32), np.zeros(len(indptr) - 1, np.uint8)
+    queue = np.zeros(len(indptr) - 1, np.int32)
+    seen = np.zeros(len(indptr) - 1, np.uint8)
     seen[0] = 1
     return kernels.breadth_first(indptr, columns, queue, 1, seen)
 
@@ -88,7 +88,8 @@ def undirected_depth(jumps: JumpChain) -> int:
     along = np.arange(len(jumps.columns)) + np.repeat(jumps.starts[:-1], rows[0])
     against = np.arange(len(jumps.sources)) + np.repeat(jumps.rates.starts[1:], rows[1])
     both = np.empty(len(along) + len(against), dtype=np.int32)
-    both[along], both[against] = jumps.columns, jumps.sources
+    both[along] = jumps.columns
+    both[against] = jumps.sources
     return _search(jumps.rates.starts + jumps.starts, both)[1]
 
 

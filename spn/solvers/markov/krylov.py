@@ -45,7 +45,8 @@ class System:
 
 def build_system(jumps: JumpChain) -> System:
     """Compute the pivots and row splits that precondition the balance equations."""
-    pivots, split = np.empty(jumps.n), np.empty(jumps.n, dtype=np.int64)
+    pivots = np.empty(jumps.n)
+    split = np.empty(jumps.n, dtype=np.int64)
     kernels.pivots(
         jumps.rates.starts,
         jumps.columns,
@@ -84,7 +85,8 @@ def solve_idr(jumps: JumpChain, tolerance: float, start: Floats | None = None) -
             build_system(jumps), np.zeros(jumps.n), flow, tolerance
         )
     else:
-        error, products = jumps.n * FLOOR, 0
+        error = jumps.n * FLOOR
+        products = 0
     total = float(flow.sum())
     if not math.isfinite(total) or total == 0:
         return Solution(np.full(jumps.n, 1.0 / jumps.n), math.inf, "broke down")
@@ -123,9 +125,13 @@ def refine(
     """
     rng = np.random.default_rng(SEED)
     operator = kernels.Preconditioned(*sys.jumps.rows, sys.split, sys.pivots)
-    r, y = np.empty_like(x), np.empty_like(x)
+    r = np.empty_like(x)
+    y = np.empty_like(x)
     residual, size = operator.lower_residual(right, x, r)
-    before, amplification, error, products = residual / size, 0.0, math.inf, 0
+    before = residual / size
+    amplification = 0.0
+    error = math.inf
+    products = 0
     for _ in range(STAGES):
         budget.check()
         y[:] = 0.0

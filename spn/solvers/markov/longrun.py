@@ -166,7 +166,8 @@ def absorption(rates: Rates, initial: Floats, final: list[Ints], tolerance: floa
     k = len(final)
     number[np.concatenate(final)] = np.repeat(np.arange(k), [len(g) for g in final])
     number[transient] = k + np.arange(len(transient))
-    hub, n = k + len(transient), k + len(transient) + 1
+    hub = k + len(transient)
+    n = k + len(transient) + 1
     sources = rates.sources()
     moving = number[sources] >= k
     starts = np.flatnonzero(initial)
@@ -203,11 +204,14 @@ def solve_with_restart(
         slower = max(restart_rate * weight, MAX_SPREAD * float(rates.values.max()))
         retry = stationary(chain(slower), tolerance)
         if retry.converged or not solution.converged:
-            solution, restart_rate, weight = retry, slower, float(retry.pi[ends].sum())
+            solution = retry
+            restart_rate = slower
+            weight = float(retry.pi[ends].sum())
     if solution.method not in ELIMINATIONS and not solution.error <= tolerance * weight:
         retry = stationary(chain(restart_rate), tolerance, solver=SHORT_ELIMINATION)
         if retry.converged:
-            solution, weight = retry, float(retry.pi[ends].sum())
+            solution = retry
+            weight = float(retry.pi[ends].sum())
     error = solution.error / weight if weight > 0 else math.inf
     accurate = solution.method in ELIMINATIONS or error <= tolerance
     return replace(solution, error=error, converged=solution.converged and accurate), restart_rate
@@ -220,9 +224,11 @@ def count_tiny_exits(rates: Rates, tiny: float) -> int:
     """
     if rates.values.min(initial=tiny) >= tiny:
         return 0
-    sources, known = rates.sources(), rates.values >= tiny
+    sources = rates.sources()
+    known = rates.values >= tiny
     chain = compressed(rates.n, sources[known], rates.columns[known], rates.values[known])
     count, label = strong_components(chain.indptr, chain.columns)
     is_closed = np.array(closed(count, label, chain.sources(), chain.columns))
-    start, end = label[sources], label[rates.columns]
+    start = label[sources]
+    end = label[rates.columns]
     return len(np.unique((start * count + end)[is_closed[start] & (start != end)]))

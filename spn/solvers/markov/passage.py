@@ -39,7 +39,9 @@ class Passage:
             self.hub + 1, number[sources[on]], number[rates.columns[on]], rates.values[on]
         )
         self.initial = np.bincount(number, initial, self.hub + 1).astype(np.float64)
-        self.tolerance, self.residual, self.converged = tolerance, 0.0, True
+        self.tolerance = tolerance
+        self.residual = 0.0
+        self.converged = True
         self.is_flat = False  # the distribution function, at the level of a quantile
         self.methods: list[str] = []
         self.absolute_error = 0.0  # of the probabilities within a time
@@ -50,7 +52,8 @@ class Passage:
         if self.initial[self.hub] >= 1:
             return 1.0
         ends = long_run(self.rates, self.initial, self.tolerance)
-        self.residual, self.converged = ends.residual, ends.converged
+        self.residual = ends.residual
+        self.converged = ends.converged
         if len(ends.classes) == 1:
             return float(int(ends.classes[0].states[0]) == self.hub)
         hit = next((c.probability for c in ends.classes if int(c.states[0]) == self.hub), 0.0)
@@ -67,7 +70,8 @@ class Passage:
         at_once = float(self.initial[self.hub])
         if at_once >= 1:
             return 0.0
-        r, starts = self.rates, np.flatnonzero(self.initial[: self.hub])
+        r = self.rates
+        starts = np.flatnonzero(self.initial[: self.hub])
         rows = np.concatenate([r.sources(), np.full(len(starts), self.hub)])
         columns = np.concatenate([r.columns, starts])
         restart = self.initial[starts] / self.initial[starts].sum()
@@ -109,10 +113,14 @@ class Passage:
         if (self.probability < 1 and self.probability <= level * (1 + ROUNDING)) or level >= 1:
             return math.inf
         propagator = Propagator(self.rates)
-        low, high, p = 0.0, 1.0 / propagator.q, self.initial
+        low = 0.0
+        high = 1.0 / propagator.q
+        p = self.initial
         while self._shortfall(beyond := propagator.advance(p, high - low)[0], level) > 0:
             budget.check()
-            low, high, p = high, 2.0 * high, beyond
+            low = high
+            high = 2.0 * high
+            p = beyond
         time = self._find_root(propagator, p, low, high, level)
         self._record(propagator)
         return time
@@ -133,13 +141,15 @@ class Passage:
         into = np.zeros(self.rates.n)
         entering = self.rates.columns == self.hub
         into[self.rates.sources()[entering]] = self.rates.values[entering]
-        at, time = p, low
+        at = p
+        time = low
         for _ in range(MAX_ITERATIONS):
             gap = self._shortfall(at, level)
             if abs(gap) <= propagator.error:
                 break
             if gap >= 0:
-                low, p = time, at
+                low = time
+                p = at
             else:
                 high = time
             slope = float(at @ into)
@@ -150,5 +160,6 @@ class Passage:
             at, _ = propagator.advance(p, time - low)
         noise = propagator.error + ROUNDING * float(min(level, 1 - level))
         if noise > QUANTILE_ERROR * time * float(at @ into):
-            self.converged, self.is_flat = False, True
+            self.converged = False
+            self.is_flat = True
         return time

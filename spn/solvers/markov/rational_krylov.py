@@ -86,17 +86,17 @@ class _Resolvent:
 
     def __init__(self, p: EliminationPlan, shift: float) -> None:
         n = len(p.order)
-        self.order, self.shift = p.order, shift
+        self.order = p.order
+        self.shift = shift
         indptr, columns, values = _with_sink(p, 1.0 / shift)
-        parent, size = np.empty(n + 1, dtype=np.int64), np.zeros(n + 1, dtype=np.int64)
+        parent = np.empty(n + 1, dtype=np.int64)
+        size = np.zeros(n + 1, dtype=np.int64)
         kernels.elimination_tree(indptr, columns, parent, size)
         self.start = np.concatenate([[0], np.cumsum(size)])
         fill = int(self.start[-1])
-        self.later, self.lower, self.upper = (
-            np.empty(fill, dtype=np.int64),
-            np.empty(fill),
-            np.empty(fill),
-        )
+        self.later = np.empty(fill, dtype=np.int64)
+        self.lower = np.empty(fill)
+        self.upper = np.empty(fill)
         kernels.reduce_states(
             indptr,
             columns,
@@ -133,7 +133,8 @@ def _propagate(
     p: EliminationPlan, start: Floats, h: float, steps: int, pole: float, tolerance: float
 ) -> tuple[Floats, Floats]:
     resolvent = _Resolvent(p, pole * h)
-    after, spent = start, np.zeros_like(start)
+    after = start
+    spent = np.zeros_like(start)
     for _ in range(steps):
         after, more = _step(resolvent, after, h, pole, tolerance)
         spent = spent + more

@@ -42,7 +42,9 @@ def solve_sparse_gth(rates: Rates, max_work: float) -> Floats:
     if p.work > max_work or p.start[-1] > MAX_FILL:
         raise MemoryError(f"state reduction would take {p.work:.1e} multiplications")
     fill = int(p.start[-1])
-    later, lower, upper = np.empty(fill, dtype=np.int64), np.empty(fill), np.empty(fill)
+    later = np.empty(fill, dtype=np.int64)
+    lower = np.empty(fill)
+    upper = np.empty(fill)
     reduced = np.zeros(rates.n)
     if not kernels.reduce_states(
         p.indptr, p.columns, p.values, p.parent, p.start, later, lower, upper, reduced, budget.check
@@ -61,14 +63,17 @@ def plan_elimination(rates: Rates) -> EliminationPlan:
     order = minimum_degree(rates)
     position = np.empty(n, dtype=np.int64)
     position[order] = np.arange(n)
-    rows, columns = position[rates.sources()], position[rates.columns]
+    rows = position[rates.sources()]
+    columns = position[rates.columns]
     both = coo_array(
         (np.r_[rates.values, np.zeros(len(rows))], (np.r_[rows, columns], np.r_[columns, rows])),
         shape=(n, n),
     ).tocsr()
     both.sort_indices()
-    indptr, targets = both.indptr.astype(np.int64), both.indices.astype(np.int64)
-    parent, size = np.empty(n, dtype=np.int64), np.zeros(n, dtype=np.int64)
+    indptr = both.indptr.astype(np.int64)
+    targets = both.indices.astype(np.int64)
+    parent = np.empty(n, dtype=np.int64)
+    size = np.zeros(n, dtype=np.int64)
     kernels.elimination_tree(indptr, targets, parent, size)
     start = np.concatenate([[0], np.cumsum(size)])
     return EliminationPlan(

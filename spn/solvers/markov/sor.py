@@ -84,10 +84,14 @@ class _Relaxation:
     """The state of an SOR run: iterate, residual, current setting and contraction rate."""
 
     def __init__(self, jumps: JumpChain, flow: Floats) -> None:
-        self.jumps, self.count, self.estimator, self.idle = jumps, 0, ErrorEstimator(), 0
+        self.jumps = jumps
+        self.count = 0
+        self.estimator = ErrorEstimator()
+        self.idle = 0
         trials = [(*self.run_sweeps(flow, 1.0, setting), setting) for setting in (False, True)]
         self.residual, self.x, self.backward = min(trials, key=lambda t: t[0])
-        self.factor, self.shrink = 1.0, 1.0
+        self.factor = 1.0
+        self.shrink = 1.0
         self.trials = 0
         self.next_trial = PROBATION  # blocks until then
         self.pause = PAUSE
@@ -121,8 +125,10 @@ class _Relaxation:
             if self.next_trial == 0:
                 self.confirm()
             self.idle = self.idle + 1 if shrink > STUCK else 0
-        distance, before = float(np.abs(y - self.x).sum()), self.residual
-        self.x, self.residual = y, after
+        distance = float(np.abs(y - self.x).sum())
+        before = self.residual
+        self.x = y
+        self.residual = after
         return self.estimator.update(distance, before, after)
 
     def next_setting(self) -> tuple[float, bool]:
@@ -146,7 +152,9 @@ class _Relaxation:
         """Revert a provisional setting if the previous one was better."""
         factor, backward, shrink = self.last
         if self.shrink > shrink:
-            self.factor, self.backward, self.shrink = factor, backward, shrink
+            self.factor = factor
+            self.backward = backward
+            self.shrink = shrink
             self.fail()
         self.last = (self.factor, self.backward, math.inf)
 
@@ -161,9 +169,13 @@ def solve_power(
 ) -> Solution:
     """Apply the power method to I + Q / q, using three vectors and no transposition."""
     fastest = DAMPING * float(exits.max())
-    columns, stay = rates.columns.astype(np.int32, copy=False), 1.0 - exits / fastest
-    x, y = np.full(rates.n, 1.0 / rates.n) if start is None else start.copy(), np.empty(rates.n)
-    estimator, before, done = ErrorEstimator(), 1.0, 0
+    columns = rates.columns.astype(np.int32, copy=False)
+    stay = 1.0 - exits / fastest
+    x = np.full(rates.n, 1.0 / rates.n) if start is None else start.copy()
+    y = np.empty(rates.n)
+    estimator = ErrorEstimator()
+    before = 1.0
+    done = 0
     limit = min(MAX_SWEEPS, int(MAX_WORK / max(len(columns), 1)))
     while done < limit and estimator.error > GOAL * tolerance:
         previous = x.copy()

@@ -143,7 +143,8 @@ def _check_rates(rates: Rates) -> None:
     values = rates.values
     if not len(values):
         return
-    low, high = float(values.min()), float(values.max())
+    low = float(values.min())
+    high = float(values.max())
     if low > 0 and math.isfinite(high) and low / high > 0 and math.isfinite(high * rates.n):
         return
     wrong = low if not low > 0 else high
@@ -191,15 +192,13 @@ def residual_of(rates: Rates, pi: Floats) -> float:
 
 # --- algorithm selection
 
-GTH, LU, SPARSE_GTH, AGGREGATION, IDR, SOR, POWER = (
-    "GTH",
-    "sparse LU",
-    "sparse GTH",
-    "aggregation-disaggregation",
-    "IDR(2)",
-    "SOR",
-    "damped power",
-)
+GTH = "GTH"
+LU = "sparse LU"
+SPARSE_GTH = "sparse GTH"
+AGGREGATION = "aggregation-disaggregation"
+IDR = "IDR(2)"
+SOR = "SOR"
+POWER = "damped power"
 ELIMINATIONS = frozenset({GTH, SPARSE_GTH})  # Their error is a pessimistic bound.
 
 
@@ -221,7 +220,8 @@ def _steps(rates: Rates, tolerance: float, solver: str, jumps: JumpChain | None)
 
 
 def _large_chain_steps(rates: Rates, tolerance: float, jumps: JumpChain | None) -> Iterator[Step]:
-    n, iterate = rates.n, partial(_iterate, rates, tolerance)
+    n = rates.n
+    iterate = partial(_iterate, rates, tolerance)
     exits = rates.exits() if jumps is None else jumps.exits
     stiff = exits.max() > STIFF * exits.min()
     groups = _groups(rates) if stiff and n > SPARSE else None

@@ -44,7 +44,8 @@ SMALL_STEP = 1e4  # charged per product of a small chain, so that long horizons 
 DENSE_SPEEDUP = 20  # of a multiplication inside a product of dense matrices
 NEGLIGIBLE_WORK = 1e7
 # keep products of probabilities out of the slow subnormal range
-UNDERFLOW, RESCALE = 1e-300, 2.0**505
+UNDERFLOW = 1e-300
+RESCALE = 2.0**505
 SERIES_TERMS = 70  # of the Poisson series with mean 1
 
 
@@ -84,8 +85,11 @@ class TransientSolution:
 def transient_solution(rates: Rates, initial: Floats, times: Sequence[float]) -> TransientSolution:
     """Solve a chain at ascending, non-negative `times`. May raise StiffnessError."""
     propagator = Propagator(rates)
-    at, spent = np.zeros((len(times), rates.n)), np.zeros((len(times), rates.n))
-    p, before, worst = initial.astype(np.float64), 0.0, 0.0
+    at = np.zeros((len(times), rates.n))
+    spent = np.zeros((len(times), rates.n))
+    p = initial.astype(np.float64)
+    before = 0.0
+    worst = 0.0
     for i, time in enumerate(times):
         p, spent[i] = propagator.advance(p, time - before)
         at[i] = p
@@ -159,7 +163,8 @@ class Propagator:
         if self._order is None:
             self._order = elimination_order(self.rates)
         try:
-            spent, step = np.zeros_like(p), advance(self._order, p, time)
+            spent = np.zeros_like(p)
+            step = advance(self._order, p, time)
         except KrylovError:
             # A start far from the equilibrium of the fast rates spoils the projection.
             mean = min(self.q * time / 2, MANY_STEPS)
@@ -171,7 +176,8 @@ class Propagator:
     def _products(self, p: Floats, mean: float) -> tuple[Floats, Floats]:
         first, weights = poisson(mean)
         survival = np.concatenate([np.cumsum(weights[::-1])[::-1][1:], [0.0]])  # P(N > first + i)
-        after, spent = np.zeros_like(p), np.zeros_like(p)
+        after = np.zeros_like(p)
+        spent = np.zeros_like(p)
         stay = 1.0 - self.rates.exits() / self.q
         kernels.uniformise(
             *self._transposed(),
@@ -190,12 +196,11 @@ class Propagator:
     def _transposed(self) -> tuple[Ints, Int32s, Floats]:
         """Return the off-diagonal entries of I + Q / q, grouped by target."""
         if self._moves is None:
-            r, n = self.rates, self.rates.n
-            starts, sources, moves = (
-                np.zeros(n + 1, dtype=np.int64),
-                np.empty(len(r.values), dtype=np.int32),
-                np.empty(len(r.values)),
-            )
+            r = self.rates
+            n = self.rates.n
+            starts = np.zeros(n + 1, dtype=np.int64)
+            sources = np.empty(len(r.values), dtype=np.int32)
+            moves = np.empty(len(r.values))
             uniform_rates = np.full(n, self.q)
             kernels.transpose_jumps(
                 r.starts,
@@ -228,7 +233,8 @@ class Propagator:
             if k:
                 block = block + block @ self._power(k - 1)
             if steps >> k & 1:
-                after, total = after @ self._power(k), block + total @ self._power(k)
+                after = after @ self._power(k)
+                total = block + total @ self._power(k)
         return after, spent + total
 
     def _power(self, k: int) -> Floats:

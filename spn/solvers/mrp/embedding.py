@@ -28,7 +28,8 @@ REDUCED = 1e-9  # of the residual in a stage
 MANY = 20_000  # above this many states, the cost of factorising is checked first
 MAX_FACTORS = 1_000_000  # largest chain to factorise
 # Limits on the multiplications and the entries of the factorisation.
-MAX_WORK, MAX_FILL = 3e10, 8e7
+MAX_WORK = 3e10
+MAX_FILL = 8e7
 UNLIKELY = 1e4  # pin another state if its flow is this much larger
 FLOOR = 1e-15
 
@@ -59,7 +60,9 @@ def solve_matrix_free(
 
 class _System:
     def __init__(self, r: Renewal, chain: Rates, states: Ints, entering: Floats | None) -> None:
-        self.r, self.states, self.products = r, states, 0
+        self.r = r
+        self.states = states
+        self.products = 0
         self.outside = np.ones(r.n, dtype=bool)
         self.outside[states] = False
         self.right = None if entering is None else np.where(self.outside, 0.0, entering)
@@ -69,7 +72,8 @@ class _System:
         sources = chain.sources()
         inside = ~self.outside[sources]
         hub = 0 if entering is None else 1  # where transient states lead to
-        rows, columns = number[sources[inside]], number[chain.columns[inside]]
+        rows = number[sources[inside]]
+        columns = number[chain.columns[inside]]
         self.chain = compressed(len(states) + hub, rows, columns, chain.values[inside])
         self.exits = self.chain.exits()
         self.typical = np.zeros(0)
@@ -148,7 +152,8 @@ class _System:
     def solve(self, tolerance: float) -> EmbeddedSolution:
         x = self._initial_guess()
         size = float(np.abs(x).sum())
-        error, worst = math.inf, math.inf
+        error = math.inf
+        worst = math.inf
         for _ in range(STAGES):
             residual = self.residual_of(x)
             worst = float(np.abs(residual).sum()) / size
@@ -184,7 +189,8 @@ class _System:
     def _gmres(self, residual: Floats, goal: float) -> Floats:
         """Solve d (I - P) = `residual` to the relative tolerance `goal`."""
         start = float(np.linalg.norm(residual))
-        basis, corrections = np.empty((MAX_VECTORS + 1, len(residual))), []
+        basis = np.empty((MAX_VECTORS + 1, len(residual)))
+        corrections = []
         basis[0] = residual / start
         h = np.zeros((MAX_VECTORS + 1, MAX_VECTORS))
         null = np.eye(1, MAX_VECTORS + 1)[0]
@@ -214,7 +220,8 @@ class _System:
 
     def _homogeneous(self, d: Floats) -> Floats:
         """d (I - P)."""
-        right, self.right = self.right, None
+        right = self.right
+        self.right = None
         product = -self.residual_of(d)
         self.right = right
         return product

@@ -67,7 +67,8 @@ class FiringTime:
 def firing_time(distribution: Distribution, factor: Fraction) -> FiringTime:
     """Describe `factor` times a distribution with a finite mean."""
     runner = Runner(distribution=distribution, factor=float(factor))
-    atoms, edges = _atoms(distribution, factor), _edges(runner)
+    atoms = _atoms(distribution, factor)
+    edges = _edges(runner)
     step, end, bulk = _extent(runner)
     end = max([end, *(float(x) for x, _ in atoms)])
     firing = FiringTime(
@@ -102,9 +103,12 @@ def _edges(runner: Runner) -> tuple[Fraction, ...]:
 
 def _extent(runner: Runner) -> tuple[float, float, float]:
     """Return the panel length, the effective end of the support and the 0.99 quantile."""
-    step, end, bulk = math.inf, 0.0, 0.0
+    step = math.inf
+    end = 0.0
+    bulk = 0.0
     for leaf in runner.smooth():
-        scale, shift = runner.factor * float(leaf.scale), runner.factor * float(leaf.shift)
+        scale = runner.factor * float(leaf.scale)
+        shift = runner.factor * float(leaf.shift)
         q = leaf.distribution.quantile(np.array([0.01, 0.1, 0.5, 0.9, 0.99, 1 - 1e-15]))
         end = max(end, shift + scale * float(q[5]) * 1.05)
         bulk = max(bulk, shift + scale * float(q[4]))

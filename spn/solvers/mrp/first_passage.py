@@ -43,7 +43,9 @@ def mean_passage(
         return MeanPassage(probability=0.0, mean=math.inf, solved=ends)
     if at_once >= 1:
         return MeanPassage(probability=1.0, mean=0.0, solved=ends)
-    rate, solution, waiting = 1.0, ends, math.inf
+    rate = 1.0
+    solution = ends
+    waiting = math.inf
     for _ in range(2):
         solution = solve_steady_state(
             Renewal(_with_restart(process, target, rate), clocks), tolerance
@@ -64,7 +66,9 @@ def mean_passage(
 def _with_restart(process: Regenerative, target: Bools, rate: float) -> Regenerative:
     initial = np.where(target, 0.0, process.initial)
     initial /= initial.sum()
-    starts, ends = np.flatnonzero(initial), np.flatnonzero(target)
-    rows, columns = np.repeat(ends, len(starts)), np.tile(starts, len(ends))
+    starts = np.flatnonzero(initial)
+    ends = np.flatnonzero(target)
+    rows = np.repeat(ends, len(starts))
+    columns = np.tile(starts, len(ends))
     restarts = Triplets(rows=rows, columns=columns, values=rate * initial[columns], n=process.n)
     return replace(process, events=concatenate_moves(process.events, restarts))

@@ -107,7 +107,8 @@ def _poisson_tails(mean: float) -> Floats:
 
 def _continuous(leaf: Leaf, q: float) -> tuple[Floats, float]:
     """Integrate Poisson(k; y) S(y) and Poisson(k; y) F(y) over y, measured in mean times between jumps."""
-    shift, unit = float(leaf.shift) * q, float(leaf.scale) * q
+    shift = float(leaf.shift) * q
+    unit = float(leaf.scale) * q
 
     def survival(y: Floats) -> Floats:
         return leaf.distribution.survival(np.maximum(y - shift, 0.0) / unit)
@@ -142,13 +143,17 @@ def _rule(survival: Callable[[Floats], Floats], edges: list[float]) -> tuple[Flo
     a, b = _panels(edges)
     points: list[Floats] = []
     weights: list[Floats] = []
-    panels, total = 0, 0.0
+    panels = 0
+    total = 0.0
     while len(a):
-        middle, half = (a + b) / 2, (b - a) / 2
+        middle = (a + b) / 2
+        half = (b - a) / 2
         nodes = middle[:, None] + half[:, None] * x
         values = survival(nodes) * w
-        whole, first = half * values.sum(axis=1), half * (values @ x)
-        parts, firsts = np.zeros(len(a)), np.zeros(len(a))
+        whole = half * values.sum(axis=1)
+        first = half * (values @ x)
+        parts = np.zeros(len(a))
+        firsts = np.zeros(len(a))
         for side in (-0.5, 0.5):
             inner = survival((middle + side * half)[:, None] + half[:, None] / 2 * x) * w
             part = half / 2 * inner.sum(axis=1)
@@ -180,7 +185,8 @@ def _panels(edges: list[float]) -> tuple[Floats, Floats]:
 def _poisson_sums(points: Floats, weights: Floats) -> Floats:
     """Return the sum of Poisson(k; y) over the nodes, for each row of weights and each k."""
     order = np.argsort(points)
-    points, weights = points[order], weights[:, order]
+    points = points[order]
+    weights = weights[:, order]
     top = float(points[-1])
     total = np.zeros((len(weights), int(top + 22 * math.sqrt(top) + 80)))
     at = 0

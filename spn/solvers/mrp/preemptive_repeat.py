@@ -27,7 +27,8 @@ class InfiniteMeanError(ValueError):
 
     def __init__(self, owner: int, rate: float) -> None:
         super().__init__(f"work is preempted at rate {rate:.4g}")
-        self.owner, self.rate = owner, rate
+        self.owner = owner
+        self.rate = rate
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -54,7 +55,8 @@ class RepeatingClock:
         if len(self.running) + len(self.idle) > MAX_STATES:
             raise _size_error(len(self.running) + len(self.idle))
         self.speed = m.speed[self.running]
-        held, out = m.kept.where(owned[m.kept.rows]), m.events.sums()
+        held = m.kept.where(owned[m.kept.rows])
+        out = m.events.sums()
         stopped = m.suspended[self.idle]
         self._idle = _until_begun(held, out, self.idle, self.running)
         self._breaks, self._pauses, moves, ending = self._attempt_rates(held, out, stopped)
@@ -88,11 +90,10 @@ class RepeatingClock:
         self, held: Triplets, out: Floats, stopped: Bools
     ) -> tuple[Floats, Floats, Floats, Floats]:
         """Return preemption rates, frozen times, internal rates and exit rates per unit work."""
-        straight, into = (
-            _block(held, self.running, self.running),
-            _block(held, self.running, self.idle),
-        )
-        ending, pauses = out[self.running].copy(), np.zeros_like(into)
+        straight = _block(held, self.running, self.running)
+        into = _block(held, self.running, self.idle)
+        ending = out[self.running].copy()
+        pauses = np.zeros_like(into)
         breaks = into * stopped
         frozen = np.flatnonzero(~stopped)
         if len(frozen):
@@ -105,7 +106,9 @@ class RepeatingClock:
             stays = _sojourn_times(_block(held, at, at), np.hstack(leaving).sum(axis=1))
             pauses[:, frozen] = into[:, frozen] @ stays
             back, stops, ends = (pauses[:, frozen] @ x for x in leaving)
-            straight, breaks, ending = straight + back, breaks + stops, ending + ends[:, 0]
+            straight = straight + back
+            breaks = breaks + stops
+            ending = ending + ends[:, 0]
         np.fill_diagonal(straight, 0.0)
         per = self.speed[:, None]
         return (
@@ -132,8 +135,10 @@ def _sojourn_times(inside: Floats, leaving: Floats) -> Floats:
 
 def _block(moves: Triplets, rows: np.ndarray, columns: np.ndarray) -> Floats:
     """Extract a dense submatrix of the rates."""
-    row, column = np.full(moves.n, -1), np.full(moves.n, -1)
-    row[rows], column[columns] = np.arange(len(rows)), np.arange(len(columns))
+    row = np.full(moves.n, -1)
+    column = np.full(moves.n, -1)
+    row[rows] = np.arange(len(rows))
+    column[columns] = np.arange(len(columns))
     chosen = moves.where((row[moves.rows] >= 0) & (column[moves.columns] >= 0))
     matrix = np.zeros((len(rows), len(columns)))
     np.add.at(matrix, (row[chosen.rows], column[chosen.columns]), chosen.values)
@@ -142,7 +147,8 @@ def _block(moves: Triplets, rows: np.ndarray, columns: np.ndarray) -> Floats:
 
 def _growth(moves: Floats, ending: Floats, restarts: Floats) -> float:
     """Return the asymptotic preemption rate in sets that only a completion can leave."""
-    n, rate = len(moves), 0.0
+    n = len(moves)
+    rate = 0.0
     both = moves + restarts
     rows, columns = np.nonzero(both)
     chain = compressed(n, rows, columns, both[rows, columns])

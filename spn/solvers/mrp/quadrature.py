@@ -60,7 +60,8 @@ def nodes(
 def _leaf(
     leaf: Leaf, growth: float, rate: float, points: int
 ) -> Iterator[tuple[float, float, float]]:
-    scale, shift = float(leaf.scale), float(leaf.shift)
+    scale = float(leaf.scale)
+    shift = float(leaf.shift)
     for x, w in _rule(leaf.distribution, growth * scale, rate * scale, points):
         yield w, shift + scale * x, leaf.prob
 
@@ -86,7 +87,8 @@ def _rule(
     for upper in (False, True):
         cuts = sorted({*edges, min(0.5, max(0.0, 1 - bend if upper else bend))})
         for a, b in pairwise(cuts):
-            p, w = (a + b) / 2 + node * (b - a) / 2, weight * (b - a) / 2
+            p = (a + b) / 2 + node * (b - a) / 2
+            w = weight * (b - a) / 2
             # the quantile at 1 may be infinite
             levels = np.minimum(1 - p, np.nextafter(1, 0)) if upper else p
             pairs += list(
@@ -116,7 +118,8 @@ def _by_density(
     halvings = _halvings(rate * middle, least)
     edges = [0.0, *(middle * 2.0**-k for k in range(halvings, -1, -1))]
     pairs: list[tuple[float, float]] = []
-    step, top = middle / 2, -math.inf
+    step = middle / 2
+    top = -math.inf
     while len(edges) < MAX_PANELS:
         budget.check()
         edges.append(edges[-1] + step)

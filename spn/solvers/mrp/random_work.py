@@ -58,7 +58,9 @@ def average_over_work(
     w).
     """
     rate = float((moves.sum(axis=1) + ending).max(initial=0.0))
-    done, spent, error = np.zeros_like(moves), np.zeros_like(moves), math.inf
+    done = np.zeros_like(moves)
+    spent = np.zeros_like(moves)
+    error = math.inf
     works = np.zeros(0)
     for level in range(LEVELS):
         before = works
@@ -82,10 +84,14 @@ def _mean(
     moves: Floats, ending: Floats, works: Floats, weights: Floats, again: Floats | None, mean: float
 ) -> tuple[Floats, Floats]:
     """Apply one rule, assigning the truncated tail to the distribution at the last node."""
-    n, order = len(moves), np.argsort(works)
-    works, weights = works[order], weights[order]
+    n = len(moves)
+    order = np.argsort(works)
+    works = works[order]
+    weights = weights[order]
     size = max(1, BATCH_ENTRIES // (n + 1) ** 2)
-    done, spent, last = np.zeros((n, n)), np.zeros((n, n)), np.eye(n)
+    done = np.zeros((n, n))
+    spent = np.zeros((n, n))
+    last = np.eye(n)
     for k in range(0, len(works), size):
         transition, integral = exponential_and_integral(moves, ending, works[k : k + size])
         last = transition[-1]
@@ -93,7 +99,8 @@ def _mean(
             solved = np.linalg.solve(
                 np.eye(n) - integral @ again, np.concatenate([transition, integral], axis=2)
             )
-            transition, integral = solved[:, :, :n], solved[:, :, n:]
+            transition = solved[:, :, :n]
+            integral = solved[:, :, n:]
         done += np.tensordot(weights[k : k + size], transition, axes=1)
         spent += np.tensordot(weights[k : k + size], integral, axes=1)
     missing = mean - float(weights @ works)
@@ -104,7 +111,8 @@ def exponential_and_integral(moves: Floats, ending: Floats, works: Floats) -> tu
     """Return exp(w Q) and its integral from 0 to w, each of shape (works, n, n)."""
     n = len(moves)
     rates = np.zeros((n + 1, n + 1))
-    rates[:n, :n], rates[:n, n] = moves, ending
+    rates[:n, :n] = moves
+    rates[:n, n] = ending
     np.fill_diagonal(rates, 0.0)
     out = rates.sum(axis=1)
     rate = float(out.max()) or 1.0

@@ -97,7 +97,8 @@ def concatenate_moves(a: Triplets, b: Triplets) -> Triplets:
     """Concatenate two sparse matrices, keeping the entries sorted by row."""
     rows = np.concatenate([a.rows, b.rows])
     order = np.argsort(rows, kind="stable")
-    columns, values = np.concatenate([a.columns, b.columns]), np.concatenate([a.values, b.values])
+    columns = np.concatenate([a.columns, b.columns])
+    values = np.concatenate([a.values, b.values])
     return Triplets(rows=rows[order], columns=columns[order], values=values[order], n=a.n)
 
 
@@ -148,7 +149,8 @@ class Renewal:
 
         `entries` (m, n) may have either sign. Absorbing states without a clock get time 0.
         """
-        times, expiries = np.zeros_like(entries), np.zeros_like(entries)
+        times = np.zeros_like(entries)
+        expiries = np.zeros_like(entries)
         moving = self.free & (self.exits > 0)
         times[:, moving] = entries[:, moving] / self.exits[moving]
         for chain in self.chains:
@@ -166,10 +168,8 @@ class _Subordinated:
     def __init__(self, m: Regenerative, k: int, clock: Clock, exits: Floats) -> None:
         owned = m.owner == k
         self.clock = clock
-        self.running, self.frozen = (
-            np.flatnonzero(owned & (m.speed > 0)),
-            np.flatnonzero(owned & (m.speed == 0)),
-        )
+        self.running = np.flatnonzero(owned & (m.speed > 0))
+        self.frozen = np.flatnonzero(owned & (m.speed == 0))
         self.speed = m.speed[self.running]
         internal = m.kept.where(owned[m.kept.rows])
         self.bypass = (
@@ -246,7 +246,8 @@ class _Subordinated:
             return start @ self._averaged.done, start @ self._averaged.spent
         if len(self.running) <= DENSE:
             return self._by_matrix(start)
-        ends, work = np.zeros_like(start), np.zeros_like(start)
+        ends = np.zeros_like(start)
+        work = np.zeros_like(start)
         for i, x in enumerate(start):
             self._by_kernel(x, ends[i], work[i])
         return ends, work / self.q
@@ -284,8 +285,10 @@ class _Subordinated:
 
     def _by_matrix(self, x: Floats) -> tuple[Floats, Floats]:
         exactly, beyond = self._weights(x)
-        ends, work = np.zeros_like(x), np.zeros_like(x)
-        size, last = float(np.abs(x).sum(axis=1).max(initial=0.0)), len(exactly) - 1
+        ends = np.zeros_like(x)
+        work = np.zeros_like(x)
+        size = float(np.abs(x).sum(axis=1).max(initial=0.0))
+        last = len(exactly) - 1
         for k in range(last + 1):
             budget.check()
             ends += exactly[k] * x
@@ -310,16 +313,16 @@ class _Subordinated:
 
     @cached_property
     def _transposed(self) -> tuple[Ints, Int32s, Floats]:
-        n, order = len(self.running), np.lexsort((self.moves.columns, self.moves.rows))
+        n = len(self.running)
+        order = np.lexsort((self.moves.columns, self.moves.rows))
         indptr = np.concatenate([[0], np.cumsum(np.bincount(self.moves.rows, minlength=n))]).astype(
             np.int64
         )
-        columns, values = self.moves.columns[order].astype(np.int32), self.moves.values[order]
-        starts, sources, moves = (
-            np.zeros(n + 1, dtype=np.int64),
-            np.empty(len(values), dtype=np.int32),
-            np.empty(len(values)),
-        )
+        columns = self.moves.columns[order].astype(np.int32)
+        values = self.moves.values[order]
+        starts = np.zeros(n + 1, dtype=np.int64)
+        sources = np.empty(len(values), dtype=np.int32)
+        moves = np.empty(len(values))
         kernels.transpose_jumps(indptr, columns, values, np.full(n, self.q), starts, sources, moves)
         return starts, sources, moves
 
@@ -355,18 +358,18 @@ class _Frozen:
         self.into[running] = np.arange(len(running))
         self.number = np.full(internal.n, -1, dtype=np.int64)
         self.number[frozen] = np.arange(len(frozen))
-        self.running, self.frozen, self.kept, self.ending = (
-            running,
-            frozen,
-            internal,
-            ending[frozen],
-        )
+        self.running = running
+        self.frozen = frozen
+        self.kept = internal
+        self.ending = ending[frozen]
         self.exits = self.ending + internal.sums()[frozen]
         self.reach, self.sojourn = self._eliminate()
 
     def _eliminate(self) -> tuple[Triplets, Triplets]:
         """Eliminate the frozen states in batches of disconnected groups."""
-        internal, number, n = self.kept, self.number, len(self.frozen)
+        internal = self.kept
+        number = self.number
+        n = len(self.frozen)
         inner = internal.where((number[internal.rows] >= 0) & (number[internal.columns] >= 0))
         outer = internal.where((number[internal.rows] >= 0) & (number[internal.columns] < 0))
         label = _batches(_groups(number[inner.rows], number[inner.columns], n))
@@ -388,7 +391,8 @@ class _Frozen:
     def _group(self, members: Ints, inner: Triplets, outer: Triplets) -> tuple[_Entries, _Entries]:
         if len(members) > MAX_FROZEN:
             raise _size_error(len(self.frozen))
-        size, exits = len(members), self.exits[members]
+        size = len(members)
+        exits = self.exits[members]
         local = (
             np.searchsorted(members, self.number[inner.rows]),
             np.searchsorted(members, self.number[inner.columns]),
@@ -401,7 +405,8 @@ class _Frozen:
         np.add.at(leaving, (row, inverse), outer.values / exits[row])
         leaving[:, -1] = self.ending[members] / exits
         absorption, stays = reduce_loop(inside, leaving, np.diag(1.0 / exits))
-        at, spent = np.nonzero(absorption[:, :-1]), np.nonzero(stays)
+        at = np.nonzero(absorption[:, :-1])
+        spent = np.nonzero(stays)
         return (members[at[0]], column[at[1]], absorption[:, :-1][at]), (
             members[spent[0]],
             members[spent[1]],
@@ -451,7 +456,8 @@ class _Frozen:
         entering = self.kept.where(
             (self.into[self.kept.rows] >= 0) & (self.number[self.kept.columns] >= 0)
         )
-        from_, to = self.into[entering.rows], self.number[entering.columns]
+        from_ = self.into[entering.rows]
+        to = self.number[entering.columns]
         stays = self.sojourn
         return np.array(
             [
@@ -472,10 +478,13 @@ def _groups(rows: Ints, columns: Ints, n: int) -> Ints:
 def _batches(label: Ints) -> Ints:
     """Merge small groups into batches for dense elimination."""
     size = np.bincount(label)
-    batch, filled, at = np.zeros(len(size), dtype=np.int64), 0, 0
+    batch = np.zeros(len(size), dtype=np.int64)
+    filled = 0
+    at = 0
     for g, k in enumerate(size.tolist()):
         if filled and filled + k > BATCH:
-            at, filled = at + 1, 0
+            at = at + 1
+            filled = 0
         batch[g] = at
         filled += k
     return batch[label]

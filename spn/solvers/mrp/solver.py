@@ -251,7 +251,8 @@ class _Solution:
     """The values of all rewards and queries. First passages use absorbing copies of the net."""
 
     def __init__(self, model: Model, options: ctmc.ChainSolver) -> None:
-        self.model, self.options = model, options
+        self.model = model
+        self.options = options
         requested = tuple(
             dict.fromkeys(
                 chain.from_iterable(measure_rewards(m.body, model.net) for m in model.measures)
@@ -354,9 +355,11 @@ class _Solution:
         return solution
 
     def _passages(self, condition: Node, group: Sequence[Passage]) -> None:
-        met, net = TimeAverage(condition), make_absorbing(self.model.net, condition)
+        met = TimeAverage(condition)
+        net = make_absorbing(self.model.net, condition)
         c, process = _explore(net, (met,), self.options.limits())
-        target, results = process.flowing[met] != 0, self.others
+        target = process.flowing[met] != 0
+        results = self.others
         within = [q for q in group if q.within is not None]
         times = sorted({Fraction(exact(q.within)) for q in within if q.within is not None})
         if within:
@@ -379,7 +382,8 @@ class _Solution:
             results.methods.append("first passage")
             error = mean.error
             if error > mean.mean or math.isinf(error):  # the bound is of first order only
-                error, self.out_of_range = math.inf, True
+                error = math.inf
+                self.out_of_range = True
                 results.notes.append(queries.out_of_range_note(group[0]))
             results.bounds.update((q, error) for q in group if q.within is None)
             steady_state = mean.solved
@@ -404,7 +408,8 @@ class _Solution:
             or not self.values.keys() - self.others.values.keys()
         ):
             return ()
-        process, steady_state = self.analysis.process, self.analysis.solved
+        process = self.analysis.process
+        steady_state = self.analysis.solved
         kinds = {
             **dict.fromkeys(process.dead.tolist(), "dead"),
             **dict.fromkeys(process.stuck.tolist(), "stuck"),
@@ -446,7 +451,8 @@ class _Solution:
 
     def details(self) -> dict[str, object]:
         assert self.analysis is not None
-        process, steady_state = self.analysis.process, self.analysis.solved
+        process = self.analysis.process
+        steady_state = self.analysis.solved
         details: dict[str, object] = {
             "states": process.n,
             "arcs": process.arcs,

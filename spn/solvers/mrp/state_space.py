@@ -167,7 +167,10 @@ class _ProcessBuilder:
     """The tangible graph, merging states that differ only in whether a clock is new."""
 
     def __init__(self, model: Net, c: GeneralClockNet, graph: Graph, limits: Limits) -> None:
-        self.model, self.clocked, self.graph, self.limits = model, c, graph, limits
+        self.model = model
+        self.clocked = c
+        self.graph = graph
+        self.limits = limits
         self.rules = semantics.rules(c.net)
         self.tangible = np.flatnonzero(~graph.vanishing)
         self.rows: Ints = graph.markings[self.tangible]
@@ -179,7 +182,8 @@ class _ProcessBuilder:
 
     def _running(self) -> Ints:
         """Count the running clocks, with shape (general transitions, tangible markings)."""
-        clocks, index = ClockCounter(self.model), transition_index(self.model)
+        clocks = ClockCounter(self.model)
+        index = transition_index(self.model)
         own = self.rows[:, : len(self.model.places)]
         counts = [clocks.running(index[t.name], own) for t in self.clocked.general]
         return np.array(counts, dtype=np.int64).reshape(len(counts), len(own))
@@ -238,11 +242,9 @@ class _ProcessBuilder:
     # --- transitions
 
     def result(self, requested: Sequence[Reward]) -> Regenerative:
-        graph, firing, others = (
-            self.graph,
-            [p for p in requested if isinstance(p, FiringRate)],
-            [p for p in requested if not isinstance(p, FiringRate)],
-        )
+        graph = self.graph
+        firing = [p for p in requested if isinstance(p, FiringRate)]
+        others = [p for p in requested if not isinstance(p, FiringRate)]
         parts = {
             p: [FiringRate(t, p.value) for t in self._completions(p.transition)] for p in firing
         }
@@ -263,7 +265,8 @@ class _ProcessBuilder:
         completing: dict[Reward, Floats] = {}
         for p, terms in parts.items():
             at = [below.index(q) for q in terms]
-            flowing[p], completing[p] = flows[:, at].sum(axis=1), ends[:, at].sum(axis=1)
+            flowing[p] = flows[:, at].sum(axis=1)
+            completing[p] = ends[:, at].sum(axis=1)
         dead, stuck = self._absorbing(timed)
         return Regenerative(
             **self._steps(timed, general, passing),
@@ -288,7 +291,8 @@ class _ProcessBuilder:
     ) -> Floats:
         """Sum the rewards of `arcs` and subsequent immediate firings, as (states, rewards)."""
         per_firing = values[arcs] + passing.rewards[self.graph.target[arcs]]
-        source, n = self.state[self.position[self.graph.source[arcs]]], len(self.first)
+        source = self.state[self.position[self.graph.source[arcs]]]
+        n = len(self.first)
         totals = [np.bincount(source, weight * per_firing[:, k], n) for k in range(values.shape[1])]
         return np.array(totals, dtype=np.float64).reshape(values.shape[1], n).T
 
@@ -300,7 +304,8 @@ class _ProcessBuilder:
 
     def _steps(self, timed: Ints, general: Bools, passing: Passages) -> _Steps:
         """Classify the transitions by their effect on the clock."""
-        graph, n = self.graph, len(self.first)
+        graph = self.graph
+        n = len(self.first)
         source, target, arc, probability = self._spread(timed, passing)
         owner = self.owner[self.first]
         speed = np.zeros(n)
@@ -331,7 +336,8 @@ class _ProcessBuilder:
     def _spread(self, timed: Ints, passing: Passages) -> tuple[Ints, Ints, Ints, Floats]:
         """Return source, tangible target, index into `timed` and probability of each outcome."""
         graph = self.graph
-        source, target = graph.source[timed], graph.target[timed]
+        source = graph.source[timed]
+        target = graph.target[timed]
         into = np.flatnonzero(graph.vanishing[target])
         straight = np.flatnonzero(~graph.vanishing[target])
         via, at = passing.spread(target[into])
@@ -339,5 +345,7 @@ class _ProcessBuilder:
         ends = np.concatenate([target[straight], passing.targets[at]])
         probability = np.concatenate([np.ones(len(straight)), passing.probabilities[at]])
         order = np.argsort(source[arc], kind="stable")
-        arc, ends, probability = arc[order], ends[order], probability[order]
+        arc = arc[order]
+        ends = ends[order]
+        probability = probability[order]
         return self.position[source[arc]], self.position[ends], arc, probability

@@ -192,7 +192,8 @@ def _class(
     r: Renewal, states: Ints, share: Floats, probability: float, cycle: Floats
 ) -> RegenerativeClass:
     """Convert probabilities of embedded states to time fractions of all states."""
-    entries, pi = np.zeros(r.n), np.zeros(r.n)
+    entries = np.zeros(r.n)
+    pi = np.zeros(r.n)
     clocked = ~r.free[states]
     entries[states[clocked]] = share[clocked] / cycle[states[clocked]]
     times, expiries = (x[0] for x in r.spend(entries[None, :]))
@@ -253,7 +254,8 @@ def _solve_implicit(r: Renewal, tolerance: float) -> SteadyState:
     final = _closed_classes(chain)
     inside = np.concatenate(final)
     transient = np.setdiff1d(np.arange(r.n), inside)
-    probabilities, parts = np.ones(1), []
+    probabilities = np.ones(1)
+    parts = []
     if len(final) > 1:
         absorption = solve_matrix_free(r, chain, transient, r.process.initial, tolerance)
         parts.append(absorption)

@@ -38,7 +38,8 @@ from spn.solvers.mrp.state_space import NO_CLOCK, Regenerative, Triplets
 from spn.statespace.space import Bools, Floats
 
 # Gauss points of a panel, and of the same panels solved again for an estimate of the error
-FINE, COARSE = 12, 8
+FINE = 12
+COARSE = 8
 PICARD = 200  # iterations of a panel at most
 MAX_STATES = 600  # states: the matrices are dense
 MAX_WORK = 3e11  # multiplications of all panels
@@ -216,7 +217,8 @@ def _sums(
     while queue:
         at = queue.pop()
         for step, more in [*((v, 0) for v in jumps), *((x, 1) for x in kinks)]:
-            then, smoothed = at + step, level[at] + more
+            then = at + step
+            smoothed = level[at] + more
             if (
                 step > 0
                 and then <= last
@@ -253,15 +255,19 @@ class _Integrator:
     def __init__(
         self, p: Regenerative, firing_times: Sequence[FiringTime | None], grid: Floats, rule: Rule
     ) -> None:
-        self.p, self.grid, self.rule = p, grid, rule
+        self.p = p
+        self.grid = grid
+        self.rule = rule
         self.clocks: list[tuple[Bools, FiringTime]] = [
             (p.owner == k, firing) for k, firing in enumerate(firing_times) if firing is not None
         ]
         self.memory = max((firing.end for _, firing in self.clocks), default=0.0)
         active = p.owner != NO_CLOCK
-        internal, events = dense(p.kept), dense(p.events)
+        internal = dense(p.kept)
+        events = dense(p.events)
         exits = np.diag(p.kept.sums() + p.events.sums())
-        self.generator, self.killed = internal + events - exits, internal - exits
+        self.generator = internal + events - exits
+        self.killed = internal - exits
         self.expired = dense(p.completion)
         self.events_into, self.expired_into = events * active, self.expired * active
         self.active = active
@@ -270,9 +276,11 @@ class _Integrator:
         self._survive: dict[tuple[int, Fraction], Floats] = {}
 
     def run(self, times: Sequence[Fraction]) -> list[Snapshot]:
-        n, nodes = self.p.n, len(self.rule.points)
+        n = self.p.n
+        nodes = len(self.rule.points)
         now = _State(y=self.p.initial.copy(), spent=np.zeros(n), counted=np.zeros(n))
-        past, begins = np.zeros((0, nodes, n)), np.zeros((0, 2))
+        past = np.zeros((0, nodes, n))
+        begins = np.zeros((0, 2))
         self._begin(now, 0, np.where(self.active, now.y, 0.0))
         requested = [float(t) for t in times]
         snapshots: list[Snapshot] = []
@@ -295,7 +303,8 @@ class _Integrator:
             )
             begins = np.concatenate([begins, [[t, h]]])
             young = t + h - begins.sum(axis=1) <= self.memory
-            past, begins = past[young], begins[young]
+            past = past[young]
+            begins = begins[young]
             now.started = [
                 (when, u @ over) for when, u in now.started if t + h - when <= self.memory
             ]
@@ -353,21 +362,24 @@ class _Integrator:
         expiries = np.matmul(history[:, None, :], inside)[:, 0, :]
         slope = np.zeros_like(at)
         # Each iteration adds one jump, so tiny probabilities appear after the large ones have settled.
-        peak, enough = np.abs(now.y), 0
+        peak = np.abs(now.y)
+        enough = 0
         for k in range(PICARD):
             starts = at @ self.events_into + expiries @ self.expired_into
             early = np.matmul(starts[:, None, :], outside)[:, 0, :]
             due = history.copy()
             for mask, weight in own:
                 due[:, mask] += weight @ early[:, mask]
-            before, flow = slope, expiries
+            before = slope
+            flow = expiries
             expiries = np.matmul(due[:, None, :], inside)[:, 0, :]
             slope = at @ self.generator + expiries @ self.expired - expiries
             at = now.y + h * self.rule.integrals @ slope
             change = max(float(np.abs(slope - before).max()), float(np.abs(expiries - flow).max()))
             if (np.abs(at[-1]) > (1 + RISING) * peak).any():
                 # The two rules stop at different terms, so their difference shows the truncation.
-                peak, enough = np.maximum(peak, np.abs(at[-1])), k + len(at) // 4
+                peak = np.maximum(peak, np.abs(at[-1]))
+                enough = k + len(at) // 4
             if k >= enough and change <= SETTLED * max(
                 1 / h, float(np.abs(slope).max()), float(np.abs(expiries).max())
             ):
@@ -385,7 +397,8 @@ class _Integrator:
                         * u[mask]
                     )
             # Only starts whose range of ages has probability can expire in this panel.
-            youngest, oldest = t - begins.sum(axis=1), t + h - begins[:, 0]
+            youngest = t - begins.sum(axis=1)
+            oldest = t + h - begins[:, 0]
             low, high = firing.below(np.maximum([youngest - 1e-6 * h, oldest + 1e-6 * h], 0.0))
             near = np.flatnonzero((youngest <= firing.end) & (high > low))
             if len(near):
@@ -428,7 +441,8 @@ def _convolution_weights(
     breakpoints = firing.breaks(float((later - end * before).min()), float(later.max()))
     cuts = np.clip((later[:, None] - breakpoints[None, :]) / before, 0.0, end[:, None])
     cuts = np.sort(np.concatenate([np.zeros((len(later), 1)), cuts, end[:, None]], axis=1), axis=1)
-    low, length = cuts[:, :-1, None], np.diff(cuts, axis=1)[:, :, None]
+    low = cuts[:, :-1, None]
+    length = np.diff(cuts, axis=1)[:, :, None]
     sigma = low + length * rule.fine_points
     ages = later[:, None, None] - sigma * before
     passed = firing.below(ages.ravel()).reshape(ages.shape) * length * rule.fine_weights
@@ -455,7 +469,8 @@ def exponential(killed: Floats, time: float) -> Floats:
     doublings = max(0, math.ceil(math.log2(q * time)))
     first, weights = poisson(q * math.ldexp(time, -doublings))
     move = np.maximum(np.eye(n) + killed / q, 0.0)
-    power, total = np.linalg.matrix_power(move, first), np.zeros((n, n))
+    power = np.linalg.matrix_power(move, first)
+    total = np.zeros((n, n))
     for w in weights.tolist():
         total += w * power
         power = power @ move

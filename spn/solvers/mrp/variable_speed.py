@@ -97,7 +97,8 @@ def _size_error(steps: int, markings: int) -> SpnError:
 
 def _snapshots(tables: Sequence[Floats]) -> Snapshots:
     table, error = extrapolate(tables)
-    last, before = tables[-1][2], tables[-2][2]
+    last = tables[-1][2]
+    before = tables[-2][2]
     jumps = np.where(last > np.maximum(JUMP_RATIO * np.abs(before), NEGLIGIBLE), last, 0.0)
     fine, coarse = (
         [
@@ -168,7 +169,10 @@ class _Integrator:
         unit: Fraction,
         steps: int,
     ) -> None:
-        self.p, self.step, self.cell, n = p, float(step), step * unit, p.n
+        self.p = p
+        self.step = float(step)
+        self.cell = step * unit
+        n = p.n
         self.by = np.where(p.owner != NO_CLOCK, np.rint(p.speed / float(unit)), 0).astype(np.int64)
         self.runs: list[_SpeedGroup] = []
         self.due: list[_Atom] = []
@@ -177,13 +181,16 @@ class _Integrator:
         self.cells = (
             max(self.fastest, min(steps * self.fastest, math.ceil(end / float(self.cell)))) + 2
         )
-        internal, events = dense(p.kept), dense(p.events)
+        internal = dense(p.kept)
+        events = dense(p.events)
         exits = np.diag(p.kept.sums() + p.events.sums())
         both = exponential(
             np.block([[internal - exits, events], [np.zeros((n, n)), internal + events - exits]]),
             self.step / 2,
         )
-        self.keeps, self.leaves, self.completion = both[:n, :n], both[:n, n:], dense(p.completion)
+        self.keeps = both[:n, :n]
+        self.leaves = both[:n, n:]
+        self.completion = dense(p.completion)
         for k, firing in enumerate(firing_times):
             self._clock(np.asarray(p.owner == k), firing)
 
@@ -267,7 +274,8 @@ class _Integrator:
     def _advect(self, u: Floats) -> tuple[Floats, Floats]:
         """Shift the distribution by one step of work, removing and returning the expiries."""
         size = min(len(u) + self.fastest, self.cells)
-        moved, expired = np.zeros((size, u.shape[1])), np.zeros(u.shape[1])
+        moved = np.zeros((size, u.shape[1]))
+        expired = np.zeros(u.shape[1])
         moved[: len(u), self.still] = u[:, self.still]
         for r in self.runs:
             own = u[:, r.states]

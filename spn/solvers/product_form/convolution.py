@@ -166,7 +166,8 @@ def _convolve_vectors(a: Floats, b: Floats) -> Floats:
     """Return the first len(a) terms of a convolution, skipping terms that have underflowed."""
     product = np.zeros(len(a))
     nonzero = np.flatnonzero(b)
-    first, end = int(nonzero[0]), int(nonzero[-1]) + 1
+    first = int(nonzero[0])
+    end = int(nonzero[-1]) + 1
     for start in range(0, len(a) - first, BLOCK):
         budget.check()
         if (block := a[start : start + BLOCK]).any():
@@ -216,7 +217,8 @@ def _scale(tokens: int, delay: float, queues: Sequence[tuple[float, Floats]]) ->
             total += float(p @ n / p.sum())
         return total
 
-    low, high = -1.0, 1.0
+    low = -1.0
+    high = 1.0
     while held(low) > tokens:
         low *= 2
     while held(high) < tokens:

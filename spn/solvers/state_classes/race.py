@@ -173,10 +173,8 @@ class Race:
                 lambda u, leaf=leaf: self.survival(_time(u, runner, leaf), k)[None, :],  # type: ignore[misc]  # lambda defaults
                 points,
             )
-            total, error = (
-                total + leaf.prob * float(part[0]),
-                error + leaf.prob * float(part_error[0]),
-            )
+            total = total + leaf.prob * float(part[0])
+            error = error + leaf.prob * float(part_error[0])
         return TINY if total < TINY and self._can_win(k) else total, error
 
     def _can_win(self, k: int) -> bool:
@@ -197,11 +195,10 @@ class Race:
         There is one row per general clock and a last row for the exponential ones. Atoms must lie
         on the grid.
         """
-        low, high = grid[:-1], grid[1:]
-        smooth, jumps = (
-            np.zeros((len(self.runners) + 1, len(low))),
-            np.zeros((len(self.runners) + 1, len(grid))),
-        )
+        low = grid[:-1]
+        high = grid[1:]
+        smooth = np.zeros((len(self.runners) + 1, len(low)))
+        jumps = np.zeros((len(self.runners) + 1, len(grid)))
         for k, runner in enumerate(self.runners):
             for t, p in runner.atoms():
                 if t <= grid[-1] * (1 + 1e-12):

@@ -128,7 +128,8 @@ def compute(model: Model, options: ctmc.ChainSolver) -> Result:
 
 class _Solution:
     def __init__(self, model: Model, options: ctmc.ChainSolver) -> None:
-        self.model, self.options = model, options
+        self.model = model
+        self.options = options
         self.results = queries.QueryResults()
         self.values: dict[Reward, float] = {}
         self.error = 0.0
@@ -194,10 +195,8 @@ class _Solution:
             if q.start is None:
                 self._record(q, reward, end.at, end.at_error)
                 continue
-            start, length = (
-                solution[Fraction(exact(q.start))],
-                1.0 if q.total else float(q.end) - float(q.start),
-            )
+            start = solution[Fraction(exact(q.start))]
+            length = 1.0 if q.total else float(q.end) - float(q.start)
             self._record(
                 q, reward / length, end.spent - start.spent, end.spent_error + start.spent_error
             )

@@ -83,7 +83,8 @@ def count_markings(net: Net, limits: Limits) -> int:
 
 class _ProcessBuilder:
     def __init__(self, net: Net, limits: Limits) -> None:
-        self.net, self.limits = net, limits
+        self.net = net
+        self.limits = limits
         self.general = non_exponential(net)
         self.plain = exponentials(net, self.general)
         self.index = transition_index(net)
@@ -177,8 +178,10 @@ class _ProcessBuilder:
         self, requested: Sequence[Reward], source: Ints, ends: Sequence[tuple[Ints, Floats]]
     ) -> SemiMarkov:
         graph = self.graph
-        weight, error = graph.weight.copy(), 0.0
-        races, branches = [], []
+        weight = graph.weight.copy()
+        error = 0.0
+        races = []
+        branches = []
         of = {self.index[t.name]: t for t in self.general}
         cache: dict[Race, tuple[float, Floats, float]] = {}
         for i in range(int(self.number[-1]) + 1 if len(self.number) else 0):
@@ -231,7 +234,8 @@ class _ProcessBuilder:
                 help="use distributions without a value in common, or another method",
             )
             raise error
-        (mean, mean_error), (first, win_error) = race.mean(), race.first()
+        (mean, mean_error) = race.mean()
+        (first, win_error) = race.first()
         if not race.runners:
             return mean, first, 0.0
         # The probabilities come from separate quadratures and must sum to 1.
@@ -242,7 +246,8 @@ class _ProcessBuilder:
 def _branches(
     ends: Sequence[tuple[Ints, Floats]], fired: Sequence[Timed | None], weight: Floats, rate: float
 ) -> list[Branch]:
-    branches, runner = [], 0
+    branches = []
+    runner = 0
     for (targets, probabilities), t, w in zip(ends, fired, weight.tolist(), strict=True):
         if t is None:
             branches.append(

@@ -54,7 +54,8 @@ def solve_transient(p: SemiMarkov, times: Sequence[Fraction]) -> list[Snapshot]:
     if not times[-1]:
         none = np.zeros(p.space.n)
         return [Snapshot(at=p.space.initial, spent=none, at_error=none, spent_error=none)]
-    cells, end = _grid(p, times), float(times[-1])
+    cells = _grid(p, times)
+    end = float(times[-1])
     rows = sum(len(r.runners) + 1 for r in p.races)
     width = min(r.narrowest(end) for r in set(p.races))
     if cells * width < end:
@@ -144,10 +145,14 @@ def near_fraction(t: float) -> Fraction:
 
 def _solve_on_grid(p: SemiMarkov, end: float, cells: int, at: Sequence[int]) -> Floats:
     """Return probabilities and accumulated times on one grid, with shape (2, times, n)."""
-    n, h = p.space.n, end / cells
+    n = p.space.n
+    h = end / cells
     grid = np.linspace(0.0, end, cells + 1)
     parts = {r: r.steps(grid) for r in dict.fromkeys(p.races)}
-    owner, smooth, jumps, routes = [], [], [], []
+    owner = []
+    smooth = []
+    jumps = []
+    routes = []
     for j, (race, branches) in enumerate(zip(p.races, p.branches, strict=True)):
         for branch in branches:
             owner.append(j)
@@ -191,7 +196,10 @@ class _RenewalEquations:
         jumps: Floats,
         routes: Floats,
     ) -> None:
-        self.n, self.owner, self.smooth, self.routes = n, owner, smooth, routes
+        self.n = n
+        self.owner = owner
+        self.smooth = smooth
+        self.routes = routes
         self.atom, self.late = np.nonzero(jumps)  # way out, points later
         self.probability, self.start = jumps[self.atom, self.late], owner[self.atom]
         own = np.zeros((len(owner), n))
@@ -202,8 +210,10 @@ class _RenewalEquations:
 
     def solve(self, initial: Floats, cells: int) -> tuple[Floats, Floats]:
         """Return the left and right limits of the distribution at each grid point."""
-        before, after = np.zeros((cells + 1, self.n)), np.zeros((cells + 1, self.n))
-        left, right = np.zeros((cells + 1, self.n)), np.zeros((cells + 1, self.n))
+        before = np.zeros((cells + 1, self.n))
+        after = np.zeros((cells + 1, self.n))
+        left = np.zeros((cells + 1, self.n))
+        right = np.zeros((cells + 1, self.n))
         after[0] = right[0] = left[0] = initial
         # of the entries in each cell, by way out; reversed in time by the slices below
         mean = np.zeros((len(self.owner), cells + 1))
@@ -214,7 +224,8 @@ class _RenewalEquations:
                 done = done + np.einsum(
                     "rk,rk->r", backwards[:, cells - k : cells - 1], mean[:, : k - 1]
                 )
-            late, jumped = self._delayed(before, k), self._delayed(after, k)
+            late = self._delayed(before, k)
+            jumped = self._delayed(after, k)
             jumped = jumped - late
             before[k] = (initial + (done + late) @ self.routes) @ self.inverse
             after[k] = before[k] + jumped @ self.routes
@@ -236,11 +247,13 @@ def extrapolate(tables: Sequence[Floats]) -> tuple[Floats, Floats]:
     last = tables[-1]
     if len(tables) < 3:
         return last, np.full_like(last, np.inf)
-    a, b = tables[-2] - tables[-3], last - tables[-2]
+    a = tables[-2] - tables[-3]
+    b = last - tables[-2]
     with np.errstate(divide="ignore", invalid="ignore"):
         ratio = a / b
     square = (ratio > SQUARES[0]) & (ratio < SQUARES[1])
-    once, earlier = last + b / 3, tables[-2] + a / 3
+    once = last + b / 3
+    earlier = tables[-2] + a / 3
     better = np.where(square, once + (once - earlier) / 15, last)
     error = np.where(square, np.abs(once - earlier), 2 * np.maximum(np.abs(b), np.abs(a) / 4))
     return better, error + 1e-14

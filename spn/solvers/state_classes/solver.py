@@ -53,7 +53,9 @@ from spn.solvers.state_classes.steady_state import (
 from spn.statespace.space import Floats, Limits
 
 NAME = semi_markov.NAME
-COARSE, FINE = 8, 12  # points of a panel
+# points of a panel
+COARSE = 8
+FINE = 12
 RESOLUTION = 1e-9  # seconds; the grid of clock ages identifies times closer than a tenth of this
 FLOOR = 1e-14  # absolute error of a probability
 ACCURACY = 1e-6  # relative, beyond which a value has not converged
@@ -259,7 +261,8 @@ def _rounding(a: AgeClasses, p: Reward, expiries: Floats) -> float:
 def _reward_values(
     a: AgeClasses, run: SteadyState, plain: Sequence[Reward], steady: Sequence[Quantile]
 ) -> dict[Reward, float]:
-    pi, expiries = run.pi(), run.expiries()
+    pi = run.pi()
+    expiries = run.expiries()
     values = {p: _mean(a, p, pi, expiries) for p in plain}
     for q in steady:
         weights = pi
@@ -277,7 +280,8 @@ def _value(
     coarse_values: dict[Reward, float],
     bounds: dict[Reward, float],
 ) -> Estimate:
-    best, other = value(m.body, model.net, values), value(m.body, model.net, coarse_values)
+    best = value(m.body, model.net, values)
+    other = value(m.body, model.net, coarse_values)
     rounding = queries.propagate_error(m, model.net, values, {}, bounds)
     error = mrp.absolute_difference(best, other)
     return Estimate(

@@ -35,7 +35,10 @@ CODE = "E0694"
 HELP = "use --method phase-type, or simulate"
 MAX_CLASSES = 3_000
 # what the age of the older clocks is after an epoch of length x
-NOTHING, FRESH, SAME, GROWN = "nothing", "fresh", "same", "grown"
+NOTHING = "nothing"
+FRESH = "fresh"
+SAME = "same"
+GROWN = "grown"
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -118,7 +121,8 @@ def age_classes(net: Net, requested: Sequence[Reward], limits: Limits) -> AgeCla
 
 class _ClassBuilder:
     def __init__(self, net: Net, limits: Limits) -> None:
-        self.net, self.limits = net, limits
+        self.net = net
+        self.limits = limits
         self.general = non_exponential(net)
         self.plain = exponentials(net, self.general)
         try:
@@ -227,10 +231,8 @@ class _ClassBuilder:
         self, firing: Sequence[Reward], values: Floats, passing: Passages
     ) -> tuple[dict[Reward, Floats], dict[Reward, Floats]]:
         """Return the impulse rewards per second of exponential firings, and per expiry."""
-        flows, ends = (
-            np.zeros((len(firing), len(self.rows))),
-            np.zeros((len(firing), len(self.general), len(self.rows))),
-        )
+        flows = np.zeros((len(firing), len(self.rows)))
+        ends = np.zeros((len(firing), len(self.general), len(self.rows)))
         for i, arcs in enumerate(self.arcs):
             for a in arcs:
                 reward = values[a] + passing.rewards[self.graph.target[a]]
@@ -288,7 +290,8 @@ class _ClassBuilder:
         return own.place[i]
 
     def _expand(self, c: int, i: int, passing: Passages) -> None:
-        own, here = self.classes[c], self.classes[c].place[i]
+        own = self.classes[c]
+        here = self.classes[c].place[i]
         for a in self.arcs[i]:
             t = int(self.graph.transition[a])
             k = self.owner.get(t)
@@ -303,7 +306,8 @@ class _ClassBuilder:
     def _exponential(
         self, c: int, here: int, i: int, a: int, ends: Sequence[tuple[int, float]]
     ) -> None:
-        own, rate = self.classes[c], float(self.graph.weight[a])
+        own = self.classes[c]
+        rate = float(self.graph.weight[a])
         own.exits[here] += rate
         for j, probability in ends:
             active = self._survivors(own, None, int(self.graph.transition[a]))

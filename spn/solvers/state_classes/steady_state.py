@@ -150,10 +150,8 @@ def _due(
     """
     clocks = _Race(own, age, firing_times).clocks
     clocks = {at: x for at, x in clocks.items() if older in (None, own.clocks[at].older)}
-    end, atoms = (
-        min((firing.end - reached for firing, reached, _ in clocks.values()), default=0),
-        [],
-    )
+    end = min((firing.end - reached for firing, reached, _ in clocks.values()), default=0)
+    atoms = []
     for at, (firing, reached, _) in clocks.items():
         c = own.clocks[at]
         for v, _ in firing.atoms:
@@ -171,7 +169,8 @@ def _limit(firing: FiringTime) -> float:
     ends = [*map(float, firing.edges), *(float(v) for v, _ in firing.atoms)]
     if ends and float(firing.below(np.array([max(ends)]))[0]) > 1 - 1e-12:
         return max(ends)
-    low, high = 0.0, firing.end
+    low = 0.0
+    high = firing.end
     for _ in range(60):
         middle = (low + high) / 2
         low, high = (
@@ -303,7 +302,8 @@ def _widest_panels(a: AgeClasses, firing_times: Sequence[FiringTime | None]) -> 
     If a cycle of short epochs cannot carry an age from the last point of a panel into the next
     panel, a long timer never expires.
     """
-    n, widest = len(a.classes), np.full(len(a.classes), math.inf)
+    n = len(a.classes)
+    widest = np.full(len(a.classes), math.inf)
     epochs = np.array([_typical_epoch(own, firing_times) for own in a.classes])
     edges = [
         (c, target, becomes == GROWN)
@@ -345,7 +345,9 @@ class _Chain:
     def __init__(
         self, a: AgeClasses, firing_times: Sequence[FiringTime | None], rule: Rule, max_points: int
     ) -> None:
-        self.a, self.firing_times, self.rule = a, firing_times, rule
+        self.a = a
+        self.firing_times = firing_times
+        self.rule = rule
         self.max_rates = [max(own.exits, default=0.0) for own in a.classes]
         self.steps = [self._step(c) for c in range(len(a.classes))]
         widest = _widest_panels(a, firing_times).tolist()
@@ -526,7 +528,8 @@ class _Chain:
 
     def _moves(self, c: int, x: Floats) -> Floats:
         """exp(T x) for lengths x (i, m): (i, m, n, n), by a positive series and squaring."""
-        own, q = self.a.classes[c], self.max_rates[c]
+        own = self.a.classes[c]
+        q = self.max_rates[c]
         n = len(own.markings)
         stay = np.eye(n)
         if not own.kept:
@@ -548,7 +551,8 @@ class _Chain:
             ),
             axis=1,
         )
-        series, matrices = np.array(powers), np.empty((len(flat), n, n))
+        series = np.array(powers)
+        matrices = np.empty((len(flat), n, n))
         size = 1 + BLOCK // n**2
         for part in (slice(start, start + size) for start in range(0, len(flat), size)):
             budget.check()
@@ -582,7 +586,8 @@ class _Chain:
             final,
             np.flatnonzero(reached & ~np.isin(np.arange(self.n), np.concatenate(final))),
         )
-        classes, residual = [], 0.0
+        classes = []
+        residual = 0.0
         for g, probability in zip(final, absorption, strict=True):
             part, error = self._class(g, probability)
             classes.append(part)
@@ -693,7 +698,8 @@ class _Race:
     ) -> None:
         self.clocks: dict[int, tuple[FiringTime, float, int]] = {}
         for at in own.moving():
-            c, firing = own.clocks[at], firing_times[own.clocks[at].owner]
+            c = own.clocks[at]
+            firing = firing_times[own.clocks[at].owner]
             assert firing is not None
             self.clocks[at] = firing, age if c.older else 0.0, c.count
         self.end = min((firing.end - age for firing, age, _ in self.clocks.values()), default=0.0)

@@ -105,7 +105,10 @@ class _Move:
 
 class _Folder:
     def __init__(self, net: Net, group: Group, late: frozenset[str]) -> None:
-        self.net, self.group, self.late, self.n = net, group, late, len(group.parts)
+        self.net = net
+        self.group = group
+        self.late = late
+        self.n = len(group.parts)
         self.part: Part = group.parts[0]
         self.place = {
             p: (i, k) for i, part in enumerate(group.parts) for k, p in enumerate(part.places)
@@ -375,7 +378,8 @@ class _Folder:
         self, op: BinaryOp | Function, group: dict[int, list[Node]], own: int | None
     ) -> list[Node]:
         times = {len(x) for x in group.values()}
-        everyone, others = set(range(self.n)), set(range(1, self.n))
+        everyone = set(range(self.n))
+        others = set(range(1, self.n))
         if own is not None and set(group) == {0}:
             return [self._counts(x, own) for x in group[0]]
         if (
@@ -679,7 +683,8 @@ def _thin(t: Transition, p: Fraction | float) -> Transition:
     if isinstance(t, Immediate):
         return replace(t, weight=fold(Binary(BinaryOp.MUL, Number(p), t.weight)))
     if t.transfer is not None:  # All copies together must use the link like one transfer.
-        share, cap = fold(Binary(BinaryOp.MUL, Number(p), t.transfer.share)), t.transfer.cap
+        share = fold(Binary(BinaryOp.MUL, Number(p), t.transfer.share))
+        cap = t.transfer.cap
         return replace(t, transfer=replace(t.transfer, share=share, cap=cap and cap * p))
     return replace(t, speed=fold(Binary(BinaryOp.MUL, Number(p), t.speed)))
 

@@ -209,7 +209,9 @@ Signature = list[tuple[int, Fact]]
 
 class _Family:
     def __init__(self, name: str, parts: list[Part], net_facts: Sequence[Fact], keys: Keys) -> None:
-        self.name, self.parts, self.keys = name, parts, keys
+        self.name = name
+        self.parts = parts
+        self.keys = keys
         self.slot: dict[Name, tuple[int, Hashable]] = {}
         for i, part in enumerate(parts):
             for k, n in enumerate(part.names()):

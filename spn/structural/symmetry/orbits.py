@@ -71,5 +71,6 @@ def _least_rotation(rank: Ints, step: int) -> Ints:
         first = np.argmax(differs, axis=1)
         at = np.arange(len(rank))
         smaller = differs[at, first] & (rotated[at, first] < least[at, first])
-        least[smaller], best[smaller] = rotated[smaller], order
+        least[smaller] = rotated[smaller]
+        best[smaller] = order
     return best

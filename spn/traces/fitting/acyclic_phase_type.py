@@ -62,10 +62,8 @@ class Uniformised:
         from scipy.special import gammaln
 
         self.weights = groups.weights
-        longest, mean = (
-            float(groups.values[-1]),
-            float(np.average(groups.values, weights=groups.weights)),
-        )
+        longest = float(groups.values[-1])
+        mean = float(np.average(groups.values, weights=groups.weights))
         events = max(events, fastest * longest / mean)
         if events > MAX_EVENTS:
             raise FitError(
@@ -81,9 +79,11 @@ class Uniformised:
     def expectations(self, chain: Chain) -> tuple[Chain, Floats, float]:
         """Return the expected transition counts, phase sojourn times and log-likelihood."""
         total = chain.onward + chain.leave
-        stay, move = 1 - total / self.rate, chain.onward / self.rate
+        stay = 1 - total / self.rate
+        move = chain.onward / self.rate
         size = self.events.shape[1]
-        bands, first = self._recursion(stay, move), np.zeros((size, len(stay)))
+        bands = self._recursion(stay, move)
+        first = np.zeros((size, len(stay)))
         first[0] = chain.start
         forward = _solve_recursion(bands, first, transposed=False)
         density = self.events @ (forward @ chain.leave)
@@ -100,7 +100,8 @@ class Uniformised:
 
     def _recursion(self, stay: Floats, move: Floats) -> Floats:
         """Build the triangular system over (event, phase) pairs in LAPACK band storage."""
-        n, size = len(stay), self.events.shape[1]
+        n = len(stay)
+        size = self.events.shape[1]
         if self.bands.shape != (n + 2, size * n):
             self.bands = np.zeros((n + 2, size * n), order="F")
             self.bands[0] = 1.0
@@ -156,20 +157,21 @@ def refit(distribution: Distribution, x: Floats) -> Distribution:
     """Fit the same form and order to new data, starting from ``distribution``."""
     mean = float(x.mean())
     if isinstance(distribution, Coxian):
-        rates, ends = np.array(distribution.rates)[::-1] * mean, np.array(distribution.completion)
+        rates = np.array(distribution.rates)[::-1] * mean
+        ends = np.array(distribution.completion)
         stops = ends * np.append(1.0, np.cumprod(1 - ends)[:-1])
-        chain, build = _canonical_chain(stops[::-1], rates), _as_coxian
+        chain = _canonical_chain(stops[::-1], rates)
+        build = _as_coxian
     elif isinstance(distribution, HypoExponential):
         rates = np.array(distribution.rates) * mean
-        chain, build = _canonical_chain(np.eye(len(rates))[0], rates), _as_hypo
+        chain = _canonical_chain(np.eye(len(rates))[0], rates)
+        build = _as_hypo
     else:
         assert isinstance(distribution, PhaseTypeDistribution)
-        chain, build = (
-            _canonical_chain(
-                np.array(distribution.alpha), -np.array(distribution.generator).diagonal() * mean
-            ),
-            _as_phase_type,
+        chain = _canonical_chain(
+            np.array(distribution.alpha), -np.array(distribution.generator).diagonal() * mean
         )
+        build = _as_phase_type
     uniformised = Uniformised(
         _normalise(bin_durations(x, GROUPS // 3), mean),
         events=EVENTS // 2,
@@ -203,7 +205,8 @@ def _select_order(x: Floats, criterion: str, starts: list[Chain], build: Builder
     for start in starts:
         chain, value = _run_em(uniformised, _limit_rates(start, uniformised.rate), CYCLES)
         distribution = build(chain, mean)
-        k, n = parameters(distribution), len(x)
+        k = parameters(distribution)
+        n = len(x)
         if criterion == "bic":
             candidates.append((value - k * math.log(n) / 2, distribution))
         elif n > k + 1:

@@ -50,7 +50,8 @@ def _quantile_edges(n: int, max_bins: int) -> Ints:
     """Return bin start indices for ``n`` sorted values, with smaller bins in the tails."""
     u = np.linspace(-1, 1, max_bins, endpoint=False)
     logistic = 1 / (1 + np.exp(-np.log(n) * u))
-    low, high = logistic[0], 1 - logistic[0]
+    low = logistic[0]
+    high = 1 - logistic[0]
     return np.asarray(np.clip((n * (logistic - low) / (high - low)).astype(np.int64), 0, n - 1))
 
 

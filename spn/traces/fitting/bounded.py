@@ -52,7 +52,8 @@ def truncated_normal_from_moments(mean: float, sd: float) -> TruncatedNormal:
     cv = sd / mean
     if cv < 0.1:  # truncation at ten standard deviations is below rounding error
         return TruncatedNormal(mu=mean, sigma=sd)
-    low, high = -3.0, 12.0
+    low = -3.0
+    high = 12.0
     if _cv_of(low) < cv:
         raise FitError(f"a normal distribution truncated at 0 varies less (cv {cv:.4g})")
     z = float(brentq(lambda t: _cv_of(t) - cv, low, high, xtol=1e-14))
@@ -76,7 +77,8 @@ def triangular(x: Floats, precision: float = 1e-7) -> Triangular:
 
     _require_variation(x)
     groups = bin_durations(x, GROUPS)
-    first, last = float(groups.values[0]), float(groups.values[-1])
+    first = float(groups.values[0])
+    last = float(groups.values[-1])
     width = last - first
 
     def ends(theta: Floats) -> tuple[float, float]:
@@ -100,11 +102,13 @@ def triangular(x: Floats, precision: float = 1e-7) -> Triangular:
 
 def _mode(groups: Groups, low: float, high: float) -> tuple[float, float]:
     """Return the most likely mode for fixed endpoints, and its log-likelihood."""
-    x, w = groups.values, groups.weights
+    x = groups.values
+    w = groups.weights
     count = np.cumsum(w)
     # An observation on an endpoint produces -inf and NaN.
     with np.errstate(divide="ignore", invalid="ignore", over="ignore"):
-        left, right = np.log(x - low), np.log(high - x)
+        left = np.log(x - low)
+        right = np.log(high - x)
         falling = w * right
         down = falling[::-1].cumsum()[::-1] - falling
         score = np.cumsum(w * left) - count * left + down - (groups.n - count) * right
@@ -127,7 +131,8 @@ def beta(x: Floats) -> Beta:
 def beta_of_moments(mean: float, sd: float, minimum: float, maximum: float, n: int) -> Beta:
     """Match the mean and standard deviation on the support that :func:`beta` uses."""
     low, high = _padded_support(minimum, maximum, n)
-    centre, variance = (mean - low) / (high - low), (sd / (high - low)) ** 2
+    centre = (mean - low) / (high - low)
+    variance = (sd / (high - low)) ** 2
     common = centre * (1 - centre) / variance - 1
     if min(centre, 1 - centre) * common < LEAST:
         raise FitError("almost all its mass would be at the endpoints")
@@ -146,7 +151,8 @@ def _beta_shapes(
     from scipy.special import digamma, polygamma
 
     common = mean * (1 - mean) / variance - 1
-    a, b = max(mean * common, LEAST), max((1 - mean) * common, LEAST)
+    a = max(mean * common, LEAST)
+    b = max((1 - mean) * common, LEAST)
     for _ in range(100):
         both = float(digamma(a + b))
         gap = np.array([float(digamma(a)) - both - log_mean, float(digamma(b)) - both - log_rest])
@@ -154,7 +160,8 @@ def _beta_shapes(
         slope = np.array([[float(polygamma(1, a)) - t, -t], [-t, float(polygamma(1, b)) - t]])
         step = np.linalg.solve(slope, gap)
         scale = min(1.0, 0.5 / max(float(step[0] / a), float(step[1] / b), 1e-300))
-        a, b = a - scale * float(step[0]), b - scale * float(step[1])
+        a = a - scale * float(step[0])
+        b = b - scale * float(step[1])
         if max(abs(step[0]) / a, abs(step[1]) / b) < 1e-11:
             break
     if not (LEAST <= a <= MAX_SHAPE and LEAST <= b <= MAX_SHAPE):

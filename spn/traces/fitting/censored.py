@@ -88,7 +88,8 @@ def _redistribute(x: Floats, censored: Flags) -> tuple[Floats, Floats, Floats]:
     the few that just outlast a timeout do not represent all those that it ended.
     """
     values, index = np.unique(x, return_inverse=True)
-    total, n_censored = np.bincount(index), np.bincount(index, weights=censored)
+    total = np.bincount(index)
+    n_censored = np.bincount(index, weights=censored)
     n_longer = len(x) - np.cumsum(total)
     growth = np.cumprod(1 + n_censored / np.maximum(n_longer, 1 / MAX_WEIGHT))
     n_far_longer = (~censored).sum() - np.searchsorted(np.sort(x[~censored]), FAR_LONGER * values)

@@ -20,8 +20,11 @@ SMALL_SAMPLE = 30
 EQUAL = 1e-9  # relative range within which durations count as one constant
 OUTLIER_THRESHOLD = 8.0  # robust standard deviations above the median logarithm
 MAX_OUTLIER_FRACTION = 0.05  # more frequent extreme values are treated as a second mode
-MAX_LISTED_OUTLIERS, MIN_OUTLIER_SAMPLE = 5, 5
-SMALLEST, LARGEST = 1e-100, 1e100  # seconds; moments underflow or overflow outside this range
+MAX_LISTED_OUTLIERS = 5
+MIN_OUTLIER_SAMPLE = 5
+# seconds; moments underflow or overflow outside this range
+SMALLEST = 1e-100
+LARGEST = 1e100
 ZEROS = ("mass", "drop", "error")
 
 
@@ -158,7 +161,8 @@ def _validate_censoring(
 ) -> Flags | None:
     if censored is None:
         return None
-    cut, n = np.asarray(censored), np.size(durations)
+    cut = np.asarray(censored)
+    n = np.size(durations)
     if cut.shape != (n,) or not np.isin(cut, (0, 1)).all():
         raise make_error(
             DataError, "E0813", f"censored must hold true or false for each of the {n} durations"
@@ -184,7 +188,8 @@ def _zero_warnings(zeros: int, n: int, treatment: str) -> tuple[str, ...]:
 
 def outlier_warnings(x: Floats, numbers: Ints | None = None) -> list[str]:
     """Warn about a few extremely long durations. ``numbers`` are their positions in the input."""
-    numbers, x = (np.flatnonzero(x > 0) + 1 if numbers is None else numbers), x[x > 0]
+    numbers = np.flatnonzero(x > 0) + 1 if numbers is None else numbers
+    x = x[x > 0]
     if len(x) < MIN_OUTLIER_SAMPLE:
         return []
     log = np.log(x)

@@ -30,10 +30,12 @@ def cross_validate(
     Stone, J. Roy. Statist. Soc. B 36 (1974) 111; Smyth, Statistics and Computing 10 (2000) 63.
     """
     order = rng.permutation(len(x))[:MAX_SAMPLE_SIZE]
-    total, folds = 0.0, min(folds, len(order))
+    total = 0.0
+    folds = min(folds, len(order))
     for i in range(folds):
         budget.check()
-        test, train = x[order[i::folds]], x[np.delete(order, np.s_[i::folds])]
+        test = x[order[i::folds]]
+        train = x[np.delete(order, np.s_[i::folds])]
         try:
             total += float(log_density(estimate(train), test).sum())
         except ValueError:

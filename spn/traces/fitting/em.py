@@ -34,7 +34,8 @@ def ascend(step: Step, theta: Floats, cycles: int = CYCLES, tolerance: float = T
         once, likelihood = step(theta)
         if not likelihood >= best - abs(best) * tolerance or not np.all(np.isfinite(once)):
             break
-        gain, best = likelihood - best, max(best, likelihood)
+        gain = likelihood - best
+        best = max(best, likelihood)
         if gain <= tolerance * max(1.0, abs(likelihood)):
             return once
         twice, plain_likelihood = step(once)
@@ -53,7 +54,8 @@ def ascend(step: Step, theta: Floats, cycles: int = CYCLES, tolerance: float = T
 
 
 def _extrapolate(theta: Floats, once: Floats, twice: Floats) -> Floats | None:
-    change, curvature = once - theta, (twice - once) - (once - theta)
+    change = once - theta
+    curvature = (twice - once) - (once - theta)
     size = float(np.sqrt(curvature @ curvature))
     if size == 0:
         return None

@@ -83,7 +83,8 @@ def weibull(x: Floats, weights: Floats | None = None) -> Weibull:
 
 def hyperexponential(x: Floats) -> HyperExponential:
     """Fit two branches by EM, starting from a moment match. Requires cv > 1."""
-    mean, cv = float(x.mean()), float(x.std() / x.mean())
+    mean = float(x.mean())
+    cv = float(x.std() / x.mean())
     if cv <= 1:
         raise FitError(f"the durations vary less than an exponential (cv {cv:.4g})")
     start = balanced(1.0, max(cv, 1.05))
@@ -91,7 +92,9 @@ def hyperexponential(x: Floats) -> HyperExponential:
     theta = _squarem(
         lambda t: _em_step(t, x / mean), theta, lambda t: _mixture_likelihood(t, x / mean)
     )
-    p, fast, slow = float(theta[0]), math.exp(theta[1]), math.exp(theta[2])
+    p = float(theta[0])
+    fast = math.exp(theta[1])
+    slow = math.exp(theta[2])
     return HyperExponential(probs=(p, 1 - p), rates=(fast / mean, slow / mean))
 
 
@@ -154,7 +157,8 @@ def _weibull_equation(
 ) -> tuple[float, float]:
     """Evaluate the profile equation and its derivative, given ln(x / max x) and its mean."""
     power = _power(shape, log) if weights is None else weights * _power(shape, log)
-    total, moment = float(power.sum()), float(power @ log)
+    total = float(power.sum())
+    moment = float(power @ log)
     first = moment / total
     second = float(power @ (log * log)) / total - first * first
     return first - 1 / shape - mean, max(second, 0.0) + 1 / shape**2
@@ -167,7 +171,9 @@ def _power(shape: float, log: Floats) -> Floats:
 
 def _increasing_root(f: Callable[[float], tuple[float, float]], start: float) -> float:
     """Find the positive root of an increasing function by bracketed Newton iteration."""
-    low, high, x = 0.0, math.inf, start
+    low = 0.0
+    high = math.inf
+    x = start
     for _ in range(200):
         value, slope = f(x)
         low, high = (x, high) if value < 0 else (low, x)
@@ -182,7 +188,8 @@ def _increasing_root(f: Callable[[float], tuple[float, float]], start: float) ->
 
 def _em_step(theta: Floats, x: Floats) -> Floats:
     """Apply one EM step to (first branch probability, log-rates)."""
-    p, rates = theta[0], np.exp(theta[1:])
+    p = theta[0]
+    rates = np.exp(theta[1:])
     first = p * rates[0] * np.exp(-rates[0] * x)
     second = (1 - p) * rates[1] * np.exp(-rates[1] * x)
     share = first / np.maximum(first + second, 1e-300)
@@ -194,7 +201,8 @@ def _em_step(theta: Floats, x: Floats) -> Floats:
 
 
 def _mixture_likelihood(theta: Floats, x: Floats) -> float:
-    p, rates = float(theta[0]), np.exp(theta[1:])
+    p = float(theta[0])
+    rates = np.exp(theta[1:])
     if not 0 < p < 1 or not np.all(np.isfinite(rates)):
         return -math.inf
     density = p * rates[0] * np.exp(-rates[0] * x) + (1 - p) * rates[1] * np.exp(-rates[1] * x)
@@ -210,7 +218,8 @@ def _squarem(
         budget.check()
         once = step(theta)
         twice = step(once)
-        change, curvature = once - theta, (twice - once) - (once - theta)
+        change = once - theta
+        curvature = (twice - once) - (once - theta)
         length = float(
             np.sqrt(change @ change) / max(float(np.sqrt(curvature @ curvature)), 1e-300)
         )
@@ -222,10 +231,13 @@ def _squarem(
         candidate = step(extrapolated) if admissible else twice
         value = gain(candidate)
         if not value >= best:
-            candidate, value = twice, gain(twice)
+            candidate = twice
+            value = gain(twice)
         if not value >= best - abs(best) * EM_TOLERANCE:
             break
-        theta, before, best = candidate, best, value
+        theta = candidate
+        before = best
+        best = value
         if abs(best - before) <= EM_TOLERANCE * max(1.0, abs(best)):
             break
     return theta

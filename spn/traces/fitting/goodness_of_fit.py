@@ -34,7 +34,8 @@ MIN_VALUES = 8  # distinct values needed to infer the clock resolution
 # The bootstrap stops after this many replicates exceed the observed statistic.
 MAX_EXCEEDANCES = 20
 # Values of sqrt(n) KS and AD with p < 1e-5 even for a fully specified distribution.
-CRITICAL_KS, CRITICAL_AD = 2.5, 10.0
+CRITICAL_KS = 2.5
+CRITICAL_AD = 10.0
 TINY = float(np.finfo(float).tiny)
 
 
@@ -136,11 +137,14 @@ def assess(
         except ValueError:
             return Goodness(ks=ks, ad=ad)
         return replace(goodness, ks=ks, ad=ad)
-    n, m = len(durations), min(len(durations), MAX_REPLICATE_SIZE)
+    n = len(durations)
+    m = min(len(durations), MAX_REPLICATE_SIZE)
     if _stephens(n) * ks > CRITICAL_KS and ad > CRITICAL_AD and not _has_heavy_ties(steps):
         return Goodness(ks=ks, ad=ad, ks_p=1 / (1 + samples), ad_p=1 / (1 + samples))
     threshold = ks * _stephens(n) / _stephens(m)
-    ks_count, ad_count, tried = _ExceedanceCounter(), _ExceedanceCounter(), 0
+    ks_count = _ExceedanceCounter()
+    ad_count = _ExceedanceCounter()
+    tried = 0
     for _ in range(samples):
         budget.check()
         replicate = round_to_grid(draws(distribution, m, rng), grid)
@@ -164,7 +168,8 @@ class _ExceedanceCounter:
     """Counter for a sequential Monte Carlo p-value."""
 
     def __init__(self) -> None:
-        self.beyond, self.tried = 0, 0
+        self.beyond = 0
+        self.tried = 0
 
     @property
     def done(self) -> bool:

@@ -28,7 +28,9 @@ from spn.traces.fitting.errors import FitError
 STAGES = 20  # total over all branches
 BRANCHES = 3
 # Bin counts for screening, convergence and bootstrap refits.
-COARSE, FINE, REFIT = 120, 2000, 250
+COARSE = 120
+FINE = 2000
+REFIT = 250
 FIRST_STEPS = 25
 FINALISTS = 3  # of each number of branches
 POLISH = 6  # accelerated EM cycles on the full sample
@@ -38,7 +40,8 @@ def hyper_erlang(
     x: Floats, criterion: str = "aicc", stages: int = STAGES, branches: int = BRANCHES
 ) -> Distribution:
     """Fit a mixture of at least two Erlang distributions. Requires cv^2 >= 1 / stages."""
-    mean, cv = float(x.mean()), float(x.std() / x.mean())
+    mean = float(x.mean())
+    cv = float(x.std() / x.mean())
     if cv == 0 or 1 / cv**2 > stages:
         raise FitError(f"it would take more than {stages} stages (cv {cv:.4g})")
     fine = _normalise(bin_durations(x, FINE), mean)
@@ -111,7 +114,8 @@ def _screen_partitions(groups: Groups, orders: Floats) -> tuple[Floats, Floats, 
     """
     from scipy.special import gammaln
 
-    x, w = groups.values, groups.weights / groups.n
+    x = groups.values
+    w = groups.weights / groups.n
     share = np.minimum((np.cumsum(w) - w / 2) * orders.shape[1], orders.shape[1] - 1e-9).astype(int)
     means = np.array(
         [
@@ -121,7 +125,8 @@ def _screen_partitions(groups: Groups, orders: Floats) -> tuple[Floats, Floats, 
     )
     log_p = np.full(orders.shape, -math.log(orders.shape[1]))
     rates = orders / means
-    log_x, constant = np.log(x), gammaln(orders)
+    log_x = np.log(x)
+    constant = gammaln(orders)
     score = np.full(len(orders), -np.inf)
     for _ in range(FIRST_STEPS):
         budget.check()
@@ -136,7 +141,8 @@ def _screen_partitions(groups: Groups, orders: Floats) -> tuple[Floats, Floats, 
         score = (top[:, 0] + np.log(total)) @ w
         share_w = f * (w / total)[:, None, :]
         p = np.maximum(share_w.sum(axis=2), 1e-12)
-        log_p, rates = np.log(p), orders * p / np.maximum(share_w @ x, 1e-12 * p)
+        log_p = np.log(p)
+        rates = orders * p / np.maximum(share_w @ x, 1e-12 * p)
     return log_p, rates, score
 
 
@@ -148,10 +154,12 @@ def _run_em(
     tolerance: float = TOLERANCE,
 ) -> tuple[Floats, float]:
     k = np.array(orders, dtype=float)[:, None]
-    log_x, m = np.log(groups.values), len(orders)
+    log_x = np.log(groups.values)
+    m = len(orders)
     constant = np.array([math.lgamma(order) for order in orders])[:, None]
     powers = (k - 1) * log_x - constant
-    w, x = groups.weights, groups.values
+    w = groups.weights
+    x = groups.values
 
     def step(theta: Floats) -> tuple[Floats, float]:
         log_p = theta[:m] - np.logaddexp.reduce(theta[:m])
@@ -160,7 +168,8 @@ def _run_em(
         f = np.exp(log_f - top)
         total = f.sum(axis=0)
         f *= w / total
-        counts, work = f.sum(axis=1), f @ x
+        counts = f.sum(axis=1)
+        work = f @ x
         # An empty branch gives non-finite logarithms, which stop the iteration.
         with np.errstate(all="ignore"):
             return np.concatenate(

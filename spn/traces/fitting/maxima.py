@@ -44,7 +44,8 @@ def estimate_maximum(x: Floats, k: int) -> tuple[float, float]:
         Standard error of the estimate's excess over the sample mean, from the influence function
         of an L-statistic (Serfling, Approximation Theorems of Mathematical Statistics, chapter 8).
     """
-    n, gaps = len(x), np.diff(x)
+    n = len(x)
+    gaps = np.diff(x)
     rank = np.arange(1, n)
     all_below = np.cumprod(np.maximum(1 - k / (rank[::-1] + 1), 0))[::-1]  # C(rank, k) / C(n, k)
     influence = np.append(0.0, np.cumsum(gaps * (k * (rank / n) ** (k - 1) - 1)))

@@ -148,7 +148,8 @@ def _shifted_weibull(s: Sample) -> Distribution:
         one, two, three = (math.gamma(1 + k / shape) for k in (1, 2, 3))
         return float((three - 3 * one * two + 2 * one**3) / (two - one * one) ** 1.5)
 
-    low, high = 0.1, 1000.0
+    low = 0.1
+    high = 1000.0
     if not skewness(high) < s.skewness < skewness(low):
         raise FitError(f"no Weibull distribution has the skewness {s.skewness:.4g}")
     shape = float(brentq(lambda c: skewness(c) - s.skewness, low, high))

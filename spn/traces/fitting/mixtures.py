@@ -22,7 +22,9 @@ FINE = 2000
 REFIT = 250  # bins for bootstrap refits
 POLISH = 6
 MIN_WIDTH = 1e-3  # relative to the standard deviation of the log-sample
-MIN_COUNT, MIN_SHARE = 5, 0.002  # minimum observations and weight per component
+# minimum observations and weight per component
+MIN_COUNT = 5
+MIN_SHARE = 0.002
 
 
 def mixed_lognormal(
@@ -33,7 +35,8 @@ def mixed_lognormal(
 
     if len(x) < 10 * 2 or np.ptp(x) == 0:
         raise FitError("a mixture needs at least 20 durations that differ")
-    centre, spread = float(np.log(x).mean()), float(np.log(x).std())
+    centre = float(np.log(x).mean())
+    spread = float(np.log(x).std())
     groups = bin_durations(x, FINE)
     fine = Groups((np.log(groups.values) - centre) / spread, groups.weights)
     candidates = [
@@ -56,7 +59,8 @@ def mixed_lognormal(
 
 def refit(distribution: Mixture, x: Floats) -> Distribution:
     """Fit the same number of components to new data, starting from ``distribution``."""
-    centre, spread = float(np.log(x).mean()), float(np.log(x).std())
+    centre = float(np.log(x).mean())
+    spread = float(np.log(x).std())
     if np.ptp(x) == 0:
         raise FitError("all durations are equal")
     parts = [
@@ -93,7 +97,8 @@ def _initial_guesses(groups: Groups, m: int) -> list[Floats]:
 def _run_em(
     groups: Groups, start: Floats, cycles: int = 200, tolerance: float = TOLERANCE
 ) -> tuple[Floats, float]:
-    y, w = groups.values, groups.weights
+    y = groups.values
+    w = groups.weights
     m = start.shape[1]
 
     def step(theta: Floats) -> tuple[Floats, float]:

@@ -139,7 +139,8 @@ def bootstrap(
         block = _block_length(fitted)
     if not 1 <= block <= len(x):
         raise make_error(DataError, "E0813", f"block must be between 1 and {len(x)}, got {block}")
-    rng, failures = np.random.default_rng(seed), 0
+    rng = np.random.default_rng(seed)
+    failures = 0
     distributions: list[Distribution] = []
     while len(distributions) < replicates:
         try:
@@ -168,7 +169,8 @@ def _block_length(fitted: Fit) -> int:
 
 def resample_indices(values: Floats, seed: Sequence[int]) -> Ints:
     """Draw the indices of one bootstrap sample, in blocks if the values are autocorrelated."""
-    test, n = independence(np.asarray(values, dtype=float)), len(values)
+    test = independence(np.asarray(values, dtype=float))
+    n = len(values)
     block = length_of_blocks(test.correlations[0], n) if test and test.doubtful else 1
     return in_blocks(n, block, np.random.default_rng([*seed, n]))
 

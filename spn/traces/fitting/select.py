@@ -69,7 +69,9 @@ RANKED_FAMILIES = ("auto", "hypoexp", "coxian", "ph", "hyper_erlang", "mix_logno
 METHODS = ("likelihood", "moments")
 LEAST = 5  # minimum sample size for automatic selection
 MAX_ASSUMED_TAIL = 0.05  # probability for which a family that fits poorly may supply the values
-MAX_KS, SIGNIFICANCE = 0.2, 0.01  # thresholds for falling back to the empirical distribution
+# thresholds for falling back to the empirical distribution
+MAX_KS = 0.2
+SIGNIFICANCE = 0.01
 KS_CRITICAL = 1.63  # times the root of the sample size, at that significance level
 NEGLIGIBLE_CV = 0.01  # cv below which the shape of a distribution hardly matters
 # Smaller differences are not meaningful (Burnham and Anderson 2002, section 2.6).
@@ -79,7 +81,8 @@ MAX_NAMED_MISFIT = 0.25  # the same for an expected maximum
 MAX_MOMENT_RATIO = 1.25  # between the mean squares of a fit and its sample, without a warning
 MAX_PHASES = 20
 # Very large samples are subsampled to compare the families.
-MAX_SELECTION_SIZE, SUBSAMPLE_SIZE = 1_000_000, 200_000
+MAX_SELECTION_SIZE = 1_000_000
+SUBSAMPLE_SIZE = 200_000
 
 NOT_BY_LIKELIHOOD = {**DISCRETE, "smooth": smooth}
 
@@ -116,7 +119,8 @@ class _Data:
 
 
 def _data(x: Floats) -> _Data:
-    grid, steps = grid_of(x), steps_of(x)
+    grid = grid_of(x)
+    steps = steps_of(x)
     untied = spread_ties(x, grid)
     return _Data(x, steps, grid, untied, steps if untied is x else steps_of(untied))
 
@@ -351,7 +355,8 @@ def _fit_auto(x: Floats, warnings: list[str], options: _FitOptions) -> Fit:
 
 def _check_second_moment(distribution: Distribution, x: Floats) -> list[str]:
     """Warn if the mean square, to which the M/G/1 waiting time is proportional, is far from ``x``'s."""
-    fitted, observed = math.sqrt(distribution.variance()) / x.mean(), x.std() / x.mean()
+    fitted = math.sqrt(distribution.variance()) / x.mean()
+    observed = x.std() / x.mean()
     if not abs(math.log((1 + fitted**2) / (1 + observed**2))) > math.log(MAX_MOMENT_RATIO):
         return []
     return [
@@ -509,7 +514,8 @@ def _add_diagnostics(a: Alternative, data: _Data, options: _FitOptions) -> Alter
     if a.distribution is None:
         return a
     goodness = _goodness(a, data, options)
-    distribution, estimator = a.distribution, ESTIMATED[a.family]
+    distribution = a.distribution
+    estimator = ESTIMATED[a.family]
     score = cross_validate(
         lambda part: estimator.refit(distribution, part), data.untied, options.rng()
     )
@@ -623,7 +629,8 @@ def _select_family(
 
 def _prefer_simplest(candidates: Sequence[Alternative], criterion: str) -> tuple[Alternative, str]:
     """Among statistically tied candidates, prefer fewer phases, then fewer parameters."""
-    best, name = candidates[0], criterion.upper().replace("AICC", "AICc")
+    best = candidates[0]
+    name = criterion.upper().replace("AICC", "AICc")
     equals = [
         a
         for a in candidates
@@ -861,7 +868,8 @@ def _match_kaplan_meier(fitted: Fit, x: Floats, cut: Flags) -> Fit:
 def _check_censored_fit(chosen: Alternative, x: Floats, cut: Flags, kind: str) -> list[str]:
     """Return warnings about a poor fit, or raise DataError if it is far off and was not asked for."""
     assert chosen.distribution is not None
-    warnings, complete = [], int((~cut).sum())
+    warnings = []
+    complete = int((~cut).sum())
     if chosen.ks > KS_CRITICAL / math.sqrt(complete):
         text = f"the durations differ from {chosen.family} (KS distance {chosen.ks:.3f})"
         # If most are censored, the Kaplan-Meier estimate itself ends in large jumps.
@@ -885,7 +893,8 @@ def _check_censored_fit(chosen: Alternative, x: Floats, cut: Flags, kind: str) -
             f"the fitted mean is below {x.mean():.4g} s, that of the recorded durations"
         )
     limit = np.median(x[cut])
-    observed, expected = (x >= limit).sum(), len(x) * (1 - float(chosen.distribution.cdf(limit)))
+    observed = (x >= limit).sum()
+    expected = len(x) * (1 - float(chosen.distribution.cdf(limit)))
     if observed > 1.25 * expected + 3 * math.sqrt(expected + 1):
         warnings.append(
             f"the tail of {chosen.family} is too light: {observed} durations reach the median of "

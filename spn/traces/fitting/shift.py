@@ -67,7 +67,8 @@ def _half_a_tick(x: Floats, minimum: float) -> float:
 
 def shifted_exponential(x: Floats) -> Shifted:
     """Fit a shifted exponential distribution in closed form."""
-    minimum, mean = float(x.min()), float(x.mean())
+    minimum = float(x.min())
+    mean = float(x.mean())
     if len(x) < 2 or mean - minimum <= minimum * 1e-12:
         raise FitError("all durations are equal, to rounding")
     shift = minimum - (mean - minimum) / (len(x) - 1)

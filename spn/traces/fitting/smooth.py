@@ -31,7 +31,8 @@ def smooth(x: Floats, cells: int | None = None) -> Distribution:
 
 
 def _cell(values: Floats, n: int) -> list[tuple[float, Distribution]]:
-    mean, half = float(values.mean()), math.sqrt(3) * float(values.std())
+    mean = float(values.mean())
+    half = math.sqrt(3) * float(values.std())
     if half <= 1e-12 * mean:
         return [
             (

@@ -127,7 +127,9 @@ class Events:
 
     def take(self, events: Sequence[Any]) -> None:  # noqa: PLR0912
         """Add a batch of events. This hot loop costs about as much as parsing the JSON."""
-        codes, rows, add = self.codes, self.rows, self.table.add
+        codes = self.codes
+        rows = self.rows
+        add = self.table.add
         for event in events:
             self.entry += 1
             if event.__class__ is not dict or not event:
@@ -145,11 +147,13 @@ class Events:
                 label, action = self._code(get("cat"), get("name"))
             if not action:
                 continue
-            start, duration = get("ts"), get("dur")
+            start = get("ts")
+            duration = get("dur")
             try:
                 valid = -MAX_TIME_US < start < MAX_TIME_US and 0 < duration < MAX_TIME_US
             except TypeError:
-                start, duration = _number(start), _number(duration)
+                start = _number(start)
+                duration = _number(duration)
                 valid = -MAX_TIME_US < start < MAX_TIME_US and 0 < duration < MAX_TIME_US
             # A gradient matters for its size, even if it took less than the clock's resolution.
             if not valid and not (
@@ -157,7 +161,8 @@ class Events:
             ):
                 self._report_invalid(event, start, duration, action)
                 continue
-            start_ns, duration_ns = round(start * 1000), round(duration * 1000) or 1
+            start_ns = round(start * 1000)
+            duration_ns = round(duration * 1000) or 1
             # Scale the fractional part separately to preserve precision.
             if start >= MAX_PRECISE_US and start.__class__ is float:
                 start_ns = int(start) * 1000 + round(start % 1.0 * 1000)
@@ -192,7 +197,8 @@ class Events:
                 self._count_index(arguments)
         elif action == _LAYER:
             self._count_index(arguments)
-            shapes, count = _shapes(arguments), _LAYERS[event["name"]]
+            shapes = _shapes(arguments)
+            count = _LAYERS[event["name"]]
             self.activation_shapes.update(shapes[:count])
             self.weight_shapes.update(() if count is None else shapes[count:])
         elif action == _NODE:
@@ -207,14 +213,16 @@ class Events:
             if action == _CALL:
                 self.launches.extend((key, start_ns))
             elif action == _SIZED:
-                size, group = classify.size(arguments), classify.group_size(arguments)
+                size = classify.size(arguments)
+                group = classify.group_size(arguments)
                 self._count_index(arguments)
                 if event.get("name") == classify.GRADIENT:
                     self.gradient_shapes[self.entry] = "".join(_shapes(arguments)[:1])
                 if (step := arguments.get("step")).__class__ is int and 0 <= step < MAX_INTEGER:
                     self.step_numbers.extend((self.entry, step))
             elif action == _DEVICE and ("bytes" in arguments or "dtype" in arguments):
-                size, group = classify.size(arguments), classify.group_size(arguments)
+                size = classify.size(arguments)
+                group = classify.group_size(arguments)
                 if pattern := classify.collective(str(arguments.get("Collective name", ""))):
                     name = str(event.get("name"))
                     label = self.table.label(name, Kind.COMMUNICATION, Layer.DEVICE, pattern)
@@ -222,7 +230,8 @@ class Events:
 
     def _node(self, event: Event, arguments: Mapping[str, Any], label: int) -> tuple[int, int]:
         """Label a TensorFlow operation, whose name and inputs are in the arguments."""
-        node, op = arguments.get("name"), str(event.get("name", ""))
+        node = arguments.get("name")
+        op = str(event.get("name", ""))
         if not isinstance(node, str) or not node:
             return label, -1
         kind = classify.tensorflow_kind(op)
@@ -243,7 +252,8 @@ class Events:
 
     def _code(self, category: Any, name: Any) -> tuple[int, int]:
         """Compute and cache the label and action for a category and name."""
-        category_, name_ = str(category or ""), "" if name is None else str(name)
+        category_ = str(category or "")
+        name_ = "" if name is None else str(name)
         label, action = self._new_code(category_, name_)
         if not isinstance(category, list | dict) and not isinstance(name, list | dict):
             self.codes[category, name] = label, action
@@ -290,7 +300,8 @@ class Events:
             self.signatures.add("BytePS timeline")
 
     def _thread(self, event: Event) -> int:
-        pid, tid = event.get("pid"), event.get("tid")
+        pid = event.get("pid")
+        tid = event.get("tid")
         thread = self.table.thread("" if pid is None else str(pid), "" if tid is None else str(tid))
         if not isinstance(pid, list | dict) and not isinstance(tid, list | dict):
             self.rows[pid, tid] = thread
@@ -298,7 +309,8 @@ class Events:
 
     def _report_invalid(self, event: Event, start: float, duration: float, action: int) -> None:
         """Count an event that has no usable time, without creating a record."""
-        name, problem = str(event.get("name", "")), self.table.problem
+        name = str(event.get("name", ""))
+        problem = self.table.problem
         if not abs(start) < MAX_TIME_US or not abs(duration) < MAX_TIME_US:
             problem("event without a time or duration", name)
         elif duration < 0:
@@ -345,7 +357,8 @@ class Events:
         name = arguments.get("name") if isinstance(arguments, dict) else None
         if not isinstance(name, str):
             return
-        pid, tid = str(event.get("pid", "")), str(event.get("tid", ""))
+        pid = str(event.get("pid", ""))
+        tid = str(event.get("tid", ""))
         if event.get("name") == "process_name":
             self.process_names[pid] = name
         elif event.get("name") == "thread_name":
@@ -356,7 +369,9 @@ class Events:
         if not abs(timestamp) < MAX_TIME_US:
             self.table.problem("event without a time or duration", str(event.get("name", "")))
             return
-        label, action, number = -1, _PLAIN, -1
+        label = -1
+        action = _PLAIN
+        number = -1
         name = event.get("name")
         if begins:
             label, action = self._code(event.get("cat"), name)
@@ -379,7 +394,8 @@ class Events:
         )
 
     def _async(self, event: Event, begins: bool) -> None:
-        timestamp, name = _number(event.get("ts")), str(event.get("name", ""))
+        timestamp = _number(event.get("ts"))
+        name = str(event.get("name", ""))
         identity = event.get("id", event.get("id2", ""))
         old = event.get("ph") in ("S", "F")
         key = (
@@ -415,7 +431,8 @@ class Events:
             self.table.problem("end without a begin", name)
 
     def _flow(self, event: Event, phase: int) -> None:
-        category, timestamp = str(event.get("cat", "")), _number(event.get("ts"))
+        category = str(event.get("cat", ""))
+        timestamp = _number(event.get("ts"))
         if event.get("name") == "launch" or not abs(timestamp) < MAX_TIME_US:
             return  # launch flow in older Kineto versions
         key = (category, str(event.get("id")))
@@ -450,7 +467,9 @@ class Events:
             row = rows[order[i]].tolist()
             if row[0] != current:
                 self._report_unclosed(stack, texts)
-                stack, current, latest = [], row[0], -1
+                stack = []
+                current = row[0]
+                latest = -1
             if row[6] < latest:
                 self.table.problem("begin or end out of order", f"entry {row[6]}")
             latest = max(latest, row[6])
@@ -502,7 +521,8 @@ def _trim_closures(table: Table, columns: Columns) -> Columns:
     kind, layer = (by_label(table, field)[columns.label] for field in (1, 2))
     is_gradient = np.array([name == classify.GRADIENT for name in names], dtype=bool)[columns.label]
     updates = np.flatnonzero((kind == Kind.UPDATE) & (layer != Layer.DEVICE))
-    start, end = columns.start_ns, columns.start_ns + columns.duration_ns
+    start = columns.start_ns
+    end = columns.start_ns + columns.duration_ns
     first, last = np.searchsorted(start[is_gradient], [start[updates], end[updates]])
     if not len(closures := updates[first < last]):
         return columns
@@ -518,10 +538,8 @@ def _trim_closures(table: Table, columns: Columns) -> Columns:
         inside = (in_pass | is_gradient) & (start >= start[i]) & (end < end[i])
         start[i] = end[inside].max(initial=start[i])
     # The recording can end in the forward pass of a last closure.
-    calls, order = (
-        updates[columns.label[updates] == columns.label[closures[-1]]],
-        np.argsort(start, kind="stable"),
-    )
+    calls = updates[columns.label[updates] == columns.label[closures[-1]]]
+    order = np.argsort(start, kind="stable")
     if len(calls) > 1 and calls[-2] == closures[-1] and start[is_gradient].max() < end[calls[-2]]:
         order = order[order != calls[-1]]
     columns = replace(columns, duration_ns=end - start)
@@ -702,16 +720,19 @@ def _marks_from_arguments(step_numbers: Ints, columns: Columns) -> tuple[Marks, 
     A step extends from the first start to the last end of its records.
     """
     matched, at = _lookup(columns.entry.astype(np.int64), step_numbers[:, 0])
-    own, threads = step_numbers[at, 1], columns.thread[matched]
+    own = step_numbers[at, 1]
+    threads = columns.thread[matched]
     epochs = np.zeros_like(own)
     for thread in np.unique(threads).tolist():  # Numbers may start again in each epoch.
         rows = np.flatnonzero(threads == thread)
         epochs[rows] = np.cumsum(np.diff(own[rows], prepend=own[rows[0]]) < -_OVERLAPPING_STEPS)
     keys, place = np.unique(np.column_stack([epochs, own]), axis=0, return_inverse=True)
-    numbers, place = keys[:, 1], place.reshape(-1)
+    numbers = keys[:, 1]
+    place = place.reshape(-1)
     step = np.full(len(columns.entry), -1, dtype=np.int32)
     step[matched] = place
-    start, end = np.full(len(numbers), 2**62), np.full(len(numbers), -(2**62))
+    start = np.full(len(numbers), 2**62)
+    end = np.full(len(numbers), -(2**62))
     np.minimum.at(start, place, columns.start_ns[matched])
     np.maximum.at(end, place, (columns.start_ns + columns.duration_ns)[matched])
     return Marks(number=numbers, start_ns=start, duration_ns=end - start), step

@@ -31,7 +31,9 @@ from spn.traces.records import NO_TIME, ZERO_DURATION, Collective, Ints, Kind, L
 from spn.traces.table import BLOCK, Columns, Marks, Table, finish
 
 # Format detection: lines inspected, and maximum characters and words per column name.
-_SNIFF_LINES, _LONGEST_NAME, _WORDS = 32, 60, 4
+_SNIFF_LINES = 32
+_LONGEST_NAME = 60
+_WORDS = 4
 _RESTART_PERIODS = 20  # a pause of so many usual steps is no part of one
 _OVERLAPPING_STEPS = 3  # of one rank at any time
 MAX_ROUNDING = 0.01  # relative change of a duration that is reported
@@ -118,7 +120,9 @@ def build_trace(
     columns = (layout.rank, layout.step, layout.bytes, layout.group)
     labels: dict[str, int] = {}
     hosts: dict[str, int] = {}  # ranks that have names
-    entry, remaining, numbered_line = -1, iter(rows), 0
+    entry = -1
+    remaining = iter(rows)
+    numbered_line = 0
     if not any((*columns, layout.minus, layout.start, layout.operation)):
         entry, remaining = _add_duration_blocks(layout, remaining, path, table, thread)
         ranks_and_steps.extend([-1] * (2 * (entry + 1)))
@@ -219,7 +223,8 @@ def read_flagged(
     """
     header, rows = _open_table(source, options, Table().problem)
     layout, rows = interpret(header, rows, source.path, options, Table().problem)
-    flag_column, values = find_column(header, column, source.path), []
+    flag_column = find_column(header, column, source.path)
+    values = []
     for line, row in rows:
         start, duration, name = _parse_row(layout, row, line, source.path)
         if duration is None or name != operation or (duration and not _is_valid(start, duration)):
@@ -283,11 +288,14 @@ def with_ranks_and_steps(table: Table, ranks_and_steps: Ints, origin: Origin) ->
     visits = _count_visits(per_record, columns)
     keys = np.column_stack([per_record[:, 0], visits, per_record[:, 1]])
     keys, step = np.unique(keys, axis=0, return_inverse=True)
-    pairs, step = keys[:, ::2], step.reshape(-1)
-    start, end = np.full(len(pairs), 2**62), np.full(len(pairs), NO_TIME)
+    pairs = keys[:, ::2]
+    step = step.reshape(-1)
+    start = np.full(len(pairs), 2**62)
+    end = np.full(len(pairs), NO_TIME)
     np.minimum.at(start, step, columns.start_ns)
     np.maximum.at(end, step, columns.start_ns + columns.duration_ns)
-    numbered, has_start = pairs[:, 1] >= 0, start > NO_TIME
+    numbered = pairs[:, 1] >= 0
+    has_start = start > NO_TIME
     place = np.where(numbered, np.cumsum(numbered) - 1, -1)
     marks = Marks(
         number=pairs[numbered, 1],
@@ -309,11 +317,14 @@ def _count_visits(ranks_and_steps: Ints, columns: Columns) -> Ints:
         rows = np.flatnonzero((ranks_and_steps[:, 0] == rank) & (ranks_and_steps[:, 1] >= 0))
         if np.ptp(columns.label[rows]) == 0:  # The clock may start again with the numbers.
             rows = rows[np.argsort(columns.entry[rows])]
-        numbers, starts = ranks_and_steps[rows, 1], columns.start_ns[rows].astype(float)
+        numbers = ranks_and_steps[rows, 1]
+        starts = columns.start_ns[rows].astype(float)
         periods = np.diff(starts[np.sort(np.unique(numbers, return_index=True)[1])])
         pauses = np.diff(starts, prepend=starts[0]) - np.roll(columns.duration_ns[rows], 1)
         is_restart = pauses > _RESTART_PERIODS * (np.median(periods) if len(periods) else math.inf)
-        counts, last = Counter[int](), dict[int, int]()  # by number, and by operation
+        # by number, and by operation
+        counts = Counter[int]()
+        last = dict[int, int]()
         latest: dict[int, set[int]] = {}  # the operations of each number
         records = zip(numbers.tolist(), columns.label[rows].tolist(), is_restart, strict=True)
         for row, (number, operation, has_paused) in zip(rows.tolist(), records, strict=True):
@@ -324,5 +335,6 @@ def _count_visits(ranks_and_steps: Ints, columns: Columns) -> Ints:
                 latest = dict([*latest.items()][1 - _OVERLAPPING_STEPS :]) | {number: set()}
                 counts[number] += 1
             latest[number].add(operation)
-            last[operation], visits[row] = number, counts[number]
+            last[operation] = number
+            visits[row] = counts[number]
     return visits

@@ -139,7 +139,9 @@ def find_dotted_thousands(numbers: Iterable[str]) -> str:
 
 
 def _split_lines(source: Source, report: Report) -> Iterator[Row]:
-    delimiter, separators = "", 0  # of the first row
+    # of the first row
+    delimiter = ""
+    separators = 0
     for number, raw in enumerate(source.lines(), 1):
         line = raw.lstrip("\ufeff")  # each of several concatenated files may have this mark
         if not line.strip() or line.lstrip().startswith(("#", "sep=")):

@@ -24,7 +24,11 @@ from spn.traces.readers.protobuf import Schema, decode_text, record_bounds
 from spn.traces.records import NO_TIME, Collective, Ints, Kind, Layer, Origin, Trace
 from spn.traces.table import NO_DEPENDENCIES, Columns, Table, finish
 
-_COMPUTE, _SEND, _RECV, _COLLECTIVE = 4, 5, 6, 7  # NodeType
+# NodeType
+_COMPUTE = 4
+_SEND = 5
+_RECV = 6
+_COLLECTIVE = 7
 _KINDS = {
     2: Kind.MEMORY,
     3: Kind.MEMORY,
@@ -128,12 +132,10 @@ class ExecutionConsumer:
                 self.graph.table.problem("node without an id", str(node)[:60])
 
     def _node(self, node: Mapping[str, Any]) -> None:
-        graph, table, node_id, name = (
-            self.graph,
-            self.graph.table,
-            node["id"],
-            str(node.get("name", "")),
-        )
+        graph = self.graph
+        table = self.graph.table
+        node_id = node["id"]
+        name = str(node.get("name", ""))
         attributes = _attributes(node)
         graph.nodes += 1
         graph.ids.add(node_id)
@@ -238,11 +240,13 @@ def _execution_kind(name: str, attributes: Mapping[str, Any]) -> tuple[Kind, Lay
 
 
 def _execution_size(node: Mapping[str, Any], attributes: Mapping[str, Any]) -> int:
-    elements, kind = attributes.get("in_msg_nelems"), str(attributes.get("dtype", "")).lower()
+    elements = attributes.get("in_msg_nelems")
+    kind = str(attributes.get("dtype", "")).lower()
     width = classify.width(kind)
     if isinstance(elements, int) and elements >= 0 and width:
         return elements * width if elements * width < _MAX_INTEGER else -1
-    values, types = _values(node, "inputs"), _types(node)
+    values = _values(node, "inputs")
+    types = _types(node)
     sizes = (
         [_bytes_of(v) for v in values]
         if isinstance(values, list) and isinstance(types, list)
@@ -295,7 +299,8 @@ def _add_chakra(graph: Graph, node: Node) -> None:
     graph.ids.add(node.id)
     kind = _KINDS.get(node.type, Kind.OTHER)
     pattern = _chakra_pattern(node, kind)
-    size, duration = node.attributes.get("comm_size"), node.duration_us
+    size = node.attributes.get("comm_size")
+    duration = node.duration_us
     if duration < 0:
         graph.table.problem("negative duration", node.name)
         duration = 0
@@ -415,7 +420,9 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
 
     Raises DataError (E0802) if no valid node precedes the damage.
     """
-    graph, data, at = Graph(), source.all(), 0
+    graph = Graph()
+    data = source.all()
+    at = 0
     about: dict[str, Any] = {}
     try:
         while at < len(data):

@@ -43,7 +43,9 @@ class Window:
     def __init__(self, source: Source) -> None:
         self.source = source
         self.chunks = source.text()
-        self.text, self.at, self.ended = "", 0, False
+        self.text = ""
+        self.at = 0
+        self.ended = False
         # Position of the window's start in the file.
         self.consumed = self.lines = self.column = 0
 
@@ -65,7 +67,8 @@ class Window:
                 break
             parts.append(chunk)
             needed -= len(chunk)
-        self.text, self.at = "".join(parts), 0
+        self.text = "".join(parts)
+        self.at = 0
         return not self.ended or len(self.text) > len(parts[0])
 
     def _advance_position(self, text: str) -> None:
@@ -91,9 +94,11 @@ class Window:
             try:
                 value, end = _SCAN(self.text, self.at)
             except StopIteration as stop:
-                message, position = "a value was expected", int(stop.value)
+                message = "a value was expected"
+                position = int(stop.value)
             except json.JSONDecodeError as error:
-                message, position = error.msg, error.pos
+                message = error.msg
+                position = error.pos
             except RecursionError:
                 raise make_error(
                     DataError,
@@ -104,7 +109,8 @@ class Window:
                 if end < len(self.text) or self.ended or isinstance(value, dict | list | str):
                     self.at = end
                     return value
-                message, position = "", end
+                message = ""
+                position = end
             if "Unterminated" not in message and position < len(self.text) - AHEAD:
                 raise self.syntax_error(message, position)
             if not self.ended:

@@ -35,7 +35,8 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
     Raises DataError for invalid JSON (E0802), ambiguous columns (E0806) and non-numeric times
     (E0807).
     """
-    document, table = Document(source), Table()
+    document = Document(source)
+    table = Table()
     records = (dict(_flatten(element)) for item in document.items() for element in item.value)
     sample = list(islice(records, SAMPLE_ROWS))
     names = list(dict.fromkeys(chain.from_iterable(sample)))

@@ -125,12 +125,14 @@ def _read(source: Source) -> Trace:
         if key is not None and key not in keys[-1:]:
             keys.append(key)
         if consumer is None:
-            consumer, key_of_consumer = _consumer(key, value, elements), key
+            consumer = _consumer(key, value, elements)
+            key_of_consumer = key
         is_first = elements and isinstance(consumer, ChromeConsumer) and not consumer.events.events
         if is_first and xplane.JsonConsumer.recognises(about, value):
             consumer = xplane.JsonConsumer()
         if consumer is None and key in ("stepStats", "step_stats") and isinstance(value, dict):
-            consumer, key_of_consumer = stepstats.JsonConsumer(), None
+            consumer = stepstats.JsonConsumer()
+            key_of_consumer = None
             devices = value.get("devStats", value.get("dev_stats", []))
             consumer.take(devices if isinstance(devices, list) else [])
         elif elements and consumer is not None and key == key_of_consumer:

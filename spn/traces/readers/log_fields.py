@@ -60,7 +60,8 @@ def _split_gap(key: str, gap: str, has_next: bool) -> tuple[Label, str, str, str
         own = parse_label(key)
         is_complete = bool(key) and (own.role is not Role.TIME or bool(own.unit))
         if re.match(r" *[:=]", rest) or (is_complete and not rest.strip()):
-            suffix, rest = None, gap
+            suffix = None
+            rest = gap
     trailing = _TRAILING_WORDS.match(rest + "0" * has_next)
     remark = trailing[0].strip(" ,|;") if trailing else ""
     if suffix:

@@ -81,7 +81,9 @@ class Series:
     def evaluate(self) -> None:
         """Fill `seconds` and `problems` from the lines."""
         self._drop_repeated_steps()
-        lines, first, name = self.lines, self.lines[0], self.timer.format
+        lines = self.lines
+        first = self.lines[0]
+        name = self.timer.format
         values = [_seconds(line) for line in lines]
         if "samples" in first.fields and first.batch_is_global and not self.timer.label.is_whole:
             values = [math.nan] * len(lines)  # such as a rate per GPU
@@ -91,13 +93,15 @@ class Series:
         cumulative = "total" in first.fields
         may_be_total = name in (GENERIC, USER, "nanoGPT") and "time" in first.fields
         if name == "tf_cnn_benchmarks":  # the rate is the mean since the first step
-            values, cumulative = [v * x.step for v, x in zip(values, lines, strict=True)], True
+            values = [v * x.step for v, x in zip(values, lines, strict=True)]
+            cumulative = True
         elif may_be_total and is_running_total(values):
             self.problems["time that keeps rising, read as a running total"] = first.text[:80]
             cumulative = True
         if cumulative or not first.fields:
             kept = self._select_even_intervals()
-            lines, values = [lines[i] for i in kept], [values[i] for i in kept]
+            lines = [lines[i] for i in kept]
+            values = [values[i] for i in kept]
             self.lines = lines
         self.seconds = self._per_step(values) if cumulative else values
         if cumulative and first.step == 1 == find_usual_gap(self._gaps()) and values[0] < 1e9:
@@ -161,7 +165,8 @@ class Series:
 
     def _select_even_intervals(self) -> list[int]:
         """Return the lines to keep so that, say, ten single steps do not outweigh 500 later ones."""
-        kept, usual = [0], find_usual_gap(self._gaps())
+        kept = [0]
+        usual = find_usual_gap(self._gaps())
         for i, line in enumerate(self.lines[1:], 1):
             if not 0 < line.step - self.lines[kept[-1]].step < usual / 2:
                 kept.append(i)
@@ -169,7 +174,8 @@ class Series:
 
     def _drop_repeated_steps(self) -> None:
         """Keep the first line of a step that several ranks, or a redrawn progress bar, repeat."""
-        lines, self.lines = self.lines, self.lines[:1]
+        lines = self.lines
+        self.lines = self.lines[:1]
         if len({line.step for line in lines}) == 1:  # such as a batch size
             self.lines = [line._replace(step=-1) for line in lines] if len(lines) > 1 else lines
             return
@@ -196,7 +202,8 @@ class Series:
                 self.seconds = [math.nan] * len(self.seconds)
 
     def _check_assumptions(self) -> None:
-        first, timer = self.lines[0], self.timer
+        first = self.lines[0]
+        timer = self.timer
         # A running mean has the unit of the time itself, so it confirms nothing about that.
         bare = [x for x in self.lines if x.fields.keys() & DURATIONS and "unit" not in x.fields]
         if bare and not (self.is_confirmed and "mean" not in first.fields):
@@ -305,7 +312,8 @@ class Series:
             self.seconds = self._smooth_whole_seconds(np.array(wall))
         table = np.array([self._gaps(), self.seconds, wall])
         gaps, seconds, per_step = table[:, np.isfinite(table).all(axis=0)]
-        stated, elapsed = gaps @ seconds, gaps @ per_step
+        stated = gaps @ seconds
+        elapsed = gaps @ per_step
         # Timestamps may be rounded to seconds.
         agrees = partial(math.isclose, elapsed, rel_tol=CLOCK_TOLERANCE, abs_tol=1)
         if may_be_sum and agrees(seconds.sum()) and not agrees(stated):
@@ -325,7 +333,8 @@ class Series:
         if not len(known) or (known % 1).any() or np.median(known) >= 1 / TIMER_TOLERANCE:
             return self.seconds if 0 in known and (known % 1).any() else list(wall)
         usual = intervals <= np.median(known) + 1  # longer ones are pauses, and stay visible
-        seconds, steps = intervals[usual].sum(), gaps[usual].sum()
+        seconds = intervals[usual].sum()
+        steps = gaps[usual].sum()
         self.problems["timestamps in whole seconds, which hide the variation of steps"] = (
             f"{steps} steps in {seconds:g} s are given their mean"
         )
@@ -417,10 +426,8 @@ def _seconds(line: Line) -> float:
     fields = line.fields
     if "epoch" in fields:
         # The time of the epoch can be the more precise, unless it includes compilation.
-        stated, unit = (
-            parse_number(fields["time"]),
-            UNITS.get(fields["unit"].lower(), math.nan) / 1e9,
-        )
+        stated = parse_number(fields["time"])
+        unit = UNITS.get(fields["unit"].lower(), math.nan) / 1e9
         mean = float(fields["epoch"]) / float(fields["label"])
         if float(fields["epoch"]) > stated and abs(mean / unit - stated) < 1:
             return mean

@@ -113,7 +113,8 @@ class _Process:
     events: int = 0
 
     def add(self, table_name: str, row: dict[str, Any], text: str) -> None:
-        start, end = row.get("start"), row.get("end")
+        start = row.get("start")
+        end = row.get("end")
         self.events += 1
         if table_name == _NVTX and (end is None or start is None):
             return  # instant marks and unmatched ranges have no duration
@@ -160,10 +161,12 @@ class _Process:
         return marks_of(marks)
 
     def build(self, path: str, digest: str) -> Trace:
-        table, marks = self.table, self._find_marks()
+        table = self.table
+        marks = self._find_marks()
         if not table.labels:
             table.problem("trace without any events", path)
-        columns, pairs = table.columns(), np.array(self.launches, dtype=np.int64).reshape(-1, 2)
+        columns = table.columns()
+        pairs = np.array(self.launches, dtype=np.int64).reshape(-1, 2)
         layer = by_label(table, 2)[columns.label]
         launched, dependencies = launches_of(columns, layer, pairs, table)
         origin = Origin(path=path, format="Nsight Systems", events=self.events, sha256=digest)

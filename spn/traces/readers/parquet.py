@@ -41,7 +41,8 @@ def read(source: Source, options: Mapping[str, str]) -> Trace:
             else pyarrow.BufferReader(source.all())
         )
         file = pyarrow.parquet.ParquetFile(stream)
-        table, header = Table(), parse_header(file.schema_arrow.names)
+        table = Table()
+        header = parse_header(file.schema_arrow.names)
         layout, rows = interpret(header, _rows(file), source.path, options, table.problem)
         digest = (
             digest_of(source.uncompressed_path).hexdigest()

@@ -39,7 +39,8 @@ class Schema:
                 field = message.field.add(name=name, number=int(number))
                 field.label = _Field.LABEL_REPEATED if repeated else _Field.LABEL_OPTIONAL
                 if kind in self._messages:
-                    field.type, field.type_name = _Field.TYPE_MESSAGE, f".{kind}"
+                    field.type = _Field.TYPE_MESSAGE
+                    field.type_name = f".{kind}"
                 else:
                     field.type = _Field.Type.Value(f"TYPE_{kind.upper()}")
         return message_factory.GetMessages([file])

@@ -246,7 +246,8 @@ def _mark(columns: Columns) -> Marks:
             duration_ns=np.zeros(0, np.int64),
         )
     # a record may begin with the last end
-    start, end = columns.start_ns.min(), (columns.start_ns + columns.duration_ns).max() + 1
+    start = columns.start_ns.min()
+    end = (columns.start_ns + columns.duration_ns).max() + 1
     return Marks(
         number=np.array([-1]),
         start_ns=np.array([start]),

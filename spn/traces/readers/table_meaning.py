@@ -158,7 +158,8 @@ def _reject_split_duration(cells: Mapping[Column, list[str]], duration: Column, 
         c for c in bases if bases[c] == bases.get(duration) and c.scale != duration.scale
     ):
         coarse, fine = sorted((duration, other), key=lambda c: -(c.scale or 0))
-        whole, ratio = parse_floats(cells[coarse]), (fine.scale or 0) / (coarse.scale or 1)
+        whole = parse_floats(cells[coarse])
+        ratio = (fine.scale or 0) / (coarse.scale or 1)
         rest = parse_floats(cells[fine]) * ratio
         if (whole >= 1).any() and not ((whole % 1 > 0) | (rest >= 1)).any():
             message = (
@@ -204,7 +205,8 @@ def _interpret_phases(
 
     The total of each row undergoes the checks of any column of step times.
     """
-    scales, width = {c: scale_of(c, options, path) for c in phases}, len(header)
+    scales = {c: scale_of(c, options, path) for c in phases}
+    width = len(header)
 
     def add_total(line: int, row: list[str]) -> Row:
         row = [get_cell(row, c) for c in header]
@@ -370,7 +372,8 @@ def _check_series(
     report: Report,
 ) -> tuple[Layout, Iterator[Row]]:
     """Convert a running total, and report other signs that a row is not one duration."""
-    duration, values = layout.duration, parse_floats(cells[layout.duration])
+    duration = layout.duration
+    values = parse_floats(cells[layout.duration])
     selected = _select_first_series(cells, layout)
     gaps = _count_steps_between(cells, layout, selected)
     series = values[selected][gaps != 0].tolist()
@@ -535,7 +538,8 @@ def _take_differences(rows: Iterator[Row], layout: Layout, gap: float, path: str
     waiting: defaultdict[str, dict[int, Row]] = defaultdict(dict)
     positions: defaultdict[str, Iterator[int]] = defaultdict(count)
     for line, row in rows:
-        clock, rank = parse_time(row, layout.duration, 1, line, path), get_cell(row, layout.rank)
+        clock = parse_time(row, layout.duration, 1, line, path)
+        rank = get_cell(row, layout.rank)
         number = parse_integer(get_cell(row, layout.step)) if layout.step else next(positions[rank])
         if clock is None:
             continue

@@ -60,9 +60,11 @@ _MEMORY = re.compile(r"(?i)mem|alloc|peak|rss|reserved|free|used|disk|cache")
 _GROUP = ("group_size", "comm_group_size")
 _BARE = ("duration", "dur", "time", "latency", "elapsed", "elapsed_time", "step_time")
 # Limits for error messages, since prose may be mistaken for a header.
-_MAX_SHOWN_LENGTH, _MAX_SHOWN_COLUMNS = 40, 20
+_MAX_SHOWN_LENGTH = 40
+_MAX_SHOWN_COLUMNS = 20
 # Groups of rows count as different if they have this size and their quartiles are this far apart.
-MIN_GROUP, GROUP_RATIO = 8, 1.25
+MIN_GROUP = 8
+GROUP_RATIO = 1.25
 
 
 def is_known_column(name: str) -> bool:
@@ -224,10 +226,8 @@ def find_duration(
         )
     if len(spans) == 1:
         return spans[0], None
-    starts, ends = (
-        [c for c in timed if _START.match(c.base)],
-        [c for c in timed if _END.match(c.base)],
-    )
+    starts = [c for c in timed if _START.match(c.base)]
+    ends = [c for c in timed if _END.match(c.base)]
     if not spans and len(starts) == len(ends) == 1 and starts[0].scale == ends[0].scale:
         return ends[0], starts[0]
     if not spans and len(timed) == 1 and timed[0].base.lower() == "time":

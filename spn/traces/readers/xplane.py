@@ -161,7 +161,8 @@ class Space:
         """Return the trace, with the host's step marks if they tell which work they launched."""
         if self.entry < 0:
             self.table.problem("trace without any events", source.path)
-        columns, about = self.table.columns(), {"planes": self.planes}
+        columns = self.table.columns()
+        about = {"planes": self.planes}
         origin = Origin(
             path=source.path,
             format=format_name,
@@ -169,7 +170,8 @@ class Space:
             sha256=source.sha256,
             about=about | {"workers": len(self.devices)} if self.devices else about,
         )
-        launched, dependencies = columns.start_ns, NO_DEPENDENCIES
+        launched = columns.start_ns
+        dependencies = NO_DEPENDENCIES
         if self.launches:
             layer = by_label(self.table, 2)[columns.label]
             launched, dependencies = launches_of(
@@ -179,7 +181,8 @@ class Space:
         if not self.marks or self._times_dispatch(columns, launched, marks):
             marks = self._find_execution_marks()
             if len(marks.number):
-                launched, dependencies = columns.start_ns, NO_DEPENDENCIES
+                launched = columns.start_ns
+                dependencies = NO_DEPENDENCIES
         step = step_of(launched, marks)
         return finish(
             self.table, columns, origin, step=step, marks=marks, dependencies=dependencies
@@ -190,9 +193,11 @@ class Space:
 
         JAX returns from a call before it has run, and only GPUs record the launch of a kernel.
         """
-        start, end = columns.start_ns, columns.start_ns + columns.duration_ns
+        start = columns.start_ns
+        end = columns.start_ns + columns.duration_ns
         later = np.isin(columns.entry, self.asynchronous) & (start >= marks.start_ns[0])
-        untraced, mark_ends = later & (launched == start), marks.start_ns + marks.duration_ns
+        untraced = later & (launched == start)
+        mark_ends = marks.start_ns + marks.duration_ns
         work = union(start[untraced], end[untraced])
         late = beyond(work, union(marks.start_ns, mark_ends))
         # Work outside complete steps is something else, such as an evaluation.
@@ -215,7 +220,8 @@ class Space:
 
     def _group_runs(self) -> list[tuple[int, int]]:
         """Return the spans of steps, set by the longest program that every mark runs equally often."""
-        count, zero = len(self.marks), min(self.marks)[0]
+        count = len(self.marks)
+        zero = min(self.marks)[0]
         runs = sorted(run for run in self.runs.values() if run[0] >= zero)
         programs = defaultdict(list)
         for start, end, operations in runs:
@@ -337,7 +343,8 @@ class JsonConsumer:
             if event.get("ph") == "M" and name in ("process_name", "thread_name"):
                 self.names[pid, tid if name == "thread_name" else None] = str(arguments.get("name"))
             elif event.get("ph") == "X":
-                plane, line = self.names.get((pid, None), pid), self.names.get((pid, tid), "")
+                plane = self.names.get((pid, None), pid)
+                line = self.names.get((pid, tid), "")
                 thread = self.space.table.thread(plane, f"{line} ({tid})" if line else tid)
                 start, duration = (
                     x * 1000 if isinstance(x, int | float) and abs(x) < 1e16 else _MAX_INTEGER

@@ -25,14 +25,20 @@ from spn.viz.diagram.model import Diagram, Frame, FrameKind, Line, Look, Node
 from spn.viz.theme import LIGHT, Theme
 
 MAX_DOTS: Final = 5
-NAME, NOTE, ARC = 10.0, 8.0, 9.0  # font sizes in points
+# font sizes in points
+NAME = 10.0
+NOTE = 8.0
+ARC = 9.0
 RADIUS: Final = 18  # of a place
 HEIGHT: Final = 36  # of a transition
-BAR, BOX = 4, 11  # widths of immediate and timed transitions
+# widths of immediate and timed transitions
+BAR = 4
+BOX = 11
 GAP: Final = 2
 FLOW: Final = 3.0  # extra line width at maximum throughput
 # Node counts above which layout effort is reduced and components are packed.
-LARGE, MANY = 300, 60
+LARGE = 300
+MANY = 60
 FRAME_LENGTH: Final = 36  # characters in a line of a frame's title
 
 DOT_ROWS: Final = {1: (1,), 2: (2,), 3: (1, 2), 4: (2, 2), 5: (2, 1, 2)}
@@ -120,7 +126,9 @@ def box_width(look: Look) -> int:
 
 class _GraphBuilder:
     def __init__(self, diagram: Diagram, theme: Theme, blank: bool) -> None:
-        self.diagram, self.theme, self.blank = diagram, theme, blank
+        self.diagram = diagram
+        self.theme = theme
+        self.blank = blank
         self.column = columns(diagram)
         self.number = {frames: n for n, frames in enumerate(clusters(diagram))}
 
@@ -128,7 +136,8 @@ class _GraphBuilder:
         graph = themed_graph(self.diagram.title, self.theme)
         graph.graph_attr.update(rankdir="LR", nodesep="0.2", ranksep="0.4", pad="0.1")
         graph.graph_attr.update(outputorder="edgesfirst", forcelabels="true")
-        graph.node_attr["fontsize"], graph.edge_attr["fontsize"] = "10", "9"
+        graph.node_attr["fontsize"] = "10"
+        graph.edge_attr["fontsize"] = "9"
         if self.blank and len(self.diagram.nodes) > LARGE:
             # Fewer rounds of crossing minimisation halve the layout time.
             graph.graph_attr.update(mclimit="0.2", nslimit="1", nslimit1="1", searchsize="10")
@@ -191,11 +200,9 @@ class _GraphBuilder:
         )
 
     def _place(self, node: Node) -> dict[str, str]:
-        ink, note, veil = (
-            self.theme.colour("ink"),
-            self.theme.colour("note"),
-            self.theme.colour("paper") + "a0",
-        )
+        ink = self.theme.colour("ink")
+        note = self.theme.colour("note")
+        veil = self.theme.colour("paper") + "a0"
         above = self._label([node.label], NAME, ink, veil)
         below = (
             self._label(node.notes, NOTE, note, veil)
@@ -226,7 +233,8 @@ class _GraphBuilder:
 
     def _add_arc(self, graph: graphviz.Digraph, line: Line, n: int) -> None:
         """Add an arc, reversed if it points left so that Graphviz preserves the column order."""
-        place, transition = self._id(line.place), f"{self._id(line.transition)}:t"
+        place = self._id(line.place)
+        transition = f"{self._id(line.transition)}:t"
         tail, head = (transition, place) if line.kind is ArcKind.OUTPUT else (place, transition)
         arrow = "none" if self.blank else _ARROWS.get(line.kind)
         attributes = {"arrowhead": arrow}

@@ -132,7 +132,8 @@ def compute_layout(diagram: Diagram) -> Layout:
             help="draw it for smaller parameter values, without --unfold, or write DOT for "
             "other programs: `spn draw MODEL -o net.dot`",
         )
-    plan, column = read(to_dot(diagram, blank=True)), columns(diagram)
+    plan = read(to_dot(diagram, blank=True))
+    column = columns(diagram)
     frames = list(clusters(diagram))
     centres = tuple(_centre(node, plan.at(f"n{n}")) for n, node in enumerate(diagram.nodes))
     curves = [_curve(line, plan.curve(n), column) for n, line in enumerate(diagram.lines)]
@@ -168,7 +169,8 @@ def _spread_arc_ends(
 
 def _direction(points: Sequence[Point]) -> float:
     """Return the angle below the horizontal at which the first segment of a spline leaves."""
-    (x, y), (next_x, next_y) = points[0], np.average(points[:4], axis=0, weights=(1, 3, 3, 1))
+    (x, y) = points[0]
+    (next_x, next_y) = np.average(points[:4], axis=0, weights=(1, 3, 3, 1))
     return math.atan2(next_y - y, abs(next_x - x))
 
 

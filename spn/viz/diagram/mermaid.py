@@ -75,7 +75,8 @@ def _node(node: Node) -> str:
 
 
 def _arc(line: Line) -> str:
-    place, transition = f"n{line.place}", f"n{line.transition}"
+    place = f"n{line.place}"
+    transition = f"n{line.transition}"
     tail, head = (transition, place) if line.kind is ArcKind.OUTPUT else (place, transition)
     label = f'|"{escape_mermaid(line.label)}"|' if line.label else ""
     return f"{tail} {_ARROWS.get(line.kind, '-->')}{label} {head}"

@@ -183,7 +183,8 @@ def _list_flushes(
     for line in lines:
         if line.kind is ArcKind.FLUSH:
             flushed[line.transition].append(line)
-    annotated, listed = list(nodes), set[Line]()
+    annotated = list(nodes)
+    listed = set[Line]()
     for n, arcs in flushed.items():
         places = [nodes[line.place] for line in arcs]
         # A label alone cannot say which replica is meant.
@@ -247,7 +248,8 @@ def _transition(
     )
     texts = zip(*(transition_lines(t, units, links) for t in named), strict=True)
     notes = [common_text(text, node_class.slots, node_class.indices) for text in texts]
-    t, frames = members[0], _frames(node_class, instances)
+    t = members[0]
+    frames = _frames(node_class, instances)
     if isinstance(t, Timed) and t.transfer:
         frames += (
             _link_frame(
@@ -292,7 +294,8 @@ def _frames(node_class: ReplicaClass, instances: Mapping[str, str]) -> tuple[Fra
     """Return the plates and instances along a dotted name, outermost first."""
     frames: list[Frame] = []
     seen: set[Variable] = set()
-    label_parts, parts = node_class.name.split("."), node_class.members[0].split(".")
+    label_parts = node_class.name.split(".")
+    parts = node_class.members[0].split(".")
     at = 0
     for n in range(len(parts)):
         n_indices = len(indices(parts[n]))
@@ -425,7 +428,8 @@ def _relations(
     node_class: ReplicaClass, place: ReplicaClass, arcs: Sequence[tuple[str, Arc]]
 ) -> dict[str, int]:
     """Count arcs by index relation, such as ``[i+1]``; "" means equal or all indices."""
-    xs, ys = [indices(name) for name, _ in arcs], [indices(arc.place) for _, arc in arcs]
+    xs = [indices(name) for name, _ in arcs]
+    ys = [indices(arc.place) for _, arc in arcs]
     columns = [
         _column(node_class, slot, xs, [y[k] for y in ys]) for k, slot in enumerate(place.slots)
     ]
@@ -463,7 +467,8 @@ def _column(
     ]
     if equal or slot not in node_class.slots:
         return [(slot if slot in equal or not equal else equal[0]).letter] * len(values)
-    k, n = node_class.slots.index(slot), len(slot.values)
+    k = node_class.slots.index(slot)
+    n = len(slot.values)
     steps = [
         (slot.values.index(v) - slot.values.index(x[k])) % n
         for x, v in zip(xs, values, strict=True)

@@ -60,7 +60,8 @@ def with_results(diagram: Diagram, model: Model, solve: Solver) -> Diagram:
                 notes=(*n.notes, *note),
                 heat=None if mean is None else mean / (maxima["tokens"] or 1.0),
             )
-        flow, use = at("throughput", n.name), at("use", n.name)
+        flow = at("throughput", n.name)
+        use = at("use", n.name)
         parts = [] if flow is None else [text("throughput", n.name) + rate]
         parts += [] if use is None else [f"{text('use', n.name, 100)} % busy"]
         frames = tuple(_frame(f, at) for f in n.frames)

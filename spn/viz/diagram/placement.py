@@ -171,10 +171,8 @@ def _place_block(space: _Space, n: int, costs: Floats, scene: Scene) -> bool:
     left, top, right, bottom = positions
     clipped = (left < 0) | (top < 0) | (right > scene.width) | (bottom > scene.height)
     best = int(np.argmin(np.where(clipped, np.inf, cost)))
-    space.texts[:, n], block.moved = (
-        positions[:, best],
-        (float(offsets[0, best]), float(offsets[1, best])),
-    )
+    space.texts[:, n] = positions[:, best]
+    block.moved = (float(offsets[0, best]), float(offsets[1, best]))
     return True
 
 
@@ -289,7 +287,8 @@ def _solids(shape: Shape, kind: Kind) -> Iterator[tuple[Box, float]]:
     """Yield a filled shape's bounding box and radius, which is infinite except for discs."""
     match shape:
         case Polygon(points=points):
-            xs, ys = [x for x, _ in points], [y for _, y in points]
+            xs = [x for x, _ in points]
+            ys = [y for _, y in points]
             yield Box(min(xs) - LINE, min(ys) - LINE, max(xs) + LINE, max(ys) + LINE), math.inf
         case Circle(x=x, y=y, r=r, css="shape"):
             yield Box(x - r, y - r, x + r, y + r), r

@@ -67,7 +67,8 @@ def _texts(scene: Scene) -> list[str]:
 
 def _resolution(scene: Scene) -> float:
     """Choose the resolution, reducing it for large drawings."""
-    wide, high = scene.width / 72, scene.height / 72
+    wide = scene.width / 72
+    high = scene.height / 72
     return min(
         RESOLUTION,
         max(MIN_RESOLUTION, MAX_SIDE / max(wide, high)),

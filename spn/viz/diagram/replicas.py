@@ -97,7 +97,9 @@ def abbreviate_runs(text: str) -> str:
     while (level := _GROUPED.sub(_strip_parentheses, text)) != text:
         text = level
     names = list(_NAME.finditer(text))
-    done, at, n = "", 0, 0
+    done = ""
+    at = 0
+    n = 0
     while n < len(names):
         between = text[names[n].end() : names[n + 1].start()] if n + 1 < len(names) else ""
         end = n
@@ -343,7 +345,8 @@ class _Variables:
 
     def _apart(self, s: Slot, r: Slot) -> bool:
         """Whether a class has both variables and they are not always equal."""
-        of_s, of_r = self._set(s), self._set(r)
+        of_s = self._set(s)
+        of_r = self._set(r)
         return any(
             any(m[k] != m[j] for m in self.members[n])
             for n, k in of_s

@@ -175,7 +175,9 @@ def identity(kind: str, name: str) -> str:
 
 def _with_legend(drawing: Scene, legend: Legend) -> Scene:
     """Append the overlay scales below a drawing."""
-    top, left, step = drawing.height + 12, 12.0, 14.0
+    top = drawing.height + 12
+    left = 12.0
+    step = 14.0
     items: list[Shape] = []
     for title, scale, last in (
         ("mean tokens", "tokens", legend.tokens),
@@ -218,7 +220,8 @@ def _scale(left: float, right: float, top: float, title: str, last: str) -> list
 
 
 def _frame(key: Frames, layout: Layout) -> Group:
-    frame, box = key[-1], layout.frames[key]
+    frame = key[-1]
+    box = layout.frames[key]
     edge, background, text = FRAME_ROLES[frame.kind]
     x, y = layout.titles[key]
     items: list[Shape] = []
@@ -316,7 +319,8 @@ def _glow(node: Node, at: Point) -> Iterator[Shape]:
 
 def _transition(node: Node, at: Point) -> Group:
     x, y = at
-    wide, top = box_width(node.look), y - HEIGHT / 2
+    wide = box_width(node.look)
+    top = y - HEIGHT / 2
     fill = "ink" if node.look in (Look.IMMEDIATE, Look.DETERMINISTIC) else node.look.value
     items: list[Shape | Group] = []
     items.append(Rectangle(x - wide / 2, top, wide, HEIGHT, stroke="ink", fill=fill, css="shape"))
@@ -360,7 +364,8 @@ def _arc(diagram: Diagram, line: Line, curve: Sequence[Point], label: Point | No
         items.append(
             Text(label[0], label[1] + ASCENT * ARC, line.label, ARC, fill="ink", css="label")
         )
-    place, transition = diagram.nodes[line.place], diagram.nodes[line.transition]
+    place = diagram.nodes[line.place]
+    transition = diagram.nodes[line.transition]
     data = {"place": place.name, "transition": transition.name}
     first, last = (transition, place) if line.kind is ArcKind.OUTPUT else (place, transition)
     title = f"{first.full} → {last.full}" + (f": {line.label}" if line.label else "")
@@ -379,7 +384,8 @@ def _heads(
 ) -> tuple[list[Shape], tuple[Point, ...]]:
     """Return an arc's head shapes and its trimmed curve."""
     if kind is ArcKind.INHIBITOR:
-        rest, end = trim_spline(curve, 2 * RING), curve[-1]
+        rest = trim_spline(curve, 2 * RING)
+        end = curve[-1]
         back = rest[-1]
         return [
             Circle((end[0] + back[0]) / 2, (end[1] + back[1]) / 2, RING, stroke="ink", fill="paper")
@@ -387,15 +393,18 @@ def _heads(
     heads: list[Shape] = []
     rest = tuple(curve)
     for _ in range(2 if kind is ArcKind.FLUSH else 1):
-        end, rest = rest[-1], trim_spline(rest, HEAD * scale)
+        end = rest[-1]
+        rest = trim_spline(rest, HEAD * scale)
         heads.append(_head(rest[-1], end, HALF * scale))
     return heads, rest
 
 
 def _head(back: Point, tip: Point, half: float) -> Shape:
-    dx, dy = tip[0] - back[0], tip[1] - back[1]
+    dx = tip[0] - back[0]
+    dy = tip[1] - back[1]
     length = math.hypot(dx, dy) or 1.0
-    nx, ny = -dy / length * half, dx / length * half
+    nx = -dy / length * half
+    ny = dx / length * half
     return Polygon(
         ((back[0] + nx, back[1] + ny), tip, (back[0] - nx, back[1] - ny)),
         stroke="ink",
@@ -410,7 +419,8 @@ def trim_spline(curve: Sequence[Point], length: float) -> tuple[Point, ...]:
     points = list(curve)
     while len(points) > 4 and math.dist(points[-4], end) < length:
         del points[-3:]
-    low, high = 0.1, 1.0
+    low = 0.1
+    high = 1.0
     for _ in range(20):
         t = (low + high) / 2
         low, high = (t, high) if math.dist(_split(points[-4:], t)[-1], end) > length else (low, t)
@@ -424,6 +434,9 @@ def _split(piece: Sequence[Point], t: float) -> tuple[Point, Point, Point, Point
         return a[0] + (b[0] - a[0]) * t, a[1] + (b[1] - a[1]) * t
 
     a, b, c, d = piece
-    ab, bc, cd = between(a, b), between(b, c), between(c, d)
-    abc, bcd = between(ab, bc), between(bc, cd)
+    ab = between(a, b)
+    bc = between(b, c)
+    cd = between(c, d)
+    abc = between(ab, bc)
+    bcd = between(bc, cd)
     return a, ab, abc, between(abc, bcd)

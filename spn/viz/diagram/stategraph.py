@@ -79,7 +79,8 @@ class StateGraph:
 
 def state_graph(states: States, most: int = MAX_NODES) -> StateGraph:
     """Condense a state space to at most ``most`` nodes, plus one for the remainder."""
-    graph, n = states.graph, len(states)
+    graph = states.graph
+    n = len(states)
     indptr = np.concatenate([[0], np.cumsum(np.bincount(graph.source, minlength=n))])
     components, component = strong_components(indptr, graph.target)
     final = np.array(closed(components, component, graph.source, graph.target))[component] & (
@@ -141,7 +142,8 @@ def _node(states: States, state: int, n: int, final: bool, initial: bool) -> Sta
 
 def _arcs(states: States, number: Ints, *, loops: bool) -> Iterator[StateArc]:
     names = [t.name for t in states.net.transitions]
-    source, target = number[states.graph.source], number[states.graph.target]
+    source = number[states.graph.source]
+    target = number[states.graph.target]
     mask = np.ones(len(source), dtype=bool) if loops else source != target
     between: dict[tuple[int, int], list[str]] = defaultdict(list)
     for a, b, t in np.unique(
@@ -171,7 +173,8 @@ def states_graphviz(
             fill = theme.colour(_fill(node))
             dot.node(f"n{n}", label, fillcolor=fill, penwidth="2" if node.initial else None)
     for n, arc in enumerate(graph.arcs):
-        tail, head = f"n{arc.source}", f"n{arc.target}"
+        tail = f"n{arc.source}"
+        head = f"n{arc.target}"
         if blank:
             width, height = size([arc.label], NOTE)
             spacer = (

@@ -24,7 +24,9 @@ def to_svg(scene: Scene, theme: Theme = LIGHT, *, follow: bool = False, prefix: 
 
 class _Writer:
     def __init__(self, theme: Theme, follow: bool, prefix: str) -> None:
-        self.theme, self.follow, self.prefix = theme, follow, prefix
+        self.theme = theme
+        self.follow = follow
+        self.prefix = prefix
         self.roles: dict[str, None] = {}
 
     def lines(self, scene: Scene) -> Iterator[str]:
@@ -50,7 +52,8 @@ class _Writer:
     def _sheet(self) -> Iterator[str]:
         yield "<style>@media (prefers-color-scheme: dark) {"
         for role in self.roles:
-            name, colour = _class(role), DARK.colour(role)
+            name = _class(role)
+            colour = DARK.colour(role)
             yield (
                 f".spn-net .f-{name} {{ fill: {colour} }} .spn-net .s-{name} {{ stroke: {colour} }}"
             )

@@ -62,7 +62,8 @@ def play(model: Model, *, seed: int | None = None, follow: History | str | None 
     --------
     >>> game = spn.play(spn.load("basics/mm1k.spn"), seed=1)
     """
-    view, game_seed = View(model), fresh_seed() if seed is None else seed
+    view = View(model)
+    game_seed = fresh_seed() if seed is None else seed
     recording = _load_recording(view, follow)
     try:
         import anywidget

@@ -109,7 +109,10 @@ def _replay(
     view: View, first: Marking, steps: Iterable[tuple[float | None, int]], *, timed: bool
 ) -> Iterator[Frame]:
     """Yield frames for (time or None, transition) pairs, without clocks or link usage."""
-    r, meter, marking, now = view.rules, RewardAccumulator(view.rules, view.rewards), first, 0.0
+    r = view.rules
+    meter = RewardAccumulator(view.rules, view.rewards)
+    marking = first
+    now = 0.0
     yield view.frame(marking, meter.totals(), now, now if timed else None)
     for time, t in steps:
         if t not in semantics.may_fire(r, marking):
@@ -127,7 +130,8 @@ def _replay(
             meter.pass_time(time - now)
             now = time
         meter.fired(t, marking)
-        before, marking = marking, semantics.fire(r, t, marking)
+        before = marking
+        marking = semantics.fire(r, t, marking)
         yield view.fired(view.frame(marking, meter.totals(), now, time), t, before)
 
 

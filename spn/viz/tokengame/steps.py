@@ -53,7 +53,8 @@ class Steps(Trajectory):
 
     def _settle(self, reset: set[int], *, counted: bool) -> None:
         """Pause in a vanishing marking, or update the clocks in a tangible one."""
-        self.reset, self.counted = reset, counted
+        self.reset = reset
+        self.counted = counted
         if not self._immediates():
             self.reset = None
             self._align(reset)
@@ -119,10 +120,8 @@ class Steps(Trajectory):
         """See :meth:`spn.simulation.engines.protocol.Engine.restore`."""
         super().restore(snapshot, draws=draws)
         pending_resets = snapshot.rest["reset"]
-        self.reset, self.counted = (
-            None if pending_resets is None else set(pending_resets),
-            snapshot.rest["counted"],
-        )
+        self.reset = None if pending_resets is None else set(pending_resets)
+        self.counted = snapshot.rest["counted"]
 
     def may_fire(self) -> list[int]:
         """See :func:`spn.core.net.semantics.may_fire`."""
