@@ -341,6 +341,8 @@ class Result(Tabular):
         accuracy = describe_accuracy(self.measures.values(), self.seed) or self.method
         if self.provenance and (horizon := self.provenance.options.get("horizon")):
             accuracy += f"; horizon {float(horizon):g} s"
+        if simulated_time := self.details.get("simulated_time"):
+            accuracy += f"; simulated time {simulated_time:.3g} s"
         yield f"{model}{accuracy}; {duration(self.seconds)}"
         if verbose:
             yield f"method: {self.method}: {self.reason}"
@@ -375,7 +377,10 @@ class Result(Tabular):
             for name, e in self.measures.items()
             if (relative or absolute)
             and name in (options.get("precise_for") or self.measures)
-            and not (e.error or 0.0) <= max(relative * abs(e.value), absolute * e.unit_factor)
+            and (
+                e.note == "not converged"
+                or not (e.error or 0.0) <= max(relative * abs(e.value), absolute * e.unit_factor)
+            )
         ]
         return ", ".join(names) if 0 < len(names) < len(self.measures) else "the values"
 

@@ -108,7 +108,7 @@ def linear_combination(
             total = replace(total, note=SELDOM_VARIED if allowance > error else "")
             error = math.hypot(error, allowance)
         # Pairing cancels the usual noise, so firings that no replication contains can dominate.
-        error += sum(abs(w) * result.details["unsampled"][measure][0] for w, result in terms)
+        error += sum(abs(w) * result.details["bias"][measure] for w, result in terms)
     return replace(
         total, kind="statistical", method=Simulation.name, error=error, confidence=confidence
     )

@@ -29,7 +29,6 @@ def kim_nelson(
     observe: Callable[[list[int], int], Floats | None],
     indifference: float,
     confidence: float,
-    unsampled: Floats | float = 0.0,
 ) -> list[int]:
     """Eliminate alternatives until only the one with the largest mean remains.
 
@@ -43,8 +42,6 @@ def kim_nelson(
     indifference, confidence : float
         For normal observations, an alternative that leads by `indifference` is selected with at
         least this probability.
-    unsampled : ndarray, shape (k,)
-        Variance of each alternative due to events that the first stage does not contain.
 
     Returns
     -------
@@ -54,7 +51,6 @@ def kim_nelson(
     n, k = first_stage.shape
     eta = ((2 * (1 - confidence) / (k - 1)) ** (-2 / (n - 1)) - 1) / 2
     variances = (first_stage[:, :, None] - first_stage[:, None, :]).var(axis=0, ddof=1)
-    variances += np.reshape(unsampled, (-1, 1)) + unsampled
     columns = first_stage.T
     variances += [[unseen_variance(np.array([a, b]), (1, -1)) for b in columns] for a in columns]
     np.fill_diagonal(variances, 0.0)
@@ -115,14 +111,9 @@ def select_best(
     estimate = table.measures[table.measure]
     confidence = estimate.confidence or 0.95
     first_stage = observations(table)
-    unsampled = [r.result.details["unsampled"][table.measure][1] for r in table.rows if r.result]
     with budget.limit(DEFAULT_SECONDS if math.isinf(budget.remaining()) else None):
         remaining = kim_nelson(
-            first_stage,
-            observe,
-            indifference * estimate.unit_factor,
-            confidence,
-            np.array(unsampled),
+            first_stage, observe, indifference * estimate.unit_factor, confidence
         )
     table = _name_best(table, [table.rows[i] for i in remaining])
     if len(remaining) > 1:

@@ -27,7 +27,7 @@ from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.protocol import Counter, Engine, Floats
 from spn.simulation.estimators.averages import AverageEstimation
 from spn.simulation.estimators.batch_means import Outcome, Sample
-from spn.simulation.estimators.convergence.facts import MIN_RARE_EVENTS, Problem
+from spn.simulation.estimators.convergence.facts import Problem
 from spn.simulation.estimators.transient import LONG_RUN, measure_kinds
 from spn.simulation.streams import EngineChoice, Simulator
 
@@ -105,7 +105,7 @@ class PairedEstimation(AverageEstimation):
     """Estimates averages over a horizon, and keeps what differences between models need.
 
     By measure, the details hold the ``observations``, their jackknife ``pseudo_values``, and the
-    ``unsampled`` mean and variance of the effects of improbable firings.
+    possible ``bias`` due to improbable firings.
     """
 
     simulator: SynchronisedSimulator
@@ -127,22 +127,13 @@ class PairedEstimation(AverageEstimation):
         leave_one_out = (rows.sum(axis=0) - rows) / (n - 1)
         functions = self.functions.items()
         values = self.assessment.intervals
-        effects = [
-            (s, x) for s, count, x in self._scenario_effects(sample) if count < MIN_RARE_EVENTS
-        ]
         return {
             "observations": {name: [f(row) for row in rows] for name, f in functions},
             "pseudo_values": {
                 name: [n * values[name].value - (n - 1) * f(x) for x in leave_one_out]
                 for name, f in functions
             },
-            "unsampled": {
-                name: (
-                    sum(x.get(name, 0.0) for _, x in effects),
-                    sum(x.get(name, 0.0) ** 2 / scenario.rate for scenario, x in effects),
-                )
-                for name in values
-            },
+            "bias": {name: self.assessment.find_bias(name) for name in values},
             "firings": self.control.firings,
             "interrupted": self.control.interrupted,
         }

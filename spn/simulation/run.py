@@ -287,7 +287,6 @@ def _estimate(
         own = replace(control, n_jobs=1, progress=None, record=None, backend=None)
         try:
             rerun = type(estimation)(variant, replace(options, replications=2), own, None, engine)
-            rerun.is_rerun = True
             return rerun.result()
         except (SimulationStoppedError, SpnError):
             if own.exhausted():
@@ -376,7 +375,8 @@ def merge_results(model: Model, results: Sequence[Result]) -> Result:
     Measures that are in none of them are NaN, and the result has then not converged.
     """
     values = {name: value for r in results for name, value in r.measures.items()}
-    counts = {k: sum(r.details[k] for r in results) for k in ("firings", "replications", "batches")}
+    totals = ("simulated_time", "firings", "replications", "batches")
+    counts = {name: sum(r.details[name] for r in results) for name in totals}
     first = results[0]
     notes = [n for r in results for n in r.notes]
     assert first.provenance is not None

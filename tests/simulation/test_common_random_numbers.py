@@ -130,30 +130,7 @@ def test_difference_allows_for_failures_that_no_replication_contains(days: int) 
     table = spn.compare(model, {"stall": [100, 1]}, horizon=200, difference=True, seed=1, n_jobs=1)
     difference, expected = table.rows[1].measures["difference"], 74 / (days * 86400)
     assert difference.low <= expected <= difference.high < 10 * expected + 2e-3
-    assert expected < sum(row.result.details["unsampled"]["x"][0] for row in table.rows)
     assert table.converged == (days > 1)
-
-
-@pytest.mark.parametrize("days", [1, 10])
-def test_tie_in_the_first_stage_does_not_select_the_worse_alternative(days: int) -> None:
-    model = spn.parse(RARE, lifetime=f"{days} d")
-    options = {"best": "max", "indifference": 2e-4 / days, "max_seconds": 2, "n_jobs": 1}
-    table = spn.compare(model, {"stall": [100, 1]}, horizon=200, seed=1, **options)
-    assert table.details["best"] is None and not table.converged
-
-
-def test_difference_allows_for_a_backoff_that_no_replication_contains() -> None:
-    """Each of 200 requests fails four times with probability 1e-8, and then stalls to the horizon."""
-    model = spn.parse("""param stall : number = 1  place waiting = 1, answered, failed, failures
-        timed request : waiting -> answered ~ lognormal(mean = 1 s, cv = 0.1)
-        immediate pass : answered, #failures * failures -> waiting weight 0.99
-        immediate fail : answered -> failed, failures weight 0.01
-        timed retry : failed -> waiting ~ det(1 s) scaled if(#failures >= 4, stall, 1)
-        measure x = throughput(pass)""")
-    options = {"horizon": 200, "difference": True, "seed": 1, "n_jobs": 1}
-    table = spn.compare(model, {"stall": [1000, 1]}, **options)
-    expected = 200 * 1e-8 / 2  # A stall loses half of the horizon on average.
-    assert expected / 2 < table.rows[0].result.details["unsampled"]["x"][0] < 10 * expected
 
 
 BUFFER = """param k : count = 8  place q capacity k  measure x = E(#q)

@@ -42,10 +42,7 @@ def test_magnitude_is_that_of_the_largest_term() -> None:
     assert magnitude(x) is None
     assert magnitude(2 * x / y) is None
     assert magnitude(x - y) == call("max", call("abs", x), call("abs", y))
-    assert (
-        magnitude(3 * (x - y)) == 3 * call("max", call("abs", x), call("abs", y))
-        or magnitude(3 * (x - y)) is not None
-    )
+    assert magnitude(3 * (x - y)) == 3 * magnitude(x - y)
 
 
 def test_time_averages_that_are_added_are_one_time_average() -> None:

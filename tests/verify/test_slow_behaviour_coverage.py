@@ -6,6 +6,7 @@ over 1,000 seeds.
 
 from __future__ import annotations
 
+import math
 import sys
 from dataclasses import replace
 
@@ -26,6 +27,8 @@ CASES = (
     "stale_sync",
     "saturated links",
     "service level",
+    "first passage",
+    "quantile",
 )
 
 
@@ -48,6 +51,14 @@ def count_covering_intervals(case: str, seeds: int) -> int:
         (model, expected), precision = saturated_links(48), 0.01
     elif case == "service level":
         model, expected, precision = parse(f"{QUEUE}  measure x = P(#q < 25)"), 1 - 0.8**25, 0.01
+    elif case == "first passage":
+        model = parse(f"{QUEUE}  measure x = E(time until #q >= 8)")
+        expected = sum((1.25**k - 1) / 0.2 for k in range(1, 9))  # from k - 1 jobs to k
+        precision = 0.1
+    elif case == "quantile":
+        model = parse(f"{QUEUE}  measure x = quantile(0.9, time from arrive to serve)")
+        expected = math.log(10) / 0.2  # The response time is exponential.
+        precision = 0.1
     else:
         text, expected, _ = SLOW_NETS[case]
         model, precision = parse(text, 10_000 if case == "mixture" else 1000), 0.15

@@ -25,8 +25,10 @@ class Activity:
         Simulated seconds that ``counters`` cover.
     counters : ndarray, shape (counters, transitions)
         See :class:`spn.simulation.engines.protocol.Counter`.
-    total_firings : float
+    firings : ndarray, shape (transitions,)
         Firings since time 0.
+    end : float
+        Simulated seconds since time 0.
     tokens : ndarray, shape (groups, places)
         Mean of the markings at the ends of the batches, for consecutive groups of batches.
     extremes : ndarray, shape (2, 2, places)
@@ -37,7 +39,8 @@ class Activity:
 
     duration: float
     counters: Floats
-    total_firings: float
+    firings: Floats
+    end: float
     tokens: Floats
     extremes: Floats
     marking: Floats
@@ -84,7 +87,8 @@ class ActivityLog:
 
     def merge(self) -> None:
         """Keep every second observation, after batches were joined in pairs."""
-        self._times, self._token_changes = self._times[1::2], self._token_changes[1::2]
+        self._times = self._times[1::2]
+        self._token_changes = self._token_changes[1::2]
 
     def summarise(self, warm_up: int, groups: int) -> Activity:
         """Return the activity after the first ``warm_up`` batches, with markings in ``groups``
@@ -100,7 +104,8 @@ class ActivityLog:
         return Activity(
             duration=end - start,
             counters=counters - before,
-            total_firings=float(counters[Counter.FIRINGS].sum()),
+            firings=counters[Counter.FIRINGS],
+            end=end,
             tokens=regroup(markings[warm_up:], groups) / ((len(markings) - warm_up) // groups),
             extremes=np.array(
                 [

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
 
 from spn.core.expr.deficit import deficit
 from spn.core.expr.dimensions import NUMBER
 from spn.core.expr.nodes import Node
 from spn.core.measure import Average, Delay, Horizon, Measure, Passage, Reward, Utilisation, atoms
 from spn.core.result import Estimate
-from spn.simulation.estimators.convergence.facts import CHECK_FIRINGS, Problem, Severity
+from spn.simulation.estimators.convergence.facts import LONG_RUN, Problem, Severity
 from spn.simulation.estimators.intervals import Interval
 from spn.simulation.estimators.quantiles import QuantileInterval
 from spn.simulation.estimators.value_ranges import MIN_EFFORT
@@ -133,15 +134,31 @@ class Assessment:
         """Return whether a run could end with an interval too wide to exclude an infinite mean."""
         return (
             self.intervals[name].relative() > MAX_HEAVY_TAIL_WIDTH
-            and (self.excess(name) <= 1 or self.has_own_rule or self.effort >= CHECK_FIRINGS)
+            and (self.excess(name) <= 1 or self.has_own_rule or self.effort >= LONG_RUN)
             and not (name in self.probabilities or name in self.unseen or self.is_negligible(name))
             and self.options.replications is None
         )
 
+    def find_bias(self, name: str) -> float:
+        """Return the largest error that any problem may cause in a measure, in base units."""
+        relative = max((p.bias for p in self.problems if name in p.measures), default=0.0)
+        value = self.intervals[name].value
+        if math.isinf(relative):
+            return math.inf
+        return relative * abs(value) if math.isfinite(value) else 0.0
+
     def allow_for_bias(self, name: str, bias: float) -> None:
-        """Widen an interval by twice a bias, which pilots estimate only roughly."""
+        """Widen an interval by a possible bias."""
         interval = self.intervals[name]
-        self.intervals[name] = interval.with_width(interval.half_width + 2 * bias)
+        self.intervals[name] = replace(interval, half_width=interval.half_width + bias)
+
+    def find_causes(self) -> Iterator[Problem]:
+        """Yield the most severe problem of each measure that has one to report."""
+        explained: set[str] = set()
+        for problem in sorted(self.problems, key=lambda p: -p.severity):
+            if problem.message and not problem.measures <= explained:
+                explained |= problem.measures
+                yield problem
 
     def plan_growth(self, min_growth: float) -> list[float]:
         """Allocate further work to the sources in proportion to their share of the variance."""

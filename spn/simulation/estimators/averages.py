@@ -2,25 +2,22 @@
 
 from __future__ import annotations
 
-import math
-from collections.abc import Iterator, Sequence
-from dataclasses import replace
+from collections.abc import Iterable, Sequence
 from functools import cached_property, partial
+from itertools import islice
 
 import numpy as np
 
-from spn.core.expr.nodes import Binary, BinaryOp, Tokens, as_node, balanced_tree
-from spn.core.measure import Reward, measure_rewards
+from spn.core.expr.nodes import Node
+from spn.core.expr.text import to_text
+from spn.core.formatting import join_names
+from spn.core.measure import Average, TimeAverage, measure_rewards
 from spn.core.net import semantics
-from spn.core.net.model import Marking, with_marking
 from spn.core.net.semantics import marking_text
 from spn.core.result import RecurrentClass
-from spn.simulation.control import SimulationStoppedError
-from spn.simulation.engines.protocol import Floats
 from spn.simulation.estimators.base import Estimation
 from spn.simulation.estimators.batch_means import (
     FIRST_BATCH,
-    REPLICATIONS,
     STREAMS,
     Batches,
     ClassEstimate,
@@ -32,22 +29,9 @@ from spn.simulation.estimators.batch_means import (
     settling_length,
     until_settled,
 )
-from spn.simulation.estimators.convergence.checker import ConvergenceChecker
-from spn.simulation.estimators.convergence.facts import (
-    RULE_OF_THREE,
-    Problem,
-    Severity,
-    family_labels,
-)
-from spn.simulation.estimators.convergence.outcomes import find_outcomes, measure_outcome
-from spn.simulation.estimators.convergence.stalls import search_stall
-from spn.simulation.estimators.mixture import (
-    MAX_CLASSES,
-    ClassMixture,
-    MixtureCollector,
-    NoClassReachedError,
-)
-from spn.simulation.estimators.pilots import run_extreme_pilots
+from spn.simulation.estimators.convergence.facts import Problem, Severity, family_labels
+from spn.simulation.estimators.convergence.influence import find_thresholds
+from spn.simulation.estimators.mixture import MAX_CLASSES, MixtureCollector, NoClassReachedError
 from spn.simulation.estimators.regenerative import (
     REGENERATIVE,
     NoRegenerationError,
@@ -60,12 +44,18 @@ from spn.simulation.estimators.regenerative import (
 from spn.simulation.estimators.transient import over_horizon
 from spn.simulation.streams import Stream
 
+MAX_THRESHOLDS = 8  # that a run observes; each slows it down a little
+
 
 class AverageEstimation(Estimation):
     """Estimates long-run averages, or averages over the horizon of the options."""
 
-    _has_sought_deadlock = False
-    _deadlock: Marking | None = None
+    @cached_property
+    def _thresholds(self) -> list[Node]:
+        return list(dict.fromkeys(islice(find_thresholds(self.model.net), MAX_THRESHOLDS)))
+
+    def _list_extra_terms(self) -> Iterable[Node]:
+        return map(Average, self._thresholds)
 
     def _replications(self) -> Replications | None:
         options = self.options
@@ -110,18 +100,16 @@ class AverageEstimation(Estimation):
             self.graph.closed if self.graph is not None and not self.graph.one_long_run else None
         )
         length = required = settling_length(classes)
-        verified: list[list[int]] = []
+        verified: list[int] = []
 
         def judge(sample: Outcome) -> Sequence[float]:
             nonlocal required, verified
             assert isinstance(sample, Sample)
             self.settling_problems = []
-            if (groups := self._select_regimes(sample)) != verified:
-                verified = groups
-                for group in groups:
-                    required = self._required_length(group, length)
-                    if self.settling_problems:
-                        break
+            survivors = [k for k, end in enumerate(sample.ends) if not end.absorbed][:STREAMS]
+            if survivors != verified:
+                verified = survivors
+                required = self._required_length(survivors, length)
             return [1.0] if self.settling_problems else self._judge(sample)
 
         sample = None
@@ -142,22 +130,6 @@ class AverageEstimation(Estimation):
             length = required
             verified = []
 
-    def _select_regimes(self, sample: Sample) -> list[list[int]]:
-        """Return groups of replications that are not absorbed: the lowest and highest, if they differ.
-
-        Checked together, runs in different regimes would seem to have sampled each other's behaviour,
-        even if a rare event leads from one regime to the other.
-        """
-        survivors = [k for k, end in enumerate(sample.ends) if not end.absorbed][:REPLICATIONS]
-        if not survivors:
-            return []
-        rows = sample.each[survivors]
-        spreads = np.ptp(rows, axis=0) / np.maximum(abs(rows).max(axis=0), np.finfo(float).tiny)
-        if len(survivors) <= STREAMS or not spreads.max() > 2 * self.checker.facts.precision:
-            return [survivors[:STREAMS]]
-        ranked = [survivors[k] for k in np.argsort(rows[:, spreads.argmax()], kind="stable")]
-        return [ranked[:STREAMS], ranked[-STREAMS:]]
-
     def _required_length(self, numbers: Sequence[int], length: int) -> int:
         """Follow some replications until they pass the convergence checks, and return the firings
         that each needs.
@@ -167,7 +139,6 @@ class AverageEstimation(Estimation):
         """
         state = self.assessment
         streams = [Stream(self.simulator, k, FIRST_BATCH) for k in numbers]
-        self.checker = ConvergenceChecker(self.checker.facts)  # Its pilots depend on the regime.
         too_short = Problem(
             Severity.UNSAMPLED,
             "the replications end before they reach a steady state",
@@ -179,10 +150,7 @@ class AverageEstimation(Estimation):
         def judge(sample: Outcome) -> Sequence[float]:
             nonlocal required
             # All replications share the initial phases, so more of them would not reduce that bias.
-            state.problems = [
-                replace(p, severity=Severity.UNSAMPLED) if p.slow_start else p
-                for p in self._diagnose_long_runs(sample)
-            ]
+            state.problems = list(self._diagnose_long_runs(sample, must_forget_start=True))
             if state.blocked(Severity.UNSAMPLED):
                 self.settling_problems = state.problems
                 # The margin keeps the bias of each replication's ratio estimate small.
@@ -260,121 +228,23 @@ class AverageEstimation(Estimation):
         self.reason = "long-run averages, by batches of independent long runs"
         return self._collect(Batches(self.simulator, self.options.warmup, watched=self._watched))
 
-    def _diagnose_replications(self, sample: Outcome) -> list[Problem]:
-        problems = super()._diagnose_replications(sample)
-        try:
-            if not self.terminating:
-                problems += self._allow_for_outcomes(sample)
-                problems += self._diagnose_unreached_classes(sample)
-                problems += self._diagnose_deadlock(sample)
-        except SimulationStoppedError:
-            message = (
-                "the check for improbable recurrent classes did not finish; allow more seconds"
-            )
-            problems.append(Problem(Severity.UNCHECKED, message, frozenset(self.functions)))
-        return problems
-
-    def _diagnose_unreached_classes(self, sample: Outcome) -> Iterator[Problem]:
-        """Report runs that stay in markings which only the delays keep them from leaving for good."""
+    def _notes(self, sample: Outcome) -> Iterable[str]:
+        yield from super()._notes(sample)
+        unchanged = []
+        for condition in self._thresholds:
+            share = sample.constant(self.rewards.index(TimeAverage(condition)))
+            if share is not None and round(share, 9) in (0, 1):
+                unchanged.append(f"{to_text(condition)} was always {'true' if share else 'false'}")
+        if unchanged:
+            yield f"in the simulated time, {join_names(unchanged)}"
         ends = [tuple(map(int, run.marking)) for runs in sample.activity for run in runs]
-        if not (self.graph and self.graph.evadable and sample.random and ends):
-            return
-        if not self.graph.class_of().keys().isdisjoint(ends):
-            return
-        net = self.model.net
-        marking = min(self.graph.closed[0].markings)
-        counts = zip(net.places, marking, strict=True)
-        goal = balanced_tree(
-            BinaryOp.AND, [Binary(BinaryOp.EQ, Tokens(p.name), as_node(k)) for p, k in counts]
-        )
-        trap = f"the marking {marking_text(net, marking)}, from which it would not return"
-        # Only the first start has the true clocks, and only the second shows that the risk remains.
-        if all(search_stall(x, goal).holds is False for x in (net, with_marking(net, ends[0]))):
-            message = f"improbable delays can lead the net to {trap}; set a horizon, or use an exact method"
-            yield Problem(Severity.UNRESOLVABLE, message, frozenset(self.functions))
-        else:
-            message = f"the values assume that the delays keep the net out of {trap}; check this with a property"
-            yield Problem(Severity.NOTE, message, frozenset(self.functions))
-
-    def _diagnose_deadlock(self, sample: Outcome) -> Iterator[Problem]:
-        """Report a large net that improbable runs stop, as when common losses exceed a quorum's slack."""
-        ends = [tuple(map(int, run.marking)) for runs in sample.activity for run in runs]
-        if isinstance(sample, Sample):
-            ends += [end.marking for end in sample.ends if not end.absorbed]
-        # Other checks may name a more specific cause, or still wait for the deadlock itself.
-        if (
-            self.graph
-            or not (ends and sample.random)
-            or self.assessment.blocked(Severity.UNSAMPLED)
-        ):
-            return
-        net = self.model.net
-        check = self.checker.facts.check_time
-        if not self._has_sought_deadlock and self.checker.facts.graph.conflicting():
-            is_dead = partial(semantics.is_dead, semantics.rules(net))
-            # Only the first start has the true clocks, and only the second shows that the risk remains.
-            if any(map(is_dead, run_extreme_pilots(net, check))):
-                later = run_extreme_pilots(with_marking(net, ends[0]), check)
-                self._deadlock = next(filter(is_dead, later), None)
-        self._has_sought_deadlock = True
-        if self._deadlock is not None:
-            message = (
-                f"an improbable run ends in the deadlock {marking_text(net, self._deadlock)}, which "
-                "decides the long run; remove it, or set a horizon"
+        graph = self.graph
+        if ends and sample.random and graph and graph.class_of().keys().isdisjoint(ends):
+            trap = marking_text(self.model.net, min(graph.closed[0].markings))
+            yield (
+                f"the values assume that the delays keep the net out of the marking {trap}, from "
+                "which it would not return; check this with a property"
             )
-            yield Problem(Severity.UNRESOLVABLE, message, frozenset(self.functions))
-
-    def _allow_for_outcomes(self, sample: Outcome) -> Iterator[Problem]:
-        """Widen the intervals by the effect of recurrent classes that all replications have missed.
-
-        By the rule of three, these have a probability below 3 / n.
-        """
-        effects = dict.fromkeys(self.functions, 0.0)
-        share = min(1.0, RULE_OF_THREE / max(1, sample.replications))
-        for marking in self._list_missed_outcomes(sample):
-            if (key := (marking, self.rewards)) not in self._outcomes:
-                self._outcomes[key] = measure_outcome(self.checker.facts, *key)
-            means = sample.averages()
-            for name, f in self.functions.items():
-                change = abs(f((1 - share) * means + share * self._outcomes[key]) - f(means))
-                is_undefined = math.isnan(change) and math.isfinite(f(means))
-                effects[name] = max(effects[name], math.inf if is_undefined else change)
-        for name, effect in effects.items():
-            if effect > (interval := self.assessment.intervals[name]).half_width / 100:
-                # The components of the variance still decide how much more to simulate.
-                wider = interval.with_width(interval.half_width + effect)
-                self.assessment.intervals[name] = replace(wider, parts=interval.parts)
-            if effect > interval.half_width and self.assessment.excess(name) > 1:
-                size = "keeps it growing" if math.isinf(effect) else "has a large effect on it"
-                message = (
-                    f"{name}: the net can end in an improbable recurrent class that {size}; "
-                    "simulate longer, set a horizon, or use an exact method"
-                )
-                severity = Severity.UNRESOLVABLE if math.isinf(effect) else Severity.UNSAMPLED
-                yield Problem(severity, message, frozenset([name]))
-
-    def _list_missed_outcomes(self, sample: Outcome) -> list[Marking]:
-        """Return a marking of each class that is not known to be among those of the replications."""
-        if self.graph is not None and not self.graph.one_long_run:
-            if isinstance(sample, ClassMixture) and sample.ends is None:
-                return []  # The probabilities are exact.
-            class_of = self.graph.class_of()
-            reached = {class_of.get(group.marking) for group in sample.groups()}
-            # Runs that timing keeps out of all classes are checked like any long run.
-            closed = enumerate(self.graph.closed if reached - {None} else ())
-            return [min(c.markings) for k, c in closed if k not in reached and sample.random]
-        ends = sample.ends[:1] if isinstance(sample, Sample) and sample.random else ()
-        if self.graph is None and self.checker.made_irreversible_choice(ends):
-            return self._possible_outcomes
-        return []
-
-    @cached_property
-    def _possible_outcomes(self) -> list[Marking]:
-        return find_outcomes(self.checker.facts)
-
-    @cached_property
-    def _outcomes(self) -> dict[tuple[Marking, tuple[Reward, ...]], Floats]:
-        return {}
 
     def _watched(self) -> list[list[int]]:
         """Return the groups of rewards whose sums must be stationary."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import re
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import replace
@@ -15,11 +14,9 @@ import numpy as np
 
 from spn.core.compiled.clocks import find_rounded_races
 from spn.core.errors import AnalysisError, RunInterruptedError, make_error
-from spn.core.expr.deficit import deficit
 from spn.core.expr.nodes import Node, constant, places_of
 from spn.core.formatting import join_names
 from spn.core.measure import (
-    Delay,
     FiringRate,
     Horizon,
     Measure,
@@ -33,9 +30,9 @@ from spn.core.measure import (
 from spn.core.model import Model
 from spn.core.provenance import provenance
 from spn.core.result import Estimate, RecurrentClass, Result
-from spn.simulation.control import Control, Progress, SimulationStoppedError
-from spn.simulation.engines.protocol import Counter, StopReason
-from spn.simulation.estimators.assessment import MARGIN, NEAR_ZERO, Assessment
+from spn.simulation.control import Control, Progress
+from spn.simulation.engines.protocol import Counter, Floats, StopReason
+from spn.simulation.estimators.assessment import MARGIN, Assessment
 from spn.simulation.estimators.batch_means import (
     REPLICATIONS,
     Collector,
@@ -45,33 +42,33 @@ from spn.simulation.estimators.batch_means import (
     Sample,
     collect,
 )
-from spn.simulation.estimators.convergence.checker import ConvergenceChecker
+from spn.simulation.estimators.convergence.events import list_unfired
 from spn.simulation.estimators.convergence.facts import (
-    CHECK_FIRINGS,
-    MIN_FIRINGS,
+    LONG_RUN,
     MIN_RARE_EVENTS,
     RULE_OF_THREE,
+    RUN_LONGER,
     NetFacts,
     Problem,
     Severity,
 )
-from spn.simulation.estimators.convergence.observations import LONGEST, count_observations
-from spn.simulation.estimators.convergence.scenarios import Scenario
+from spn.simulation.estimators.convergence.rules import check_long_runs, check_replications
 from spn.simulation.estimators.intervals import measure_function, unobserved_rate_bound
 from spn.simulation.estimators.magnitude import count_candidates, find_jumps, magnitude
 from spn.simulation.estimators.mixture import ClassMixture
-from spn.simulation.estimators.rare_effects import Effects, RareEffectCheck
 from spn.simulation.estimators.recurrent_classes import marking_graph
 from spn.simulation.estimators.transient import is_quantile
 from spn.simulation.estimators.value_ranges import MIN_EFFORT, ValueRanges
 from spn.simulation.options import SimulationOptions
-from spn.simulation.remote import Replicator
+from spn.simulation.remote import OBSERVED, Replicator
 from spn.simulation.streams import EngineChoice, Simulator
 
 PRECISION = 0.01  # default relative half-width
 MAX_SKEWNESS = MIN_RARE_EVENTS**-0.5  # of an estimate, by Cochran's rule
-MAX_REPORTED = 3  # convergence problems listed in a result
-INDICES_AND_NUMBERS = re.compile(r"\[.*?\]|\b\d[\d.,e+-]*")
+MAX_REPORTED = 2  # convergence problems listed in a result
+MAX_NAMES = 5  # transitions listed in a note
+# A run that can meet this part of a rule within its limits continues, since its estimate improves.
+WORTHWHILE = 0.1
 MAX_BATCH_CORRELATION = 0.3  # lag-1 autocorrelation above which batches are too short
 MAX_INITIAL_BIAS = 6  # half-widths; a transient that lasts and is larger shows as a drift
 MAX_STEPS = 16  # rounding to finer steps within an interval counts as continuous
@@ -99,20 +96,22 @@ def collect_rewards(bodies: Iterable[Node], model: Model) -> tuple[Reward, ...]:
 
 
 def _count_own_firings(sample: Outcome) -> float:
-    """Return the firings of the long runs in a sample, without pilots and abandoned runs."""
-    return sum(run.total_firings for runs in sample.activity for run in runs)
+    """Return the firings of the long runs in a sample, without abandoned runs."""
+    return float(sum(run.firings.sum() for runs in sample.activity for run in runs))
 
 
-def _summarise(problems: Iterable[Problem]) -> Iterator[str]:
-    """Yield the most severe messages; one replica stands for all, so that other causes show."""
-    reported = (p for p in problems if p.severity >= Severity.NOTE)
-    messages = dict.fromkeys(p.message for p in sorted(reported, key=lambda p: -p.severity))
-    kinds = dict[str, str]()
-    for message in messages:
-        kinds.setdefault(INDICES_AND_NUMBERS.sub("", message), message)
-    yield from islice(kinds.values(), MAX_REPORTED)
-    if hidden := len(messages) - min(len(kinds), MAX_REPORTED):
-        yield f"further convergence warnings about places or transitions: {hidden:,}"
+def _list_names(names: Sequence[str]) -> str:
+    if len(names) > MAX_NAMES:
+        names = [*names[:MAX_NAMES], f"{len(names) - MAX_NAMES:,} more"]
+    return join_names(names)
+
+
+def get_mean_activity(sample: Outcome) -> tuple[Floats, float] | None:
+    """Return the mean counters and seconds of the first replications, or None for long runs."""
+    if not isinstance(sample, Sample) or sample.mean_activity is None:
+        return None
+    counters = np.array(np.split(sample.mean_activity[1:], len(Counter)))
+    return counters, float(sample.mean_activity[0])
 
 
 class Estimation:
@@ -136,7 +135,7 @@ class Estimation:
         self.until = until
         terms = {m.name: size for m in model.measures if (size := magnitude(m.body)) is not None}
         self.rewards = collect_rewards(
-            [m.body for m in model.measures] + list(terms.values()), model
+            [*(m.body for m in model.measures), *terms.values(), *self._list_extra_terms()], model
         )
         self.functions = {
             m.name: measure_function(m.body, model.net, self.rewards) for m in model.measures
@@ -154,10 +153,8 @@ class Estimation:
         self.assessment = Assessment(model.measures, options, has_own_rule=until is not None)
         # why replications are too short for long-run averages
         self.settling_problems: list[Problem] = []
-        self._diagnosed: tuple[Outcome | None, object, list[Problem]] = None, None, []
         self.terminating = False  # whether replications end at a time or an event
         self.min_replications = 0
-        self.is_rerun = False  # of replications whose convergence has been checked
         self.settled = False
         self.reason = ""
         self.graph = marking_graph(model.net)
@@ -167,17 +164,15 @@ class Estimation:
     def _simulator(self, engine: EngineChoice) -> Simulator:
         return Simulator(self.model.net, self.rewards, self.options.seed, self.control, engine)
 
+    def _list_extra_terms(self) -> Iterable[Node]:
+        """Return what the run must observe besides the measures."""
+        return ()
+
     @cached_property
-    def checker(self) -> ConvergenceChecker:
-        """The convergence checks for this net and precision."""
-        return ConvergenceChecker(
-            NetFacts(
-                self.simulator.compiled,
-                self.model.measures,
-                self.options.precision or PRECISION,
-                self.control,
-            )
-        )
+    def facts(self) -> NetFacts:
+        """What the convergence rules need to know about the net."""
+        precision = self.options.precision or PRECISION
+        return NetFacts(self.simulator.compiled, self.model.measures, precision)
 
     def result(self) -> Result:
         """Simulate until the stopping rule or a limit applies, and return the estimates."""
@@ -201,7 +196,7 @@ class Estimation:
             measures=self.assessment.estimates(),
             converged=self.settled
             and not self.control.interrupted
-            and not self.assessment.blocked(Severity.UNCHECKED),
+            and not self.assessment.blocked(Severity.UNSAMPLED),
             classes=self._classes(sample),
             details=self._details(sample),
             notes=tuple(self._notes(sample)),
@@ -244,7 +239,7 @@ class Estimation:
     def _count_repeats(self) -> int:
         """Return how many trajectories up to the end of a replication should share one set-up."""
         trial = self.simulator.trajectory(0)
-        if trial.run(SHORT_TRAJECTORY, self._replication_end()[0]) is StopReason.FIRINGS:
+        if trial.run(SHORT_TRAJECTORY, self._replication_end()) is StopReason.FIRINGS:
             return 1
         return max(REPEATS, 16 * REPEATS // (2 + trial.firings))
 
@@ -277,37 +272,25 @@ class Estimation:
         self._assess(sample)
         if self.control.progress is not None:
             self.control.reporter.update(self._progress())
-        unresolvable = state.blocked(Severity.UNRESOLVABLE) if state.effort >= MIN_EFFORT else set()
-        if (
-            state.blocked(
-                Severity.INCONCLUSIVE if state.effort < CHECK_FIRINGS else Severity.UNSAMPLED
-            )
-            - unresolvable
-        ):
-            self.settled = (
-                not state.blocked(Severity.UNSAMPLED)
-                and self.until is None
-                and not sample.batches
-                and state.worst() <= 1
-            )
-            return [2.0]
-        if unresolvable:
+        is_short = state.effort < MIN_EFFORT
+        threshold = Severity.INCONCLUSIVE if is_short else Severity.UNSAMPLED
+        hopeless = set() if is_short else state.blocked(Severity.UNRESOLVABLE)
+        if waiting := state.blocked(threshold) - hopeless:
+            self.settled = self.until is None and not sample.batches and state.worst() <= 1
+            problems = [p for p in state.problems if p.severity >= threshold]
+            growth = max(p.growth for p in problems if p.measures & waiting)
+            return [MARGIN * max(1.0, growth)]
+        if hopeless:
             self.settled = False
-            return [
-                2.0
-                if any(
-                    state.excess(name) > 1
-                    for name in state.relevant().keys() - unresolvable - state.unseen.keys()
-                )
-                else 1.0
-            ]
+            others = state.relevant().keys() - hopeless - state.unseen.keys()
+            return [2.0 if any(state.excess(name) > 1 for name in others) else 1.0]
         self._check_ergodicity(sample)
         independent = all(
             i.correlation < MAX_BATCH_CORRELATION or i.half_width == 0 or state.is_negligible(name)
             for name, i in state.relevant().items()
         )
         steady = independent and sample.warmed
-        is_worth_extending = sample.forgets_slowly and state.effort < CHECK_FIRINGS
+        is_worth_extending = sample.forgets_slowly and state.effort < LONG_RUN
         if self.until is not None:
             self.settled = steady and self.until(state.estimates())
             return [1.0 if self.settled and not is_worth_extending else 1.6]
@@ -322,20 +305,20 @@ class Estimation:
         """Raise NotErgodicError if runs may end in different recurrent classes, which a few long runs
         cannot weight.
         """
-        if (
-            self.graph is None
-            and sample.random
-            and any(map(self.checker.made_irreversible_choice, sample.activity))
-        ):
+        if self.graph is None and sample.random and self._made_irreversible_choice(sample):
             self.min_replications = self._rule_of_three()
             raise NotErgodicError("runs make an irreversible choice")
-        if any(map(self.checker.phases.are_drawn_once, sample.activity)):
-            self.min_replications = self._rule_of_three()
-            raise NotErgodicError(
-                "a random delay that occurs once fixes the phases of periodic ones"
-            )
         if sample.disagree and not (self.graph is not None and self.graph.ergodic):
             raise NotErgodicError("independent runs settle at different values")
+
+    def _made_irreversible_choice(self, sample: Outcome) -> bool:
+        """Return whether a run has disabled for good a relevant transition that had a rival."""
+        graph = self.facts.graph
+        disabled: set[int] = set()
+        for runs in sample.activity if graph.conflicting else ():
+            for run in runs:
+                disabled |= graph.conflicting - graph.potentially_firable(run.marking)
+        return bool(disabled and self.facts.affected(*graph.elements(disabled)))
 
     def _rule_of_three(self) -> int:
         """Return the replications after which an unobserved outcome is well below the precision."""
@@ -348,60 +331,27 @@ class Estimation:
         self._estimate(sample)
         state.problems = [
             *self.settling_problems,
-            *self._diagnose_long_runs(sample),
+            *self._diagnose_long_runs(sample, must_forget_start=sample.disagree),
+            *self._diagnose_replications(sample),
             *self._diagnose_jumps(sample),
             *self._diagnose_denominators(sample),
-            *self._diagnose_unseen(sample),
-            *self._diagnose_tails(sample),
-            *self.checker.rounded_races,
+            *self._diagnose_quantiles(sample),
+            *self._diagnose_episodes(sample),
         ]
-        # Runs that disagree while their phases still drift are not in different recurrent classes.
-        state.problems += [
-            replace(p, severity=Severity.UNSAMPLED)
-            for p in state.problems
-            if p.slow_start and sample.disagree
-        ]
-        # Behaviour that a long run has not sampled can move its averages by any amount.
-        for name in {
-            name for p in state.problems if p.severity >= Severity.UNSAMPLED for name in p.measures
-        }:
-            state.intervals[name] = state.intervals[name].with_width(math.inf)
-        self._allow_for_drift(sample)
-        state.problems += self._diagnose_episodes(sample)
-        state.problems += self._diagnose_replications(sample)
-        state.problems += self._diagnose_outbreaks(sample)
-        state.problems += [
-            Problem(Severity.UNSAMPLED, p.message, frozenset(filter(state.is_rough, p.measures)))
-            for p in state.problems
-            if p.severity is Severity.HEAVY_TAIL
-        ]
-        state.problems += [
-            Problem(Severity.NOTE, note, frozenset(self.functions))
-            for note in sorted(self.checker.search.notes)
-        ]
-        rare_effects = RareEffectCheck(
-            state, self.checker.facts, "replications" if self.terminating else "s"
-        )
-        state.problems += rare_effects.check(list(self._scenario_effects(sample)))
-        for problem in (p for p in state.problems if p.severity is Severity.UNRESOLVABLE):
-            for name in problem.measures:
-                state.allow_for_bias(name, math.inf)
+        for name in self.functions:
+            self._widen_interval(sample, name)
 
-    def _allow_for_drift(self, sample: Outcome) -> None:
-        """Widen the intervals for a start that is not forgotten, and by the largest relative bias."""
+    def _widen_interval(self, sample: Outcome, name: str) -> None:
+        """Allow for a start that is not forgotten, and for events that were not sampled."""
         state = self.assessment
-        for name in {name for p in state.problems if p.slow_start for name in p.measures}:
-            interval = state.intervals[name]
-            function = self.functions[name]
-            bias = sample.estimate_initial_bias(function) if isinstance(sample, Sample) else 0.0
+        interval = state.intervals[name]
+        starts_slowly = any(p.slow_start and name in p.measures for p in state.problems)
+        if isinstance(sample, Sample) and starts_slowly:
+            bias = sample.estimate_initial_bias(self.functions[name])
             bias = min(bias, MAX_INITIAL_BIAS * interval.half_width)
             # If correlations fall as 1 / sqrt(t), 16 batches show half of the standard error.
-            state.intervals[name] = interval.with_width(2 * interval.half_width + bias)
-        biased = [p for p in state.problems if p.bias]
-        for name in {name for p in biased for name in p.measures}:
-            terms = self.magnitudes.get(name)
-            size = abs(terms(sample.averages()) if terms else state.intervals[name].value)
-            state.allow_for_bias(name, size * max(p.bias for p in biased if name in p.measures))
+            state.allow_for_bias(name, interval.half_width + bias)
+        state.allow_for_bias(name, state.find_bias(name))
 
     def _diagnose_episodes(self, sample: Outcome) -> Iterator[Problem]:
         """Report estimates that rest on a few episodes, and widen those of time averages.
@@ -412,7 +362,6 @@ class Estimation:
         """
         state = self.assessment
         has_window = any(isinstance(p, Horizon) and p.start is not None for p in self.rewards)
-        effort = _count_own_firings(sample) or state.effort
         for name, interval in state.intervals.items() if sample.random else ():
             # The margin keeps a widened interval within its target.
             skewness = min(1.0, self._skewness(sample, name))
@@ -429,15 +378,14 @@ class Estimation:
                 reliability = ((1 - skewness) / (1 - MAX_SKEWNESS)) ** 2
                 width = interval.half_width / min(1.0, max(reliability, excess))
                 state.intervals[name] = replace(interval, half_width=width)
-                is_enough = effort >= MIN_EFFORT and excess < reliability
                 yield Problem(
-                    Severity.NOTE if is_enough else Severity.INCONCLUSIVE,
+                    Severity.INCONCLUSIVE,
                     f"{name} varied in only a few episodes, so its interval is rough; set a "
                     "smaller precision or more replications",
                     frozenset([name]),
                 )
             elif skewness > 2 * MAX_SKEWNESS and name not in state.probabilities:
-                yield Problem(Severity.NOTE, unreliable, frozenset([name]))
+                yield Problem(Severity.MINOR, unreliable, frozenset([name]))
 
     def _skewness(self, sample: Outcome, name: str) -> float:
         """Return the absolute skewness of an estimate."""
@@ -453,55 +401,22 @@ class Estimation:
             high = step(i.value + 2 * i.half_width)
             if 0 < high - low <= MAX_STEPS:
                 message = f"{name} rounds or compares an estimate that is too close to a threshold"
-                yield Problem(Severity.UNSAMPLED, message, frozenset([name]))
+                yield Problem(Severity.UNSAMPLED, message, frozenset([name]), math.inf)
 
     def _diagnose_denominators(self, sample: Outcome) -> Iterator[Problem]:
         """Report measures that are undefined only until a transition has fired."""
         means = dict(zip(self.rewards, sample.averages(), strict=True))
         for name in (name for name, i in self.assessment.intervals.items() if math.isnan(i.value)):
-            rates = (p for p in self.checker.facts.terms[name] if isinstance(p, FiringRate))
+            rates = (p for p in self.facts.terms[name] if isinstance(p, FiringRate))
             missing = {p.transition for p in rates if not means[p] and self._may_vary(p, 0)}
-            missing -= {  # such as a timeout that always loses its race
-                self.model.net.transitions[s.transition].name
-                for s in self.checker.search.scenarios.values()
-                if s.transition is not None and s.is_firing and not s.rate
-            }
-            if missing and (sample.random or not self.terminating):
+            if missing and sample.random:
                 yield Problem(
-                    Severity.UNSAMPLED
-                    if self.assessment.effort < 4 * CHECK_FIRINGS
-                    else Severity.UNRESOLVABLE,
+                    Severity.INCONCLUSIVE,
                     f"{name} needs firings of {join_names(sorted(missing))}, but none has occurred",
                     frozenset([name]),
                 )
 
-    def _diagnose_unseen(self, sample: Outcome) -> Iterator[Problem]:
-        """Report measures that magnify a probability which was always 0 or 1, as 1 / P(…) does."""
-        state = self.assessment
-        means = sample.averages()
-        for name, unseen in state.unseen.items():
-            events = [
-                isinstance(p, TimeAverage) and p in unseen and deficit(p.value) is not None
-                for p in self.rewards
-            ]
-            if not any(events):
-                continue
-            shift = (
-                np.where(events, 1 - 2 * means, 0) * RULE_OF_THREE / max(MIN_EFFORT, state.effort)
-            )
-            usual, changed = (self.functions[name](x) for x in (means, means + shift))
-            tolerance = max(NEAR_ZERO, self.checker.facts.precision * abs(usual))
-            if math.isfinite(changed) and not abs(changed - usual) < tolerance:
-                yield Problem(
-                    Severity.UNSAMPLED
-                    if state.effort < 4 * CHECK_FIRINGS
-                    else Severity.UNRESOLVABLE,
-                    f"{name} depends strongly on a condition that never changed; use an exact "
-                    "method, or measure its probability by splitting",
-                    frozenset([name]),
-                )
-
-    def _diagnose_tails(self, sample: Outcome) -> Iterator[Problem]:
+    def _diagnose_quantiles(self, sample: Outcome) -> Iterator[Problem]:
         """Report quantiles beyond which too few observations are expected to show an error."""
         for name, level, observed, possible in (
             self._quantile_samples(sample) if sample.random else ()
@@ -509,7 +424,8 @@ class Estimation:
             if observed < (required := MIN_RARE_EVENTS / min(level, 1 - level)):
                 yield Problem(
                     Severity.UNSAMPLED if required < possible else Severity.UNRESOLVABLE,
-                    f"the quantile in {name} needs at least {required:,.0f} observations",
+                    f"the quantile in {name} needs at least {required:,.0f} observations; allow a "
+                    "longer run, or use an exact method",
                     frozenset([name]),
                 )
 
@@ -517,21 +433,19 @@ class Estimation:
         """Yield each long-run quantile's measure, level, observations and their upper limit."""
         return ()
 
-    def _diagnose_long_runs(self, sample: Outcome) -> list[Problem]:
+    def _diagnose_long_runs(self, sample: Outcome, *, must_forget_start: bool) -> Iterator[Problem]:
+        """Apply the convergence rules. A slow start only widens the intervals, unless it must end."""
         max_growth = self.control.max_growth(_count_own_firings(sample))
-        # With several recurrent classes, no single run should agree with the estimates.
-        estimates = {
-            k: i.value for k, i in self.assessment.intervals.items() if len(sample.activity) == 1
-        }
-        # The last sample is assessed again for the result, and the checks visit the whole net.
-        if self._diagnosed[0] is not sample or self._diagnosed[1] != (max_growth, estimates):
-            problems = [
-                problem
-                for runs in sample.activity
-                for problem in self.checker.check_long_runs(runs, max_growth, estimates)
-            ]
-            self._diagnosed = sample, (max_growth, estimates), problems
-        return list(self._diagnosed[2])
+        for runs in sample.activity:
+            for problem in check_long_runs(self.facts, runs):
+                if problem.slow_start and must_forget_start:
+                    yield replace(problem, severity=Severity.UNSAMPLED)
+                elif problem.slow_start:
+                    yield replace(problem, message="")
+                elif WORTHWHILE * problem.growth > max_growth:
+                    yield replace(problem, severity=Severity.UNRESOLVABLE)
+                else:
+                    yield problem
 
     def _diagnose_replications(self, sample: Outcome) -> list[Problem]:
         missed_class = (
@@ -545,99 +459,17 @@ class Estimation:
                 "classes"
             )
             return [Problem(Severity.UNSAMPLED, message, frozenset(self.functions))]
-        if not isinstance(sample, Sample) or sample.mean_activity is None or not sample.random:
+        activity = get_mean_activity(sample)
+        if activity is None or not activity[1] or not sample.random:
             return []
-        duration = float(sample.mean_activity[0])
-        counters = sample.mean_activity[1:].reshape(
-            len(Counter), len(self.simulator.net.transitions)
+        open_ended = any(
+            isinstance(p, Passage) and p.within is None and p.quantile is None for p in self.rewards
         )
-        mean_times = frozenset(
-            name
-            for name, terms in self.checker.facts.terms.items()
-            if any(isinstance(p, Passage) and p.within is p.quantile is None for p in terms)
-        )
-        search = self.checker.search
-        problems = list[Problem]()
-        if self.terminating and duration and not self.is_rerun:
-            try:
-                end = self._replication_end()
-                n = sample.replications
-                if mean_times and (
-                    endless := self.checker.check_passage_start(counters, mean_times)
-                ):
-                    return endless  # Other pilots would wait for such a run to end.
-                search.search_replications(counters, duration, *end)
-                if mean_times:
-                    problems += self.checker.masking.check(n * counters, n * duration, end)
-            except SimulationStoppedError:
-                message = "the check for rare events did not finish; allow more seconds"
-                problems.append(Problem(Severity.UNCHECKED, message, frozenset(self.functions)))
-        for s in search.scenarios.values() if mean_times else ():
-            if not (s.reached or s.rate) and s.seconds > duration:
-                message = (
-                    f"no run shows that {s.description}, so its delay is assumed not to matter"
-                )
-                problems.append(Problem(Severity.NOTE, message, s.measures))
-        equal = frozenset(
-            name
-            for name, i in self.assessment.intervals.items()
-            if i.half_width == 0 and i.value < math.inf
-        )
-        if mean_times and equal and sample.replications < 3 * self._rule_of_three():
-            message = f"all {sample.replications:,} replications agree, but may miss a rare outcome"
-            problems.append(Problem(Severity.INCONCLUSIVE, message, equal))
-        piloted = [s.transition for s in search.scenarios.values() if s.transition is not None]
-        return problems + self.checker.check_replications(
-            counters, duration, sample.replications, piloted, open_ended=bool(mean_times)
-        )
+        return check_replications(self.facts, *activity, sample.replications, open_ended=open_ended)
 
-    def _diagnose_outbreaks(self, sample: Outcome) -> Iterator[Problem]:
-        """Report means up to a horizon if a few replications have made most of the firings.
-
-        Tokens that reproduce mostly die out soon, but the mean comes from the lineages that do not.
-        """
-        if not (self.terminating and isinstance(sample, Sample)) or self.is_rerun:
-            return
-        firings = np.sort(sample.firings)
-        is_skewed = len(firings) >= REPLICATIONS and 2 * firings[-LONGEST:].sum() > firings.sum()
-        means = sorted(self.functions.keys() - self.assessment.probabilities)
-        if is_skewed and means and self._replication_end()[1] is None:
-            message = (
-                f"a few replications made most of the firings, so {join_names(means)} may depend "
-                "on still rarer ones; simulate longer, or use an exact method"
-            )
-            yield Problem(Severity.UNSAMPLED, message, frozenset(means))
-
-    def _replication_end(self) -> tuple[float, Node | None]:
-        """Return the seconds after which a replication ends, and a condition that ends it."""
-        return self.options.horizon or math.inf, None
-
-    def _excess_rewards(self, scenario: Scenario) -> list[float]:
-        """Return the change of each reward due to one scenario per replication, or per second."""
-        span = (self.options.horizon or 1.0) - ((self.terminating and self.options.warmup) or 0.0)
-        return [
-            # The probability of a delay changes by at most the share of the tokens involved.
-            scenario.extent.get(count_observations(reward), 0.0)
-            if isinstance(reward, Delay) and reward.within is not None
-            else scenario.excess.get(reward, 0.0) / span
-            for reward in self.rewards
-        ]
-
-    def _scenario_effects(self, sample: Outcome) -> Iterator[Effects]:
-        """Yield the effects of each scenario that the sample has hardly seen."""
-        exposure = sample.replications if self.terminating else sample.exposure
-        for search, measures in self.checker.list_searches() if exposure else ():
-            for scenario in search.scenarios.values():
-                if not scenario.rate or search.count_observed(scenario) >= MIN_RARE_EVENTS:
-                    continue
-                expected = scenario.rate * exposure
-                means = sample.averages()
-                rate = 1 / exposure if expected >= MIN_RARE_EVENTS else scenario.rate
-                shifted = means + rate * np.array(self._excess_rewards(scenario))
-                functions = ((x, self.functions[x]) for x in sorted(scenario.measures & measures))
-                yield Effects(
-                    scenario, expected, {x: abs(f(shifted) - f(means)) for x, f in functions}
-                )
+    def _replication_end(self) -> float:
+        """Return the seconds after which a replication ends at the latest."""
+        return self.options.horizon or math.inf
 
     def _estimate(self, sample: Outcome) -> None:
         state = self.assessment
@@ -723,8 +555,7 @@ class Estimation:
         """Return whether a transition that fired like a clock may have to wait for a random event."""
         counted = ratio(p.measure, self.model.net).numerators if isinstance(p, Horizon) else (p,)
         return any(
-            isinstance(x, FiringRate) and self.checker.facts.depends_on_draws(x.transition)
-            for x in counted
+            isinstance(x, FiringRate) and self.facts.depends_on_draws(x.transition) for x in counted
         )
 
     def _unseen_rate(self, sample: Outcome, p: Reward) -> float:
@@ -759,7 +590,11 @@ class Estimation:
         return ()
 
     def _details(self, sample: Outcome) -> dict[str, Any]:
+        simulated_time = sum(run.end for runs in sample.activity for run in runs)
+        if activity := get_mean_activity(sample):
+            simulated_time = sample.replications * activity[1]
         return {
+            "simulated_time": simulated_time,
             "firings": self.control.firings,
             "replications": sample.replications,
             "batches": sample.batches,
@@ -770,43 +605,41 @@ class Estimation:
             "interrupted": self.control.interrupted,
         }
 
+    def _explain_stop(self, sample: Outcome) -> str:
+        """Advise on a run that ended before its target although it broke no rule."""
+        intervals = self.assessment.relevant().values()
+        is_correlated = any(
+            i.correlation >= MAX_BATCH_CORRELATION and i.half_width > 0 for i in intervals
+        )
+        if sample.batches and (is_correlated or not sample.warmed):
+            return f"the estimates still drift, so there may be no steady state; {RUN_LONGER}"
+        planned = min(REPLICATIONS, self.options.replications or REPLICATIONS)
+        if not sample.batches and sample.replications < planned:
+            return (
+                f"only {sample.replications} replications finished, too few to show unusual "
+                f"outcomes; allow time for {planned}, or set their number"
+            )
+        return "the intervals are still too wide; allow a longer run, or ask for less precision"
+
+    def _note_unfired(self, sample: Outcome) -> Iterator[str]:
+        """Name the transitions whose effect the intervals cannot contain."""
+        firings = [run.firings for runs in sample.activity for run in runs]
+        where = "the simulated time"
+        if activity := get_mean_activity(sample):
+            firings = [activity[0][Counter.FIRINGS]]
+            if sample.replications > OBSERVED:
+                where = f"a sample of {OBSERVED} replications"
+        if firings and (names := list_unfired(self.facts, np.sum(firings, axis=0))):
+            yield f"{_list_names(names)} never fired in {where}"
+
     def _notes(self, sample: Outcome) -> Iterable[str]:
         state = self.assessment
         if stopped := self.control.exhausted():
             yield stopped
-            if not (self.settled or sample.batches) and sample.replications < REPLICATIONS:
-                yield (
-                    f"only {sample.replications} replications finished, too few to show unusual "
-                    f"outcomes; allow time for {REPLICATIONS}, or set their number"
-                )
-        problems = state.problems
-        enough = max(MIN_EFFORT / 10, MIN_FIRINGS * len(self.model.net.transitions))
-        is_short = 0 < _count_own_firings(sample) < enough
-        if (
-            is_short
-            and state.blocked(Severity.UNSAMPLED)
-            and self.checker.facts.remaining_seconds() < 0
-        ):
-            # Almost everything is rare in such a run, so naming single transitions would mislead.
-            problems = [p for p in problems if p.severity is Severity.UNRESOLVABLE]
-            yield "the run was too short to sample all transitions; allow more seconds"
-        yield from _summarise(problems)
-        if (
-            not self.settled
-            and sample.batches
-            and not any(p.severity >= Severity.NOTE for p in state.problems)
-        ):
-            correlated = any(
-                i.correlation >= MAX_BATCH_CORRELATION and i.half_width > 0
-                for i in state.intervals.values()
-            )
-            if correlated or not sample.warmed:
-                yield (
-                    "the estimates still drift: there is no steady state, or reaching it takes "
-                    "a longer run"
-                )
-            elif not stopped:
-                yield "the limit on firings allows no run that reaches the precision"
+        yield from dict.fromkeys(p.message for p in islice(state.find_causes(), MAX_REPORTED))
+        if not (self.settled or state.blocked(Severity.UNSAMPLED) or self.control.interrupted):
+            yield self._explain_stop(sample)
+        yield from self._note_unfired(sample)
         if undefined := [name for name, i in state.intervals.items() if math.isnan(i.value)]:
             yield f"{', '.join(undefined)}: undefined (for example, division by zero or overflow)"
         if state.unseen:
@@ -816,10 +649,7 @@ class Estimation:
                 "infinite if no bound is known"
             )
         if self.simulator.compiled.inexact:
-            inexact = self.simulator.compiled.inexact
-            names = ", ".join(inexact[:3]) + (
-                f" and {len(inexact) - 3} more" if inexact[3:] else ""
-            )
+            names = _list_names(self.simulator.compiled.inexact)
             yield (
                 f"the discrete delays of {names} have no common tick with the others; ties "
                 "between them are decided by rounding"

@@ -27,6 +27,7 @@ from spn.core.net.model import Marking, Net, timed_transitions
 from spn.simulation.control import Control, SimulationStoppedError
 from spn.simulation.engines.protocol import Engine, Floats, StopReason
 from spn.simulation.estimators.activity import Activity
+from spn.simulation.estimators.barriers import count_round_firings, find_barrier
 from spn.simulation.estimators.intervals import (
     UNLIKE,
     Function,
@@ -38,7 +39,6 @@ from spn.simulation.estimators.intervals import (
     regroup,
     warm_up,
 )
-from spn.simulation.estimators.pilots import count_round_firings, find_barrier
 from spn.simulation.estimators.recurrent_classes import ClosedClass
 from spn.simulation.executors import ControlFlowError
 from spn.simulation.parallel import ReplicationRunner, extend
@@ -124,7 +124,6 @@ class Sample:
     activity: tuple[tuple[Activity, ...], ...] = ()  # of each long run, by recurrent class
     # of the first replications: final time and flattened counters
     mean_activity: Floats | None = None
-    firings: tuple[int, ...] = ()  # of each group of replications
     disagree: bool = False  # the long runs persistently have different means
 
     def averages(self) -> Floats:
@@ -469,7 +468,6 @@ class Replications:
             mean_activity=np.mean(
                 [a for k in range(n) if (a := self.done[k].activity) is not None], axis=0
             ),
-            firings=tuple(self.done[k].firings for k in range(n)),
             ends=tuple(self.done[k].end for k in range(n)),
             each=each,
         )

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from fractions import Fraction
-from functools import cache, partial
+from functools import cache, cached_property, partial
 
 from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import Binary, BinaryOp, Node, Number, Tokens, balanced_tree, exact
@@ -241,6 +241,10 @@ class SteadyStateQuantiles(AverageEstimation):
         return spanning_interval(
             of(at.at), ends, confidence=c, samples=n, share=relative_error, source=source
         )
+
+    @cached_property
+    def _thresholds(self) -> list[Node]:
+        return []  # The simulator observes only the distribution function.
 
     def _quantile_samples(self, sample: Outcome) -> Iterator[tuple[str, float, float, float]]:
         if not sample.activity and self.options.horizon is None:

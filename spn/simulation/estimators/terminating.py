@@ -3,45 +3,27 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 from functools import cached_property, partial
 
 import numpy as np
 
-from spn.core.compiled.dependency import all_token_changes
-from spn.core.expr.evaluate import evaluate
-from spn.core.expr.linear import linear_form
-from spn.core.expr.nodes import (
-    COMPARISONS,
-    Binary,
-    BinaryOp,
-    Node,
-    Unary,
-    UnaryOp,
-    constant,
-    places_of,
-    walk,
-)
+from spn.core.expr.nodes import constant
 from spn.core.measure import FiringRate, Horizon, Passage, Reward, measure_rewards, ratio
 from spn.core.model import Property
 from spn.core.net import semantics
 from spn.core.net.absorbing import make_absorbing
-from spn.core.net.model import Net, with_marking
-from spn.simulation.control import SimulationStoppedError
 from spn.simulation.engines.protocol import Floats, StopReason
 from spn.simulation.estimators.base import SHORT_TRAJECTORY, Estimation
 from spn.simulation.estimators.batch_means import Outcome, Replications, Sample
-from spn.simulation.estimators.convergence.facts import Problem, Severity
-from spn.simulation.estimators.convergence.scenarios import Scenario
-from spn.simulation.estimators.convergence.stalls import search_stall
+from spn.simulation.estimators.convergence.facts import Problem
 from spn.simulation.estimators.intervals import (
     Function,
     averages,
     unobserved_probability_bound,
     unobserved_rate_bound,
 )
-from spn.simulation.estimators.pilots import run_extreme_pilots
 from spn.simulation.estimators.quantiles import confirm_single_value, order_statistic_interval
 from spn.simulation.estimators.recurrent_classes import closed_classes
 from spn.simulation.estimators.transient import (
@@ -53,46 +35,10 @@ from spn.simulation.estimators.transient import (
 )
 from spn.simulation.estimators.value_ranges import ValueRanges
 from spn.simulation.streams import EngineChoice, Simulator
-from spn.statespace.properties import SEARCHED, decide
+from spn.statespace.properties import decide
 from spn.statespace.space import Limits
 
 PASSAGE_REPEATS = 32  # fewer, because first passages are repeated in Python
-
-
-def _list_overshoots(net: Net, target: Node) -> Iterator[Node]:
-    """Yield conditions that hold once a run has passed one of the comparisons of a target."""
-    if isinstance(target, Binary) and target.op is BinaryOp.AND:
-        yield from (*_list_overshoots(net, target.left), *_list_overshoots(net, target.right))
-    elif isinstance(target, Binary) and linear_form(gap := target.left - target.right):
-        start = {p.name: p.initial for p in net.places}
-        if target.op is BinaryOp.EQ:
-            yield gap < 0 if evaluate(gap, start) > 0 else gap > 0
-        elif target.op in COMPARISONS and evaluate(target, start):
-            yield Unary(UnaryOp.NOT, target)
-
-
-def _can_miss(net: Net, target: Node, check: Callable[[], None]) -> bool | None:
-    """Return whether a run can stop before a target, or pass it and provably never return.
-
-    None means that a count which only grows may pass it, but no such run is known.
-    """
-    rules = semantics.rules(net)
-    ends = list(run_extreme_pilots(net, check))
-    is_open = False
-    if any(semantics.is_dead(rules, m) and not semantics.value(rules, target, m) for m in ends):
-        return True
-    for beyond in _list_overshoots(net, target):
-        marking = next((m for m in ends if semantics.value(rules, beyond, m)), None)
-        if marking is None and (verdict := search_stall(net, beyond)).holds:
-            continue
-        if (marking := marking or verdict.marking) is None:
-            changes = (own.get(p, 0) for own in all_token_changes(net) for p in places_of(beyond))
-            is_open |= all(k is not None and k >= 0 for k in changes)
-            continue
-        stays = Property(name="beyond", claim="always", conditions=(beyond,))
-        if decide(with_marking(net, marking), [stays], Limits(states=SEARCHED))[0].untimed:
-            return True
-    return None if is_open else False
 
 
 class TransientEstimation(Estimation):
@@ -113,17 +59,8 @@ class TransientEstimation(Estimation):
         task = partial(at_times, queries=self.rewards, net=self.model.net)
         return self._replicate(task, self._count_repeats())
 
-    def _replication_end(self) -> tuple[float, Node | None]:
-        return max(float(p.end) for p in self.rewards if isinstance(p, Horizon)), None
-
-    def _excess_rewards(self, scenario: Scenario) -> list[float]:
-        """Spread the excess over each measure's interval, or over the time before its instant."""
-        return [
-            scenario.excess.get(ratio(p.measure, self.model.net).numerators[0], 0.0)
-            / (1.0 if p.total else length(p) or float(p.end) or math.inf)
-            for p in self.rewards
-            if isinstance(p, Horizon)
-        ]
+    def _replication_end(self) -> float:
+        return max(float(p.end) for p in self.rewards if isinstance(p, Horizon))
 
     def _may_vary(self, p: Reward, value: float) -> bool:
         assert isinstance(p, Horizon)
@@ -170,7 +107,7 @@ class PassageEstimation(TransientEstimation):
 
     def _replications(self) -> Replications:
         self.reason = "first passages, by independent replications"
-        horizon = self._replication_end()[0]
+        horizon = self._replication_end()
         task = partial(
             run_until,
             queries=self.rewards,
@@ -181,19 +118,14 @@ class PassageEstimation(TransientEstimation):
         ending = self.simulator.trajectory(0).run(SHORT_TRAJECTORY, horizon)
         return self._replicate(task, 1 if ending is StopReason.FIRINGS else PASSAGE_REPEATS)
 
-    def _replication_end(self) -> tuple[float, Node | None]:
+    def _replication_end(self) -> float:
         # A run that misses the target may never end.
-        return 0.0 if self._is_decided else passage_horizon(self.rewards), self.condition
+        return 0.0 if self._is_decided else passage_horizon(self.rewards)
 
     @property
     def _is_decided(self) -> bool:
         """Whether all rewards are mean times that are known to be infinite."""
         return len(self._means()) == len(self.rewards) and bool(self._can_be_missed)
-
-    def _excess_rewards(self, scenario: Scenario) -> list[float]:
-        """Count only mean times; a rare event changes a probability by no more than its own."""
-        means = self._means()
-        return [scenario.seconds if k in means else 0.0 for k in range(len(self.rewards))]
 
     @cached_property
     def _can_be_missed(self) -> bool | None:
@@ -204,10 +136,7 @@ class PassageEstimation(TransientEstimation):
         rules = semantics.rules(self.stopped)
         classes = closed_classes(self.stopped)
         if classes is None:
-            try:
-                return _can_miss(self.stopped, self.condition, self.checker.facts.check_time)
-            except SimulationStoppedError:
-                return None
+            return False  # With too many markings, only a replication can show a miss.
         if all(
             c.absorbing and semantics.value(rules, self.condition, min(c.markings)) for c in classes
         ):
@@ -246,26 +175,12 @@ class PassageEstimation(TransientEstimation):
     def _diagnose_replications(self, sample: Outcome) -> list[Problem]:
         if self._is_decided:
             return []
-        return [*super()._diagnose_replications(sample), *self._diagnose_rare_jumps()]
-
-    def _diagnose_rare_jumps(self) -> Iterator[Problem]:
-        """Report rare firings that can skip the target; pilots try them in only a few markings."""
-        equations = (x for x in walk(self.condition) if getattr(x, "op", None) is BinaryOp.EQ)
-        places = set[str]().union(*map(places_of, equations if self._means() else ()))
-        for s in self.checker.search.scenarios.values():
-            if s.is_firing and s.rate and s.transition is not None:
-                changes = all_token_changes(self.stopped)[s.transition]
-                if any(abs(changes.get(p) or 0) > 1 for p in places):
-                    message = (
-                        f"{s.description} rarely, but can then jump over the target, which may "
-                        "take very long to meet again; use >= or <= instead of =="
-                    )
-                    yield Problem(Severity.NOTE, message, s.measures)
+        return super()._diagnose_replications(sample)
 
     def _skewness(self, sample: Outcome, name: str) -> float:
         """Use single passage times, since the sums of a few groups can hide a heavy tail."""
         assert isinstance(sample, Sample)
-        terms = self.checker.facts.terms[name]
+        terms = self.facts.terms[name]
         times = sample.each[:, [1 + k for k in self._means() if self.rewards[k] in terms]]
         with np.errstate(all="ignore"):  # The times can be infinite or equal.
             centred = times - times.mean(axis=0)

@@ -11,8 +11,8 @@ from collections.abc import Iterator
 
 import numpy as np
 
+from spn.core.distributions.base import Distribution
 from spn.simulation.engines.protocol import Counter, Floats
-from spn.simulation.estimators.convergence.draws import longest_branch_probability
 from spn.simulation.estimators.convergence.facts import (
     MIN_RARE_EVENTS,
     RARE,
@@ -20,14 +20,14 @@ from spn.simulation.estimators.convergence.facts import (
     Problem,
     Severity,
 )
-from spn.simulation.estimators.convergence.tails import has_heavy_tail
 
 ADVICE = "splitting cannot favour that route to the event, so use an exact method"
 
 
-def _pool_expected_firings(facts: NetFacts, counters: Floats) -> Floats:
-    expected = [facts.expected_firings(i, counters) for i in range(counters.shape[1])]
-    return np.bincount(facts.families, expected)[facts.families].astype(np.float64)
+def _has_heavy_tail(distribution: Distribution) -> bool:
+    """Return whether the far quantiles grow clearly faster than those of an exponential tail."""
+    near, middle, far = distribution.quantile(1 - np.array([1e-2, 1e-6, 1e-12]))
+    return bool(middle > 6 * near or far > 2.2 * middle)  # Exponential ratios are 3 and 2.
 
 
 def find_blind_spots(
@@ -39,24 +39,20 @@ def find_blind_spots(
     """
     active = facts.active_time(counters)
     busiest = counters[Counter.FIRINGS].max()
-    pooled = _pool_expected_firings(facts, counters)
+    pooled = facts.expected_firings(counters, facts.is_memoryless)
     # A transition that is seldom enabled may fire often enough on the copied paths.
     exposed = (active > RARE * duration) | (counters[Counter.OFFERS] > RARE * busiest)
     missed = exposed & (pooled > 0) & (pooled < MIN_RARE_EVENTS)
     # Near the event, the same holds for all paths together.
     total = counters + retrials
     near = facts.active_time(total)
-    everywhere = _pool_expected_firings(facts, total)
+    everywhere = facts.expected_firings(total, facts.is_memoryless)
     exposed = (near > RARE * near.max()) | (RARE * total[Counter.OFFERS] > everywhere)
     missed |= exposed & (everywhere > 0) & (everywhere < MIN_RARE_EVENTS)
     for i in np.flatnonzero(missed).tolist():
         message = f"{facts.net.transitions[i].name} is often enabled but hardly ever fires"
-        yield facts.problem(i, Severity.UNSAMPLED, f"{message}; {ADVICE}")
-    for i in {facts.families[i]: i for i in facts.timed if counters[Counter.STARTS, i]}.values():
-        distribution = facts.distributions[facts.distribution_index[i]]
-        probability = longest_branch_probability(distribution)
-        if has_heavy_tail(distribution) or (
-            probability < RARE and pooled[i] * probability < MIN_RARE_EVENTS
-        ):
+        yield Problem(Severity.UNSAMPLED, f"{message}; {ADVICE}", facts.affected_by_group(i))
+    for i in facts.representatives:
+        if counters[Counter.STARTS, i] and _has_heavy_tail(facts.distribution(i)):
             message = f"one very long delay of {facts.timed[i].name} may cause the event"
-            yield facts.problem(i, Severity.UNCHECKED, f"{message}; {ADVICE}")
+            yield Problem(Severity.UNRESOLVABLE, f"{message}; {ADVICE}", facts.affected_by_group(i))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from numbers import Real
 from typing import Any, ClassVar
@@ -28,17 +28,10 @@ from spn.core.model import Model, validate_model
 from spn.core.net.absorbing import make_absorbing
 from spn.core.result import Result
 from spn.simulation.control import Control, Progress, SimulationStoppedError
-from spn.simulation.engines.protocol import Counter, Engine, Floats
-from spn.simulation.estimators.base import Estimation
-from spn.simulation.estimators.batch_means import (
-    Batches,
-    NotErgodicError,
-    Outcome,
-    Replications,
-    Sample,
-)
+from spn.simulation.engines.protocol import Engine, Floats
+from spn.simulation.estimators.base import Estimation, get_mean_activity
+from spn.simulation.estimators.batch_means import Batches, NotErgodicError, Outcome, Replications
 from spn.simulation.estimators.convergence.facts import MIN_RARE_EVENTS, Problem, Severity
-from spn.simulation.estimators.convergence.scenarios import Scenario
 from spn.simulation.estimators.intervals import unobserved_probability_bound
 from spn.simulation.estimators.terminating import TransientEstimation
 from spn.simulation.estimators.transient import check_measures_supported, length, transient_rewards
@@ -338,21 +331,15 @@ class _Split(Estimation):
         # If the pilot did not reach the event, the highest region is far more likely than it.
         visits = simulator.tally.hits[-1:].sum() * simulator.levels.weights()[-1]
         is_rare = simulator.levels.thresholds and (self.remarks or visits < MIN_RARE_EVENTS)
-        # Otherwise replications get the search for rare events of a plain simulation.
-        self.terminating = not is_rare and math.isfinite(self.sort.horizon)
         super()._assess(sample)
         if is_rare:
-            assert isinstance(sample, Sample)
-            if sample.mean_activity is None:
+            if activity := get_mean_activity(sample):
+                counters = sample.replications * activity[0]
+                duration = sample.replications * activity[1]
+            else:
                 counters = np.sum([run.counters for run in sample.activity[0]], axis=0)
                 duration = sum(run.duration for run in sample.activity[0])
-            else:
-                totals = sample.replications * sample.mean_activity
-                duration = totals[0]
-                counters = totals[1:].reshape(len(Counter), -1)
-            problems = find_blind_spots(
-                self.checker.facts, counters, duration, simulator.tally.counters
-            )
+            problems = find_blind_spots(self.facts, counters, duration, simulator.tally.counters)
             self.assessment.problems += [p for p in problems if p.measures]
             if self.importance.favours_one_route:
                 message = (
@@ -360,8 +347,11 @@ class _Split(Estimation):
                     "be the most likely; define a measure for each"
                 )
                 self.assessment.problems.append(
-                    Problem(Severity.UNCHECKED, message, frozenset(self.functions))
+                    Problem(Severity.UNRESOLVABLE, message, frozenset(self.functions))
                 )
+
+    def _note_unfired(self, sample: Outcome) -> Iterator[str]:
+        return iter(())  # The sample does not count the firings of the retrials.
 
     def _doubts(self) -> Iterable[str]:
         """Yield the reasons why estimates are unreliable."""
@@ -559,12 +549,8 @@ class _ToHorizon(_Split, TransientEstimation):
     def _total(self, tally: Tally, k: int) -> float:
         return float(tally.sums["sum"][k])
 
-    def _replication_end(self) -> tuple[float, Node | None]:
-        return self.sort.horizon, self.sort.condition
-
-    def _excess_rewards(self, scenario: Scenario) -> list[float]:
-        is_passage = self.sort.condition is not None
-        return [0.0] * len(self.rewards) if is_passage else super()._excess_rewards(scenario)
+    def _replication_end(self) -> float:
+        return self.sort.horizon
 
     def _may_vary(self, p: Reward, value: float) -> bool:
         return value == 0 or not isinstance(p, Horizon) or super()._may_vary(p, value)

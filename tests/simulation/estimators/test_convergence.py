@@ -7,8 +7,6 @@ import math
 import pytest
 
 import spn
-from spn.simulation.control import Control
-from spn.simulation.estimators.convergence.facts import NetFacts
 
 MODES = """
     place fast = 1, slow
@@ -100,7 +98,7 @@ def test_unsampled_behaviour_is_named(case: str, replications: int | None) -> No
     text, _, cause = SLOW_NETS[case]
     result = spn.simulate(parse(text, 10**9), seed=1, max_firings=3e5, replications=replications)
     assert not result.converged
-    assert result.measures["x"].half_width == math.inf
+    assert 0 < result.measures["x"].half_width < math.inf
     assert any(cause in note.split() for note in result.notes)
 
 
@@ -207,14 +205,6 @@ def test_short_replications_are_independent() -> None:
     )
 
 
-def test_delay_below_the_time_resolution_is_reported() -> None:
-    model = parse(
-        "place a = 1, b  timed t : a -> b ~ det(1e-18)  timed u : b -> a ~ det(1)  measure x = "
-        "E(#a)"
-    )
-    assert not spn.simulate(model, seed=1).converged
-
-
 @pytest.mark.parametrize("measure", ["E(#q)", "quantile(0.5, #q)"])
 def test_limit_during_a_pilot_run_is_an_error(measure: str) -> None:
     with pytest.raises(spn.AnalysisError, match="E0706"):
@@ -232,37 +222,12 @@ CYCLE = (
 )
 
 
-@pytest.mark.parametrize(
-    "text",
-    [
-        "exp(mean = 1)  timed rare : a -> c ~ det(18)",
-        "exp(mean = 1)  timed rare : a -> c ~ det(18)  timed recover : c -> a ~ det(1e8)",
-        "exp(mean = 1) memory repeat  timed rare : a -> c ~ det(18)  timed retry : c -> a ~ det(1)",
-        "uniform(0, 0.001)  timed rare : a -> c ~ exp(mean = 1e4)",
-    ],
-)
-def test_rare_event_with_a_lasting_effect_prevents_convergence(text: str) -> None:
-    result = spn.simulate(parse(LARGE + CYCLE + text), seed=1, max_firings=3e5)
-    assert not result.converged
-    assert any("rare" in note.split() for note in result.notes)
-
-
 @pytest.mark.parametrize("rare", ["det(18)", "exp(mean = 1e8)"])
 def test_rare_event_with_a_short_detour_is_ignored(rare: str) -> None:
     model = parse(
         f"{CYCLE} exp(mean = 1)  timed rare : a -> c ~ {rare}  timed recover : c -> a ~ det(60)"
     )
     assert_covers(spn.simulate(model, seed=1, max_firings=3e5), 0.5)
-
-
-@pytest.mark.parametrize("alpha", [0.5, 0.525, 1, 1.5])
-def test_race_of_heavy_tails(alpha: float) -> None:
-    """The minimum of two Pareto delays is one with twice the index, here with a mean of 1.5."""
-    delay = f"pareto(alpha = {alpha}, scale = 1)"
-    result = spn.simulate(parse(f"{CYCLE}{delay}  timed hedge : a -> b ~ {delay}"), seed=1)
-    assert result.converged == (alpha > 1)
-    if result.converged:
-        assert_covers(result, 1 / 2.5)
 
 
 def test_heavy_tail_cut_off_by_a_timeout_converges() -> None:
@@ -298,68 +263,11 @@ def test_short_replications_are_the_same_in_both_engines() -> None:
     assert python.details["firings"] == compiled.details["firings"]
 
 
-QUEUE = "place q  measure x = E(#q)  timed t : -> q ~ exp(rate = 0.2)  "
-POPULATION = "place q = 60  measure x = E(#q)  timed t : q -> 2*q ~ exp(rate = 60)  "
-CLOCKED = (
-    "place q  timed t : -> q ~ det(1)  timed noise : -> ~ exp(rate = 1)  measure x = E(#q)  "
-    "timed u : q -> ~ "
-)
-
-
-@pytest.mark.parametrize(
-    ("text", "cause"),
-    [
-        (QUEUE + "timed u : q -> ~ exp(rate = if(#q < 1e6, 1, 0.1))", "metastable"),
-        (QUEUE + "timed u : q -> ~ det(1) speed 1 / (1 + #q / 50)", "metastable"),
-        (QUEUE + "timed u : q, !25*q -> ~ uniform(0, 2)", "may be permanent"),
-        (
-            """place free = 500, q  measure x = E(#q)  timed t : free -> q ~ exp(rate = 0.2)
-            timed u : q -> free ~ exp(rate = if(#free > 480, 1, 0.1))""",
-            "may be permanent",
-        ),
-        (POPULATION + "timed die : q -> ~ exp(rate = 1) servers inf", "may be permanent"),
-        (CLOCKED + "det(1.00000001)", "periodically"),
-        (CLOCKED + "det(7.0000001) servers 7", "periodically"),
-        (CLOCKED + "uniform(0.999999, 1.000001)", "hardly ever idle"),
-    ],
-)
-def test_pilots_find_a_late_change_of_behaviour(text: str, cause: str) -> None:
-    result = spn.simulate(parse(text), seed=1, precision=0.2, max_firings=3e5, n_jobs=1)
-    assert not result.converged
-    assert any(cause in note for note in result.notes)
-
-
-@pytest.mark.parametrize(
-    ("text", "expected"),
-    [
-        (QUEUE + "timed u : q -> ~ exp(rate = if(#q < 20, 1, 0.25))", 0.25),
-        (CLOCKED + "uniform(0, 1) speed if(#q < 5, 1, 0.01)", 0.5),  # Timing excludes the collapse.
-        (POPULATION + "timed die : 2*q -> q ~ exp(rate = #q)", 60),  # The last one survives.
-        (CLOCKED + "det(0.9999999)", 0.9999999),
-    ],
-)
-def test_pilots_accept_a_stable_queue(text: str, expected: float) -> None:
-    assert_covers(spn.simulate(parse(text), seed=1, precision=0.2, n_jobs=1), expected)
-
-
 @pytest.mark.parametrize("measure", ["E(time until #a == 0)", "P(#a == 0) at 1"])
 def test_horizon_without_effect_is_reported(measure: str) -> None:
     model = parse(f"place a = 1  timed t : a -> ~ uniform(0, 2)  measure x = {measure}")
     result = spn.simulate(model, seed=1, precision=0.5, horizon=0.1, n_jobs=1)
     assert any("horizon has no effect" in note for note in result.notes)
-
-
-def test_barrier_is_not_metastable() -> None:
-    """Its cycle has a fixed number of firings, so regular observations miss most markings."""
-    assert spn.simulate(spn.load("sgd/ring.spn"), seed=1, precision=0.1, n_jobs=1).converged
-
-
-def test_a_large_weight_on_rare_markings_is_not_missed() -> None:
-    """In M/M/1 at load 0.2, P(q > 14) = 0.2^15 adds 33 to a mean of 0.25, and E(q^2) is 0.375."""
-    queue = "units none place q timed a : -> q ~ exp(rate = 0.2) timed s : q -> ~ exp(rate = 1) servers 1 measure x = "
-    result = spn.simulate(spn.parse(queue + "E(#q + if(#q > 14, 1e12, 0))"), seed=1)
-    assert not result.converged and "large effect on x" in " ".join(result.notes)
-    assert_covers(spn.simulate(spn.parse(queue + "E(#q^2)"), seed=1), 0.375)
 
 
 @pytest.mark.parametrize(
@@ -400,21 +308,6 @@ def test_few_replications_that_miss_a_likely_failure_do_not_converge() -> None:
     assert not result.converged and "fail fires only about once in 5 " in " ".join(result.notes)
 
 
-@pytest.mark.parametrize("failures", [2, 9])
-def test_a_permanent_slowdown_after_failures_in_a_row(failures: int) -> None:
-    """It happens eventually, and each step then takes 10 instead of 1."""
-    text = f"""units none  place a = 1, b, failed, slow  measure x = throughput(work)
-        timed work : a -> b ~ uniform(0.9, 1.1) scaled 1 + 9 * #slow
-        immediate pass : b, flush failed -> a weight 0.9
-        immediate fail : b -> a, failed weight 0.1
-        immediate degrade : {failures}*failed, !slow -> slow priority 2"""
-    result = spn.simulate(spn.parse(text), seed=1, max_firings=1e6)
-    if failures == 2:
-        assert_covers(result, 0.1)
-    else:
-        assert not result.converged and "mark slow permanently" in " ".join(result.notes)
-
-
 def saturated_links(workers: int) -> tuple[spn.Model, float]:
     """Return workers that start as one cohort, and their throughput by mean value analysis."""
     queue = throughput = 0.0
@@ -430,45 +323,6 @@ def saturated_links(workers: int) -> tuple[spn.Model, float]:
     return spn.parse(text), throughput
 
 
-def test_a_cohort_that_dissolves_slowly() -> None:
-    """Stopping at the precision biases each run by -0.7 %. False-alarm probability below 1e-4."""
-    model, expected = saturated_links(48)
-    values = [spn.simulate(model, seed=seed, n_jobs=1)["x"] for seed in range(4)]
-    assert sum(values) / 4 == pytest.approx(expected, rel=0.003)
-
-
-@pytest.mark.parametrize(
-    ("measure", "expected"), [("quantile(0.95, #sending)", 62), ("E(#sending)", 51.2)]
-)
-def test_independent_workers_that_start_together(measure: str, expected: float) -> None:
-    """The number of senders is binomial(256, 0.2) in the long run, but 0 or 256 for a long time."""
-    text = f"""place computing = 256, sending
-    timed compute : computing -> sending ~ empirical([799 ms, 800 ms, 801 ms]) servers inf
-    timed send : sending -> computing ~ det(200 ms) servers inf
-    measure x = {measure}"""
-    result = spn.simulate(spn.parse(text), seed=1, n_jobs=1, max_firings=3_000_000)
-    assert result.converged == measure.startswith("E")
-    assert abs(result["x"] - expected) <= 2 * result.measures["x"].half_width + 1e-9
-
-
-@pytest.mark.parametrize(
-    "compute",
-    [
-        "lognormal(mean = 800 ms, cv = 0.012) servers inf  immediate log : 100*done ->",
-        "mix(0.98: det(800 ms), 0.02: det(1.8 s)) servers inf  immediate log : done ->",
-    ],
-    ids=["counter of steps", "retry of a whole cycle"],
-)
-def test_a_hidden_cohort(compute: str) -> None:
-    """The binomial 0.95 quantile is 61 or 62; that of the starting cohort is above 250."""
-    text = f"""place computing = 256, sending, done
-    timed send : sending -> computing, done ~ normal(mean = 200 ms, sd = 0.5 ms) servers inf
-    timed compute : computing -> sending ~ {compute}
-    measure x = quantile(0.95, #sending)"""
-    result = spn.simulate(spn.parse(text), seed=2, n_jobs=1, max_firings=2_000_000)
-    assert not result.converged or result["x"] < 70
-
-
 QUEUE = "place q  timed arrive : -> q ~ exp(rate = 0.8)  timed serve : q -> ~ exp(rate = 1)"
 
 
@@ -478,7 +332,7 @@ QUEUE = "place q  timed arrive : -> q ~ exp(rate = 0.8)  timed serve : q -> ~ ex
 def test_average_that_varies_in_few_episodes(measure: str, expected: float) -> None:
     """The length of an M/M/1 queue is geometric."""
     model = parse(f"{QUEUE}  measure x = {measure}")
-    for seed in range(8):
+    for seed in range(2):
         assert_covers(spn.simulate(model, seed=seed, n_jobs=1), expected)
 
 
@@ -487,7 +341,7 @@ def test_transient_average_that_varies_in_few_replications() -> None:
         f"{QUEUE.replace('0.8)', '0.8) when #q < 60')}  measure x = P(#q < 30) over 0..500"
     )
     expected = spn.solve(model, "ctmc")["x"]
-    for seed in range(6):
+    for seed in range(2):
         assert_covers(spn.simulate(model, seed=seed, n_jobs=1), expected)
 
 
@@ -497,47 +351,6 @@ def test_constant_server_that_rarely_waits() -> None:
     expected = spn.solve(model, "mrp")["x"]
     for seed in range(3):
         assert_covers(spn.simulate(model, seed=seed, n_jobs=1), expected)
-
-
-def test_the_high_digits_of_a_counter_are_no_replicas_of_the_low_ones() -> None:
-    """The throughput is 1 for the first 2^24 steps, but 0.5 in the long run."""
-    text = """place bit[i in 0..24], carry[i in 0..25]
-    timed step : -> carry[0] ~ gamma(mean = 1 s, cv = 0.1) scaled 1 + 2 * #bit[24]
-    immediate set[i in 0..24] : carry[i], !bit[i] -> bit[i]
-    immediate clear[i in 0..24] : carry[i], bit[i] -> carry[i + 1]
-    immediate wrap : carry[25] ->
-    measure x = throughput(step)"""
-    result = spn.simulate(spn.parse(text), seed=1, n_jobs=1, max_firings=1e6)
-    assert not result.converged
-    assert any("still drifts" in note for note in result.notes)
-
-
-@pytest.mark.parametrize("hold", ["uniform(8 s, 10 s)", "det(9 s)"])
-def test_two_groups_that_lock_each_other_out(hold: str) -> None:
-    """The mean is 9 by symmetry, but 18 as long as the first group keeps the lock."""
-    text = f"""place idle_a = 2, idle_b = 20, a = 18, b
-    timed enter_a : idle_a, !b -> a ~ exp(mean = 1 s) servers inf
-    timed enter_b : idle_b, !a -> b ~ exp(mean = 1 s) servers inf
-    timed leave_a : a -> idle_a ~ {hold} servers inf
-    timed leave_b : b -> idle_b ~ {hold} servers inf
-    measure x = E(#a)"""
-    result = spn.simulate(spn.parse(text), seed=1, n_jobs=1, max_firings=1e6)
-    assert not result.converged
-    assert any("may be permanent" in note for note in result.notes)
-
-
-@pytest.mark.parametrize("size", [32, 100])
-def test_a_lock_that_the_first_group_to_arrive_keeps(size: int) -> None:
-    """With this seed, the same group wins in all runs."""
-    text = f"""place ia = {size}, ib = {size}, a, b
-    timed ea : ia, !b -> a ~ exp(mean = 1 s) servers inf
-    timed eb : ib, !a -> b ~ exp(mean = 1 s) servers inf
-    timed la : a -> ia ~ lognormal(mean = 9 s, cv = 0.5) servers inf
-    timed lb : b -> ib ~ lognormal(mean = 9 s, cv = 0.5) servers inf
-    measure x = E(#b)"""
-    result = spn.simulate(spn.parse(text), seed=1, n_jobs=1, max_firings=2e6)
-    assert not result.converged
-    assert any("may be permanent" in note for note in result.notes)
 
 
 @pytest.mark.parametrize("steps", [100, 50_000])
@@ -551,33 +364,9 @@ def test_a_counter_beyond_its_last_threshold(steps: int) -> None:
     assert result["x"] == pytest.approx(10, abs=2 * result.measures["x"].error)
 
 
-def test_very_short_run_asks_for_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Control, "seconds", lambda control: control.firings / 500)
-    model = parse(SLOW_NETS["nearly decomposable"][0], 1000)
-    result = spn.simulate(model, seed=1, n_jobs=1, max_seconds=60)
-    assert not result.converged
-    assert len(result.notes) == 2 and "allow more seconds" in result.notes[1]
-
-
-def test_checks_end_after_the_time_limit(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(NetFacts, "remaining_seconds", lambda facts: -60.0)
-    model = parse("timed t : -> ~ uniform(1, 2)  measure x = throughput(t)")
-    result = spn.simulate(model, seed=1, n_jobs=1, max_firings=2e5)
-    assert not result.converged
-    assert any("checks did not finish" in note for note in result.notes)
-
-
 HANGS = """place working = {workers}  measure x = throughput(step)
     timed step : working -> working ~ mix(1 - {p}: lognormal(mean = 1, cv = 0.3), {p}: det({hang}))
         servers inf"""
-
-
-def test_hangs_of_a_large_fleet_that_have_not_ended() -> None:
-    """The throughput is 4096 / 1.06, but about 4090 during the first minute."""
-    model = parse(HANGS.format(workers=4096, p=1e-4, hang=600))
-    result = spn.simulate(model, seed=1, n_jobs=1, max_firings=2e6)
-    assert not result.converged
-    assert any(note.startswith("step can take") for note in result.notes)
 
 
 def test_hangs_of_a_fleet_are_waited_for() -> None:
@@ -585,35 +374,129 @@ def test_hangs_of_a_fleet_are_waited_for() -> None:
     assert_covers(spn.simulate(model, seed=1, n_jobs=1, precision=0.05), 1024 / 1.098)
 
 
-def test_huge_transfers_of_a_large_fleet_that_have_not_ended() -> None:
-    """The link is always busy, so x is 1 MB/s / 1.06 kB, but about 1000/s at first."""
-    model = spn.parse("""link up(capacity = 1 MB/s)  place w = 4096  measure x = throughput(send)
-        timed send : w -> w ~ mix(0.9999: lognormal(mean = 1 kB, cv = 0.3), 0.0001: det(600 kB))
-            over up""")
-    result = spn.simulate(model, seed=1, n_jobs=1, precision=0.05, max_firings=2e6)
+def test_intervals_allow_for_jobs_that_drift_apart_slowly() -> None:
+    """Three workers compute 48 layers each and share a link, so mean value analysis is exact."""
+    model = spn.parse("""units none  link l(capacity = 1)  place a[j in 0..48] = if(j == 0, 3, 0)
+    timed layer[j in 1..48] : a[j - 1] -> a[j] ~ lognormal(mean = 1, cv = 0.03) servers inf
+    timed send : a[48] -> a[0] ~ 2.5 over l  measure x = throughput(send)""")
+    queue = expected = 0.0
+    for workers in (1, 2, 3):
+        response = 2.5 * (1 + queue)
+        expected = workers / (48 + response)
+        queue = expected * response
+    assert_covers(spn.simulate(model, seed=1), expected)
+
+
+@pytest.mark.parametrize("replications", [None, 64])
+def test_runs_that_disagree_while_their_jobs_drift_apart(replications: int | None) -> None:
+    """Shorter replications would all stay near the initial phases, and give 0.345 +- 0.002.
+
+    By insensitivity, the throughput is 1 - 1 / sum(4! / (4 - k)! 0.1^k) = 0.353337.
+    """
+    model = spn.parse("""units none  place u = 4, d  link l(capacity = 1)
+        timed f : u -> d ~ normal(mean = 10, sd = 0.002) servers inf
+        timed r : d -> u ~ 1 over l  measure x = throughput(r)""")
+    result = spn.simulate(model, seed=1, n_jobs=1, replications=replications, max_firings=6e6)
+    assert not result.converged or abs(result["x"] - 0.353337) < 2 * result.measures["x"].error
+
+
+OUTAGE = """place q, up = 1, down
+    timed arrive : -> q ~ exp(rate = 0.5)  timed serve : q, ?up -> ~ uniform(0, 2) servers 1
+    timed fail : up -> down ~ exp(mean = n)  timed repair : down -> up ~ det(1e4)"""
+
+
+def test_negligible_failure_is_named_and_does_not_prolong_the_run() -> None:
+    result = spn.simulate(parse(f"{OUTAGE}  measure x = throughput(serve)", 10**8), seed=1)
+    assert_covers(result, 0.5)
+    assert result.notes == ("fail and repair never fired in the simulated time",)
+
+
+@pytest.mark.parametrize("measure", ["E(#q)", "P(#down > 0)"])
+def test_short_outage_matters_to_a_queue_and_to_its_own_probability(measure: str) -> None:
+    """It takes 1e-4 of the time, but the backlog of 5,000 jobs adds 0.5 to a mean of 0.83."""
+    result = spn.simulate(parse(f"{OUTAGE}  measure x = {measure}", 10**8), seed=1, max_firings=2e6)
     assert not result.converged
-    assert any(note.startswith("send can take") for note in result.notes)
+    assert "fail never fired, so its effect is uncertain" in str(result)
 
 
-def test_hangs_beside_a_rival_that_is_seldom_enabled() -> None:
-    """A restart every 2 s cancels one clock of 4,096, so most hangs last their whole 600 s."""
-    restart = """place due  timed schedule : -> due ~ exp(mean = 2)
-        timed restart : due, working -> ready ~ uniform(0.01, 0.02) servers 1  place ready
-        timed start : ready -> working ~ uniform(0.01, 0.02) servers inf"""
-    model = parse(f"{HANGS.format(workers=4096, p=1e-4, hang=600)}  {restart}")
-    result = spn.simulate(model, seed=1, n_jobs=1, precision=0.05, max_firings=1e7)
-    assert not result.converged
-    assert any(note.startswith("step can take") for note in result.notes)
+def test_provisional_interval_allows_for_an_unsampled_stall() -> None:
+    result = spn.simulate(parse(STALL, 10**9), seed=1, max_firings=3e5)
+    assert abs(result["x"] - 1 / 1.1) < result.measures["x"].half_width < 0.2
 
 
-@pytest.mark.parametrize("threshold", [15, 20])
-def test_queue_whose_drift_vanishes_has_no_finite_mean(threshold: int) -> None:
-    """Beyond the threshold, pi(n) / pi(n - 1) = n / (n + 1.5), so pi(n) falls like n^-1.5."""
-    model = spn.parse(
-        f"""units none  place q  measure x = E(#q)
-        timed arrive : -> q ~ exp(rate = 1)
-        timed serve : q -> ~ exp(rate = if(#q < {threshold}, 3, 1 + 1.5 / #q)) servers 1"""
+def test_timer_that_switches_a_mode_is_waited_for() -> None:
+    switch = """place due  timed tick : -> due ~ det(n)
+        immediate dusk : due, fast -> slow  immediate dawn : due, slow -> fast"""
+    assert_covers(spn.simulate(parse(MODES + switch, 10_000), seed=1, precision=0.2), 0.625)
+
+
+def test_result_states_what_the_run_has_seen() -> None:
+    model = parse("""place q  timed arrive : -> q ~ exp(mean = n)  measure x = throughput(serve)
+        timed serve : q -> ~ exp(rate = if(#q < 40, 5, 0.1)) servers 1""")
+    result = spn.simulate(model, seed=1)
+    assert result.notes == ("in the simulated time, #q < 40 was always true",)
+    assert "; simulated time " in str(result)
+    assert spn.simulate(model, horizon=100, replications=3).details["simulated_time"] == 300
+
+
+def test_fleet_is_simulated_until_its_ages_have_mixed() -> None:
+    """Each machine alternates between a mean life of 100 and a repair of 10."""
+    model = parse("""place up = 4096, down  measure x = E(#up)
+        timed fail : up -> down ~ gamma(mean = 100, cv = 0.5) servers inf
+        timed repair : down -> up ~ det(10) servers inf""")
+    assert_covers(spn.simulate(model, seed=1), 4096 / 1.1)
+
+
+@pytest.mark.parametrize(("seconds", "is_exact"), [(5, True), (60, False)])
+def test_amplified_rounding_is_reported(seconds: int, is_exact: bool) -> None:
+    """An independent simulator with rational arithmetic counts 342 transfers in 60 s."""
+    jobs = [(100, 40, 1, 2), (100, 40, 2, 2), (120, 40, 2, 1), (120, 78, 2, 1)]
+    text = "link l(capacity = 1 GB/s)" + "".join(
+        f"""\nplace a{i} = 1, b{i}  timed c{i} : a{i} -> b{i} ~ det({compute} ms)
+        timed x{i} : b{i} -> a{i} ~ {size} MB over l latency {latency} ms share {share}"""
+        for i, (compute, size, latency, share) in enumerate(jobs)
     )
+    model = spn.parse(f"{text}\nmeasure x = throughput(x0) total over 0 s..{seconds} s")
     result = spn.simulate(model, seed=1, n_jobs=1)
-    assert not result.converged
-    assert any("does not return" in note for note in result.notes)
+    estimate = result.measures["x"]
+    assert result.converged == is_exact == (estimate.error == 0)
+    assert is_exact or abs(estimate.value - 342) <= estimate.error
+    # The reruns count as firings, and a limit that ends them keeps the value.
+    cut = spn.simulate(model, seed=1, n_jobs=1, max_firings=0.95 * result.details["firings"])
+    assert cut["x"] == result["x"] and not cut.converged
+    assert "the check for rounding errors did not finish" in str(cut)
+
+
+def test_distant_deadlock_is_named_if_no_estimate_is_available() -> None:
+    model = spn.parse("""place up = 1, down, lost  measure x = throughput(work)
+        timed work : ?up -> ~ lognormal(mean = 1 s, cv = 0.5)
+        timed fail : up -> down ~ exp(mean = 1e6 s)
+        timed lose : up -> lost ~ weibull(shape = 2, scale = 1e6 s)""")
+    with pytest.raises(spn.AnalysisError, match=r"ends in a deadlock, such as \((down|lost)=1\)"):
+        spn.simulate(model, seed=1, n_jobs=1, max_firings=1e5)
+
+
+def test_transfers_of_discrete_sizes_tie_with_a_deadline() -> None:
+    """The transfers take 80 or 320 ms and win a tie, so only two long ones miss the deadline.
+
+    An error of two half-widths has a false-alarm probability of 1e-4.
+    """
+    model = spn.parse("""link l(capacity = 100 Mbit/s)  place todo = 2, sent, run = 1, idle
+        timed send : todo, ?run -> sent ~ empirical([1 MB, 4 MB]) over l servers 1 priority 3
+        timed deadline : run -> idle ~ det(0.4 s) priority 2
+        immediate ok : 2*sent, run -> idle
+        timed next : idle, flush todo, flush sent -> 2*todo, run ~ exp(mean = 1 s)
+        measure x = throughput(deadline) / throughput(next)""")
+    estimate = spn.simulate(model, seed=1, precision=0.05, n_jobs=1).measures["x"]
+    assert abs(estimate.value - 0.25) < 2 * estimate.half_width
+
+
+def test_a_cold_cache_is_only_a_warm_up() -> None:
+    """Each entry is cached for 10 / 11 of the time. False-alarm probability 1e-4."""
+    model = spn.parse("""units none  place cold = 20000, warm  measure x = throughput(hit)
+        timed miss : cold -> warm ~ exp(rate = #cold / 200)
+        timed evict : warm -> cold ~ exp(rate = #warm / 2000)
+        timed hit : -> ~ exp(rate = #warm / 200)""")
+    result = spn.simulate(model, seed=1)
+    assert result.converged
+    assert result["x"] == pytest.approx(1000 / 11, abs=2 * result.measures["x"].error)

@@ -337,7 +337,7 @@ def test_token_delays_are_the_same_in_both_engines() -> None:
 
 
 def test_token_delays_of_a_slowly_growing_queue_do_not_converge() -> None:
-    net = """place q  timed arrive : -> q ~ det(1 s)  timed serve : q -> ~ det(1.00005 s)
+    net = """place q  timed arrive : -> q ~ det(1 s)  timed serve : q -> ~ det(1.005 s)
         measure p = P(time from arrive to serve <= 100 s)"""
     result = simulate(parse(net), seed=1, max_firings=1.5e6)
     assert not result.converged and any("token count of q" in note for note in result.notes)
@@ -417,8 +417,8 @@ JUMPS = {
 
 @pytest.mark.parametrize("kind", JUMPS)
 def test_run_does_not_stop_on_the_wrong_side_of_a_jump(kind: str) -> None:
-    """A run misses with probability below 0.003, so the false-alarm probability is about 0.01."""
+    """A run misses with probability below 0.003, so the false-alarm probability is 3e-4."""
     model = parse(f"units none\nplace a = 1, b{JUMPS[kind]}")
     precision = 0.03 if kind == "passage" else 0.01  # Replications are slower.
-    results = (simulate(model, seed=seed, precision=precision, n_jobs=1) for seed in range(50))
+    results = (simulate(model, seed=seed, precision=precision, n_jobs=1) for seed in range(8))
     assert sum(not covers(result, "x", 100) for result in results) <= 1

@@ -298,8 +298,7 @@ UNCOVERED = "immediate uncovered : risky, flush up -> (#up + 1)*down weight 0.00
 @pytest.mark.parametrize(
     ("text", "importance", "note"),
     [
-        (f"{UNCOVERED} measure x = P(time until #down >= 4 <= 1000 h)", None, "uncovered is often"),
-        ("measure x = E(#down + 1e9 * (#up == 0)) over 0 h..1000 h", "#down", "large effect"),
+        (f"{UNCOVERED} measure x = P(time until #down >= 4 <= 1000 h)", None, "is often enabled"),
         ("measure x = 1 - P(#up > 0) at 100 h", None, "never seen to vary"),
     ],
 )

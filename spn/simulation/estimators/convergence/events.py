@@ -1,0 +1,182 @@
+"""Rule 1: the transitions that can affect a measure have fired often enough.
+
+An *event* is a firing of a family that has not. Its *detour* is the other such transitions that its
+tokens pass before the net returns to its usual behaviour. The detour of a failure is its repair.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Sequence, Set
+
+import numpy as np
+
+from spn.core.formatting import count
+from spn.core.net.model import initial_marking
+from spn.simulation.engines.protocol import Counter, Floats
+from spn.simulation.estimators.activity import Activity
+from spn.simulation.estimators.convergence.facts import (
+    MIN_FIRINGS,
+    MIN_RARE_EVENTS,
+    MIN_RENEWALS,
+    RARE,
+    RULE_OF_THREE,
+    RUN_LONGER,
+    NetFacts,
+    Problem,
+    Severity,
+)
+
+COMMON = 0.1  # firings per replication, above which the first replications sample a transition
+
+
+def _sum_delays(facts: NetFacts, transitions: Set[int]) -> float:
+    """Return the total mean delay of some transitions, counting one of each group."""
+    return math.fsum({facts.groups[i]: facts.mean_delays[i] for i in transitions}.values())
+
+
+class EventCheck:
+    """Applies the rule to long runs, whose totals are `counters` and `duration` in seconds."""
+
+    def __init__(
+        self, facts: NetFacts, runs: Sequence[Activity], counters: Floats, duration: float
+    ) -> None:
+        self.facts = facts
+        self.duration = duration
+        self.firings = facts.pool(counters[Counter.FIRINGS])
+        self.offers = facts.pool(counters[Counter.OFFERS])
+        self.clocks = facts.pool(facts.active_time(counters)) / duration
+        self.required = np.maximum(MIN_FIRINGS / facts.group_counts, MIN_RENEWALS * len(runs))
+        cancelled = facts.pool(counters[Counter.STARTS]) - self.firings - len(runs) * self.clocks
+        self.is_preempted = cancelled >= self.required
+        self.expected = facts.expected_firings(counters, facts.is_memoryless | ~self.is_preempted)
+        self.sampled = set(np.flatnonzero(self.firings >= self.required).tolist())
+        self.undersampled = set(range(len(self.firings))) - self.sampled
+        if self.undersampled:
+            marking = np.max([run.marking for run in runs], axis=0)
+            possible = facts.graph.potentially_firable(marking)
+            self.undersampled &= possible.union(np.flatnonzero(self.clocks).tolist())
+        # These clocks run beside the usual behaviour, which does not wait for them.
+        self.racing = facts.graph.rivals(self.sampled) if self.undersampled else set()
+        self.racing.update(np.flatnonzero(self.is_preempted).tolist())
+        self.timers = set(np.flatnonzero(self.clocks > 0.5).tolist()) - self.racing
+
+    def find_problems(self) -> Iterator[Problem]:
+        """Yield the problems of causes, such as a failure, before those of their consequences."""
+        families: dict[int, set[int]] = {}
+        for i in sorted(self.undersampled, key=lambda i: (-self.offers[i], -self.clocks[i])):
+            families.setdefault(self.facts.families[i], set()).add(i)
+        blocked: set[str] = set()
+        for members in families.values():
+            measures = self.facts.affected(*self.facts.graph.elements(members)) - blocked
+            if not measures:
+                continue
+            for problem in self._check_family(members, measures):
+                yield problem
+                if problem.severity >= Severity.UNSAMPLED:
+                    blocked |= problem.measures
+
+    def _check_family(self, members: Set[int], measures: frozenset[str]) -> Iterator[Problem]:
+        facts = self.facts
+        followers = facts.graph.followers(members, self.undersampled - self.timers - self.racing)
+        detour = followers - self.timers - self.racing
+        events = math.fsum({facts.groups[i]: self.expected[i] for i in members}.values())
+        if not events:
+            # A timeout that is always preempted, or a transition that was never enabled.
+            if RULE_OF_THREE * _sum_delays(facts, detour) > facts.precision * self.duration:
+                yield Problem(Severity.INCONCLUSIVE, "", measures)
+            return
+
+        rarest = min((i for i in members if self.expected[i]), key=lambda i: self.expected[i])
+        seconds = self._estimate_effect(members, detour)
+        share = min(1.0, events * seconds / self.duration)
+        # Once enough events have occurred, the variance of the sample reflects them.
+        bias = share if events < MIN_RARE_EVENTS else 0.0
+        if share <= facts.negligible:
+            yield Problem(Severity.MINOR, "", measures, bias)
+            measures &= self._find_sensitive(rarest, followers, share, seconds)
+
+        fired = round(self.firings[rarest])
+        frequency = f"fired only {count(fired, 'time')}" if fired else "never fired"
+        message = f"{facts.family_name(rarest)} {frequency}, so its effect is uncertain"
+        growth = self.required[rarest] / self.expected[rarest]
+        yield Problem(Severity.UNSAMPLED, f"{message}; {RUN_LONGER}", measures, bias, growth)
+
+    def _estimate_effect(self, members: Set[int], detour: Set[int]) -> float:
+        """Return the seconds for which one event disturbs the net; infinite if that is unknown."""
+        facts = self.facts
+        seconds = _sum_delays(facts, detour)
+        # A timer without a repair is no failure: it may switch a mode or release a burst.
+        is_switch = not seconds and not self.timers.isdisjoint(members)
+        if is_switch or not facts.graph.can_be_undone(members):
+            return math.inf
+        interrupted = facts.graph.rivals(members | detour) & self.sampled
+        lost_work = [facts.mean_delays[i] for i in interrupted if not facts.is_memoryless[i]]
+        return seconds + float(max(lost_work, default=0.0))
+
+    def _find_sensitive(self, i: int, detour: Set[int], share: float, seconds: float) -> set[str]:
+        """Return the measures for which events matter although their share of the time is small."""
+        facts = self.facts
+        sensitive: set[str] = set()
+        if self.clocks[i] < RARE and not self.offers[i]:
+            return sensitive
+        # An outage also delays all the jobs that arrive during it.
+        backlog = seconds * self.firings.max() / self.duration
+        if share * backlog > facts.negligible:
+            sensitive |= facts.queue_lengths
+        if not self.firings[i]:
+            sensitive |= facts.measuring(*facts.graph.list_own_elements(detour))
+        return sensitive
+
+
+def check_replicated_events(
+    facts: NetFacts, counters: Floats, duration: float, replications: int, *, open_ended: bool
+) -> Iterator[Problem]:
+    """Apply the rule to replications, whose means are `counters` and `duration` in seconds.
+
+    An event changes a result by its probability times the share of a replication that its detour
+    takes. If the result is the length of the replication (`open_ended`), that share can exceed 1.
+    """
+    firings = facts.pool(counters[Counter.FIRINGS])
+    expected = facts.expected_firings(counters, facts.is_memoryless)
+    active = facts.pool(facts.active_time(counters))
+    rare = set(np.flatnonzero(firings < COMMON).tolist())
+    seldom_enabled = set(np.flatnonzero(active < COMMON * duration).tolist())
+    for i in sorted(rare.intersection(facts.representatives)):
+        if not expected[i]:
+            if active[i] and replications * facts.precision < RULE_OF_THREE:
+                yield Problem(Severity.INCONCLUSIVE, "", facts.affected_by_group(i))
+            continue
+        required = MIN_RARE_EVENTS / expected[i]
+        if replications >= required:
+            continue
+        detour = facts.graph.followers({i}, rare & seldom_enabled) - {i}
+        length = _sum_delays(facts, detour) / duration
+        share = expected[i]
+        if open_ended:
+            share *= max(1.0, length)
+        elif length and facts.graph.can_be_undone({i}):
+            share *= min(1.0, length)
+        measures = facts.affected_by_group(i)
+        if share <= facts.negligible:
+            yield Problem(Severity.MINOR, "", measures, share)
+            continue
+        message = (
+            f"{facts.family_name(i)} fires only about once in {1 / expected[i]:.3g} replications; "
+            f"run more than {required:,.0f}"
+        )
+        yield Problem(Severity.UNSAMPLED, message, measures, share, required / replications)
+
+
+def list_unfired(facts: NetFacts, firings: Floats) -> list[str]:
+    """Return the transitions that never fired, although they may be able to affect a measure."""
+    unfired = set(np.flatnonzero(facts.pool(firings) == 0).tolist())
+    if unfired:
+        unfired &= facts.graph.potentially_firable(initial_marking(facts.net))
+    family_firings = np.bincount(facts.families, firings)
+    names = []
+    for i in sorted(unfired):
+        name = facts.net.transitions[i].name
+        if facts.affected(("transition", name)):
+            names.append(name if family_firings[facts.families[i]] else facts.family_name(i))
+    return list(dict.fromkeys(names))

@@ -1,0 +1,89 @@
+"""Rule 4: the initial state is forgotten.
+
+All clocks start at time 0, whereas in the steady state their ages differ.
+"""
+
+from __future__ import annotations
+
+import collections
+from collections.abc import Iterator, Sequence
+
+import numpy as np
+
+from spn.core.net.model import ArcKind, Transition, place_index
+from spn.simulation.engines.protocol import Counter, Floats
+from spn.simulation.estimators.activity import Activity
+from spn.simulation.estimators.barriers import count_inputs
+from spn.simulation.estimators.convergence.facts import (
+    INDICES,
+    MIN_RENEWALS,
+    RUN_LONGER,
+    NetFacts,
+    Problem,
+    Severity,
+)
+from spn.structural.incidence import constant
+
+
+def check_renewals(
+    facts: NetFacts, counters: Floats, duration: float, runs: int
+) -> Iterator[Problem]:
+    """Report groups with so many clocks that they fire often before most clocks have ended."""
+    clocks = facts.pool(facts.active_time(counters)) / duration
+    starts = facts.pool(counters[Counter.STARTS])
+    firings = facts.pool(counters[Counter.FIRINGS])
+    is_young = (clocks > 1) & (starts < MIN_RENEWALS * runs * clocks) & ~facts.is_memoryless
+    for i in facts.representatives:
+        if is_young[i] and firings[i]:
+            message = (
+                f"the delays of {facts.family_name(i)} are long compared with the run; {RUN_LONGER}"
+            )
+            yield Problem(Severity.UNSAMPLED, message, facts.affected_by_group(i))
+
+
+def check_diffusion(
+    facts: NetFacts, runs: Sequence[Activity], counters: Floats, duration: float
+) -> Iterator[Problem]:
+    """Report concurrent jobs that their random delays have not yet shifted by a whole cycle.
+
+    Two workers whose steps vary by 1 % need about 10,000 steps to forget that they began together.
+    The cycle is that of the family which runs the most clocks.
+    """
+    firings = counters[Counter.FIRINGS] / len(runs)
+    clocks = np.where(firings < MIN_RENEWALS, 0.0, counters[Counter.CLOCK_TIME] / duration)
+    jobs = round(clocks.sum())
+    if jobs < 2:
+        return
+    family = facts.families == np.bincount(facts.families, clocks).argmax()
+    busiest = int(np.argmax(np.where(family, clocks, 0.0)))
+    period = runs[0].duration * _count_cohort(facts, runs, busiest) / firings[busiest]
+    # One very long delay shifts a job no better than one of a whole cycle does.
+    variance = firings @ np.minimum(facts.variances, period**2) / jobs
+    if not 0 < variance < period**2:
+        return
+    workers = max(2, round(clocks[family].sum()))
+    if not any(_is_barrier(t, workers) for t in facts.net.transitions):
+        message = (
+            f"the jobs of {facts.family_name(busiest)} start together and drift apart very slowly; "
+            "set a horizon, or give the delays more variance"
+        )
+        yield Problem(Severity.MINOR, message, facts.affected_by_group(busiest), slow_start=True)
+
+
+def _count_cohort(facts: NetFacts, runs: Sequence[Activity], i: int) -> float:
+    """Return the most jobs that were seen at a transition at once."""
+    most = np.max([run.extremes[1, 1] for run in runs], axis=0)
+    index = place_index(facts.net)
+    inputs = [index[arc.place] for arc in facts.timed[i].arcs if arc.kind is ArcKind.INPUT]
+    return max(1.0, float(min(most[inputs], default=1.0)))
+
+
+def _is_barrier(transition: Transition, jobs: int) -> bool:
+    """Return whether a transition takes a token for each job from one family of places."""
+    if count_inputs(transition) < jobs:
+        return False
+    taken = collections.Counter[str]()
+    for arc in transition.arcs:
+        if arc.kind is ArcKind.INPUT:
+            taken[INDICES.sub("", arc.place)] += constant(arc) or 0
+    return max(taken.values()) >= jobs
