@@ -50,6 +50,7 @@ def parse(source: Source) -> ast.File:
     return _build_file(source, statements)
 
 
+@lru_cache(maxsize=CACHE_SIZE)
 def parse_constant(source: Source) -> ast.Expr:
     """Parse a single expression, such as the parameter value ``10 Gbit/s``."""
     tree, problems = _run(source, "constant")

@@ -7,7 +7,7 @@ import os
 from collections.abc import Container, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from functools import lru_cache
+from functools import cache, lru_cache
 from pathlib import Path
 
 import numpy as np
@@ -245,10 +245,11 @@ def canonical_name(mechanism: str) -> str:
     return mechanism if name.endswith(".spn") else _SYNONYMS.get(name, name)
 
 
-def list_mechanisms() -> list[str]:
+@cache
+def list_mechanisms() -> tuple[str, ...]:
     """Return the names of the mechanisms in the library."""
     files = (folder("models") / "sgd").glob("*.spn")
-    return sorted({canonical_name(file.stem) for file in files} - {"traced"})
+    return tuple(sorted({canonical_name(file.stem) for file in files} - {"traced"}))
 
 
 def mechanism_file(mechanism: str) -> Path:
@@ -270,6 +271,13 @@ def mechanism_file(mechanism: str) -> Path:
 
 def parameter_names(mechanism: str) -> frozenset[str]:
     """Return the names that can be set in a mechanism's model."""
+    if mechanism.endswith(".spn"):  # A user's file may change between two calls.
+        return frozenset(overridable_names(mechanism_file(mechanism)))
+    return _list_bundled_parameters(mechanism)
+
+
+@cache
+def _list_bundled_parameters(mechanism: str) -> frozenset[str]:
     return frozenset(overridable_names(mechanism_file(mechanism)))
 
 
