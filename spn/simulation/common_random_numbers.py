@@ -26,6 +26,7 @@ from spn.core.net.model import timed_transitions
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.protocol import Counter, Engine, Floats
 from spn.simulation.estimators.averages import AverageEstimation
+from spn.simulation.estimators.base import Estimation
 from spn.simulation.estimators.batch_means import Outcome, Sample
 from spn.simulation.estimators.convergence.facts import Problem
 from spn.simulation.estimators.transient import LONG_RUN, measure_kinds
@@ -101,12 +102,28 @@ class SynchronisedSimulator(Simulator):
         return any(t.distribution.variance() for t in timed_transitions(self.net))
 
 
-class PairedEstimation(AverageEstimation):
-    """Estimates averages over a horizon, and keeps what differences between models need.
+def describe_replications(estimation: Estimation, sample: Outcome) -> dict[str, Any]:
+    """Return what a paired difference needs to know about each measure.
 
-    By measure, the details hold the ``observations``, their jackknife ``pseudo_values``, and the
-    possible ``bias`` due to improbable firings.
+    That is the ``observations`` of the replications, their jackknife ``pseudo_values``, and the
+    possible ``bias``, which pairing does not cancel.
     """
+    assert isinstance(sample, Sample)
+    rows = sample.each
+    n = len(rows)
+    others = rows.sum(axis=0) - rows
+    details: dict[str, Any] = {"observations": {}, "pseudo_values": {}, "bias": {}}
+    for name, function in estimation.functions.items():
+        value = estimation.assessment.intervals[name].value
+        leave_one_out = (function(row[1:] / row[0]) for row in others)
+        details["observations"][name] = [function(row[1:] / row[0]) for row in rows]
+        details["pseudo_values"][name] = [n * value - (n - 1) * x for x in leave_one_out]
+        details["bias"][name] = estimation.assessment.find_bias(name)
+    return details
+
+
+class PairedEstimation(AverageEstimation):
+    """Estimates averages over a horizon, and keeps what differences between models need."""
 
     simulator: SynchronisedSimulator
 
@@ -121,19 +138,8 @@ class PairedEstimation(AverageEstimation):
         return [] if self.simulator.first else super()._diagnose_replications(sample)
 
     def _details(self, sample: Outcome) -> dict[str, Any]:
-        assert isinstance(sample, Sample)
-        rows = sample.each[:, 1:]
-        n = len(sample.each)
-        leave_one_out = (rows.sum(axis=0) - rows) / (n - 1)
-        functions = self.functions.items()
-        values = self.assessment.intervals
         return {
-            "observations": {name: [f(row) for row in rows] for name, f in functions},
-            "pseudo_values": {
-                name: [n * values[name].value - (n - 1) * f(x) for x in leave_one_out]
-                for name, f in functions
-            },
-            "bias": {name: self.assessment.find_bias(name) for name in values},
+            **describe_replications(self, sample),
             "firings": self.control.firings,
             "interrupted": self.control.interrupted,
         }

@@ -21,6 +21,7 @@ from spn.simulation.checkpoint import Identity, identity, open_checkpoint, read_
 from spn.simulation.control import Control, Progress, SimulationStoppedError, available_cores
 from spn.simulation.engines.protocol import StopReason
 from spn.simulation.estimators.averages import AverageEstimation
+from spn.simulation.estimators.barriers import count_inputs
 from spn.simulation.estimators.base import (
     PRECISION,
     Estimates,
@@ -30,7 +31,7 @@ from spn.simulation.estimators.base import (
 )
 from spn.simulation.estimators.delays import TokenDelayEstimation
 from spn.simulation.estimators.intervals import measure_function
-from spn.simulation.estimators.regenerative import Estimator
+from spn.simulation.estimators.regenerative import REGENERATIVE, Estimator
 from spn.simulation.estimators.steady_quantiles import SteadyStateQuantiles
 from spn.simulation.estimators.terminating import PassageEstimation, TransientEstimation
 from spn.simulation.estimators.transient import (
@@ -41,6 +42,8 @@ from spn.simulation.estimators.transient import (
     split_by_kind,
 )
 from spn.simulation.executors import make_backend
+from spn.simulation.max_plus.estimation import MaxPlusEstimation
+from spn.simulation.max_plus.graph import NoRecursionError
 from spn.simulation.options import (
     SimulationOptions,
     check_engine,
@@ -88,8 +91,8 @@ def simulate(  # noqa: PLR0913
     model : Model
         The model. Its properties are not checked; see :func:`spn.solve`.
     seed : int, optional
-        Equal seeds give equal results for any `n_jobs`, `engine` and `executor`. By default a new
-        seed is drawn and recorded in ``Result.provenance``.
+        Equal seeds give equal results for any `n_jobs` and, in the event simulator, for any
+        `engine` and `executor`. By default a new seed is drawn and recorded in ``Result.provenance``.
     precision : float, optional
         Target half-width relative to the value. If neither this nor `absolute` is given it is 0.01,
         and 0.001 absolute is also enough for probabilities, utilisations and mean token counts.
@@ -119,7 +122,9 @@ def simulate(  # noqa: PLR0913
         Replaces the precision target. It receives the estimates by name and returns whether to
         stop.
     engine : {"auto", "python", "compiled"}
-        "python" selects the slow reference engine, for cross-checks. "auto" means "compiled".
+        "compiled" is the event simulator, and "python" its slow reference version. "auto" uses the
+        max-plus recursion for the long-run throughputs of a net without races, unless an option
+        such as `checkpoint` or `executor` needs the event simulator.
     executor : concurrent.futures.Executor or distributed.Client, optional
         Runs the work instead of local threads.
     checkpoint : path, optional
@@ -277,6 +282,11 @@ def _estimate(
     engine: EngineChoice,
 ) -> Result:
     """Estimate measures of one kind."""
+    if kind == LONG_RUN and engine == "auto" and _may_use_recursion(model, options, control):
+        try:
+            return MaxPlusEstimation(model, options, control, until, engine).result()
+        except NoRecursionError:
+            control.firings = 0
     estimation = _estimation_class(kind)(model, options, control, until, engine)
     result = estimation.result()
     if not (estimation.terminating and result.converged):
@@ -299,6 +309,16 @@ def _estimate(
     result = add_rounding_error(result, model, repeat, options.precision or PRECISION)
     totals = {"firings": control.firings, "interrupted": control.interrupted}
     return replace(result, details={**result.details, **totals}, seconds=control.seconds())
+
+
+def _may_use_recursion(model: Model, options: SimulationOptions, control: Control) -> bool:
+    """Return whether the net synchronises jobs, and no option asks for the event simulator."""
+    own_plan = (options.horizon, options.replications, options.warmup)
+    return (
+        all(x is None for x in (*own_plan, control.record, control.backend))
+        and options.estimator != REGENERATIVE
+        and any(count_inputs(t) > 1 for t in model.net.transitions)
+    )
 
 
 def _find_window_notes(model: Model, horizon: float | None) -> Iterator[str]:

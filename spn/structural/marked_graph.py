@@ -51,10 +51,10 @@ def precedence_graph(net: Net) -> Precedence | None:
             return None
         graph[source].append((target, p.initial))
     successors = {t: [u for u, _ in out] for t, out in graph.items()}
-    return graph if net.places and _is_strongly_connected(successors) else None
+    return graph if net.places and is_strongly_connected(successors) else None
 
 
-def _is_strongly_connected(successors: dict[str, list[str]]) -> bool:
+def is_strongly_connected(successors: dict[str, list[str]]) -> bool:
     """Return whether paths lead from the first transition to every other, and back."""
     first = next(iter(successors))
     order = [first]
@@ -84,12 +84,11 @@ def regenerates_at(net: Net, barrier: str) -> bool:
     graph = precedence_graph(net)
     if graph is None or any(k != 1 for out in graph.values() for u, k in out if u == barrier):
         return False
-    return _is_strongly_connected(
+    return is_strongly_connected(
         {t: [u for u, k in out if not k or u == barrier] for t, out in graph.items()}
     )
 
 
-@cached_by_net
 @cached_by_net
 def count_steps_across(net: Net) -> int:
     """Return about how many steps a delay needs to reach the most remote transition and return.

@@ -157,8 +157,12 @@ class Estimation:
         self.min_replications = 0
         self.settled = False
         self.reason = ""
-        self.graph = marking_graph(model.net)
-        self.proofs = ValueRanges(self.graph, closed=options.horizon is None)
+        self._prepare(engine)
+
+    def _prepare(self, engine: EngineChoice) -> None:
+        """Explore the net if it is small, and compile it."""
+        self.graph = marking_graph(self.model.net)
+        self.proofs = ValueRanges(self.graph, closed=self.options.horizon is None)
         self.simulator = self._simulator(engine)
 
     def _simulator(self, engine: EngineChoice) -> Simulator:
@@ -172,7 +176,7 @@ class Estimation:
     def facts(self) -> NetFacts:
         """What the convergence rules need to know about the net."""
         precision = self.options.precision or PRECISION
-        return NetFacts(self.simulator.compiled, self.model.measures, precision)
+        return NetFacts(self.model.net, self.model.measures, precision)
 
     def result(self) -> Result:
         """Simulate until the stopping rule or a limit applies, and return the estimates."""
@@ -435,17 +439,20 @@ class Estimation:
 
     def _diagnose_long_runs(self, sample: Outcome, *, must_forget_start: bool) -> Iterator[Problem]:
         """Apply the convergence rules. A slow start only widens the intervals, unless it must end."""
-        max_growth = self.control.max_growth(_count_own_firings(sample))
+        max_growth = self.control.max_growth(_count_own_firings(sample) or self.control.firings)
+        for problem in self._apply_rules(sample):
+            if problem.slow_start and must_forget_start:
+                yield replace(problem, severity=Severity.UNSAMPLED)
+            elif problem.slow_start:
+                yield replace(problem, message="")
+            elif WORTHWHILE * problem.growth > max_growth:
+                yield replace(problem, severity=Severity.UNRESOLVABLE)
+            else:
+                yield problem
+
+    def _apply_rules(self, sample: Outcome) -> Iterator[Problem]:
         for runs in sample.activity:
-            for problem in check_long_runs(self.facts, runs):
-                if problem.slow_start and must_forget_start:
-                    yield replace(problem, severity=Severity.UNSAMPLED)
-                elif problem.slow_start:
-                    yield replace(problem, message="")
-                elif WORTHWHILE * problem.growth > max_growth:
-                    yield replace(problem, severity=Severity.UNRESOLVABLE)
-                else:
-                    yield problem
+            yield from check_long_runs(self.facts, runs)
 
     def _diagnose_replications(self, sample: Outcome) -> list[Problem]:
         missed_class = (
@@ -589,6 +596,9 @@ class Estimation:
         """Return the recurrent classes to report."""
         return ()
 
+    def _describe_method(self) -> str:
+        return self.simulator.method
+
     def _details(self, sample: Outcome) -> dict[str, Any]:
         simulated_time = sum(run.end for runs in sample.activity for run in runs)
         if activity := get_mean_activity(sample):
@@ -601,7 +611,7 @@ class Estimation:
             "warm_up": sample.warm_up,
             "halves": sample.halves,
             "n_jobs": self.control.n_jobs,
-            "method": self.simulator.method,
+            "method": self._describe_method(),
             "interrupted": self.control.interrupted,
         }
 
@@ -648,6 +658,15 @@ class Estimation:
                 "firings, though it may be possible; the interval assumes Poisson events, and is "
                 "infinite if no bound is known"
             )
+        yield from self._note_ties()
+        if len(self._classes(sample)) > 1:
+            yield (
+                "runs end in different classes; the values are weighted by their absorption "
+                "probabilities"
+            )
+
+    def _note_ties(self) -> Iterable[str]:
+        """Name the transitions whose ties rounding may decide."""
         if self.simulator.compiled.inexact:
             names = _list_names(self.simulator.compiled.inexact)
             yield (
@@ -663,11 +682,6 @@ class Estimation:
             yield (
                 f"a tie of {join_names(rivals[:3])} can be decided by rounding, not by priority, "
                 "because the net also has delays that can be extremely short or close together"
-            )
-        if len(self._classes(sample)) > 1:
-            yield (
-                "runs end in different classes; the values are weighted by their absorption "
-                "probabilities"
             )
 
     def _recorded_options(self) -> dict[str, Any]:

@@ -12,7 +12,7 @@ from functools import cache, cached_property
 import numpy as np
 from numpy.typing import NDArray
 
-from spn.core.compiled import CompiledNet
+from spn.core.compiled.clocks import is_positive_constant
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.joint import Column
 from spn.core.errors import SpnError
@@ -20,7 +20,7 @@ from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import ONE
 from spn.core.measure import FiringRate, Measure, TimeAverage, measure_rewards
 from spn.core.net import semantics
-from spn.core.net.model import Timed, initial_marking
+from spn.core.net.model import Net, Timed, initial_marking
 from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.absorption import memoryless_rate
 from spn.simulation.estimators.convergence.influence import (
@@ -90,7 +90,7 @@ class NetFacts:
 
     Parameters
     ----------
-    compiled : CompiledNet
+    net : Net
         The simulated net.
     measures : sequence of Measure
         Each problem names those that it can affect.
@@ -98,10 +98,8 @@ class NetFacts:
         Requested relative half-width. A tenth of it is ``negligible``.
     """
 
-    def __init__(
-        self, compiled: CompiledNet, measures: Sequence[Measure], precision: float
-    ) -> None:
-        net = self.net = compiled.net
+    def __init__(self, net: Net, measures: Sequence[Measure], precision: float) -> None:
+        self.net = net
         self.precision = precision
         self.negligible = precision / 10
         self.graph = InfluenceGraph(net)
@@ -113,7 +111,9 @@ class NetFacts:
         self.timed = {i: t for i, t in enumerate(net.transitions) if isinstance(t, Timed)}
         self.is_memoryless = np.zeros(len(net.transitions), dtype=np.bool_)
         self.is_memoryless[[i for i, t in self.timed.items() if memoryless_rate(t)]] = True
-        self._varying_speed = [i for group in compiled.groups for i in group.members]
+        self._varying_speed = [
+            i for i, t in self.timed.items() if t.transfer or not is_positive_constant(t.speed)
+        ]
         self.families = family_labels(t.name for t in net.transitions)
         self.place_families = family_labels(p.name for p in net.places)
 
