@@ -11,9 +11,10 @@ from typer import Argument
 from spn.cli.codes import exit_code
 from spn.cli.command import MaxSeconds, Precision, Seed, TraceCommand, Warmup, option
 from spn.cli.inputs import parse_assignments, parse_values
-from spn.cli.terminal import print_blocks, print_json, print_note, status
+from spn.cli.terminal import echo, print_blocks, print_json, print_note, status
 from spn.core import budget
 from spn.core.errors import DataError, make_error
+from spn.core.table import Table
 
 if TYPE_CHECKING:
     from spn.sgd.prediction import Prediction
@@ -97,6 +98,13 @@ class Predict(TraceCommand):
         )
         if self.workers:
             options["workers"] = parse_values(self.workers)
+        shown: list[str | Table] = []
+
+        def print_table(prediction: Prediction) -> None:
+            shown.extend(prediction.leading_blocks())
+            print_blocks(shown)
+            echo("")
+
         with budget.limit(self.max_seconds), status.stage("modelling the job"):
             from spn.sgd.predict import predict  # The import counts towards the time limit.
 
@@ -104,6 +112,7 @@ class Predict(TraceCommand):
                 self.files or (),
                 params=parse_assignments(self.parameter),
                 progress=status.on_points,
+                preview=None if self.json else print_table,
                 **options,
             )
         if self.json:
@@ -111,7 +120,7 @@ class Predict(TraceCommand):
             for warning in data["warnings"]:
                 print_note(f"warning: {warning}")
         else:
-            print_blocks(prediction.blocks())
+            print_blocks(block for block in prediction.blocks() if block not in shown)
         status.finishing = True
         for path in self.output or ():
             for file in _save(prediction, path, self.command_line(prediction.seed)):

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
+from typing import NamedTuple
 
 import numpy as np
 
@@ -14,6 +16,7 @@ from spn.core import budget
 from spn.core.distributions.base import Floats
 from spn.core.expr.dimensions import BANDWIDTH, DATA
 from spn.core.result import Result
+from spn.experiments.paired import significant_difference
 from spn.experiments.pool import LocalPool
 from spn.experiments.runner import Context
 from spn.io.loading import Setting
@@ -33,6 +36,7 @@ from spn.sgd.workload import has_other_traffic
 from spn.simulation.timeline import record_activities, step_transitions
 
 Solve = Callable[[Sequence[Configuration]], Floats]  # returns worker steps per second
+Simulate = Callable[[Sequence[Configuration]], list[Result | None]]  # None if invalid
 INSTANT = {
     "bandwidth": 1e18,
     "local_bandwidth": 1e18,
@@ -176,56 +180,84 @@ def sample_step_times(configuration: Configuration, mean: float, seed: int) -> F
     return pooled if len(pooled) and abs(pooled.mean() / mean - 1) < 0.1 else np.zeros(0)
 
 
-def suggest_changes(
+class Trial(NamedTuple):
+    """A change of one parameter or of the mechanism (`subject`), simulated with its baseline."""
+
+    subject: str
+    description: str
+    cost: str
+    before: Result | None
+    after: Result | None
+
+
+def try_parameters(
     inputs: Inputs,
     focus: Configuration,
     values: Mapping[str, float],
-    throughputs: Mapping[str, float],
-    solve: Solve,
-) -> tuple[Change, ...]:
-    """Try common changes one at a time and return the best.
-
-    ``values`` are the parameters of ``focus``, and ``throughputs`` the known results by mechanism.
-    """
-    mechanism, workers = focus.mechanism, focus.workers
+    result: Result,
+    simulate: Simulate,
+) -> Iterator[Trial]:
+    """Try common changes one at a time. `focus` has the parameter `values` and the `result`."""
+    mechanism = focus.mechanism
+    workers = focus.workers
     candidates = list(_candidates(inputs, values))
-    others = [
-        m for m in ("all-reduce", "local-sgd") if m not in throughputs and "stages" not in values
-    ]
-    if inputs.job and has_other_traffic(inputs.job):  # Their models would gain by omitting it.
-        others, throughputs = [], {mechanism: throughputs[mechanism]}
     # A ring that was measured over all devices stays flat if its bandwidth changes.
     kept = {"bandwidth": {n: v for n, v in focus.values.items() if n == "per_node"}}
     configurations = [
         configure(inputs.with_params({n: v} | kept.get(n, {})), mechanism, workers)
         for n, v, _, _ in candidates
     ]
-    results = solve([*configurations, *(configure(inputs, m, workers) for m in others)])
-    baselines = {focus.file: throughputs[mechanism]}
-    best: dict[str, Change] = {}
-    for (name, _, description, cost), changed, result in zip(
-        candidates, configurations, results, strict=False
-    ):
-        if (
-            changed.file not in baselines
-        ):  # compare like with like if the recorded schedule is dropped
+    baselines: dict[Path, Result | None] = {focus.file: result}
+    outcomes = zip(candidates, configurations, simulate(configurations), strict=True)
+    for (name, _, description, cost), changed, after in outcomes:
+        # Compare like with like if the change drops the recorded schedule.
+        if changed.file not in baselines:
             unchanged = configure(inputs.with_params({name: values[name]}), mechanism, workers)
-            baselines[changed.file] = solve([unchanged])[0]
-        gain = result / baselines[changed.file] - 1
-        if name not in best or gain > best[name].gain + MIN_GAIN / 2:
-            best[name] = Change(description, gain, cost)
-    for other, result in (
-        dict(throughputs) | dict(zip(others, results[len(candidates) :], strict=True))
-    ).items():
+            (baselines[changed.file],) = simulate([unchanged])
+        yield Trial(name, description, cost, baselines[changed.file], after)
+
+
+def try_mechanisms(
+    inputs: Inputs, focus: Configuration, known: Mapping[str, Result], simulate: Simulate
+) -> Iterator[Trial]:
+    """Try the mechanisms whose results are `known`, and two common ones."""
+    if inputs.job and has_other_traffic(inputs.job):
+        return  # Other models would gain by omitting that traffic.
+    mechanism = focus.mechanism
+    comparable = {}
+    for other in dict.fromkeys([*known, "all-reduce", "local-sgd"]):
         # A pipeline's step covers one batch in all, not one per worker.
-        same_steps = ("stages" in parameter_names(other)) == ("stages" in values)
-        same_job = configure(inputs, other, workers).omissions == focus.omissions
-        if same_steps and same_job and not find_unequal_inputs(inputs, (mechanism, other), workers):
-            best[other] = Change(
-                f"use {other}", result / throughputs[mechanism] - 1, _drawback(inputs, focus, other)
-            )
+        same_steps = ("stages" in parameter_names(other)) == (
+            "stages" in parameter_names(mechanism)
+        )
+        if other == mechanism or not same_steps:
+            continue
+        changed = configure(inputs, other, focus.workers)
+        unequal = find_unequal_inputs(inputs, (mechanism, other), focus.workers)
+        if changed.omissions == focus.omissions and not unequal:
+            comparable[other] = changed
+    missing = {name: changed for name, changed in comparable.items() if name not in known}
+    results = dict(zip(missing, simulate([*missing.values()]), strict=True)) | dict(known)
+    for other in comparable:
+        cost = _drawback(inputs, focus, other)
+        yield Trial(other, f"use {other}", cost, known[mechanism], results[other])
+
+
+def select_changes(trials: Iterable[Trial]) -> tuple[tuple[Change, ...], list[str]]:
+    """Return the best changes whose gains exceed their errors, and those that did not converge."""
+    best: dict[str, Change] = {}
+    unconverged = []
+    for subject, description, cost, before, after in trials:
+        if before is None or after is None:
+            continue
+        if not (before.converged and after.converged):
+            unconverged.append(description)
+            continue
+        gain = significant_difference(before, after, "steps") / before["steps"]
+        if subject not in best or gain > best[subject].gain + MIN_GAIN / 2:
+            best[subject] = Change(description, gain, cost)
     useful = [change for change in best.values() if change.gain > MIN_GAIN]
-    return tuple(sorted(useful, key=lambda change: -change.gain)[:MAX_CHANGES])
+    return tuple(sorted(useful, key=lambda change: -change.gain)[:MAX_CHANGES]), unconverged
 
 
 def _candidates(

@@ -5,7 +5,7 @@ from __future__ import annotations
 import inspect
 import math
 import os
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, fields, replace
 from functools import partial
@@ -28,7 +28,7 @@ from spn.core.model import (
     describe_overrides,
     override_warnings,
 )
-from spn.core.result import Estimate
+from spn.core.result import Estimate, Result
 from spn.core.result_table import ResultTable, Row
 from spn.experiments.runner import Context, run
 from spn.io.loading import Setting, list_own_declarations
@@ -48,7 +48,14 @@ from spn.sgd.configuration import (
     mechanism_file,
     parameter_names,
 )
-from spn.sgd.diagnosis import break_down, local_time, parameter_values, suggest_changes
+from spn.sgd.diagnosis import (
+    break_down,
+    local_time,
+    parameter_values,
+    select_changes,
+    try_mechanisms,
+    try_parameters,
+)
 from spn.sgd.inputs import Files, Inputs, read_inputs
 from spn.sgd.job import SERVER_MECHANISMS, Job
 from spn.sgd.measured import NOISE, Run, fit_parameters, read_runs
@@ -59,7 +66,8 @@ from spn.solvers import Simulation
 FIT = "fit"  # as a parameter value, marks the parameter as unknown
 REPLAY_TOLERANCE = 0.05
 MAX_AMBIGUITY = 1.2  # ratio between predictions that fit the measured runs equally well
-MAX_TRIAL_FIRINGS = 1_000_000  # for each of the many variants that fits and advice try
+MAX_TRIAL_FIRINGS = 1_000_000  # for each of the many variants that a fit tries
+ADVICE_EFFORT = 16  # firings for a change, relative to a trial or to the longest predicted run
 _SIMULATION = Simulation(estimator="batches")  # measured durations leave no regeneration
 _READER_OPTIONS = ("mark", "warmup", "column", "unit", "pattern")
 _SIZE_ADVICE = (
@@ -78,6 +86,7 @@ def predict(  # noqa: PLR0913
     detail: Literal["fine", "coarse"] = "fine",
     measured: str | os.PathLike[str] | None = None,
     explain: bool = True,
+    preview: Callable[[Prediction], None] | None = None,
     **options: Any,
 ) -> Prediction:
     """Predict the throughput of distributed training from a profiling trace.
@@ -106,6 +115,8 @@ def predict(  # noqa: PLR0913
         ``mechanism``. Parameters that nothing else determines are fitted to it.
     explain : bool
         Whether to also find out where the time goes and which changes would help.
+    preview : callable, optional
+        Receives the prediction as soon as its table is complete, before the explanation.
     **options
         ``seed``, ``precision``, ``max_seconds``, ``n_jobs`` and ``progress`` as for
         :func:`spn.sweep`; ``mark`` and ``warmup`` as for :func:`spn.traces.steps`; and the options
@@ -181,6 +192,8 @@ def predict(  # noqa: PLR0913
         elif measured:
             work.fit(unknown, counts)
         prediction = work.predict(counts, replay)
+        if preview is not None:
+            preview(prediction)
         out_of_time = any(isinstance(row.error, budget.TimeLimitError) for row in prediction.rows)
         # Parameters that fit equally well can have different bottlenecks.
         can_explain = prediction.complete and not work.is_ambiguous and not out_of_time
@@ -213,6 +226,8 @@ class _Predictor:
     ambiguity: dict[tuple[str, int], Floats] = field(default_factory=dict)
     is_ambiguous: bool = False
     replayed: Configuration | None = None
+    # The predicted points, with the intervals of the simulation.
+    simulated: dict[tuple[str, int], Result] = field(default_factory=dict)
 
     def declared(self) -> set[str]:
         return {name for m in self.mechanisms for name in parameter_names(m)}
@@ -401,16 +416,27 @@ class _Predictor:
         context = replace(self.context, options={**options, **self.context.options})
         return run([c.point() for c in configurations], _SIMULATION, context)
 
-    def solve(self, configurations: Sequence[Configuration]) -> Floats:
-        """Return the throughputs, with NaN for configurations that are not valid."""
+    def simulate(
+        self, configurations: Sequence[Configuration], max_firings: float
+    ) -> list[Result | None]:
+        """Return the results, with None for configurations that are not valid."""
         try:
-            table = self.run(configurations, max_firings=MAX_TRIAL_FIRINGS)
+            table = self.run(configurations, max_firings=max_firings)
         except ModelError:
-            return np.full(len(configurations), math.nan)
+            return [None for _ in configurations]
         if table.interrupted:
             raise make_error(RunInterruptedError, "E0690", "interrupted")
         budget.check()
-        return np.where(np.greater(table["steps"], 0), table["steps"], math.nan)
+        return [
+            row.result if row.result and row.result["steps"] > 0 else None for row in table.rows
+        ]
+
+    def solve(
+        self, configurations: Sequence[Configuration], max_firings: float = MAX_TRIAL_FIRINGS
+    ) -> Floats:
+        """Return the throughputs, with NaN for configurations that are not valid."""
+        results = self.simulate(configurations, max_firings)
+        return np.array([result["steps"] if result else math.nan for result in results])
 
     def replay(self, logged: Run | None = None) -> Replay | None:
         job = self.inputs.job
@@ -532,6 +558,7 @@ class _Predictor:
         configurations = {point: configure(self.inputs, *point) for point in points}
         with budget.share(0.8):  # leaves time to report the points that finish
             table = self.run(list(configurations.values()))
+        self.simulated = {_key(row): row.result for row in table.rows if row.result}
         predicted = self._match_runs(table) if table.complete else []
         misfit = np.log([p / r.value for r, p in zip(self.runs, predicted, strict=False) if p > 0])
         if len(misfit) and np.abs(misfit).max() > math.log(1.15):
@@ -615,14 +642,20 @@ class _Predictor:
 
     def explain(self, prediction: Prediction) -> Prediction:
         last = {_key(row)[0]: (_key(row)[1], row.result) for row in prediction.rows if row.result}
-        focus, job = prediction.focus, self.inputs.job
+        focus = prediction.focus
+        job = self.inputs.job
+        longest = max(result.details.get("firings", 0) for result in self.simulated.values())
+        max_firings = ADVICE_EFFORT * max(MAX_TRIAL_FIRINGS, longest)
+        solve = partial(self.solve, max_firings=max_firings)
+        simulate = partial(self.simulate, max_firings=max_firings)
         try:
             with budget.limit(None):  # turns the deadline into an error here
                 cases = [(m, n, r) for m, (n, r) in last.items() if not math.isnan(r["efficiency"])]
-                breakdowns = break_down(self.inputs, cases, self.solve, self.context)
+                breakdowns = break_down(self.inputs, cases, solve, self.context)
                 prediction = replace(prediction, breakdowns=breakdowns)
                 if (
                     focus.workers == 1
+                    or not last[focus.mechanism][1].converged
                     or "fine" not in parameter_names(focus.mechanism)
                     or (job and job.size is None and "size" not in self.inputs.params)
                 ):
@@ -634,13 +667,17 @@ class _Predictor:
                     and "bucket" in parameter_names(focus.mechanism)
                 ):
                     values.setdefault("bucket", job.settings["bucket"])
-                throughputs = {
-                    m: result["steps"] for m, (n, result) in last.items() if n == focus.workers
-                }
-                return replace(
-                    prediction,
-                    changes=suggest_changes(self.inputs, focus, values, throughputs, self.solve),
-                )
+                known = {m: r for (m, n), r in self.simulated.items() if n == focus.workers}
+                trials = [
+                    *try_parameters(self.inputs, focus, values, known[focus.mechanism], simulate),
+                    *try_mechanisms(self.inputs, focus, known, simulate),
+                ]
+                changes, unconverged = select_changes(trials)
+                notes = prediction.notes
+                if unconverged:
+                    omitted = "; ".join(unconverged)
+                    notes += (f"the advice omits changes whose runs did not converge: {omitted}",)
+                return replace(prediction, changes=changes, notes=notes)
         except budget.TimeLimitError:
             return replace(
                 prediction, notes=(*prediction.notes, "no time was left to look for improvements")

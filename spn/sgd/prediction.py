@@ -163,8 +163,8 @@ class Prediction(ResultTable):
         )
         return Table((Column("mechanism"), *(Column(t, Align.RIGHT) for t in titles)), tuple(rows))
 
-    def blocks(self, verbose: bool = False) -> Iterator[str | Table]:
-        """Yield the answer, the checks and caveats, and then the details."""
+    def leading_blocks(self) -> Iterator[str | Table]:
+        """Yield the summary, the checks and caveats, and the table."""
         yield from self.summary
         if self.job and self.job.source:
             yield f"Read {self.job.source}"
@@ -172,6 +172,10 @@ class Prediction(ResultTable):
             yield str(self.replay)
         yield from (w if w.startswith("warning[") else f"warning: {w}" for w in self.warnings())
         yield self.to_table()
+
+    def blocks(self, verbose: bool = False) -> Iterator[str | Table]:
+        """Yield the leading blocks, the explanation and the inputs."""
+        yield from self.leading_blocks()
         if self.breakdowns:
             yield self._breakdown_table()
         if self.changes:
