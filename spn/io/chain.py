@@ -32,6 +32,7 @@ from spn.io.plain import (
 )
 from spn.statespace.explore import explore
 from spn.statespace.space import Floats, Ints, StateSpace
+from spn.structural.token_identity import find_distinct_tokens
 
 PRISM = "the explicit files"
 DRN = "DRN"
@@ -73,6 +74,9 @@ def build_chain(model: Model, to: str) -> Chain:
                 t.distribution_span or t.span,
                 "the model is not a Markov chain",
             )
+    if clocked := find_distinct_tokens(model.net):
+        what = f"the clocks of individual tokens in {clocked.place.name}"
+        raise export_error(to, what, clocked.place.span, "simulate the model")
     try:
         expansion = expand(model.net)
     except ValueError as error:

@@ -546,7 +546,7 @@ def serialize_model(
         size = int(_get_value(model, RECORDED_STEPS))
         return ExportedModel(
             files={"": net_text(model.net, size)},
-            warnings=tuple(omission_warnings(model, "the text")),
+            warnings=tuple(omission_warnings(model, "the text", order=True)),
         )
     target = target_of(to, path)
     if target is None:

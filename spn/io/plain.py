@@ -16,6 +16,7 @@ from spn.core.formatting import count
 from spn.core.model import Model
 from spn.core.net.model import Arc, ArcKind, Memory, Net, Timed, Transition, timed_transitions
 from spn.core.source import Span
+from spn.structural.token_identity import find_distinct_tokens
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -171,6 +172,8 @@ def clock_losses(net: Net, to: str) -> list[Diagnostic]:
         "resets": [t for t in net.transitions if remembering.intersection(t.resets)],
         "priority or weight": [t for t in general if t.priority != 1 or t.weight != ONE],
     }
+    if clocked := find_distinct_tokens(net):
+        features["per-token clocks"] = clocked.ageing
     return [d for feature, users in features.items() for d in describe_loss(to, feature, users)]
 
 
@@ -197,7 +200,7 @@ def export_warning(message: str, span: Span | None = None, help: str = "") -> Di
 
 
 def omission_warnings(
-    model: Model, to: str, *, measures: bool = False, properties: bool = False
+    model: Model, to: str, *, measures: bool = False, properties: bool = False, order: bool = False
 ) -> list[Diagnostic]:
     """Warn about omitted model parts. The flags indicate which parts the format supports."""
     warnings = []
@@ -221,6 +224,8 @@ def omission_warnings(
                     f"written: {names}"
                 )
             )
+    if not order and (ordered := ", ".join(p.name for p in model.net.places if p.order)):
+        warnings.append(export_warning(f"{to}: the order of tokens is not written: {ordered}"))
     for what, statements in (("sweep", model.sweeps), ("expect", model.expectations)):
         if statements:
             warnings.append(

@@ -21,6 +21,7 @@ from cython.cimports.spn.kernels.state import Clock, Clocks, Event, Heap, Simula
 
 from spn.kernels.event_queue import heap_discard, heap_set, precedes
 from spn.kernels.memory import resize_buffer
+from spn.kernels.tokens import token_clock
 
 
 @cfunc
@@ -105,6 +106,9 @@ def remove_clock(sim: pointer[Simulation], t: Index, slot: Index) -> void:
     clocks = clocks_of(sim, t)
     heap_discard(clocks.delayed if clocks.running[slot].delayed else clocks.working, slot)
     last = count_running(sim, t)
+    if clocks.running[slot].token:
+        token_clock(sim, t, clocks.running[last].token).slot = slot + 1
+        token_clock(sim, t, clocks.running[slot].token).slot = 0
     if slot != last:
         clocks.running[slot] = clocks.running[last]
         heap: Heap = clocks.delayed if clocks.running[slot].delayed else clocks.working

@@ -61,6 +61,7 @@ from spn.kernels.speed_groups import (
     member_heap,
     update_group_rates,
 )
+from spn.kernels.tokens import token_clock, token_row
 
 RESOLVABLE = declare(double, 2.0**-72)
 TIE_TOLERANCE = declare(double, 2.0**-42)
@@ -177,6 +178,8 @@ def update_timed(sim: pointer[Simulation], t: Index) -> void:
     set_integrand(address(state.clocks), count, sim.state.time)
     if transition.single_clock:
         update_single_clock(sim, t, count > 0)
+    elif transition.token_place >= 0:
+        update_token_clocks(sim, t, count)
     elif state.reset or count < count_running(sim, t) or count > state.capacity:
         update_clocks(sim, t, count)
     elif count > count_running(sim, t):
@@ -230,10 +233,83 @@ def update_clocks(sim: pointer[Simulation], t: Index, count: int64_t) -> void:
 @cfunc
 @nogil
 @exceptval(check=False)
+def update_token_clocks(sim: pointer[Simulation], t: Index, count: int64_t) -> void:
+    """Stop the clocks of departed tokens, and run one for each of ``count`` tokens: all or none."""
+    transition = sim.net.transitions + t
+    state = sim.transitions + t
+    tokens = sim.token_lists + transition.token_place
+    if count > state.capacity and not reserve_clocks(sim, t, count):
+        return
+    kept: Index = 0 if state.reset else tokens.n_present
+    for position in range(tokens.n_present + tokens.n_departed, kept, -1):
+        release_token_clock(sim, t, token_row(sim, tokens, position).listed)
+    if state.reset:
+        state.n_suspended = 0
+        state.reset = False
+    while count_running(sim, t) > count:
+        suspend_token_clock(sim, t, count_running(sim, t) - 1)
+    position = tokens.n_present  # new tokens are usually last
+    while count_running(sim, t) < count:
+        start_token_clock(sim, t, token_row(sim, tokens, position).listed)
+        position -= 1
+    if state.changed:
+        schedule_transition(sim, t)
+    per_token = sim.net.token_places[transition.token_place].per_token
+    if t == sim.net.indices[per_token.end - 1]:  # the others have been updated before
+        tokens.n_departed = 0
+
+
+@cfunc
+@nogil
+@exceptval(check=False)
+def release_token_clock(sim: pointer[Simulation], t: Index, token: Index) -> void:
+    """Take a token's clock from it. Work that the memory policy keeps can go to any token."""
+    own = token_clock(sim, t, token)
+    if own.slot:
+        preempt_clock(sim, t, own.slot - 1)
+    elif own.is_suspended:
+        own.is_suspended = False
+        clocks_of(sim, t).suspended[sim.transitions[t].n_suspended] = own.suspended
+        sim.transitions[t].n_suspended += 1
+
+
+@cfunc
+@nogil
+@exceptval(check=False)
+def suspend_token_clock(sim: pointer[Simulation], t: Index, slot: Index) -> void:
+    """Stop a running clock. Work that the memory policy keeps stays with its token."""
+    clocks = clocks_of(sim, t)
+    own = token_clock(sim, t, clocks.running[slot].token)
+    preempt_clock(sim, t, slot)
+    if sim.net.transitions[t].keeps_work:
+        sim.transitions[t].n_suspended -= 1
+        own.suspended = clocks.suspended[sim.transitions[t].n_suspended]
+        own.is_suspended = True
+
+
+@cfunc
+@nogil
+@exceptval(check=False)
+def start_token_clock(sim: pointer[Simulation], t: Index, token: Index) -> void:
+    """Give a token a running clock, unless it has one."""
+    own = token_clock(sim, t, token)
+    if own.slot:
+        return
+    if own.is_suspended:
+        own.is_suspended = False
+        run_clock(sim, t, own.suspended, not sim.net.transitions[t].repeats_work)
+    else:
+        start_clock(sim, t, token)
+    own.slot = count_running(sim, t)
+
+
+@cfunc
+@nogil
+@exceptval(check=False)
 def start_clocks(sim: pointer[Simulation], t: Index, count: int64_t) -> void:
     """Start clocks until ``count`` are running, and schedule the earliest."""
     for _ in range(count - count_running(sim, t)):
-        start_clock(sim, t)
+        start_clock(sim, t, 0)
     if sim.transitions[t].changed:
         schedule_transition(sim, t)
 
@@ -242,7 +318,7 @@ def start_clocks(sim: pointer[Simulation], t: Index, count: int64_t) -> void:
 @inline
 @nogil
 @exceptval(check=False)
-def start_clock(sim: pointer[Simulation], t: Index) -> void:
+def start_clock(sim: pointer[Simulation], t: Index, token: Index) -> void:
     """Resume a random suspended clock, or else start a new one."""
     transition = sim.net.transitions + t
     state = sim.transitions + t
@@ -256,6 +332,18 @@ def start_clock(sim: pointer[Simulation], t: Index) -> void:
         suspended[slot] = suspended[state.n_suspended]
     else:
         clock.work = draw_work(sim, t)
+        clock.number = state.draws
+    clock.token = token
+    run_clock(sim, t, clock, resumes)
+
+
+@cfunc
+@inline
+@nogil
+@exceptval(check=False)
+def run_clock(sim: pointer[Simulation], t: Index, clock: Clock, resumes: bint) -> void:
+    """Let a clock run from where it was suspended, or from the start of its latency and work."""
+    transition = sim.net.transitions + t
     if not resumes:
         clock.started = sim.state.now
         clock.delayed = transition.latency > 0.0
@@ -306,6 +394,8 @@ def expire_clock(sim: pointer[Simulation], t: Index) -> void:
     slot = clocks.working.events[0].item
     sim.expired.origin = clocks.running[slot].origin
     sim.expired.work = clocks.running[slot].work
+    sim.expired.clock = clocks.running[slot].number
+    sim.expired_token = clocks.running[slot].token
     if transition.group >= 0:
         change_workload(sim, transition.group, -1)
     remove_clock(sim, t, slot)

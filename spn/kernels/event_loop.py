@@ -41,6 +41,7 @@ from spn.kernels.propagation import (
 )
 from spn.kernels.rewards import add_impulses, update_average
 from spn.kernels.speed_groups import update_group_rates
+from spn.kernels.tokens import match_tokens
 
 
 @cfunc
@@ -79,6 +80,8 @@ def should_pause(sim: pointer[Simulation]) -> bint:
 def initialise(sim: pointer[Simulation]) -> void:
     """Evaluate all gates and queue all transitions and time averages for their first update."""
     sim.state.initialised = True
+    for k in range(sim.net.size.token_places):
+        match_tokens(sim, k)
     for gate in range(sim.net.size.gates):
         update_gate(sim, gate)
     for t in range(sim.net.size.transitions):

@@ -19,6 +19,7 @@ from spn.kernels.conflicts import resolve_conflict, set_candidate
 from spn.kernels.expressions import invalidate
 from spn.kernels.firing import enabling_degree, satisfies
 from spn.kernels.net import span_size
+from spn.kernels.tokens import follow_tokens
 
 
 @cfunc
@@ -69,6 +70,8 @@ def sort_indices(items: p_int, count: Index) -> void:
 def propagate(sim: pointer[Simulation], transition: pointer[Transition]) -> void:
     """Invalidate or update everything that a firing of the transition can affect."""
     net = address(sim.net)
+    if span_size(transition.moved_tokens) > 0:
+        follow_tokens(sim, transition)
     # Guards of immediate transitions must not see outdated subexpressions.
     if span_size(transition.dependents.subexpressions) > 0:
         invalidate(address(sim.context), transition.dependents.subexpressions)

@@ -32,6 +32,7 @@ from cython.cimports.spn.kernels.state import (
     RankSet,
     RankWord,
     Simulation,
+    TokenList,
     TransitionState,
     Watcher,
     WorkList,
@@ -91,6 +92,9 @@ def allocate_simulation(sim: pointer[Simulation], arena: Arena, direct: bint) ->
     sim.queue.events = cast(pointer[Event], new_region(sim, arena, n_items, sizeof(Event)))
     sim.queue.positions = cast(p_int, new_region(sim, arena, n_items, sizeof(cython.int)))
     sim.queue.size = address(state.n_events)
+    sim.token_lists = cast(
+        pointer[TokenList], new_region(sim, arena, size.token_places, sizeof(TokenList))
+    )
     sim.groups = cast(pointer[GroupState], new_region(sim, arena, size.groups, sizeof(GroupState)))
     sim.member_events = cast(pointer[Event], new_region(sim, arena, n_members, sizeof(Event)))
     sim.member_positions = cast(p_int, new_region(sim, arena, n_members, sizeof(cython.int)))

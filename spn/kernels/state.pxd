@@ -37,7 +37,22 @@ cdef struct Clock:
     Instant started
     double work
     int64_t origin  # number of firings when it last started or resumed
+    int64_t number  # of the transition's draws, up to and including its own
     bint delayed  # it is a transfer that waits for its latency
+    int token  # its owner in a token place, or 0
+
+cdef struct Token:  # row i of a token place, followed by a TokenClock for each per-token transition
+    int listed  # the token at position i
+    int position, older, newer  # of token i
+
+cdef struct TokenClock:
+    int slot  # 1 + the slot of the token's running clock, or 0
+    bint is_suspended
+    Clock suspended
+
+cdef struct TokenList:  # see spn.kernels.tokens
+    Index offset, row_size  # bytes in Simulation.pool
+    Index n_rows, n_present, n_departed
 
 cdef struct Clocks:  # a view of one transition's part of the clock pool
     Clock* running
@@ -127,6 +142,7 @@ cdef struct Firing:  # an entry of the log
     int64_t transition
     int64_t origin  # of the clock that expired, if any
     double work  # of a transfer: bytes times ticks per second
+    int64_t clock  # Clock.number, if the transition has several servers
 
 cdef struct Tape:  # values of a leaf that Python has drawn in advance
     double* values
@@ -153,6 +169,7 @@ cdef struct Simulation:
     # Event queue. Its items are transitions, then groups, then transitions again for latencies.
     Heap queue
     Buffer pool
+    TokenList* token_lists
     GroupState* groups
     Event* member_events
     int* member_positions
@@ -174,6 +191,7 @@ cdef struct Simulation:
     bint logging
     Buffer log
     Firing expired
+    int expired_token
     bint has_bounds  # stop when the last reward's value leaves [low, high)
     double low, high
     int64_t max_firings_at_instant

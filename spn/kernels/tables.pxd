@@ -117,6 +117,15 @@ cdef struct Transition:
     char weighted  # its weight is not 1
     char priority_weighted  # the same for any transition of its priority
     Quantity weight
+    # individual tokens
+    int token_place  # whose tokens own its clocks
+    int token_column  # position in TokenPlace.per_token
+    Span moved_tokens  # token places
+
+cdef struct TokenPlace:  # a place whose tokens are told apart
+    int place
+    bint fifo
+    Span per_token  # transitions
 
 cdef struct SharedPlace:  # a place with too many dependents to copy them into each transition
     Dependents dependents  # except watchers and transitions behind gates
@@ -150,7 +159,7 @@ cdef struct Reward:
 
 cdef struct NetSize:
     int places, transitions, conditions, programs, leaves, rewards, links, groups, components
-    int shared_places, watchers, gates, joints, columns
+    int shared_places, watchers, gates, joints, columns, token_places
     int stack  # values that any program needs
     int arcs  # of any one transition
 
@@ -174,6 +183,7 @@ cdef struct Net:
     Transition* transitions
     SharedPlace* shared_places
     Gate* gates
+    TokenPlace* token_places
     Group* groups
     Component* components
     Reward* rewards
@@ -191,6 +201,7 @@ ctypedef fused Record:
     Transition
     SharedPlace
     Gate
+    TokenPlace
     Group
     Component
     Reward

@@ -293,6 +293,7 @@ class Place:
     index: Index = ()
     initial: Expr | None = None
     capacity: Expr | None = None
+    order: Name | None = None
     span: Span = field(compare=False, repr=False)
 
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from spn.core.errors import closest_match
 from spn.core.expr.dimensions import BANDWIDTH, DATA, NUMBER, TIME
 from spn.core.expr.nodes import BinaryOp
-from spn.core.net.model import Memory
+from spn.core.net.model import Memory, Order
 from spn.lang import ast, joint
 from spn.lang.distributions import check_distribution, fix_dimension, is_distribution
 from spn.lang.infer import CONDITION, Context, Type, as_number, describe_dimension
@@ -202,6 +202,8 @@ class Checker(QueryChecker):
             self.quantity(place.initial, NUMBER, Context(f"the initial marking of {name}"))
         if place.capacity is not None:
             self.quantity(place.capacity, NUMBER, Context(f"the capacity of {name}"))
+        if place.order is not None and place.order.text not in set(Order):
+            self.report.error("E0207", "order must be fifo or random", place.order.span)
 
     def _measure(self, m: ast.Measure) -> None:
         inferred = self.infer(m.body, Context(f"measure {quoted(m.name.text)}", measures=True))

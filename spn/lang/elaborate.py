@@ -43,6 +43,7 @@ from spn.core.net.model import (
     Link,
     Memory,
     Net,
+    Order,
     Place,
     Servers,
     Timed,
@@ -356,7 +357,12 @@ class _Elaboration:
             self.varying.add(place.name.text)
         self.places.append(
             Place(
-                name=place.name.text, initial=initial, capacity=capacity, doc=doc, span=place.span
+                name=place.name.text,
+                initial=initial,
+                capacity=capacity,
+                order=Order(place.order.text) if place.order else None,
+                doc=doc,
+                span=place.span,
             )
         )
 

@@ -277,7 +277,9 @@ class Expander:
             for name, inner in self._elements(PLACE, item.name, item.index, item, frame):
                 initial = item.initial and self._shared_expr(item.initial, inner)
                 capacity = item.capacity and self._shared_expr(item.capacity, inner)
-                flat = ast.Place(name=name, initial=initial, capacity=capacity, span=item.span)
+                flat = ast.Place(
+                    name=name, initial=initial, capacity=capacity, order=item.order, span=item.span
+                )
                 self._put(ast.Places(items=(flat,), span=s.span, doc=s.doc), inner)
 
     def _qualify(self, name: ast.Name, frame: Frame, index: Index = ()) -> ast.Name:

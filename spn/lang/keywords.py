@@ -42,6 +42,7 @@ CONTEXTUAL = (
         {
             "none",
             "capacity",
+            "order",
             "over",
             "within",
             "abs",

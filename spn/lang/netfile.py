@@ -106,6 +106,7 @@ def _place(place: Place) -> ast.Places:
         name=_name(place.name),
         initial=_value(nodes.exact(place.initial)) if place.initial else None,
         capacity=None if place.capacity is None else _value(nodes.exact(place.capacity)),
+        order=None if place.order is None else _name(place.order.value),
         span=_SPAN,
     )
     return ast.Places(items=(item,), span=_SPAN, doc=place.doc)

@@ -356,7 +356,12 @@ class _Builder(lark.Transformer[Token, Any]):
         initial = options.get("initial")
         capacity = options.get("capacity")
         return ast.Place(
-            name=name, index=index, initial=initial, capacity=capacity, span=self._ends(parts)
+            name=name,
+            index=index,
+            initial=initial,
+            capacity=capacity,
+            order=options.get("order"),
+            span=self._ends(parts),
         )
 
     def initial(self, parts: list[Part]) -> tuple[str, ast.Expr]:
@@ -364,6 +369,9 @@ class _Builder(lark.Transformer[Token, Any]):
 
     def capacity(self, parts: list[Part]) -> tuple[str, ast.Expr]:
         return "capacity", parts[1]
+
+    def order(self, parts: list[Part]) -> tuple[str, ast.Name]:
+        return "order", self._name(parts[1])
 
     def measure(self, parts: list[Part]) -> ast.Measure:
         unit = parts[2][1] if len(parts) == 4 else None

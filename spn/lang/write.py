@@ -248,6 +248,7 @@ def _place(p: ast.Place) -> str:
         + _index(p.index)
         + initial
         + ("" if p.capacity is None else f" capacity {write(p.capacity)}")
+        + ("" if p.order is None else f" order {write(p.order)}")
     )
 
 

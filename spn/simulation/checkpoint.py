@@ -26,7 +26,7 @@ from spn.core.version import __version__
 from spn.simulation.engines.snapshot import Snapshot
 from spn.simulation.record import BatchBoundary, FinalState, Record, Replication, RunLog
 
-FORMAT = b"spn checkpoint 8\n"
+FORMAT = b"spn checkpoint 9\n"
 
 Arrays = Mapping[str, NDArray[Any]]
 

@@ -1,4 +1,4 @@
-"""Detection of correlated work, which only simulation supports."""
+"""Detection of dependent clocks, which only simulation supports."""
 
 from __future__ import annotations
 
@@ -7,16 +7,24 @@ from itertools import islice
 from spn.core.errors import MAX_REASONS, Diagnostic
 from spn.core.model import Model
 from spn.core.net.joint import correlated_rows
+from spn.structural.token_identity import find_distinct_tokens
 
 CODE = "E0684"
 
 
 def check_independence(model: Model) -> list[Diagnostic]:
-    """Return a diagnostic for each transition whose work is correlated with another's.
+    """Return a diagnostic for clocks that belong to distinct tokens or have correlated work.
 
     If only one column of a row is used, each sample comes from a new row. The samples are then
     independent, and every method may use the marginal distribution.
     """
+    if clocked := find_distinct_tokens(model.net):
+        message = (
+            f"each token in {clocked.place.name} has its own clock of "
+            f"{', '.join(t.name for t in clocked.ageing)}: following them requires simulation"
+        )
+        help = "simulate, or solve the net with one token if the tokens are independent"
+        return [Diagnostic(code="E0685", message=message, span=clocked.place.span, help=help)]
     reasons = (
         Diagnostic(
             code=CODE,

@@ -56,6 +56,7 @@ from spn.statespace.properties import SAFETY, GraphChecker, Monitor, Verdict, de
 from spn.statespace.space import TINY_SPEED, Graph, Ints, Limits
 from spn.statespace.unboundedness import path_to, sequence
 from spn.statespace.witness import FULL_SUPPORT
+from spn.structural.token_identity import find_distinct_tokens
 
 DEFAULT_SECONDS = 30.0  # for all properties of a model, unless a time limit is set
 SCHEDULE_WORK = 200_000  # timed states times (transitions + clocks)
@@ -203,9 +204,9 @@ def _check_schedule(
 ) -> Iterator[tuple[int, Verdict]]:
     """Decide properties on the graph of markings and remaining delays."""
     delays = {t.distribution for t in timed_transitions(net)}
-    if any(d.atoms() is None or _is_tabulated(d) for d in delays) or any(
-        True for _ in correlated_rows(net)
-    ):
+    if any(d.atoms() is None or _is_tabulated(d) for d in delays):
+        return
+    if correlated_rows(net) or find_distinct_tokens(net):
         return
     steps = Steps(net)
     pending = dict(properties)

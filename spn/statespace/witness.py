@@ -20,6 +20,7 @@ from spn.core.distributions.leaves import leaves
 from spn.core.errors import SpnError
 from spn.core.net import semantics
 from spn.core.net.model import Memory, Net, Timed, initial_marking, transition_index
+from spn.structural.token_identity import find_distinct_tokens
 
 FULL_SUPPORT = frozenset(
     {
@@ -71,7 +72,8 @@ class _Clock:
 def is_schedulable(net: Net, firings: Sequence[str]) -> bool:
     """Return whether a sequence of the untimed net provably has a positive probability.
 
-    False proves nothing: sequences with ties, latencies or resumed work are not examined.
+    False proves nothing: sequences with ties, latencies, resumed work or clocks of distinct tokens
+    are not examined.
     """
     from scipy.optimize import linprog
 
@@ -79,7 +81,7 @@ def is_schedulable(net: Net, firings: Sequence[str]) -> bool:
         clocks = _follow_clocks(net, firings) if len(firings) <= MAX_FIRINGS else None
     except SpnError:  # The untimed net has no scales, so one can be undefined.
         return False
-    if not clocks:
+    if not clocks or find_distinct_tokens(net):
         return False
     # The variables are the times before each firing, and the margin of all strict inequalities.
     *times, margin = np.eye(len(firings) + 1)

@@ -165,7 +165,7 @@ def _clauses(cursor: _Cursor, clause: str) -> list[Proposal]:
     allowed = (
         choices
         if cursor.keyword == "immediate" or clause == "->"
-        else tuple(w for w in help.CLAUSES if w not in ("flush", "capacity"))
+        else tuple(w for w in help.CLAUSES if w not in ("flush", "capacity", "order"))
     )
     return _keywords({w: help.CLAUSES[w] for w in allowed if w not in used})
 
@@ -182,6 +182,7 @@ def _after(cursor: _Cursor) -> list[Proposal]:
         keywords["over"] = help.CLAUSES["over"]
     if cursor.keyword == "place":
         keywords["capacity"] = help.CLAUSES["capacity"]
+        keywords["order"] = help.CLAUSES["order"]
     return _keywords(keywords) + _keywords(help.STATEMENTS)
 
 

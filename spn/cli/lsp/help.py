@@ -39,6 +39,7 @@ CLAUSES = {
     "share": "weight of a transfer on its links",
     "cap": "largest rate of a transfer",
     "latency": "delay before a transfer",
+    "order": "which tokens leave a place first: fifo (the oldest) or random",
     "flush": "an input arc that removes all tokens",
     "capacity": "of a place: disables every transition whose firing would exceed it; of a link: "
     "its rate",

@@ -35,11 +35,13 @@ from spn.core.net.model import (
     INFINITE,
     Memory,
     Net,
+    Order,
     Timed,
     Transition,
     place_index,
     transition_index,
 )
+from spn.core.net.token_clocks import find_identity_places
 from spn.kernels import ArcType, Op, RewardType, Sampler
 
 Record = dict[str, Any]
@@ -53,10 +55,11 @@ NO_DEPENDENTS = dict.fromkeys(
 # The fields that an immediate transition with constant arcs does not need.
 DEFAULTS: Record = {
     **dict.fromkeys(("group", "ordinal", "member", "gate", "sole_input"), -1),
+    **dict.fromkeys(("token_place", "token_column"), -1),
     **dict.fromkeys(
         ("single_clock", "keeps_work", "repeats_work", "can_tie", "factor", "latency"), 0
     ),
-    **dict.fromkeys(("leaves", "arcs", "changes", "impulses"), EMPTY),
+    **dict.fromkeys(("leaves", "arcs", "changes", "impulses", "moved_tokens"), EMPTY),
     "servers": 1,
     "scale": UNIT,
     "speed": UNIT,
@@ -129,6 +132,7 @@ class Tables:
         self._add_rewards(rewards)
         self._add_programs()
         shared, watchers = self._add_conditions(immediates)
+        self._add_token_places()
         self._add_dependents(shared, immediates)
         counted = "transitions conditions programs leaves rewards groups components gates"
         self.size = {name: len(getattr(self, name)) for name in counted.split()} | {
@@ -136,6 +140,7 @@ class Tables:
             "links": len(net.links),
             "shared_places": len(shared),
             "watchers": watchers,
+            "token_places": len(self.token_places),
             "joints": len(clockwork.joint),
             "columns": len(self._columns),
             "stack": max(self._programs.depths, default=0),
@@ -407,6 +412,23 @@ class Tables:
             first_watcher += watchers[place]
         return shared, first_watcher
 
+    def _add_token_places(self) -> None:
+        self.token_places: list[Record] = []
+        # By place: its index among the token places, and its per-token transitions.
+        self._token_places: dict[str, tuple[int, list[int]]] = {}
+        for k, clocked in enumerate(find_identity_places(self._net)):
+            per_token = [self._transitions[t.name] for t in clocked.per_token]
+            self._token_places[clocked.place.name] = k, per_token
+            self.token_places.append(
+                {
+                    "place": self._places[clocked.place.name],
+                    "fifo": clocked.place.order is Order.FIFO,
+                    "per_token": _append(self.indices, per_token),
+                }
+            )
+            for column, i in enumerate(per_token):
+                self.transitions[i].update(token_place=k, token_column=column)
+
     def _add_dependents(self, shared: dict[str, int], immediates: Sequence[int]) -> None:
         on_increase, on_decrease = self._enabling_places(immediates)
         for i, (t, record) in enumerate(zip(self._net.transitions, self.transitions, strict=True)):
@@ -424,6 +446,11 @@ class Tables:
                 if p in on_decrease:
                     enables |= k is None or k < 0
             readers += [("timed", k) for k in (i, *resets) if self.transitions[k]["ordinal"] >= 0]
+            if self._token_places:
+                names = self._token_places.keys() & {arc.place for arc in t.arcs}
+                moved = sorted(self._token_places[name] for name in names)
+                record["moved_tokens"] = _append(self.indices, (k for k, _ in moved))
+                readers += [("timed", u) for _, per_token in moved for u in per_token]
             dependents = self._dependents(readers)
             record.update(
                 dependents=dependents,
@@ -431,7 +458,7 @@ class Tables:
                 resets=_append(self.indices, resets),
                 local=not (resets or changed_shared)
                 and dependents["immediates"] is dependents["speeds"] is EMPTY
-                and dependents["subexpressions"] is EMPTY,
+                and dependents["subexpressions"] is record["moved_tokens"] is EMPTY,
                 enables_immediate=enables,
             )
 

@@ -21,6 +21,7 @@ from spn.core.net.model import (
     Link,
     Memory,
     Net,
+    Order,
     Place,
     Servers,
     Timed,
@@ -61,7 +62,13 @@ class NetBuilder:
         self._transitions: list[Transition] = []
 
     def place(
-        self, name: str, tokens: int = 0, *, capacity: int | None = None, doc: str = ""
+        self,
+        name: str,
+        tokens: int = 0,
+        *,
+        capacity: int | None = None,
+        order: Order | str | None = None,
+        doc: str = "",
     ) -> None:
         """Add a place.
 
@@ -73,16 +80,22 @@ class NetBuilder:
             Initial token count.
         capacity : int, optional
             Maximum token count. Transitions that would exceed it are disabled.
+        order : {"fifo", "random"}, optional
+            Whether transitions remove the oldest tokens or random ones. By default they remove
+            random ones, with a warning if that affects the clocks of individual tokens.
         doc : str, optional
             Description.
         """
         what = f"place {_name('place', name)}"
         limit = None if capacity is None else _count(f"the capacity of {what}", capacity)
+        if order not in (None, *Order):
+            raise _value_error(f"the order of {what} is {order!r}", "use fifo or random")
         self._places.append(
             Place(
                 name=name,
                 initial=_count(f"the initial marking of {what}", tokens),
                 capacity=limit,
+                order=Order(order) if order else None,
                 doc=doc,
             )
         )

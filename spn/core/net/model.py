@@ -53,13 +53,21 @@ class Memory(StrEnum):
     REPEAT = "repeat"
 
 
+class Order(StrEnum):
+    """Which tokens a transition removes from a place: the oldest, or random ones."""
+
+    FIFO = "fifo"
+    RANDOM = "random"
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Place:
-    """A place with its initial token count and optional capacity."""
+    """A place with its initial token count, and an optional capacity and order of removal."""
 
     name: str
     initial: int = 0
     capacity: int | None = None
+    order: Order | None = None
     doc: str = field(default="", compare=False)
     span: Span | None = field(default=None, compare=False, repr=False)
 

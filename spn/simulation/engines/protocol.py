@@ -21,7 +21,14 @@ MAX_STAGES = 8  # of a burst that is recognised as finite
 # The struct Firing of spn/kernels/state.pxd. Differences of instants, which are sums of two
 # numbers of ticks, stay accurate however long the run is.
 FIRING = np.dtype(
-    [("time", "f8"), ("instant", "f8", 2), ("transition", "i8"), ("origin", "i8"), ("work", "f8")]
+    [
+        ("time", "f8"),
+        ("instant", "f8", 2),
+        ("transition", "i8"),
+        ("origin", "i8"),
+        ("work", "f8"),
+        ("clock", "i8"),
+    ]
 )
 
 

@@ -21,8 +21,9 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterable, Sequence
+from copy import deepcopy
 from dataclasses import astuple, dataclass, field
-from typing import TypeVar, cast
+from typing import Any, TypeVar, cast
 
 import numpy as np
 from numpy.typing import NDArray
@@ -36,7 +37,8 @@ from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import constant
 from spn.core.measure import Reward
 from spn.core.net import semantics
-from spn.core.net.model import Marking, Memory, Timed, initial_marking
+from spn.core.net.model import Marking, Memory, Order, Timed, initial_marking, transition_index
+from spn.core.net.token_clocks import find_identity_places
 from spn.core.net.zero_time import zero_time_loop
 from spn.simulation.engines.errors import check_token_counts, explain
 from spn.simulation.engines.instants import (
@@ -51,7 +53,7 @@ from spn.simulation.engines.instants import (
     snap,
 )
 from spn.simulation.engines.memory import max_clocks, too_many_clocks_error
-from spn.simulation.engines.protocol import FIRING, Floats, StopReason, zero_time_limit
+from spn.simulation.engines.protocol import FIRING, Counter, Floats, StopReason, zero_time_limit
 from spn.simulation.engines.rewards import RewardAccumulator
 from spn.simulation.engines.snapshot import Snapshot, kind, set_source, source_state
 
@@ -65,13 +67,16 @@ class Clock:
     """A running clock with ``total`` drawn work.
 
     ``due`` is its expiry time or, in a speed group, the attained work at expiry. While a transfer
-    is ``entering``, it is the end of the latency.
+    is ``entering``, it is the end of the latency. It holds draw ``number`` of its transition, and
+    belongs to ``token`` unless that is 0.
     """
 
     due: Instant
     total: float
     started: Instant
     entering: bool = False
+    number: int = 0
+    token: int = 0
 
 
 @dataclass(slots=True)
@@ -82,6 +87,31 @@ class SuspendedClock:
     total: float
     started: Instant
     entering: bool = False
+    number: int = 0
+
+
+@dataclass(slots=True)
+class TokenList:
+    """The individual tokens of a place, numbered from 1 in order of arrival.
+
+    ``departed`` holds those that have left since the last tangible marking.
+    """
+
+    place: int
+    fifo: bool
+    first_transition: int
+    arrivals: int = 0
+    present: list[int] = field(default_factory=list)
+    departed: list[int] = field(default_factory=list)
+
+    def remove(self, token: int) -> None:
+        """Let a token depart."""
+        self.departed.append(_take(self.present, self.present.index(token)))
+
+    def add(self) -> None:
+        """Bring back the token that departed last, or else add a new one."""
+        self.arrivals += 1
+        self.present.append(self.departed.pop() if self.departed else self.arrivals)
 
 
 @dataclass(slots=True)
@@ -96,6 +126,8 @@ class TransitionClocks:
     latency: float
     running: list[Clock] = field(default_factory=list)
     suspended: list[SuspendedClock] = field(default_factory=list)
+    token_list: int | None = None  # of the tokens that own the clocks
+    held: dict[int, SuspendedClock] = field(default_factory=dict)  # by a token that has stayed
 
 
 @dataclass(slots=True)
@@ -167,6 +199,14 @@ class Trajectory:
             for i, t in enumerate(compiled.net.transitions)
             if isinstance(t, Timed)
         }
+        self.token_lists: list[TokenList] = []
+        for k, clocked in enumerate(find_identity_places(compiled.net)):
+            per_token = [transition_index(compiled.net)[t.name] for t in clocked.per_token]
+            place = self.rules.places[clocked.place.name]
+            fifo = clocked.place.order is Order.FIFO
+            self.token_lists.append(TokenList(place, fifo, per_token[0]))
+            for index in per_token:
+                self.stations[index].token_list = k
         component = {g: k for k, x in enumerate(components(compiled.groups)) for g in x}
         self.speed_groups = [
             SpeedGroup(members=g.members, component=component[i], transfer=bool(g.links))
@@ -174,7 +214,7 @@ class Trajectory:
         ]
         self.meter = RewardAccumulator(self.rules, rewards)
         self.on_firing: Callable[[int, Marking, float], None] | None = None
-        self._log: list[tuple[float, Instant, int, int, float]] = []
+        self._log: list[tuple[float, Instant, int, int, float, int]] = []
         self.expired: Clock | None = None  # the clock whose transition fired last
         self._clocks: dict[Marking, dict[int, int]] = {}
         self._choices: dict[Marking, list[tuple[int, float]]] = {}
@@ -215,8 +255,12 @@ class Trajectory:
         """See :meth:`spn.simulation.engines.protocol.Engine.take_log`; without origin and work."""
         log = self._log
         self._log = []
-        self.on_firing = lambda t, _, time: self._log.append((time, self.now, t, -1, math.nan))
+        self.on_firing = self._log_firing
         return np.array(log, dtype=FIRING)
+
+    def _log_firing(self, t: int, _: Marking, time: float) -> None:
+        number = self.expired.number if self.expired else 0
+        self._log.append((time, self.now, t, -1, math.nan, number))
 
     def totals(self) -> Floats:
         """See :meth:`spn.simulation.engines.protocol.Engine.totals`."""
@@ -243,6 +287,8 @@ class Trajectory:
             "at_instant": list(self._at_instant),
             "running": [[astuple(c) for c in s.running] for s in self.stations.values()],
             "suspended": [[astuple(c) for c in s.suspended] for s in self.stations.values()],
+            "held": [[(k, astuple(c)) for k, c in s.held.items()] for s in self.stations.values()],
+            "tokens": [astuple(tokens) for tokens in self.token_lists],
             "paces": [{name: getattr(p, name) for name in PROGRESS} for p in self.speed_groups],
             "rows": [(row.level, row.value, list(row.given)) for row in self.current.values()],
             "meter": self.meter.get_state(),
@@ -262,17 +308,11 @@ class Trajectory:
         self._started = rest["started"]
         self._limit = rest["limit"]
         self._at_instant = list(rest["at_instant"])
-        for s, running, suspended in zip(
-            self.stations.values(), rest["running"], rest["suspended"], strict=True
-        ):
-            s.running = [
-                Clock(_instant(due), total, _instant(started), entering)
-                for due, total, started, entering in running
-            ]
-            s.suspended = [
-                SuspendedClock(_instant(left), total, _instant(started), entering)
-                for left, total, started, entering in suspended
-            ]
+        for i, s in enumerate(self.stations.values()):
+            s.running = [_load_clock(Clock, c) for c in rest["running"][i]]
+            s.suspended = [_load_clock(SuspendedClock, c) for c in rest["suspended"][i]]
+            s.held = {token: _load_clock(SuspendedClock, c) for token, c in rest["held"][i]}
+        self.token_lists = [TokenList(*fields) for fields in deepcopy(rest["tokens"])]
         for speed_group, saved in zip(self.speed_groups, rest["paces"], strict=True):
             for name in PROGRESS:
                 setattr(
@@ -319,6 +359,7 @@ class Trajectory:
     def _start(self) -> None:
         self._started = True
         self._limit = zero_time_limit(self.rules.net, sum(self.marking))
+        self._match_tokens()
         self._settle(set(), counted=False)
 
     def _hold(self, horizon: float) -> None:
@@ -431,6 +472,8 @@ class Trajectory:
         if s.group is not None and not s.running[which].entering:
             self._end_work(self.speed_groups[s.group])
         self.expired = _take(s.running, which)
+        if s.token_list is not None:
+            self.token_lists[s.token_list].remove(self.expired.token)
         self._fire(t)
 
     def _winner(self, candidates: list[int]) -> int:
@@ -455,6 +498,7 @@ class Trajectory:
         before = self.marking
         self.marking = semantics.fire(self.rules, t, before)
         check_token_counts(self.compiled.net, self.marking)
+        self._match_tokens()
         names = self.rules.transitions[t].transition.resets
         reset.update(
             i for i, tr in enumerate(self.rules.transitions) if tr.transition.name in names
@@ -470,6 +514,22 @@ class Trajectory:
             if self.on_firing is not None:
                 self.on_firing(t, self.marking, self.time)
 
+    def _match_tokens(self) -> None:
+        """Remove or add individual tokens until there are as many as the marking says."""
+        for tokens in self.token_lists:
+            count = self.marking[tokens.place]
+            if count > max_clocks():
+                raise too_many_clocks_error(
+                    self.stations[tokens.first_transition].transition, count
+                )
+            while len(tokens.present) > count:
+                if tokens.fifo:
+                    tokens.remove(min(tokens.present))
+                else:
+                    tokens.remove(tokens.present[self._pick(len(tokens.present))])
+            while len(tokens.present) < count:
+                tokens.add()
+
     def _settle(self, reset: set[int], *, counted: bool) -> None:
         """Fire immediate transitions until the marking is tangible, then update the clocks."""
         while choices := self._immediates():
@@ -484,12 +544,35 @@ class Trajectory:
                 self._forget(s)
             if needed[t] > max_clocks():
                 raise too_many_clocks_error(s.transition, needed[t])
+            if s.token_list is not None:
+                self._align_with_tokens(s, self.token_lists[s.token_list], needed[t])
             while len(s.running) > needed[t]:
-                self._stop_one(s, needed[t])
+                # No number is drawn if all clocks have to stop.
+                self._stop_one(s, self._pick(len(s.running)) if needed[t] else len(s.running) - 1)
             while len(s.running) < needed[t]:
                 self._start_one(s)
+        for tokens in self.token_lists:
+            tokens.departed.clear()
         self._update_rates()
         self.meter.changed(self.marking, self._running(), self._used(), self._progressing())
+
+    def _align_with_tokens(self, s: TransitionClocks, tokens: TokenList, count: int) -> None:
+        """Stop the clocks of departed tokens, and run one for ``count`` tokens: all or none."""
+        for token in tokens.departed:
+            owners = [c.token for c in s.running]
+            if token in owners:
+                self._stop_one(s, owners.index(token))
+            elif token in s.held:
+                s.suspended.append(s.held.pop(token))
+        while len(s.running) > count:
+            token = s.running[-1].token
+            self._stop_one(s, len(s.running) - 1)
+            if s.transition.memory is not Memory.RESTART:
+                s.held[token] = s.suspended.pop()
+        served = {c.token for c in s.running}
+        for token in reversed(tokens.present):
+            if count and token not in served:
+                self._start_one(s, token)
 
     def _immediates(self) -> list[tuple[int, float]]:
         choices = self._choices.get(self.marking)
@@ -533,10 +616,10 @@ class Trajectory:
                 self._end_work(self.speed_groups[s.group])
             s.running.pop()
         s.suspended.clear()
+        s.held.clear()
 
-    def _stop_one(self, s: TransitionClocks, keep: int) -> None:
-        """Preempt a random clock. No number is drawn if all clocks have to stop."""
-        which = self._pick(len(s.running)) if keep > 0 else len(s.running) - 1
+    def _stop_one(self, s: TransitionClocks, which: int) -> None:
+        """Preempt a running clock."""
         clock = s.running[which]
         if s.group is not None and not clock.entering:
             self._end_work(self.speed_groups[s.group])
@@ -544,38 +627,34 @@ class Trajectory:
         else:
             reached = self.now
         _take(s.running, which)
-        if s.transition.memory is Memory.RESUME:
+        if s.transition.memory is not Memory.RESTART:
+            left = add(add(clock.due, -reached[0]), -reached[1])
             s.suspended.append(
-                SuspendedClock(
-                    add(add(clock.due, -reached[0]), -reached[1]),
-                    clock.total,
-                    clock.started,
-                    clock.entering,
-                )
+                SuspendedClock(left, clock.total, clock.started, clock.entering, clock.number)
             )
-        elif s.transition.memory is Memory.REPEAT:
-            s.suspended.append(SuspendedClock(ZERO, clock.total, clock.started))
 
-    def _start_one(self, s: TransitionClocks) -> None:
-        if not s.suspended:
-            self.meter.record_start(s.index)
-            self._start_work(s, self._draw(s))
-            return
-        suspended = _take(s.suspended, self._pick(len(s.suspended)))
-        if s.transition.memory is Memory.REPEAT:
-            self._start_work(s, suspended.total)
+    def _start_one(self, s: TransitionClocks, token: int = 0) -> None:
+        """Continue the token's own suspended clock, or a random one, or else start a new one."""
+        if token in s.held:
+            old = s.held.pop(token)
+        elif s.suspended:
+            old = _take(s.suspended, self._pick(len(s.suspended)))
         else:
-            due = add(
-                add(self._join_group(s, entering=suspended.entering), suspended.left[0]),
-                suspended.left[1],
-            )
-            s.running.append(Clock(due, suspended.total, suspended.started, suspended.entering))
+            self.meter.record_start(s.index)
+            number = int(self.meter.counters[Counter.STARTS][s.index])
+            self._start_work(s, self._draw(s), number, token)
+            return
+        if s.transition.memory is Memory.REPEAT:
+            self._start_work(s, old.total, old.number, token)
+        else:
+            due = add(add(self._join_group(s, entering=old.entering), old.left[0]), old.left[1])
+            s.running.append(Clock(due, old.total, old.started, old.entering, old.number, token))
 
-    def _start_work(self, s: TransitionClocks, work: float) -> None:
+    def _start_work(self, s: TransitionClocks, work: float, number: int, token: int) -> None:
         """Start a clock from the beginning of its latency and work."""
         entering = s.latency > 0
         due = add(self._join_group(s, entering=entering), s.latency if entering else work)
-        s.running.append(Clock(due, work, self.now, entering))
+        s.running.append(Clock(due, work, self.now, entering, number, token))
 
     def _join_group(self, s: TransitionClocks, *, entering: bool) -> Instant:
         """Return the origin of a starting clock: the attained work of the group that it joins, or
@@ -741,6 +820,12 @@ def _instant(pair: Sequence[float]) -> Instant:
     """Convert an instant that JSON stored as a list."""
     high, low = pair
     return high, low
+
+
+def _load_clock(make: Callable[..., Item], fields: Sequence[Any]) -> Item:
+    """Rebuild a running or suspended clock from a snapshot."""
+    time, total, started, *rest = fields
+    return make(_instant(time), total, _instant(started), *rest)
 
 
 def _take(items: list[Item], which: int) -> Item:

@@ -32,8 +32,9 @@ UNITLESS = Units(NUMBER, NUMBER, NUMBER, NUMBER)
 
 
 def place_lines(place: Place) -> tuple[str, ...]:
-    """Return the annotation of a place: its capacity, if it has one."""
-    return () if place.capacity is None else (f"at most {place.capacity}",)
+    """Return the annotation of a place: its capacity and order, if it has them."""
+    lines = () if place.capacity is None else (f"at most {place.capacity}",)
+    return lines if place.order is None else (*lines, f"order {place.order}")
 
 
 def link_lines(link: Link, units: Units = WITH_UNITS) -> tuple[str, ...]:

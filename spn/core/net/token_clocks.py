@@ -1,0 +1,145 @@
+"""The places whose tokens have clocks of their own.
+
+A *per-token* transition has ``servers inf`` and one input arc, which takes one token. Each of its
+clocks belongs to one token of that place; see docs/theory/semantics.md.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from dataclasses import dataclass
+
+from spn.core.expr.nodes import Tokens, constant, places_of
+from spn.core.net.model import (
+    FLUSH,
+    INFINITE,
+    INPUT,
+    OUTPUT,
+    Arc,
+    ArcKind,
+    Immediate,
+    Memory,
+    Net,
+    Order,
+    Place,
+    Timed,
+    Transition,
+    cached_by_net,
+    immediate_transitions,
+    place_index,
+)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClockedPlace:
+    """A place from which a token can be removed while one of its clocks runs.
+
+    Attributes
+    ----------
+    per_token : tuple of Timed
+        Its per-token transitions, in the order of the net.
+    ageing : tuple of Timed
+        Those among them whose clocks are not memoryless. There is at least one.
+    choosers : tuple of Transition
+        The other transitions that remove some of its tokens and may leave others.
+    """
+
+    place: Place
+    per_token: tuple[Timed, ...]
+    ageing: tuple[Timed, ...]
+    choosers: tuple[Transition, ...]
+
+    def needs_identity(self, net: Net) -> bool:
+        """Return whether stopping a random clock in the next tangible marking could be wrong.
+
+        It is right if each token has one ageing clock and random tokens leave, as when exponential
+        replies race against a constant timeout.
+        """
+        if len(self.ageing) > 1:
+            return True
+        if self.choosers and self.place.order is Order.FIFO:
+            return True
+        # An immediate transition can remove an old token just after a new one has arrived.
+        if any(isinstance(t, Immediate) for t in self.choosers):
+            return True
+        # A clock that is suspended while its token stays must return to that token.
+        (t,) = self.ageing
+        return t.memory is not Memory.RESTART and bool(_side_conditions(net, t))
+
+
+@cached_by_net
+def find_clocked_places(net: Net) -> tuple[ClockedPlace, ...]:
+    """Return the places in which it can matter which token leaves.
+
+    :mod:`spn.structural.token_identity` leaves out those that never hold two tokens.
+    """
+    per_token: dict[str, list[Timed]] = defaultdict(list)
+    for t in net.transitions:
+        if isinstance(t, Timed) and (name := clocked_input(t)):
+            per_token[name].append(t)
+    if not per_token:
+        return ()
+    choosers: dict[str, list[Transition]] = defaultdict(list)
+    for t in net.transitions:
+        for name in per_token.keys() & {a.place for a in t.arcs if a.kind is INPUT}:
+            if not clocked_input(t) and _chooses_tokens(net, t, name):
+                choosers[name].append(t)
+    found = []
+    for place in net.places:
+        own = tuple(per_token.get(place.name, ()))
+        others = tuple(choosers.get(place.name, ()))
+        if len(own) + len(others) > 1 and (ageing := tuple(filter(_is_ageing, own))):
+            found.append(ClockedPlace(place=place, per_token=own, ageing=ageing, choosers=others))
+    return tuple(found)
+
+
+def find_identity_places(net: Net) -> list[ClockedPlace]:
+    """Return the places whose tokens must be told apart."""
+    return [p for p in find_clocked_places(net) if p.needs_identity(net)]
+
+
+def clocked_input(t: Transition) -> str:
+    """Return the input place of a per-token transition, or "" for any other transition."""
+    if not isinstance(t, Timed) or t.servers != INFINITE:
+        return ""
+    inputs = [a for a in t.arcs if a.kind is INPUT]
+    return inputs[0].place if len(inputs) == 1 and constant(inputs[0].multiplicity) == 1 else ""
+
+
+def _is_ageing(t: Timed) -> bool:
+    if t.memory is Memory.REPEAT or places_of(t.scale) or (t.transfer and t.transfer.latency):
+        return True
+    phases = t.distribution.phase_type()
+    return phases is None or len(phases.alpha) > 1
+
+
+def _chooses_tokens(net: Net, t: Transition, place: str) -> bool:
+    """Return False if ``t`` empties an input place, or puts back what it takes."""
+    arcs = [a for a in t.arcs if a.place == place]
+    taken = [a.multiplicity for a in arcs if a.kind is INPUT]
+    given = [a.multiplicity for a in arcs if a.kind is OUTPUT]
+    if taken == given or Tokens(place) in taken or any(a.kind is FLUSH for a in arcs):
+        return False
+    return not (isinstance(t, Immediate) and _drains(net, t, place))
+
+
+def _drains(net: Net, t: Immediate, place: str) -> bool:
+    """Return whether ``t`` fires until a place is empty, as ``drop : p, ?down ->`` does."""
+    if [a for a in t.arcs if a.kind is INPUT] != [Arc(kind=INPUT, place=place)]:
+        return False
+    conditions = _side_conditions(net, t)
+    # An immediate transition can end the condition early, unless it waits for the place to empty.
+    return not any(
+        a.place in conditions and a.kind in (INPUT, OUTPUT, FLUSH)
+        for u in immediate_transitions(net)
+        if u.priority >= t.priority and Arc(kind=ArcKind.INHIBITOR, place=place) not in u.arcs
+        for a in u.arcs
+    )
+
+
+def _side_conditions(net: Net, t: Transition) -> set[str]:
+    """Return the places that can disable ``t`` by a guard, test, inhibitor or capacity."""
+    places = {a.place for a in t.arcs if a.kind not in (INPUT, OUTPUT, FLUSH)}
+    index = place_index(net)
+    places |= {a.place for a in t.arcs if a.kind is OUTPUT and net.places[index[a.place]].capacity}
+    return places if t.guard is None else places | places_of(t.guard)

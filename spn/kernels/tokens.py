@@ -1,0 +1,129 @@
+"""The individual tokens of the places that :mod:`spn.core.net.token_clocks` selects.
+
+Tokens are numbered from 1 and listed in three parts: those in the place, those that have left since
+the last tangible marking (latest first), and unused numbers. The tokens in the place also form a
+ring in order of arrival, which number 0 closes.
+"""
+
+from cython import NULL, address, bint, cast, cfunc, exceptval, inline, nogil, pointer, sizeof, void
+from cython.cimports.libc.stdint import int64_t
+from cython.cimports.libc.string import memcpy, memset
+from cython.cimports.spn.kernels.common import Index, Status
+from cython.cimports.spn.kernels.state import Simulation, Token, TokenClock, TokenList
+from cython.cimports.spn.kernels.tables import Transition
+
+from spn.kernels.memory import resize_buffer
+from spn.kernels.net import span_size
+from spn.kernels.sampling import random_index
+
+
+@cfunc
+@inline
+@nogil
+@exceptval(check=False)
+def token_row(sim: pointer[Simulation], tokens: pointer[TokenList], row: Index) -> pointer[Token]:
+    """Return a pointer that is valid until the pool grows."""
+    return cast(pointer[Token], sim.pool.data + tokens.offset + row * tokens.row_size)
+
+
+@cfunc
+@inline
+@nogil
+@exceptval(check=False)
+def token_clock(sim: pointer[Simulation], t: Index, token: Index) -> pointer[TokenClock]:
+    """Return a token's entry for the per-token transition ``t``."""
+    transition = sim.net.transitions + t
+    row = token_row(sim, sim.token_lists + transition.token_place, token)
+    return cast(pointer[TokenClock], row + 1) + transition.token_column
+
+
+@cfunc
+@nogil
+@exceptval(check=False)
+def follow_tokens(sim: pointer[Simulation], transition: pointer[Transition]) -> void:
+    """Remove and add the individual tokens that a firing has moved."""
+    if transition.token_place >= 0 and sim.clock_rates == NULL:
+        remove_token(sim, sim.token_lists + transition.token_place, sim.expired_token)
+    for k in sim.net.indices[transition.moved_tokens.begin : transition.moved_tokens.end]:
+        match_tokens(sim, k)
+
+
+@cfunc
+@nogil
+@exceptval(check=False)
+def match_tokens(sim: pointer[Simulation], k: Index) -> void:
+    """Remove or add tokens until token place ``k`` has as many as the marking says."""
+    place = sim.net.token_places + k
+    tokens = sim.token_lists + k
+    count: int64_t = sim.context.marking[place.place]
+    if count >= tokens.n_rows and not reserve_tokens(sim, k, count):
+        return
+    while tokens.n_present > count:
+        if place.fifo:
+            remove_token(sim, tokens, token_row(sim, tokens, 0).newer)
+        else:
+            position: Index = 1 + random_index(address(sim.stream), tokens.n_present)
+            remove_token(sim, tokens, token_row(sim, tokens, position).listed)
+    while tokens.n_present < count:
+        add_token(sim, tokens)
+
+
+@cfunc
+@nogil
+@exceptval(check=False)
+def remove_token(sim: pointer[Simulation], tokens: pointer[TokenList], token: Index) -> void:
+    """Take a token out of the ring, and swap it with the last one in the place."""
+    row = token_row(sim, tokens, token)
+    token_row(sim, tokens, row.older).newer = row.newer
+    token_row(sim, tokens, row.newer).older = row.older
+    last = token_row(sim, tokens, tokens.n_present)
+    token_row(sim, tokens, last.listed).position = row.position
+    token_row(sim, tokens, row.position).listed = last.listed
+    last.listed = token
+    tokens.n_present -= 1
+    tokens.n_departed += 1
+
+
+@cfunc
+@nogil
+@exceptval(check=False)
+def add_token(sim: pointer[Simulation], tokens: pointer[TokenList]) -> void:
+    """Put the latest departed token back between its old neighbours, or else append a new one."""
+    tokens.n_present += 1
+    token = token_row(sim, tokens, tokens.n_present).listed
+    row = token_row(sim, tokens, token)
+    row.position = tokens.n_present
+    if tokens.n_departed > 0:
+        tokens.n_departed -= 1
+    else:
+        row.older = token_row(sim, tokens, 0).older
+        row.newer = 0
+    token_row(sim, tokens, row.older).newer = token
+    token_row(sim, tokens, row.newer).older = token
+
+
+@cfunc
+@nogil
+@exceptval(check=False)
+def reserve_tokens(sim: pointer[Simulation], k: Index, count: int64_t) -> bint:
+    """Move the rows of a token place to a larger region at the end of the pool."""
+    tokens = sim.token_lists + k
+    per_token = sim.net.token_places[k].per_token
+    if count > sim.max_clocks:
+        sim.status = Status.TOO_MANY_CLOCKS
+        sim.culprit = sim.net.indices[per_token.begin]
+        sim.requested_clocks = count
+        return False
+    offset = sim.pool.size
+    n_rows: Index = max(count + 1, 2 * tokens.n_rows)
+    tokens.row_size = sizeof(Token) + span_size(per_token) * sizeof(TokenClock)
+    if not resize_buffer(address(sim.pool), offset + n_rows * tokens.row_size):
+        sim.status = Status.OUT_OF_MEMORY
+        return False
+    memset(sim.pool.data + offset, 0, n_rows * tokens.row_size)
+    memcpy(sim.pool.data + offset, sim.pool.data + tokens.offset, tokens.n_rows * tokens.row_size)
+    tokens.offset = offset
+    for row in range(tokens.n_rows, n_rows):
+        token_row(sim, tokens, row).listed = row
+    tokens.n_rows = n_rows
+    return True

@@ -1,0 +1,52 @@
+"""Where the identity of tokens matters, given the structural bounds of places."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from spn.core.errors import Diagnostic, Severity
+from spn.core.expr.nodes import tokens
+from spn.core.net.model import INPUT, Net, Transition
+from spn.core.net.token_clocks import ClockedPlace, find_clocked_places, find_identity_places
+from spn.structural.bounds import bounds, refilled_once
+from spn.structural.incidence import constant
+from spn.structural.proof import prove
+
+
+def find_distinct_tokens(net: Net) -> ClockedPlace | None:
+    """Return a place that may hold several tokens which must be told apart, or None.
+
+    Methods whose states do not say which token has which clock must decline such a net.
+    """
+    return next((p for p in find_identity_places(net) if _may_exceed(net, p.place.name, 1)), None)
+
+
+def check_token_order(net: Net) -> Iterator[Diagnostic]:
+    """Warn if the result depends on which token leaves a place that has no ``order``."""
+    for clocked in find_clocked_places(net):
+        place = clocked.place
+        if place.order is not None:
+            continue
+        if choosers := [t.name for t in clocked.choosers if _may_leave_tokens(net, t, place.name)]:
+            yield Diagnostic(
+                code="W0309",
+                message=f"each token in {place.name} has its own clock of "
+                f"{', '.join(t.name for t in clocked.ageing)}, and the model does not say which "
+                f"token is removed by {', '.join(choosers)}: a random one is assumed",
+                span=place.span,
+                help="add `order fifo` to the place if the oldest token leaves first, or "
+                "`order random` if a random one does",
+                severity=Severity.WARNING,
+            )
+
+
+def _may_leave_tokens(net: Net, t: Transition, place: str) -> bool:
+    taken = sum(constant(a) or 1 for a in t.arcs if a.kind is INPUT and a.place == place)
+    return _may_exceed(net, place, taken)
+
+
+def _may_exceed(net: Net, place: str, count: int) -> bool:
+    most = bounds(net).most.get(place)
+    if (most is not None and most <= count) or refilled_once(net, {place}):
+        return False
+    return prove(net, tokens(place) <= count) is None
