@@ -15,8 +15,8 @@ from spn.structural.token_path import NoTokenPathError, find_token_path
 LITTLE = "if all tokens follow the same path, the mean is the sum of sojourn(p) over its places"
 
 
-def check_token_delays(model: Model) -> Iterator[Diagnostic]:
-    """Yield a diagnostic for each token delay that no method can compute."""
+def check_token_delays(model: Model, *, exact: bool = False) -> Iterator[Diagnostic]:
+    """Yield a diagnostic for each token delay that no method, or no ``exact`` one, can compute."""
     for delay in dict.fromkeys(
         a for m in model.measures for a in atoms(m.body) if isinstance(a, Delay)
     ):
@@ -39,6 +39,15 @@ def check_token_delays(model: Model) -> Iterator[Diagnostic]:
                 span=delay.span,
                 help=f"its mean is known whatever the order: E(time from {delay.first} to "
                 f"{delay.second})",
+            )
+        parallel = [stage.transition for stage in path.stages if stage.parallel]
+        if exact and parallel and not is_mean(delay):
+            yield Diagnostic(
+                code="E0627",
+                message=f"the exact methods do not follow tokens through {parallel[0]}, which has "
+                "several servers",
+                span=delay.span,
+                help="simulate, or measure the mean",
             )
 
 

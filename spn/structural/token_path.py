@@ -7,29 +7,35 @@ their initial token counts must agree, or the path is ambiguous, and all must be
 
 The path is FIFO if it never holds more than one token, or if it is a chain: each place has one
 producer and one consumer, which moves single tokens and is immediate or single-server. With n
-initial tokens, firing k of t1 then matches firing k + n of t2. With overtaking, only the mean delay
-is determined (Little, Operations Research 9, 1961).
+initial tokens, firing k of t1 then matches firing k + n of t2.
+
+Tokens overtake each other at a transition with several servers. They enter service in order of
+arrival, so if no clock is ever discarded, the k-th token of its input place leaves when its k-th
+clock expires. On any other path, only the mean delay is determined (Little, Operations Research 9,
+1961).
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from functools import reduce
 
 from spn.core.expr.nodes import Node, tokens
 from spn.core.net.model import (
-    INFINITE,
-    Arc,
     ArcKind,
+    Memory,
     Net,
+    Order,
     Timed,
     Transition,
     initial_marking,
     place_index,
 )
-from spn.structural.incidence import Incidence, incidence
+from spn.core.net.phase_expansion import is_persistent
+from spn.core.net.token_clocks import clocked_input
+from spn.structural.incidence import Incidence, constant, incidence
 from spn.structural.proof import prove
 
 MAX_SETS = 2000  # sets of places looked at
@@ -37,10 +43,23 @@ Places = frozenset[str]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class TokenPath:
-    """The places of a path in net order; ``overtaking`` is why it may not be FIFO, or ""."""
+class Stage:
+    """Places that tokens leave by one transition, in order of arrival unless ``parallel``."""
 
     places: tuple[str, ...]
+    transition: str
+    parallel: bool = False
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TokenPath:
+    """The places of a path in net order, and its ``stages`` in the order in which tokens pass.
+
+    A FIFO path is one stage. If tokens cannot be followed, ``overtaking`` gives the reason.
+    """
+
+    places: tuple[str, ...]
+    stages: tuple[Stage, ...] = ()
     overtaking: str = ""
 
     @property
@@ -70,8 +89,17 @@ def find_token_path(net: Net, first: str, second: str) -> TokenPath:
     candidates.sort(key=lambda s: (len(s), sorted(s)))
     paths = [TokenPath(places=tuple(p.name for p in net.places if p.name in s)) for s in candidates]
     # A counter of the tokens in flight keeps their order even if they themselves do not.
-    reasons = (why for path in paths if (why := _overtaking(net, path)))
-    return TokenPath(places=paths[0].places, overtaking=next(reasons, ""))
+    unordered = [path for path in paths if not _is_fifo(net, path)]
+    places = paths[0].places
+    if not unordered:
+        return TokenPath(places=places, stages=(Stage(places=places, transition=second),))
+    for path in unordered:
+        if why := _find_obstacle(net, path):
+            return TokenPath(places=places, overtaking=why)
+    if sum(len(path.places) > 1 for path in paths) > 1:
+        why = "tokens overtake one another on one of several parallel branches"
+        return TokenPath(places=places, overtaking=why)
+    return TokenPath(places=places, stages=tuple(_list_stages(net, finder, unordered[-1])))
 
 
 class _Finder:
@@ -175,30 +203,47 @@ def _minimal_sets(sets: list[Places]) -> list[Places]:
 # --- order ----------------------------------------------------------------------------------------
 
 
-def _overtaking(net: Net, path: TokenPath) -> str:
-    places = frozenset(path.places)
-    servers = [
-        t
-        for t in net.transitions
-        if any(a.kind is ArcKind.INPUT and a.place in places for a in t.arcs)
-    ]
-    why = next((w for t in servers if (w := _several_at_once(t, places))), "") or _branching(
-        net, places
-    )
-    return "" if not why or prove(net, path.held <= 1) is not None else why
+def _list_consumers(net: Net, places: Iterable[str]) -> list[Transition]:
+    return [t for t in net.transitions if not _places(t, ArcKind.INPUT).isdisjoint(places)]
 
 
-def _several_at_once(t: Transition, places: Places) -> str:
-    if isinstance(t, Timed) and t.servers != 1:
-        return (
-            f"{t.name} has {'any number of' if t.servers == INFINITE else t.servers} servers, "
-            "where tokens overtake one another"
-        )
-    return (
-        f"{t.name} consumes several tokens from the path at once"
-        if sum(_counts(a, ArcKind.INPUT, places) for a in t.arcs) != 1
-        else ""
-    )
+def _is_parallel(t: Transition) -> bool:
+    return isinstance(t, Timed) and t.servers != 1
+
+
+def _is_fifo(net: Net, path: TokenPath) -> bool:
+    if any(map(_is_parallel, _list_consumers(net, path.places))) or _find_obstacle(net, path):
+        return prove(net, path.held <= 1) is not None
+    return True
+
+
+def _find_obstacle(net: Net, path: TokenPath) -> str:
+    """Return why the tokens on a path cannot be followed, or ""."""
+    if why := _branching(net, frozenset(path.places)):
+        return why
+    reset = {name for t in net.transitions for name in t.resets}
+    consumers = _list_consumers(net, path.places)
+    has_parallel = any(map(_is_parallel, consumers))
+    for t in consumers:
+        arc, *others = (a for a in t.arcs if a.kind is ArcKind.INPUT and a.place in path.places)
+        if others or (has_parallel and constant(arc) != 1):
+            return f"{t.name} consumes several tokens from the path at once"
+        if net.places[place_index(net)[arc.place]].order is Order.RANDOM and not clocked_input(t):
+            return f"{t.name} takes the tokens of {arc.place} in random order"
+        if isinstance(t, Timed) and t.servers != 1:
+            restarts = t.memory is Memory.RESTART and not is_persistent(t, net)
+            if restarts or t.name in reset:
+                return f"{t.name} has several servers whose work can be interrupted and discarded"
+    return ""
+
+
+def _list_stages(net: Net, finder: _Finder, chain: TokenPath) -> Iterator[Stage]:
+    name = finder.first
+    while name != finder.second:
+        places = tuple(finder.gives[name].intersection(chain.places))
+        (t,) = _list_consumers(net, places)
+        name = t.name
+        yield Stage(places=places, transition=name, parallel=_is_parallel(t))
 
 
 def _branching(net: Net, places: Places) -> str:
@@ -215,7 +260,3 @@ def _branching(net: Net, places: Places) -> str:
                     "lengths"
                 )
     return ""
-
-
-def _counts(a: Arc, kind: ArcKind, places: Places) -> int:
-    return 1 if a.kind is kind and a.place in places else 0

@@ -75,7 +75,7 @@ def test_token_paths_are_found(
 ) -> None:
     token_path = find_token_path(spn.parse(f"units none {text}").net, first, second)
     assert token_path.places == places
-    assert (token_path.overtaking == "") is ordered
+    assert ([stage.parallel for stage in token_path.stages] == [False]) is ordered
 
 
 LOST = (
@@ -110,4 +110,5 @@ def test_counter_beside_the_path_does_not_restore_the_order() -> None:
         timed arrive : -> work, active ~ exp(rate = 10/s)
         timed serve : work -> done ~ exp(mean = 1 s) servers inf
         immediate leave : done, active ->""")
-    assert "overtake" in find_token_path(model.net, "arrive", "leave").overtaking
+    stages = find_token_path(model.net, "arrive", "leave").stages
+    assert [(s.transition, s.parallel) for s in stages] == [("serve", True), ("leave", False)]

@@ -1,7 +1,7 @@
 """Probabilities and quantiles of the time that tokens take between two transitions.
 
-Tokens keep their order (:mod:`spn.structural.token_path`), so a queue of arrival times matches
-each departure with its arrival. Long runs are divided into batches with equal numbers of tokens.
+The log of firings moves each token's arrival time through the stages of its path
+(:mod:`spn.structural.token_path`). Long runs are divided into batches of equally many tokens.
 The interval of a quantile inverts the interval of the empirical distribution function there.
 """
 
@@ -14,6 +14,7 @@ from functools import partial
 from typing import ClassVar
 
 import numpy as np
+from numpy.typing import NDArray
 
 from spn.core.errors import AnalysisError, make_error
 from spn.core.measure import Delay, FiringRate, Reward, measure_rewards
@@ -52,6 +53,34 @@ MAX_KEPT = 16_384  # delays per batch from which quantiles are estimated
 ROUNDING = 1e-10  # relative error of a delay that is a sum of many shares of a link
 
 
+class StageQueue:
+    """The tokens in one stage, numbered from 1 in order of entry, as the clocks that serve them.
+
+    ``arrivals`` holds the instants at which they entered the path; nan for initial tokens.
+    """
+
+    def __init__(self, transition: int, tokens: int, *, parallel: bool) -> None:
+        self.transition = transition
+        self.parallel = parallel
+        self.entered = tokens
+        self.numbers = np.arange(1, tokens + 1)
+        self.arrivals = np.full((tokens, 2), np.nan)
+
+    def advance(self, entering: Floats, log: NDArray[np.void]) -> Floats:
+        """Add tokens, and return the arrival instants of those that the logged firings remove."""
+        arrivals = np.vstack([self.arrivals, entering])
+        clocks = log["clock"][log["transition"] == self.transition]
+        if not self.parallel:
+            self.arrivals = arrivals[len(clocks) :]
+            return arrivals[: len(clocks)]
+        numbers = np.append(self.numbers, self.entered + 1 + np.arange(len(entering)))
+        self.entered += len(entering)
+        leaving = np.searchsorted(numbers, clocks)
+        self.numbers = np.delete(numbers, leaving)
+        self.arrivals = np.delete(arrivals, leaving, axis=0)
+        return arrivals[leaving]
+
+
 class TokenStream(Stream):
     """A long run whose rows hold the number of tokens in a batch and their totals.
 
@@ -75,9 +104,10 @@ class TokenStream(Stream):
         self.ends = [index[p.transition] for p in simulator.rewards if isinstance(p, FiringRate)]
         self.engine.run(0, np.inf)  # resolve a vanishing initial marking first
         self.engine.take_log()
-        # Arrival instants of the tokens in transit; nan for those in the initial marking.
-        tokens = sum(self.engine.marking[places[p]] for p in token_path.places)
-        self.arrivals = np.full((tokens, 2), np.nan)
+        self.queues = []
+        for stage in token_path.stages:
+            tokens = sum(self.engine.marking[places[p]] for p in stage.places)
+            self.queues.append(StageQueue(index[stage.transition], tokens, parallel=stage.parallel))
         self.times: list[Floats] = []  # of each batch
         self.open: Floats = np.zeros(0)
         self._rng = np.random.default_rng(number)
@@ -101,8 +131,9 @@ class TokenStream(Stream):
         self.absorbed = self.simulator.run(self.engine, firings, np.inf) is StopReason.STILL
         self.firings, log = self.engine.firings, self.engine.take_log()
         arrived, departed = (log["instant"][log["transition"] == t] for t in self.ends)
-        matched, self.arrivals = np.split(np.vstack([self.arrivals, arrived]), [len(departed)])
-        high, low = (departed - matched)[~np.isnan(matched[:, 0])].T
+        for queue in self.queues:
+            arrived = queue.advance(arrived, log)
+        high, low = (departed - arrived)[~np.isnan(arrived[:, 0])].T
         self.open = np.append(self.open, (high + low) / float(self.simulator.compiled.ticks))
 
     def _thin(self, times: Floats) -> Floats:
@@ -185,13 +216,17 @@ class TokenDelayEstimation(Estimation):
     def _simulator(self, engine: EngineChoice) -> Simulator:
         delay = self._first_delay()
         self.token_path = find_token_path(self.model.net, delay.first, delay.second)
-        return Simulator(
+        simulator = Simulator(
             self.model.net,
             (FiringRate(delay.first), FiringRate(delay.second)),
             self.options.seed,
             self.control,
             engine,
         )
+        if any(stage.parallel for stage in self.token_path.stages):
+            simulator.clock_rates = None  # the direct method has no clocks to follow
+            simulator.method = "event queue (tokens are followed through several servers)"
+        return simulator
 
     def _batch_totals(self, times: Floats) -> Floats:
         """Total a batch for each measure. Quantiles use the sum of delays, to find the warm-up."""

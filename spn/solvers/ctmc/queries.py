@@ -72,7 +72,7 @@ def special_queries(model: Model) -> tuple[Special, ...]:
 
 def check_queries(model: Model) -> Iterator[Diagnostic]:
     """Yield a diagnostic for each query that exact methods do not support."""
-    yield from check_token_delays(model)
+    yield from check_token_delays(model, exact=True)
     immediate = {t.name for t in model.net.transitions if isinstance(t, Immediate)}
     for atom in special_queries(model):
         match atom:
