@@ -179,8 +179,8 @@ def _window(line: str, column: int, width: int) -> tuple[str, int, int]:
         return line, column, width
     start = max(0, column - 20)
     part = line[start : start + MAX_LINE_LENGTH]
-    left = "…" * (start > 0)
-    right = "…" * (start + MAX_LINE_LENGTH < len(line))
+    left = "…" if start > 0 else ""
+    right = "…" if start + MAX_LINE_LENGTH < len(line) else ""
     return (
         left + part + right,
         column - start + len(left),

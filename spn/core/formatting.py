@@ -192,10 +192,11 @@ def _candidate(
     text = number(float(scaled), digits)
     natural = scale.unit in ("min", "h", "d") and text.isdecimal()
     rounded = abs(Fraction(text) - scaled) > abs(scaled) * Fraction(1, 10**12)
+    penalty = 2 if order > 0 and not natural else 0
     return (
         not scale.low <= abs(scaled) < scale.high,
         rounded,
-        len(text) + 2 * (order > 0 and not natural),
+        len(text) + penalty,
         order,
         _append_unit(text, scale.unit),
     )

@@ -24,11 +24,10 @@ def check_keywords(keywords: Iterable[str], allowed: Collection[str], owner: str
     for name in keywords:
         if name not in allowed:
             suggestion = closest_match(name, sorted(allowed))
-            advice = (
-                f'pass params={{"{name}": ...}}'
-                if "params" in allowed
-                else f"use model.with_params({'NAME' if name == 'params' else name}=...)"
-            )
+            if "params" in allowed:
+                advice = f'pass params={{"{name}": ...}}'
+            else:
+                advice = f"use model.with_params({'NAME' if name == 'params' else name}=...)"
             help = (
                 f"did you mean {suggestion}? " if suggestion else ""
             ) + f"to set a model parameter, {advice} in Python, or use -p on the command line"

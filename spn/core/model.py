@@ -211,10 +211,8 @@ class Model(NotebookDisplay):
             (len(self.net.transitions), "transition"),
             (len(self.net.links), "link"),
         )
-        lines = [
-            f"model {self.name}: "
-            f"{', '.join(f'{n} {what}' + 's' * (n != 1) for n, what in sizes if n) or 'empty'}"
-        ]
+        contents = ", ".join(f"1 {what}" if n == 1 else f"{n} {what}s" for n, what in sizes if n)
+        lines = [f"model {self.name}: {contents or 'empty'}"]
         if self.parameters:
             lines.append(
                 "parameters: "

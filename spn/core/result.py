@@ -163,7 +163,9 @@ class PropertyResult:
     @property
     def verdict(self) -> str:
         """The outcome in one word."""
-        return "undecided" if self.holds is None else "holds" if self.holds else "FAILS"
+        if self.holds is None:
+            return "undecided"
+        return "holds" if self.holds else "FAILS"
 
     def counterexample(self) -> str:
         """Describe the run that violates the property, or return "" if there is none."""

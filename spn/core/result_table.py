@@ -195,12 +195,12 @@ class ResultTable(Tabular):
         self, rows: Sequence[Row], model: str = ""
     ) -> Iterator[tuple[Column, list[str]]]:
         for name, first in self.measures.items():
-            cells = [
-                row.measures[name].in_unit_of(first).cells()
-                if name in row.measures
-                else ("failed" if row.error else "", "")
-                for row in rows
-            ]
+            cells = []
+            for row in rows:
+                if name in row.measures:
+                    cells.append(row.measures[name].in_unit_of(first).cells())
+                else:
+                    cells.append(("failed" if row.error else "", ""))
             heading = model if model and name == self.measure else label_with_unit(name, first.unit)
             yield Column(heading, Align.POINT), [value for value, _ in cells]
             yield Column("", gap=1), [error for _, error in cells]

@@ -46,10 +46,8 @@ class Table:
 
 def cells_wide(text: str) -> int:
     """Return the terminal width of text, allowing for wide and combining characters."""
-    return sum(
-        0 if unicodedata.combining(c) else 2 if unicodedata.east_asian_width(c) in "WF" else 1
-        for c in text
-    )
+    spacing = (c for c in text if not unicodedata.combining(c))
+    return sum(2 if unicodedata.east_asian_width(c) in "WF" else 1 for c in spacing)
 
 
 def format_table(grid: Table) -> str:

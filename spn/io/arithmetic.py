@@ -135,7 +135,10 @@ def split_call(text: str) -> tuple[str, list[str]]:
     parts = [""]
     depth = 0
     for c in match[2]:
-        depth += (c in "([") - (c in ")]")
+        if c in "([":
+            depth += 1
+        elif c in ")]":
+            depth -= 1
         if depth < 0:
             return "", []
         if c == "," and depth == 0:
@@ -192,7 +195,8 @@ class Expression:
 
     def convert(self, tree: Any, depth: int = 0) -> Node:
         """Convert a Lark tree to an expression, limiting the nesting depth."""
-        depth += tree.data in ("group", "call", "unary", "power")
+        if tree.data in ("group", "call", "unary", "power"):
+            depth += 1
         if depth > MAX_DEPTH:
             raise self.error(f"is more than {MAX_DEPTH} levels deep")
         words = [str(child) for child in tree.children if isinstance(child, str)]

@@ -519,13 +519,13 @@ def _attributes(t: Transition, names: Mapping[str, str]) -> dict[str, str]:
     servers = "Infinite" if t.servers == INFINITE else str(t.servers)
     if isinstance(t.distribution, Exponential):
         rate = Number(rational(t.distribution.rate) / scale_of(t, NAME))
-        total_rate = (
-            rate
-            if t.speed == ONE
-            else t.speed
-            if rate == ONE
-            else Binary(BinaryOp.MUL, rate, t.speed)
-        )
+        total_rate: Node
+        if t.speed == ONE:
+            total_rate = rate
+        elif rate == ONE:
+            total_rate = t.speed
+        else:
+            total_rate = Binary(BinaryOp.MUL, rate, t.speed)
         if t.servers != 1 and (value := constant(fold(total_rate))) is not None:
             total_rate = Number(
                 exact(float(value))

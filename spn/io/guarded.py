@@ -218,7 +218,9 @@ def _clocks(t: Timed, net: Net) -> Node:
 
 
 def _multiply(a: Node, b: Node) -> Node:
-    return fold(b if a == ONE else a if b == ONE else Binary(BinaryOp.MUL, a, b))
+    if a == ONE:
+        return fold(b)
+    return fold(a if b == ONE else Binary(BinaryOp.MUL, a, b))
 
 
 def _updates(t: Transition) -> dict[str, Node]:
@@ -252,4 +254,6 @@ def _net_effect(place: str, node: Node) -> Node:
         at = at.left
     if at != Tokens(place):
         return node
-    return at if change == 0 else at + change if change > 0 else at - -change
+    if change == 0:
+        return at
+    return at + change if change > 0 else at - -change

@@ -498,7 +498,9 @@ class _Reader(Importer):
         v = self.scope.variables[ref]
         new = fold(self.scope.expression(value) - Number(Fraction(v.low)))
         change = _change(new, v.place)
-        violations = [new < 0] * v.bounded + ([] if v.high is None else [new > v.high - v.low])
+        violations = [new < 0] if v.bounded else []
+        if v.high is not None:
+            violations.append(new > v.high - v.low)
         if violations and (violation := fold(reduce(or_, violations))) != ZERO:
             self.out_of_range[name][ref] = violation
         # An input arc would block silently where an unbounded variable becomes negative.
@@ -735,7 +737,9 @@ def _unique_name(name: str, used: Counter[str]) -> str:
 
 
 def _conjoin(a: Node, b: Node) -> Node:
-    return b if a == ONE else a if b == ONE else fold(Binary(BinaryOp.AND, a, b))
+    if a == ONE:
+        return b
+    return a if b == ONE else fold(Binary(BinaryOp.AND, a, b))
 
 
 def _product(factors: Sequence[Node]) -> Node:

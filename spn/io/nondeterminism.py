@@ -57,7 +57,8 @@ def find_relevant_choice(
     n_options = np.bincount(state, minlength=n)
     rivals = np.diff(state) == 0
     has_rare_outcomes = rivals.any() and len(first) < len(option)
-    for decades in [1] + [DECADES] * TRIALS * bool(has_rare_outcomes):
+    trials = TRIALS if has_rare_outcomes else 0
+    for decades in [1] + [DECADES] * trials:
         prices = {reward: 10 ** (decades * random.random()) for reward in distinct_rewards}
         gain = np.array([sum(prices[reward] for reward in earned) for earned in rewards])[fired]
         values = np.where(graph.vanishing, 0.0, 10 ** (decades * random.random(n)))

@@ -265,13 +265,10 @@ class _Reader(Importer):
                     "an inhibitor arc leads from a transition to a place",
                     span=e.span,
                 )
-            kind = (
-                ArcKind.INHIBITOR
-                if e.name == "inhibitor-arc"
-                else ArcKind.OUTPUT
-                if leaving
-                else ArcKind.INPUT
-            )
+            if e.name == "inhibitor-arc":
+                kind = ArcKind.INHIBITOR
+            else:
+                kind = ArcKind.OUTPUT if leaving else ArcKind.INPUT
             key = (source, target, kind) if leaving else (target, source, kind)
             multiplicities[key] += 1
             spans[key] = e.span

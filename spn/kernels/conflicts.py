@@ -79,7 +79,8 @@ def set_candidate(
     words[word].bits ^= bit
     candidates.size += change
     candidates.checksum ^= transition.rank
-    candidates.n_weighted += change * transition.weighted
+    if transition.weighted:
+        candidates.n_weighted += change
     while word < candidates.n_words - 1:  # the last node would only repeat the size
         words[word].count += change
         word |= word + 1
@@ -100,7 +101,7 @@ def find_candidate(
         count: Index = 0
         for s in sets[:n_sets]:
             count += sim.words[sim.sets[s].first_word + word + step - 1].count
-        skip: Index = count <= k
+        skip: Index = count <= k  # a branch here could not be predicted
         word += skip * step
         k -= skip * count
         step >>= 1

@@ -169,7 +169,8 @@ def fire(sim: pointer[Simulation], t: Index) -> bint:
         sim.status = Status.UNDEFINED
         sim.culprit = t
         return False
-    sim.state.firings += counted
+    if counted:
+        sim.state.firings += 1
     sim.state.firings_at_instant += 1
     sim.transitions[t].firings += 1
     if sim.logging and counted:

@@ -155,7 +155,9 @@ def check_private_conditions(sim: pointer[Simulation], t: Index) -> bint:
     transition = sim.net.transitions + t
     state = sim.transitions + t
     first: Index = transition.conditions.begin
-    end: Index = transition.conditions.end - (transition.gate >= 0)
+    end: Index = transition.conditions.end
+    if transition.gate >= 0:  # the gate stands for the last condition
+        end -= 1
     count: Index = transition.n_private
     satisfied: bint = True
     for _ in range(count):
@@ -222,7 +224,10 @@ def update_immediate(sim: pointer[Simulation], t: Index) -> void:
         degree = tracked_degree(sim, t)
         enabled = degree != 0
         if degree < 0 or sim.state.n_undefined:
-            sim.state.n_undefined += (degree < 0) - sim.transitions[t].undefined
+            if sim.transitions[t].undefined:
+                sim.state.n_undefined -= 1
+            if degree < 0:
+                sim.state.n_undefined += 1
             sim.transitions[t].undefined = degree < 0
     index: Index = UNGATED + 1 + transition.gate
     if set_candidate(sim, sim.sets + index, transition, enabled):

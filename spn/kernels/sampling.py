@@ -148,7 +148,7 @@ def bisect_right(values: pointer[double], count: Index, x: double) -> Index:
         half = count >> 1
         low += half if values[low + half - 1] <= x else 0
         count -= half
-    return low + (count == 1 and values[low] <= x)
+    return low + 1 if count == 1 and values[low] <= x else low
 
 
 @cfunc

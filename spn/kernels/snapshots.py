@@ -50,7 +50,8 @@ def allocate_simulation(sim: pointer[Simulation], arena: Arena, direct: bint) ->
     """Allocate the state of a simulation and register the regions that snapshots copy."""
     size = sim.net.size
     state = address(sim.state)
-    n_items: Index = 0 if direct else (2 if size.links else 1) * size.transitions + size.groups
+    n_latencies: Index = size.transitions if size.links else 0
+    n_items: Index = 0 if direct else size.transitions + size.groups + n_latencies
     n_members: Index = 0 if direct or size.groups == 0 else span_size(sim.net.timed)
     sim.context = new_context(arena, address(sim.net))
     sim.network = new_network(arena, address(sim.net))

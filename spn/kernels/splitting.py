@@ -243,5 +243,6 @@ class Splitter:
             sums.sum += contribution
             sums.squares += contribution * contribution
             sums.largest = max(sums.largest, contribution)
-            sums.positive += contribution > 0.0
+            if contribution > 0.0:
+                sums.positive += 1
             self.rewards[i].root = 0.0

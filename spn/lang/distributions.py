@@ -108,11 +108,9 @@ def is_distribution(node: ast.Expr, inference: Inference) -> bool:
             "sqrt",
             "ln",
         )
-    symbol = (
-        inference.scope.values.get(node.path[0].text if node.path else node.text)
-        if isinstance(node, ast.Name)
-        else None
-    )
+    if not isinstance(node, ast.Name):
+        return False
+    symbol = inference.scope.values.get(node.path[0].text if node.path else node.text)
     return symbol is not None and symbol.kind is Kind.DIST
 
 
@@ -232,7 +230,9 @@ def _check_composite(
     name = node.function.text
     arguments = node.arguments
     weighted = name in ("mix", "total")
-    count = max(1, len(arguments)) if weighted else 1 if name == "shared" else 2
+    count = 1 if name == "shared" else 2
+    if weighted:
+        count = max(1, len(arguments))
     if name == "maximum" and len(arguments) in (5, 6):  # work, n, start, draw, and fractions
         count = len(arguments)
     if len(arguments) != count or any(

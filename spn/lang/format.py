@@ -77,7 +77,8 @@ def _row(item: Statement | Remark, indent: str) -> _Row:
     cells = [] if item.lead else _cells(item)
     group = "transition" if item.keyword in TRANSITIONS else item.keyword
     array = item.keyword in ("let", "param", "dist") and bool(cells) and cells[0][1].endswith("]")
-    group += "[]" * array  # Their long heads would push the values of scalars far to the right.
+    if array:  # Their long heads would push the values of scalars far to the right.
+        group += "[]"
     if flat is None or len(indent + flat) > WIDTH:
         head = cells[:1] if len(cells) > 1 and cells[1][0] == 1 and not array else []
         return _Row(_wrap(item, indent), head, item, group, trail, item.blank)

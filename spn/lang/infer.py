@@ -105,13 +105,10 @@ class Inference:
                 return Type(self.dimension(dimension))
             case ast.Timed() | ast.Until() | ast.FromTo():
                 return self.infer_query(node, where)
-        what = (
-            "a list"
-            if isinstance(node, ast.ListOf)
-            else "`*`"
-            if isinstance(node, ast.Star)
-            else "a text"
-        )
+        if isinstance(node, ast.ListOf):
+            what = "a list"
+        else:
+            what = "`*`" if isinstance(node, ast.Star) else "a text"
         self.report.error(
             "E0204", f"{what} is not allowed here: {where.what} must be a single value", node.span
         )

@@ -215,7 +215,9 @@ def column_help(name: str, available: list[str]) -> str:
     """Suggest alternatives to an unknown column."""
     near = closest_match(name, available)
     listed = ", ".join(map(quoted, available[:20])) + (" …" if len(available) > 20 else "")
-    return f"did you mean {quoted(near)}?" if near else f"it has {listed}" if available else ""
+    if near:
+        return f"did you mean {quoted(near)}?"
+    return f"it has {listed}" if available else ""
 
 
 def required_columns(works: Mapping[str, Dimension | None], name: str) -> Iterator[str]:

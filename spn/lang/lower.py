@@ -184,13 +184,10 @@ def check_constants(tree: Node, span: Span, report: Report, what: str) -> bool:
     while stack:
         node = stack.pop()
         below = expressions_in(node) or children(node)
-        problem = (
-            _problem(node)
-            if isinstance(node, Number)
-            else _evaluation_problem(node)
-            if children(node)
-            else ""
-        )
+        if isinstance(node, Number):
+            problem = _problem(node)
+        else:
+            problem = _evaluation_problem(node) if children(node) else ""
         if problem:
             report.error("E0408", f"{what} {problem}", getattr(node, "span", None) or span)
             return False

@@ -394,7 +394,9 @@ class _Builder(lark.Transformer[Token, Any]):
         options = dict(more)
         tolerance, absolute = options.get("within", (None, False))
         where = options.get("where", ())
-        end = where[-1] if where else tolerance if tolerance is not None else right
+        end = right if tolerance is None else tolerance
+        if where:
+            end = where[-1]
         return ast.Expect(
             left=left,
             op=BinaryOp(op),

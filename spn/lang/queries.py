@@ -171,7 +171,9 @@ class QueryChecker(Inference):
                 "E0221", f"{quoted(word)} is not a kind of property", p.claim.span, help=help
             )
             return
-        arity = 0 if word in PLAIN_CLAIMS else 2 if word == "leads" else 1
+        arity = 2 if word == "leads" else 1
+        if word in PLAIN_CLAIMS:
+            arity = 0
         if len(p.arguments) != arity or (p.called and arity == 0):
             usage = CLAIM_USAGE.get(word, word)
             takes = ("nothing", "one condition", "two conditions")[arity]
@@ -260,13 +262,12 @@ class QueryChecker(Inference):
             return symbol
         parameters = [s.name.text for s in self.scope.values.values() if s.kind is Kind.PARAM]
         near = self.report.nearest(name.text, parameters)
-        help = (
-            f"did you mean {quoted(near)}?"
-            if near
-            else f"parameters are {', '.join(map(quoted, parameters))}"
-            if parameters
-            else ""
-        )
+        if near:
+            help = f"did you mean {quoted(near)}?"
+        elif parameters:
+            help = f"parameters are {', '.join(map(quoted, parameters))}"
+        else:
+            help = ""
         problem = (
             f"{quoted(name.text)} is a {symbol.kind}"
             if symbol is not None

@@ -372,14 +372,12 @@ def _no_member(kind: Kind, name: ast.Name, scope: Scope, within: str, report: Re
     near = report.nearest(name.text, own)
     if name.text in scope.space(kind):
         help = f"{quoted(name.text)} is a parameter of it: name what it is given"
+    elif near:
+        help = f"did you mean {quoted(near)}?"
+    elif own:
+        help = f"it has {', '.join(map(quoted, own))}"
     else:
-        help = (
-            f"did you mean {quoted(near)}?"
-            if near
-            else f"it has {', '.join(map(quoted, own))}"
-            if own
-            else ""
-        )
+        help = ""
     report.error(
         "E0201",
         f"component {quoted(within)} has no {kind} {quoted(name.text)}",
@@ -649,13 +647,12 @@ def report_undeclared(kind: Kind, name: ast.Name, scope: Scope, report: Report) 
             help=f"an element of an array, or of an instance, has no backquotes: {name.text}",
         )
         return
-    help = (
-        f"did you mean {quoted(near)}?"
-        if near
-        else f"there is a {other} of that name"
-        if other
-        else _how_to_declare(kind, name.text)
-    )
+    if near:
+        help = f"did you mean {quoted(near)}?"
+    elif other:
+        help = f"there is a {other} of that name"
+    else:
+        help = _how_to_declare(kind, name.text)
     report.error("E0201", f"{kind} {quoted(name.text)} is not declared", name.span, help=help)
 
 
@@ -682,11 +679,10 @@ def _unknown_value(name: ast.Name, scope: Scope, report: Report) -> None:
     else:
         near = report.nearest(text, [*scope.values, *UNITS])
         marking = None if near else report.nearest(text, scope.places)
-        help = (
-            f"did you mean {quoted(near)}?"
-            if near
-            else f"did you mean #{quoted(marking)}?"
-            if marking
-            else ""
-        )
+        if near:
+            help = f"did you mean {quoted(near)}?"
+        elif marking:
+            help = f"did you mean #{quoted(marking)}?"
+        else:
+            help = ""
     report.error("E0201", f"{quoted(text)} is not declared", name.span, help=help)

@@ -165,13 +165,12 @@ class _Spacing:
         elif mark and text in (")", "]"):
             self.depth -= 1
         elif mark and text == ":" and self.region == "head":
-            self.region = (
-                "arcs"
-                if self.keyword in TRANSITIONS
-                else "type"
-                if self.keyword in ("param", "let", "component")
-                else "value"
-            )
+            if self.keyword in TRANSITIONS:
+                self.region = "arcs"
+            elif self.keyword in ("param", "let", "component"):
+                self.region = "type"
+            else:
+                self.region = "value"
         elif keyword and text == "in" and self.keyword == "measure" and self.region == "head":
             self.region = "type"
         elif mark and text == "=" and self.keyword == "measure":

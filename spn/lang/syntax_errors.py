@@ -111,9 +111,8 @@ def explain(
     context = _error_context(source, begin, at, expected)
     problem = next(d for rule in RULES if (d := rule(context)) is not None)
     ahead = context.token
-    depth = sum(
-        (t.text in ("(", "[")) - (t.text in (")", "]")) for t in context.before if t.kind == "mark"
-    )
+    marks = [t.text for t in context.before if t.kind == "mark"]
+    depth = sum(map(marks.count, "([")) - sum(map(marks.count, ")]"))
     if (
         begins_statement(ahead, depth)
         and ahead.text in STATEMENTS
@@ -568,12 +567,13 @@ def _two_words(m: ErrorContext) -> Diagnostic | None:
     """Diagnose a declared name with a space, as in ``param big jobs : count``."""
     declared = len(m.before) == 2 and m.keyword in DECLARE_ONE - {"place"} and m.last.kind == "word"
     follows = m.after[0].text if m.after else ""
+    after_name = (":", "=", "(") if m.keyword == "link" else (":", "=")
     if (
         not declared
         or m.token.kind != "word"
         or m.token.first
         or m.token.text in RESERVED
-        or follows not in (":", "=", *("(" * (m.keyword == "link")))
+        or follows not in after_name
     ):
         return None
     text = f"{m.last.text} {m.token.text}"
@@ -988,13 +988,12 @@ def _early_end(m: ErrorContext) -> Diagnostic | None:
 
 
 def _fallback(m: ErrorContext) -> Diagnostic:
-    actual = (
-        f"`{m.token.text}`"
-        if m.token.text.isprintable() and m.token.text
-        else "the end"
-        if not m.token.text
-        else _code(m.token.text)
-    )
+    if not m.token.text:
+        actual = "the end"
+    elif m.token.text.isprintable():
+        actual = f"`{m.token.text}`"
+    else:
+        actual = _code(m.token.text)
     return m.error("E0101", f"unexpected {actual}: expected {_describe_expected(m.expected)}")
 
 

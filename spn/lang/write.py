@@ -71,7 +71,9 @@ def _list(nodes: Iterable[object]) -> str:
 def _name(n: ast.Name) -> str:
     if n.path:
         return ".".join(write(step) for step in n.path)
-    return f"`{n.text}`" if n.in_quotes else n.text if n.text == "%" else _quote(n.text)
+    if n.in_quotes:
+        return f"`{n.text}`"
+    return n.text if n.text == "%" else _quote(n.text)
 
 
 def _quote(name: str) -> str:
@@ -316,9 +318,8 @@ def _measure(m: ast.Measure) -> str:
 
 
 def _expect(e: ast.Expect) -> str:
-    tolerance = (
-        "" if e.tolerance is None else f" within {'abs ' if e.absolute else ''}{_tolerance(e)}"
-    )
+    within = "within abs" if e.absolute else "within"
+    tolerance = "" if e.tolerance is None else f" {within} {_tolerance(e)}"
     where = f" where {_list(e.where)}" if e.where else ""
     return f"expect {_operand(e.left, _SUM)} {e.op} {_operand(e.right, _SUM)}{tolerance}{where}"
 

@@ -99,7 +99,10 @@ class Programs:
         if code not in self.indices:
             height = depth = 0  # upper bounds, which count both sides of a branch
             for op, operand in code:
-                height += 1 if op in _PUSHES else -1 if op in _POPS else 0
+                if op in _PUSHES:
+                    height += 1
+                elif op in _POPS:
+                    height -= 1
                 depth = max(depth, height + (self.depths[int(operand)] if op is Op.CALL else 0))
             self.indices[code] = len(self.depths)
             self.depths.append(depth)

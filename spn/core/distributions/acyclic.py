@@ -15,7 +15,14 @@ from typing import ClassVar
 import numpy as np
 
 from spn.core import budget
-from spn.core.distributions.base import Distribution, Floats, PhaseType, Style, to_floats
+from spn.core.distributions.base import (
+    Distribution,
+    Floats,
+    PhaseType,
+    Style,
+    phases_in_series,
+    to_floats,
+)
 from spn.core.distributions.family import Role, assign, format_call, positive, probabilities
 from spn.core.distributions.random import Source
 
@@ -102,12 +109,7 @@ class Acyclic(Distribution):
         return float(sum(rng.standard_exponential() / r for r in self.rates[i:]))
 
     def phase_type(self) -> PhaseType:
-        n = len(self.rates)
-        rows = (
-            tuple(-r if j == i else r if j == i + 1 else 0.0 for j in range(n))
-            for i, r in enumerate(self.rates)
-        )
-        return PhaseType(alpha=self.alpha, generator=tuple(rows))
+        return phases_in_series(self.rates, self.rates, self.alpha)
 
     def spelling(self, style: Style) -> str:
         return format_call(

@@ -8,6 +8,7 @@ family has its own module and is registered in :mod:`spn.core.distributions.fami
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from datetime import timedelta
 from fractions import Fraction
@@ -145,6 +146,22 @@ class Distribution(ABC):
 ZERO = Fraction(0)
 
 
+def phases_in_series(
+    rates: Sequence[float], onward: Sequence[float], alpha: tuple[float, ...] = ()
+) -> PhaseType:
+    """Return phases that end at ``rates``, of which ``onward`` leads to the next phase.
+
+    Without the initial probabilities ``alpha``, the delay starts in the first phase.
+    """
+    n = len(rates)
+    rows = [[0.0] * n for _ in rates]
+    for i, row in enumerate(rows):
+        row[i] = -rates[i]
+        if i + 1 < n:
+            row[i + 1] = onward[i]
+    return PhaseType(alpha=alpha or (1.0,) + (0.0,) * (n - 1), generator=tuple(map(tuple, rows)))
+
+
 def to_floats(values: Any) -> Floats:
     """Convert numbers to an array, and time differences of Python, NumPy or pandas to seconds.
 
@@ -156,13 +173,11 @@ def to_floats(values: Any) -> Floats:
     if array.dtype.kind == "m":
         return np.asarray(array / np.timedelta64(1, "s"))
     if array.dtype.kind == "O":
-        items: list[Any] = [
-            v.total_seconds()
-            if isinstance(v, timedelta)
-            else to_floats(v)
-            if isinstance(v, np.generic)
-            else v
-            for v in array.flat
-        ]
+        items: list[Any] = list(array.flat)
+        for i, item in enumerate(items):
+            if isinstance(item, timedelta):
+                items[i] = item.total_seconds()
+            elif isinstance(item, np.generic):
+                items[i] = to_floats(item)
         array = np.reshape(items, array.shape)
     return array.astype(float, copy=False)

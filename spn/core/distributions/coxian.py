@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import ClassVar
 
-from spn.core.distributions.base import PhaseType, Style
+from spn.core.distributions.base import PhaseType, Style, phases_in_series
 from spn.core.distributions.family import (
     Arguments,
     Family,
@@ -64,14 +64,8 @@ class Coxian(Markovian):
         return total
 
     def phase_type(self) -> PhaseType:
-        n = len(self.rates)
-        r = self.rates
-        c = self.completion
-        rows = (
-            tuple(-r[i] if j == i else r[i] * (1 - c[i]) if j == i + 1 else 0.0 for j in range(n))
-            for i in range(n)
-        )
-        return PhaseType(alpha=(1.0,) + (0.0,) * (n - 1), generator=tuple(rows))
+        onward = [rate * (1 - c) for rate, c in zip(self.rates, self.completion, strict=False)]
+        return phases_in_series(self.rates, onward)
 
     def encoded(self) -> tuple[int, tuple[float, ...]]:
         return Sampler.COXIAN, self.rates + self.completion

@@ -7,7 +7,14 @@ from typing import ClassVar
 
 import numpy as np
 
-from spn.core.distributions.base import Distribution, Floats, PhaseType, Style, to_floats
+from spn.core.distributions.base import (
+    Distribution,
+    Floats,
+    PhaseType,
+    Style,
+    phases_in_series,
+    to_floats,
+)
 from spn.core.distributions.family import (
     Arguments,
     Family,
@@ -82,10 +89,8 @@ def stage_count(k: Exact | int) -> int:
 
 def stages(k: int, rate: float) -> PhaseType:
     """Return the phase-type representation of k stages of equal rate in series."""
-    rows = (
-        tuple(-rate if j == i else rate if j == i + 1 else 0.0 for j in range(k)) for i in range(k)
-    )
-    return PhaseType(alpha=(1.0,) + (0.0,) * (k - 1), generator=tuple(rows))
+    rates = [rate] * k
+    return phases_in_series(rates, rates)
 
 
 def _by_mean(arguments: Arguments) -> Erlang:

@@ -6,7 +6,7 @@ import math
 from dataclasses import dataclass
 from typing import ClassVar
 
-from spn.core.distributions.base import Distribution, Floats, PhaseType, Style
+from spn.core.distributions.base import Distribution, Floats, PhaseType, Style, phases_in_series
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.family import (
     Arguments,
@@ -59,13 +59,7 @@ class HypoExponential(Distribution):
         return total
 
     def phase_type(self) -> PhaseType:
-        n = len(self.rates)
-        r = self.rates
-        rows = (
-            tuple(-r[i] if j == i else r[i] if j == i + 1 else 0.0 for j in range(n))
-            for i in range(n)
-        )
-        return PhaseType(alpha=(1.0,) + (0.0,) * (n - 1), generator=tuple(rows))
+        return phases_in_series(self.rates, self.rates)
 
     def encoded(self) -> tuple[int, tuple[float, ...]]:
         return Sampler.HYPOEXPONENTIAL, self.rates

@@ -42,7 +42,9 @@ def divide_once(node: Node) -> Node | None:
 
 
 def _times(a: Node, b: Node) -> Node:
-    return a if b is ONE else b if a is ONE else Binary(BinaryOp.MUL, a, b)
+    if b is ONE:
+        return a
+    return b if a is ONE else Binary(BinaryOp.MUL, a, b)
 
 
 def _split(node: Node) -> tuple[Node, Node]:

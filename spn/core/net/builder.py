@@ -286,13 +286,9 @@ def _name(kind: str, name: object) -> str:
 
 def _names(what: str, value: object) -> tuple[str, ...]:
     """Convert a name or an iterable of names to a tuple."""
-    names = (
-        (value,)
-        if isinstance(value, str)
-        else tuple(value)
-        if isinstance(value, Iterable)
-        else None
-    )
+    if isinstance(value, str):
+        return (value,)
+    names = tuple(value) if isinstance(value, Iterable) else None
     if names is None or not all(isinstance(n, str) for n in names):
         raise _value_error(f"{what}: {value!r} is neither a name nor a list of names")
     return names
@@ -309,13 +305,9 @@ def _amount(what: str, value: object) -> Exact:
         raise _value_error(
             f"{what} must be a number in base units (seconds or bytes), got {value!r}"
         )
-    return exact(
-        value
-        if isinstance(value, Fraction)
-        else int(value)
-        if isinstance(value, Integral)
-        else float(value)
-    )
+    if isinstance(value, Fraction):
+        return value
+    return exact(int(value) if isinstance(value, Integral) else float(value))
 
 
 def _servers(name: str, servers: object, default: Servers) -> Servers:

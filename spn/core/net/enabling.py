@@ -46,9 +46,12 @@ def unopposed_condition(t: Transition, net: Net) -> Node:
         is_first = isinstance(t, Timed) or rival.priority > t.priority
         if is_first and not isinstance(rival, Timed) and needed & _inputs(rival).keys():
             further = [x for x in _enabling_terms(rival, net) if x not in terms]
-            obstacles += [Unary(UnaryOp.NOT, _conjunction(further))] * bool(further)
+            if further:
+                obstacles.append(Unary(UnaryOp.NOT, _conjunction(further)))
     progress = nonzero_condition(t.speed if isinstance(t, Timed) else t.weight)
-    return _conjunction(terms + [progress] * bool(places_of(progress)) + obstacles)
+    if places_of(progress):
+        terms = [*terms, progress]
+    return _conjunction(terms + obstacles)
 
 
 def _conjunction(terms: list[Node]) -> Node:

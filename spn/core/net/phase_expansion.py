@@ -326,7 +326,8 @@ class _Expander(ABC):
 
     def branch_count(self, i: int) -> int:
         """Return the number of transitions that leave phase i."""
-        return len(self.moves(i)) + (self.exit(i) > 0)
+        exits = 1 if self.exit(i) > 0 else 0
+        return len(self.moves(i)) + exits
 
     def completion(
         self, text: str, rate: float, branches: int, servers: Servers, arcs: tuple[Arc, ...]
