@@ -25,12 +25,14 @@ PLAIN = {"tokens": 1, "arcs": "a -> b", "delay": "exp(rate = 5)", "back": "exp(r
 CHAINS, EXPRESSIONS, NETS = "tra drn mtx", "prism jani", "pnpro pnml"
 MARKOV, ALL = f"{CHAINS} {EXPRESSIONS}", f"{CHAINS} {EXPRESSIONS} {NETS}"
 GATED, ERLANG = {"arcs": "a, ?g -> b"}, {"delay": "erlang(k = 2, rate = 5)"}
+RENEGING = {"t": "servers inf", "declarations": "timed x : a -> c ~ exp(rate = 1) servers 1"}
 TIE = {"delay": "det(1)", "declarations": "timed x : a -> c ~ det(1)"}
 
 # The attribute, its use, and the formats that preserve it.
 FEATURES = [
     ("initial", {"tokens": 3}, ALL),
     ("capacity", {"tokens": 3, "capacity": "capacity 2"}, ALL),
+    ("order", {**ERLANG, **RENEGING, "tokens": "3 order fifo"}, ""),
     ("kind", GATED, ALL),
     ("kind", {"arcs": "a, !g -> b"}, ALL),
     ("kind", {"arcs": "a, flush h -> b"}, MARKOV),

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import defaultdict
 from dataclasses import dataclass
 
-from spn.core.expr.nodes import Tokens, constant, places_of
+from spn.core.expr.nodes import ONE, Tokens, constant, places_of
 from spn.core.net.model import (
     FLUSH,
     INFINITE,
@@ -30,7 +30,7 @@ from spn.core.net.model import (
 )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(frozen=True, slots=True)
 class ClockedPlace:
     """A place from which a token can be removed while one of its clocks runs.
 
@@ -71,7 +71,7 @@ class ClockedPlace:
 def find_clocked_places(net: Net) -> tuple[ClockedPlace, ...]:
     """Return the places in which it can matter which token leaves.
 
-    :mod:`spn.structural.token_identity` leaves out those that never hold two tokens.
+    :mod:`spn.structural.token_identity` tries harder to prove that they never hold two tokens.
     """
     per_token: dict[str, list[Timed]] = defaultdict(list)
     for t in net.transitions:
@@ -79,17 +79,21 @@ def find_clocked_places(net: Net) -> tuple[ClockedPlace, ...]:
             per_token[name].append(t)
     if not per_token:
         return ()
-    choosers: dict[str, list[Transition]] = defaultdict(list)
+    neighbours: dict[tuple[ArcKind, str], list[Transition]] = defaultdict(list)
     for t in net.transitions:
-        for name in per_token.keys() & {a.place for a in t.arcs if a.kind is INPUT}:
-            if not clocked_input(t) and _chooses_tokens(net, t, name):
-                choosers[name].append(t)
+        for key in {(a.kind, a.place) for a in t.arcs}:
+            neighbours[key].append(t)
     found = []
-    for place in net.places:
-        own = tuple(per_token.get(place.name, ()))
-        others = tuple(choosers.get(place.name, ()))
-        if len(own) + len(others) > 1 and (ageing := tuple(filter(_is_ageing, own))):
-            found.append(ClockedPlace(place=place, per_token=own, ageing=ageing, choosers=others))
+    for name, own in per_token.items():
+        consumers = neighbours[INPUT, name]
+        if len(consumers) < 2 or not (ageing := tuple(filter(_is_ageing, own))):
+            continue
+        if _has_single_token(net, name, neighbours):
+            continue
+        choosers = [t for t in consumers if not clocked_input(t) and _chooses_tokens(net, t, name)]
+        if len(own) > 1 or choosers:
+            place = net.places[place_index(net)[name]]
+            found.append(ClockedPlace(place, tuple(own), ageing, tuple(choosers)))
     return tuple(found)
 
 
@@ -104,6 +108,28 @@ def clocked_input(t: Transition) -> str:
         return ""
     inputs = [a for a in t.arcs if a.kind is INPUT]
     return inputs[0].place if len(inputs) == 1 and constant(inputs[0].multiplicity) == 1 else ""
+
+
+def _has_single_token(
+    net: Net, place: str, neighbours: dict[tuple[ArcKind, str], list[Transition]]
+) -> bool:
+    """Try to extend a place backwards to a set that has at most one token and never gains any.
+
+    This finds the cycle of a single worker without the cost of computing invariants.
+    """
+    index = place_index(net)
+    members = {place}
+    pending = [place]
+    while pending:
+        for t in neighbours[OUTPUT, pending.pop()]:
+            given = [a.multiplicity for a in t.arcs if a.kind is OUTPUT and a.place in members]
+            inputs = [a.place for a in t.arcs if a.kind is INPUT and constant(a.multiplicity)]
+            if given != [ONE] or not inputs:
+                return False
+            if members.isdisjoint(inputs):
+                members.add(inputs[0])
+                pending.append(inputs[0])
+    return sum(net.places[index[name]].initial for name in members) <= 1
 
 
 def _is_ageing(t: Timed) -> bool:
