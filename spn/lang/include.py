@@ -116,7 +116,7 @@ class _Includes:
         for name, tables in setters.items():
             position, array = arrays[name]
             is_redeclared = name in self.redeclared
-            rivals = [include for include, *_ in tables]
+            rivals: list[ast.Statement] = [include for include, *_ in tables]
             if is_redeclared:
                 rivals.append(array)
             kept = [t for t in tables if not any(self._replaces(s, t[0]) for s in rivals)]

@@ -78,7 +78,7 @@ class StageQueue:
         leaving = np.searchsorted(numbers, clocks)
         self.numbers = np.delete(numbers, leaving)
         self.arrivals = np.delete(arrivals, leaving, axis=0)
-        return arrivals[leaving]
+        return np.take(arrivals, leaving, axis=0)
 
 
 class TokenStream(Stream):
@@ -130,7 +130,9 @@ class TokenStream(Stream):
         firings = min(CHUNK, math.ceil(per_token * max(FIRST_BATCH, self.batch - len(self.open))))
         self.absorbed = self.simulator.run(self.engine, firings, np.inf) is StopReason.STILL
         self.firings, log = self.engine.firings, self.engine.take_log()
-        arrived, departed = (log["instant"][log["transition"] == t] for t in self.ends)
+        arrived, departed = (
+            log["instant"].compress(log["transition"] == t, axis=0) for t in self.ends
+        )
         for queue in self.queues:
             arrived = queue.advance(arrived, log)
         high, low = (departed - arrived)[~np.isnan(arrived[:, 0])].T

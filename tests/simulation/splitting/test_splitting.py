@@ -311,3 +311,12 @@ def test_transient_event_that_no_path_reaches(text: str, importance: str | None,
 def test_long_run_takes_no_replications() -> None:
     with pytest.raises(AnalysisError, match="not from replications"):
         splitting(spn.parse(QUEUE + "measure x = P(#q >= 20)"), replications=100)
+
+
+def test_tokens_keep_their_clocks_in_split_paths() -> None:
+    """The population is Poisson, with the mean 2 * E(min(uniform(0, 2), 1)) = 1.5."""
+    model = spn.parse("""units none  place q  timed arrive : -> q ~ exp(rate = 2)
+        timed reply : q -> ~ uniform(0, 2)  servers inf  timed timeout : q -> ~ det(1)  servers inf
+        measure crowded = P(#q >= 9)""")
+    exact = sum(math.exp(-1.5) * 1.5**k / math.factorial(k) for k in range(9, 30))
+    assert near(splitting(model, "#q", seed=1, precision=0.15), "crowded", exact)
