@@ -39,6 +39,7 @@ UNIX_FLAGS = [
     "-fno-wrapv",
     "-fno-tree-vectorize",  # most loops have one to three steps
     "--param=max-inline-insns-single=300",  # make GCC follow @inline; Clang ignores this
+    "--param=inline-unit-growth=80",  # also where that makes the module larger
     '-DCYTHON_SMALL_CODE=__attribute__((cold,optimize("O0")))',  # import code; builds faster
 ]
 

@@ -297,7 +297,7 @@ def start_token_clock(sim: pointer[Simulation], t: Index, token: Index) -> void:
         return
     if own.is_suspended:
         own.is_suspended = False
-        run_clock(sim, t, own.suspended, not sim.net.transitions[t].repeats_work)
+        run_clock(sim, t, address(own.suspended), not sim.net.transitions[t].repeats_work)
     else:
         start_clock(sim, t, token)
     own.slot = count_running(sim, t)
@@ -334,14 +334,14 @@ def start_clock(sim: pointer[Simulation], t: Index, token: Index) -> void:
         clock.work = draw_work(sim, t)
         clock.number = state.draws
     clock.token = token
-    run_clock(sim, t, clock, resumes)
+    run_clock(sim, t, address(clock), resumes)
 
 
 @cfunc
 @inline
 @nogil
 @exceptval(check=False)
-def run_clock(sim: pointer[Simulation], t: Index, clock: Clock, resumes: bint) -> void:
+def run_clock(sim: pointer[Simulation], t: Index, clock: pointer[Clock], resumes: bint) -> void:
     """Let a clock run from where it was suspended, or from the start of its latency and work."""
     transition = sim.net.transitions + t
     if not resumes:
@@ -355,7 +355,7 @@ def run_clock(sim: pointer[Simulation], t: Index, clock: Clock, resumes: bint) -
     else:
         clock.due = add_ticks(start, transition.latency if clock.delayed else clock.work)
     clock.origin = sim.state.firings
-    insert_clock(sim, t, clock)
+    insert_clock(sim, t, clock[0])
 
 
 @cfunc
