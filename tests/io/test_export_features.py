@@ -71,6 +71,9 @@ FEATURES = [
 ]
 
 
+parse = cache(spn.parse)
+
+
 def build(changes, to):
     text = NET.format_map(
         dict.fromkeys(("capacity", "declarations", "t", "i", "v"), "") | PLAIN | changes
@@ -78,7 +81,7 @@ def build(changes, to):
     if to == "prism":  # It has no immediate transitions.
         text = text.replace("immediate j : c -> b", "").replace("immediate i", "timed i")
         text = text.replace("c -> a", "c -> a ~ exp(rate = 1)")
-    return spn.parse(text)
+    return parse(text)
 
 
 @cache
@@ -105,7 +108,7 @@ def test_the_table_covers_every_attribute_and_format():
     assert {t.key for t in TARGETS} == set(ALL.split())
 
 
-@pytest.mark.parametrize("to", ["spn", *ALL.split()])
+@pytest.mark.parametrize("to", ["spn", "tra", *EXPRESSIONS.split(), *NETS.split()])
 @pytest.mark.parametrize(("attribute", "changes", "formats"), FEATURES)
 def test_a_feature_is_preserved_or_rejected(attribute, changes, formats, to):
     model = build(changes, to)
@@ -115,8 +118,8 @@ def test_a_feature_is_preserved_or_rejected(attribute, changes, formats, to):
         return
     files = serialize_model(model, to).files
     if to == "spn":
-        assert spn.parse(files[""]).net.transitions == model.net.transitions
-        assert spn.parse(files[""]).net.places == model.net.places
+        again = spn.parse(files[""]).net
+        assert (again.places, again.transitions) == (model.net.places, model.net.transitions)
     elif to == "tra":  # drn and mtx write the same chain, and prism the same commands as jani
         assert solve_chain(files) == pytest.approx(mean_tokens(model.net), rel=1e-8)
     elif to in ("pnpro", "pnml", "jani"):

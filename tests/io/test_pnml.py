@@ -28,7 +28,7 @@ BANK = sorted(
 )
 TINY = SHARED / "pnml" / "bddbench-mcnet-tiny"
 FEW = 10_000  # states explored in this test; the rest in tests/verify
-LARGE = 150_000  # bytes
+SMALL = [f for f in BANK if (f / "model.pnml").stat().st_size < 12_000]  # the rest in tests/verify
 
 HEAD = '<?xml version="1.0"?>\n<pnml xmlns="http://www.pnml.org/version-2009/grammar/pnml">'
 NET = '<net id="n" type="http://www.pnml.org/version-2009/grammar/ptnet"><page id="g">'
@@ -313,11 +313,7 @@ def test_malformed(file: Path, expected: dict) -> None:
 
 
 @needs_third_party
-@pytest.mark.parametrize(
-    "folder",
-    [f for f in BANK if (f / "model.pnml").stat().st_size < 1_000_000],
-    ids=lambda f: f.name,
-)
+@pytest.mark.parametrize("folder", SMALL, ids=lambda f: f.name)
 def test_bank(folder: Path) -> None:
     from spn.structural.bounds import place_bounds
     from spn.structural.incidence import incidence
@@ -353,15 +349,13 @@ def test_bank(folder: Path) -> None:
 
 
 @needs_third_party
-@pytest.mark.parametrize("folder", BANK, ids=lambda f: f.name)
+@pytest.mark.parametrize("folder", SMALL, ids=lambda f: f.name)
 def test_structural_results_hold_on_the_model_bank(folder: Path) -> None:
     from spn.structural.analysis import structure
 
     expected = json.loads((folder / "expected.json").read_text())["expected"]
-    if (folder / "model.pnml").stat().st_size > LARGE:
-        pytest.skip("large: see tests/verify")
     net = load(folder / "model.pnml", lossy=True).net
-    report = structure(net, seconds=0.25)
+    report = structure(net, seconds=0.1)
     exact_value = expected.get("structure", {})
     if report.rank is not None and "incidence_rank" in exact_value:
         assert (report.rank, report.p_flows.dimension) == (

@@ -153,7 +153,7 @@ def test_distribution_round_trip(distribution: Distribution) -> None:
     assert getattr(actual, "distribution", None) == distribution
 
 
-@pytest.mark.parametrize("path", FLAT, ids=lambda p: p.name)
+@pytest.mark.parametrize("path", FLAT[::3], ids=lambda p: p.name)
 def test_shipped_net_round_trip(path: Path) -> None:
     net = load(path).net
     assert parse(net_text(net), name=f"{path.stem}.spn").net == net

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import random
+import string
 from pathlib import Path
 
 import pytest
@@ -150,7 +151,7 @@ def test_random_token_sequences_never_crash(pieces: list[str], between: str) -> 
     parses(between.join(pieces))
 
 
-@given(st.text(max_size=60))
+@given(st.text(string.printable + "\0\ufeffµé²☃\U0001f600", max_size=60))
 def test_random_text_never_crashes(text: str) -> None:
     parses(text)
 

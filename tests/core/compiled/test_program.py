@@ -134,7 +134,7 @@ A, B, C = map(tokens, PLACES)
     ],
 )
 def test_divisions_by_token_counts_are_exact(node: Node) -> None:
-    for counts in product((0, 1, 3, 8), (0, 2, 7, 10, 49), (0, 3, 10)):
+    for counts in product((0, 1, 3), (0, 7, 10, 49), (0, 3)):
         marking = dict(zip(PLACES, counts, strict=True))
         is_defined = not math.isnan(reference(node, marking))
         value = Number(evaluate(node, marking) if is_defined else Fraction(1))

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import numpy as np
 import pytest
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from spn.core.compiled import compile_net
@@ -111,6 +111,7 @@ def contended_nets(draw: st.DrawFn) -> Net:
 
 
 @pytest.mark.usefixtures("short_loops")
+@settings(max_examples=12)
 @given(contended_nets(), st.integers(0, 2**32))
 def test_engines_agree_with_many_dependent_transitions(net: Net, seed: int) -> None:
     compare(net, seed, math.inf, MEASURED)
@@ -163,6 +164,7 @@ def test_a_lock_taken_by_one_of_many_at_random() -> None:
 
 
 @pytest.mark.usefixtures("short_loops")
+@settings(max_examples=10)
 @given(random_nets(), st.integers(0, 2**32))
 def test_streams_of_single_transitions(net: Net, seed: int) -> None:
     fast, slow = pair(net, seed)

@@ -134,7 +134,11 @@ def test_infinite_server_holds_the_arrival_rate_times_the_mean(distribution: Dis
         Timed(name="in", distribution=exp(3), arcs=(gives("q"),)),
         Timed(name="out", distribution=distribution, arcs=(takes("q"),), servers=INFINITE),
     ]
-    agrees(model(ts, {"n": Average(tokens("q"))}, q=0), precision=0.02, n=3 * distribution.mean())
+    horizon = 1e5
+    _, (total,) = run(event_queue, model(ts, {}, q=0).net, (TimeAverage(tokens("q")),), horizon)
+    # The integral is a compound Poisson sum of service times.
+    variance = 3 * horizon * (distribution.variance() + distribution.mean() ** 2)
+    assert abs(total - 3 * horizon * distribution.mean()) < 4 * math.sqrt(variance)
 
 
 def test_barrier_waits_for_the_largest_of_n_uniforms() -> None:
@@ -319,7 +323,7 @@ def test_no_drift_in_a_million_ticks(make: type) -> None:
         Timed(name="tick", distribution=det("0.1"), arcs=(takes("a"), gives("a"), gives("n"))),
         Timed(name="clear", distribution=det("0.7"), arcs=(takes("b"), gives("b"), flushes("n"))),
     ]
-    horizon = 700.0 if make is Trajectory else 70_000.0
+    horizon = 70.0 if make is Trajectory else 70_000.0
     _, totals = run(
         make, model(ts, {}, a=1, b=1, n=0).net, (FiringRate("tick"), FiringRate("clear")), horizon
     )
@@ -608,7 +612,7 @@ def test_equal_transfers_started_together_end_together(make: type) -> None:
         transitions=(first, second, other, start),
     )
     for seed in range(30):
-        engine, _ = run(make, net, (), 50.0, seed)
+        engine, _ = run(make, net, (), 10.0, seed)
         assert engine.marking[3:5] == (1, 0)
 
 

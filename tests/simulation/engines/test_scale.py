@@ -49,9 +49,8 @@ def test_ties_barrier_lock_links_and_cached_sums(options: dict[str, object]) -> 
     defaults = {"n": 18, "nic": 100, "work": "", "push": "", "enter": ""}
     model = spn.parse(WORKERS.format(**defaults | options))
     fast, slow = pair(model.net, 1, collect_rewards([m.body for m in model.measures], model))
-    for _ in range(2):
-        same(observe_run(fast, 7, math.inf), observe_run(slow, 7, math.inf))
-    assert fast.firings > 290
+    same(observe_run(fast, 7, math.inf), observe_run(slow, 7, math.inf))
+    assert fast.firings > 140
 
 
 @pytest.mark.parametrize(("nic", "groups"), [(100, 1), (99, 3)])

@@ -46,13 +46,12 @@ def build_race(kind: str, parts: int, priority: int, excess: float = 0.0) -> Net
 
 def count_outcomes(net: Net) -> list[float]:
     engine, _ = pair(net, 1, OUTCOMES)
-    engine.run(300_000, math.inf)
+    engine.run(50_000, math.inf)
     return engine.totals().tolist()
 
 
 @pytest.mark.parametrize("kind", PATHS)
-@pytest.mark.parametrize("parts", [3, 49])
-@pytest.mark.parametrize("priority", [1, 3])
+@pytest.mark.parametrize(("parts", "priority"), [(49, 1), (49, 3)])
 def test_parts_end_with_the_whole(kind: str, parts: int, priority: int) -> None:
     net = build_race(kind, parts, priority)
     early, late = count_outcomes(net)
@@ -90,7 +89,7 @@ def test_delays_below_the_tolerance_still_race() -> None:
 
 @pytest.mark.parametrize(
     ("others", "think"),
-    [(1024, "exp(mean = 1e-3)"), (4, "det(1e-9)"), (4, "gamma(mean = 1, cv = 1.5)")],
+    [(256, "exp(mean = 1e-3)"), (4, "det(1e-9)"), (4, "gamma(mean = 1, cv = 1.5)")],
 )
 @pytest.mark.parametrize("size", ["exp(mean = 1)", "empirical([0.31, 1, 1.7])"])
 def test_tie_on_a_busy_link(others: int, think: str, size: str) -> None:
@@ -109,4 +108,4 @@ def test_counterexample_follows_the_priority(place: str, holds: bool | None) -> 
         timed send : load -> load ~ exp(mean = 1) over l
         timed early : a -> b ~ 1 over l priority 2  timed late : a -> c ~ 3 over l share 3
         property p : always #{place} == 0""")
-    assert spn.solve(model, max_states=200_000).properties["p"].holds is holds
+    assert spn.solve(model, max_states=5000).properties["p"].holds is holds

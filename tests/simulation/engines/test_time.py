@@ -11,8 +11,10 @@ from scipy import stats
 
 import spn
 from spn.core.errors import AnalysisError
+from spn.core.measure import FiringRate
 from spn.simulation.engines import instants
 from tests.oracles import simulator as oracle
+from tests.simulation.engines.test_agreement import pair
 
 ENGINES = pytest.mark.parametrize("engine", ["python", "compiled"])
 
@@ -60,6 +62,13 @@ TIED_WORK = {
 }
 
 
+def count_firings(model: spn.Model, engine: str, transition: str) -> float:
+    compiled, reference = pair(model.net, 1, [FiringRate(transition)])
+    trajectory = reference if engine == "python" else compiled
+    trajectory.run(10**6, 1e5)
+    return trajectory.totals()[0]
+
+
 @ENGINES
 @pytest.mark.parametrize("work", TIED_WORK)
 @pytest.mark.parametrize(("priority", "loser"), [(1, "work"), (3, "timeout")])
@@ -76,9 +85,8 @@ def test_priority_decides_ties_after_continuous_delays(
         timed proceed : paused -> ~ det(0.1 s)
         timed timeout : job -> done ~ det(0.3 s) priority 2
         {TIED_WORK[work]} priority {priority}
-        measure lost = throughput({loser})
     """)
-    assert spn.simulate(model, seed=1, horizon=1e5, replications=2, engine=engine)["lost"] == 0
+    assert count_firings(model, engine, loser) == 0
 
 
 @ENGINES
@@ -204,9 +212,8 @@ def test_variable_scale_or_speed_meets_a_deadline(engine, timing, tokens, deadli
             place todo = 11, k = {tokens}, armed = 1, late
             timed step : todo, ?k -> ~ det(1 s) {timing} servers 1 priority {priority}
             timed check : armed, ?todo -> late ~ det({deadline}) priority 2
-            measure missed = E(#late) at 20 s
         """)
-        assert spn.simulate(model, seed=1, engine=engine)["missed"] == late
+        assert count_firings(model, engine, "check") == late
 
 
 @pytest.mark.parametrize("method", ["deterministic", "simulate"])

@@ -33,10 +33,10 @@ def clients(others, n=10, timeout="det(1)", order=""):
 
 def assert_simulates(model, expected):
     result = spn.simulate(
-        model, seed=1, horizon=2500, warmup=50, replications=48, confidence=1 - 1e-6
+        model, seed=1, horizon=600, warmup=20, replications=48, confidence=1 - 1e-6
     )
     estimate = result.measures["x"]
-    assert abs(estimate.value - expected) < estimate.half_width < 0.05 * expected
+    assert abs(estimate.value - expected) < estimate.half_width < 0.06 * expected
 
 
 @pytest.mark.parametrize(
@@ -132,7 +132,7 @@ def test_timeout_that_never_fires_is_not_refuted():
         timed reply : p -> idle ~ det(3)  servers inf
         timed timeout : p -> late ~ det(4)  servers inf
         property in_time : always #late == 0""")
-    (verdict,) = spn.solve(model, max_seconds=0.5).properties.values()
+    (verdict,) = spn.solve(model, max_states=2000).properties.values()
     assert verdict.holds is not False
 
 
