@@ -78,7 +78,8 @@ class StageQueue:
         leaving = np.searchsorted(numbers, clocks)
         self.numbers = np.delete(numbers, leaving)
         self.arrivals = np.delete(arrivals, leaving, axis=0)
-        return np.take(arrivals, leaving, axis=0)
+        departures: Floats = np.take(arrivals, leaving, axis=0)
+        return departures
 
 
 class TokenStream(Stream):
