@@ -41,7 +41,7 @@ from spn.structural.marked_graph import (
     is_live_marked_graph,
     precedence_graph,
 )
-from spn.structural.token_identity import check_token_order
+from spn.structural.token_identity import check_inherited_clocks, check_token_order
 
 MAX_STEPS = 20_000  # transitions examined per search
 
@@ -59,7 +59,7 @@ class SourceHints:
 
 
 def lint_net(net: Net, hints: SourceHints) -> Iterator[Diagnostic]:
-    """Yield warnings W0301 to W0309, with source locations."""
+    """Yield warnings W0301 to W0310, with source locations."""
     yield from _check_dead_nodes(net, hints)
     yield from _check_servers(net, hints)
     yield from list(_check_joint_rows(net)) or _check_overlapping_steps(net)
@@ -70,6 +70,7 @@ def lint_net(net: Net, hints: SourceHints) -> Iterator[Diagnostic]:
     yield from _check_sources(net, hints)
     yield from _check_tie_breakers(net)
     yield from check_token_order(net)
+    yield from check_inherited_clocks(net)
 
 
 def lint_built_model(model: Model) -> Model:

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import product
 
 from spn.core.errors import Diagnostic, Severity
 from spn.core.expr.nodes import tokens
-from spn.core.net.model import INPUT, Net, Transition
+from spn.core.net.model import INPUT, OUTPUT, ArcKind, Net, Transition, immediate_transitions
 from spn.core.net.token_clocks import ClockedPlace, find_clocked_places, find_identity_places
 from spn.structural.bounds import bounds, refilled_once
 from spn.structural.incidence import constant
@@ -38,6 +39,31 @@ def check_token_order(net: Net) -> Iterator[Diagnostic]:
                 "`order random` if a random one does",
                 severity=Severity.WARNING,
             )
+
+
+def check_inherited_clocks(net: Net) -> Iterator[Diagnostic]:
+    """Warn if a queued job replaces a finished one at once, and so continues its timeout."""
+    for clocked in find_clocked_places(net):
+        place = clocked.place.name
+        for t, admit in product(clocked.per_token, immediate_transitions(net)):
+            inherited = [u.name for u in clocked.ageing if u is not t and u.name not in t.resets]
+            released = _list_places(t, OUTPUT)
+            needed = _list_places(admit, INPUT)
+            takes_next_job = needed & released and needed - released
+            if inherited and takes_next_job and place in _list_places(admit, OUTPUT):
+                yield Diagnostic(
+                    code="W0310",
+                    message=f"{admit.name} can refill {place} in the instant in which {t.name} "
+                    f"fires, so the new token continues the old one's clock of {inherited[0]}",
+                    span=admit.span,
+                    help=f"to start new clocks, make {admit.name} timed, with ~ det(0 s)",
+                    severity=Severity.WARNING,
+                )
+                break
+
+
+def _list_places(t: Transition, kind: ArcKind) -> set[str]:
+    return {arc.place for arc in t.arcs if arc.kind is kind}
 
 
 def _may_leave_tokens(net: Net, t: Transition, place: str) -> bool:
