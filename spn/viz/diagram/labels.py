@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 from fractions import Fraction
@@ -59,6 +60,11 @@ def transition_lines(
     return timing + _common_lines(transition)
 
 
+def _expression_text(node: Node) -> str:
+    """Format an expression with its long decimals rounded, as in ``2.01 * #queue``."""
+    return re.sub(r"\d+\.\d{5,}", lambda match: number(float(match[0]), 3), to_text(node))
+
+
 def _timed_lines(t: Timed, units: Units, framed: Mapping[str, Link] | None) -> tuple[str, ...]:
     transfer = () if t.transfer is None else _transfer_lines(t.transfer, units, framed or {})
     return (
@@ -73,11 +79,11 @@ def _timed_lines(t: Timed, units: Units, framed: Mapping[str, Link] | None) -> t
 def _common_lines(t: Transition) -> tuple[str, ...]:
     lines = []
     if t.guard is not None:
-        lines.append(f"[{to_text(t.guard)}]")
+        lines.append(f"[{_expression_text(t.guard)}]")
     if t.priority != 1:
         lines.append(f"priority {t.priority}")
     if t.weight != ONE:
-        lines.append(f"weight {to_text(t.weight)}")
+        lines.append(f"weight {_expression_text(t.weight)}")
     if t.resets:
         lines.append(f"resets {', '.join(t.resets)}")
     return tuple(lines)
@@ -103,7 +109,7 @@ def _is_rate(t: Timed) -> bool:
 
 
 def _rate(speed: Node, units: Units) -> str:
-    text = to_text(speed)
+    text = _expression_text(speed)
     if units.rate == NUMBER:
         return f"rate {text}"
     return f"{text}/s" if text.replace("#", "").replace(".", "").isalnum() else f"({text})/s"
@@ -112,12 +118,12 @@ def _rate(speed: Node, units: Units) -> str:
 def _scale_suffix(t: Timed) -> str:
     if t.scale == ONE:
         return ""
-    text = to_text(t.scale)
+    text = _expression_text(t.scale)
     return f" × {text}" if isinstance(t.scale, Number) else f" × ({text})"
 
 
 def _speed_lines(t: Timed, units: Units) -> tuple[str, ...]:
-    return () if t.speed == ONE or _is_rate(t) else (f"speed {to_text(t.speed)}",)
+    return () if t.speed == ONE or _is_rate(t) else (f"speed {_expression_text(t.speed)}",)
 
 
 def _transfer_lines(
@@ -125,7 +131,7 @@ def _transfer_lines(
 ) -> tuple[str, ...]:
     lines = []
     if transfer.share != ONE:
-        lines.append(f"share {to_text(transfer.share)}")
+        lines.append(f"share {_expression_text(transfer.share)}")
     if transfer.cap is not None and not any(
         framed[name].capacity <= transfer.cap for name in transfer.links if name in framed
     ):
