@@ -10,6 +10,7 @@ import re
 import stat
 import tempfile
 from contextlib import suppress
+from functools import cache
 from pathlib import Path
 
 from spn.core.errors import DataError, make_error
@@ -18,6 +19,7 @@ from spn.core.source import Source
 _PACKAGE = Path(__file__).resolve().parents[1]
 
 
+@cache
 def folder(name: str) -> Path:
     """Return a bundled folder, such as ``grammar`` or ``models``, or raise DataError."""
     for parent in (_PACKAGE.parent, _PACKAGE / "_data"):

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from fractions import Fraction
-from functools import lru_cache, partial
+from functools import cache, lru_cache, partial
 from pathlib import Path
 from typing import Any, TextIO
 
@@ -665,6 +665,13 @@ def _read(path: Path) -> Source:
     return _source(str(path), _decode(data, path))
 
 
+@cache
+def _read_bundled(folder: Path, file: str) -> Source | None:
+    """Read an import of a bundled model only once, since a prediction builds dozens of nets."""
+    path = folder / file
+    return _read(_normalise(path)) if path.is_file() else None
+
+
 def _read_bytes(path: Path) -> bytes:
     if path == STDIN:
         return _read_stdin(sys.stdin)
@@ -808,6 +815,9 @@ class Files(Resolver, Reader):
         The search order is the importer's directory, the working directory and the bundled models.
         """
         beside = self._folders.get(importer.name, self.base)
+        if resources.is_bundled(importer) and (bundled := _read_bundled(beside, file)):
+            self._folders[bundled.name] = Path(bundled.name).parent
+            return bundled
         for path in (beside / file, find(file)):
             if path.is_file():
                 source = _read(_normalise(path))

@@ -30,7 +30,10 @@ def solve(name, measure="step_time", precision=0.005, **params):
     model = spn.load(f"sgd/{name}.spn", params=params)
     assert not model.warnings
     model = replace(
-        model, properties=(), measures=tuple(m for m in model.measures if m.name == measure)
+        model,
+        properties=(),
+        overrides=(),
+        measures=tuple(m for m in model.measures if m.name == measure),
     )
     method = "auto" if params.get("spread") == 0 or name == "checkpoint" else "simulate"
     return spn.solve(
