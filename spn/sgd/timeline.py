@@ -8,6 +8,7 @@ so their positions do not depend on the network or on other workers.
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass, field
@@ -382,7 +383,9 @@ class _Worker:
         return windows
 
     def _within(self, records: Ints, begin: int, end: int) -> Ints:
-        first, last = np.searchsorted(self.launched[records], (begin, end))
+        # Gathering the launch times of all records for each step would take quadratic time.
+        first = bisect_left(records, begin, key=self.launched.item)
+        last = bisect_left(records, end, key=self.launched.item)
         return records[first:last]
 
     def measure(self, worker: int, number: int, begin: int, end: int) -> Step:

@@ -22,6 +22,8 @@ def dependencies_of_flows(flows: Ints, columns: Columns) -> Ints:
         return NO_DEPENDENCIES
     order = np.lexsort((columns.start_ns, columns.thread))
     bounds = np.searchsorted(columns.thread[order], np.arange(int(columns.thread.max()) + 2))
+    starts = columns.start_ns[order]
+    ends = starts + columns.duration_ns[order]
     last: dict[int, int] = {}
     pairs = []
     for flow, _, thread, timestamp, enclosing in flows[
@@ -29,12 +31,13 @@ def dependencies_of_flows(flows: Ints, columns: Columns) -> Ints:
     ].tolist():
         if thread + 1 >= len(bounds):
             continue
-        on_thread = order[bounds[thread] : bounds[thread + 1]]
-        record = (
-            _enclosing_record(on_thread, columns, timestamp)
-            if enclosing
-            else _next_record(on_thread, columns, timestamp)
-        )
+        on_thread = slice(bounds[thread], bounds[thread + 1])
+        if enclosing:
+            record = _enclosing_record(
+                order[on_thread], starts[on_thread], ends[on_thread], timestamp
+            )
+        else:
+            record = _next_record(order[on_thread], starts[on_thread], timestamp)
         if record < 0:
             continue
         if flow in last and last[flow] != record:
@@ -43,18 +46,17 @@ def dependencies_of_flows(flows: Ints, columns: Columns) -> Ints:
     return np.array(pairs, dtype=np.int64).reshape(-1, 2)
 
 
-def _enclosing_record(on_thread: Ints, columns: Columns, timestamp: int) -> int:
-    at = int(np.searchsorted(columns.start_ns[on_thread], timestamp, side="right")) - 1
+def _enclosing_record(records: Ints, starts: Ints, ends: Ints, timestamp: int) -> int:
+    at = int(starts.searchsorted(timestamp, side="right")) - 1
     for i in range(at, max(-1, at - _MAX_LOOKBACK), -1):
-        record = int(on_thread[i])
-        if columns.start_ns[record] + columns.duration_ns[record] >= timestamp:
-            return record
+        if ends[i] >= timestamp:
+            return int(records[i])
     return -1
 
 
-def _next_record(on_thread: Ints, columns: Columns, timestamp: int) -> int:
-    at = int(np.searchsorted(columns.start_ns[on_thread], timestamp, side="left"))
-    return int(on_thread[at]) if at < len(on_thread) else -1
+def _next_record(records: Ints, starts: Ints, timestamp: int) -> int:
+    at = int(starts.searchsorted(timestamp))
+    return int(records[at]) if at < len(records) else -1
 
 
 def count_partial_overlaps(
