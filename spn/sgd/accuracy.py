@@ -12,6 +12,7 @@ from scipy import special
 from spn.core.distributions.base import SAMPLES_PER_MEMBER, largest_supported_group
 from spn.core.formatting import count, join_names
 from spn.core.model import Parameter
+from spn.io.loading import list_own_declarations
 from spn.sgd.configuration import NEGLIGIBLE, Configuration, follows_schedule, has_barrier
 from spn.sgd.inputs import Inputs
 from spn.sgd.job import PIPELINES, Job
@@ -39,8 +40,14 @@ SINGLE_STEP_ERROR = 0.15  # of a mean that rests on one step
 ONE_LAYER = "the step is one layer; set -p layers=N to overlap it"
 _LISTED = (
     "compute", "update", "size", "bandwidth", "delay", "bucket", "bound", "period", "prefetch",
-    "microbatches", "activation", "algorithm", "sharing", "order", "overlap",
+    "microbatches", "activation", "algorithm", "sharing", "order", "overlap", "backups", "needed",
+    "neighbours", "chunks", "deferred", "lifetime", "saving", "downtime", "loading", "interval",
 )  # fmt: skip
+# These are listed unless they have the value at which they have no effect.
+_NEUTRAL = {
+    "accumulation": 1, "compression": 1, "run_length": 1, "slowest": 1, "per_node": 1,
+    "unfairness": 0, "interference": 0, "slow_every": 0,
+}  # fmt: skip
 
 
 def sampling_error(job: Job, attribute: str) -> float:
@@ -145,16 +152,10 @@ def list_assumptions(
 ) -> Iterator[Assumption]:
     """Yield the inputs of the models with their origins. ``fitted`` maps names to remarks."""
     job, sources = inputs.job, {name: source for name, (_, source) in inputs.network().items()}
-    detected = {name for configuration in configurations for name in configuration.values}
-    detected |= set(job.settings if job else ())
-    unusual = [
-        n
-        for n in ("accumulation", "compression", "run_length")
-        if n in parameters and parameters[n].value != 1
-    ]
-    if "per_node" in inputs.params:
-        unusual.append("local_bandwidth")
+    detected = set(sources)
+    sources |= {} if job else _describe_defaults(configurations)
     if job:
+        detected.update(job.settings, *(c.values for c in configurations))
         # A log of several workers is fitted as a run of the first mechanism.
         is_fitted_log = job.logged_workers > 1 and "compute" in fitted
         mechanism = configurations[0].mechanism if is_fitted_log else job.mechanism
@@ -182,13 +183,14 @@ def list_assumptions(
         and parameters["operations"].value == 1
         and not (job and job.has_layers)
     )
-    for name in dict.fromkeys([*_LISTED, *unusual, *sources, *inputs.params]):
+    for name in dict.fromkeys([*_LISTED, *_list_unusual(parameters), *sources, *inputs.params]):
         if name not in parameters:
             if name in inputs.params:
                 yield Assumption(name, str(inputs.params[name]), str(inputs.params[name]), "given")
             continue
         p = parameters[name]
-        p = replace(p, value=inputs.per_node) if name == "per_node" else p
+        is_given_node = name == "per_node" and name in inputs.params
+        p = replace(p, value=inputs.per_node) if is_given_node else p
         entry = (
             name,
             p.word or float(p.value),
@@ -217,6 +219,24 @@ def list_assumptions(
             )
     if job:
         yield from _structural_assumptions(inputs, job, configurations)
+
+
+def _list_unusual(parameters: Mapping[str, Parameter]) -> list[str]:
+    """Return the parameters of the optional features that are in use."""
+    names = [n for n in _NEUTRAL if n in parameters and parameters[n].value != _NEUTRAL[n]]
+    if "per_node" in names:
+        names.append("local_bandwidth")
+    if "slow_every" in names:
+        names += ["slow_for", "slow_factor"]
+    return names
+
+
+def _describe_defaults(configurations: Sequence[Configuration]) -> dict[str, str]:
+    """Return notes on the parameters that a trace would have determined."""
+    notes = {"update": "the optimizer; give it unless compute includes it", "layers": ""}
+    if any("step" not in {*c.values, *list_own_declarations(c.file)} for c in configurations):
+        notes["spread"] = "coefficient of variation of compute"
+    return notes
 
 
 def _structural_assumptions(
@@ -330,8 +350,8 @@ def find_caveats(
             "machine, give -p per_node=N and the --bandwidth between machines"
         )
     if job is None:
-        if unknown := [name for name in ("compute", "size") if name in assumed]:
-            yield f"without a trace, the model's default is used for {' and '.join(unknown)}"
+        if "size" in assumed:
+            yield "without a trace, the model's default is used for size"
         return
     yield from job.warnings
     yield from check_subset(job, smallest)

@@ -286,7 +286,7 @@ def configure(
         mechanism_file(_TRACED if traced else mechanism),
         parameter_names(_TRACED if traced else mechanism),
     )
-    values: dict[str, Setting] = {name: value for name, (value, _) in inputs.network().items()}
+    values = _choose_defaults(inputs, file)
     tables: dict[str, Table] = {}
     period, slowest = job.schedule.period if job and job.schedule else 1.0, 1.0
     if job is not None:
@@ -358,6 +358,17 @@ def configure(
     )
 
 
+def _choose_defaults(inputs: Inputs, file: Path) -> dict[str, Setting]:
+    """Return the measured network and, without a trace, an optimizer that takes no time."""
+    values: dict[str, Setting] = {name: value for name, (value, _) in inputs.network().items()}
+    if inputs.job is None:
+        # The library's random optimizer time is an example, which must not enter a prediction.
+        optimizer = {"update": "0 s", "apply": "det(update)"}
+        own = list_own_declarations(file)
+        values |= {name: value for name, value in optimizer.items() if name not in own}
+    return values
+
+
 def _is_measured_ring(inputs: Inputs, declared: frozenset[str]) -> bool:
     """Return whether the bandwidth is that of a ring over all devices, and the model has one too."""
     link = inputs.links().get("")
@@ -397,6 +408,9 @@ def follows_schedule(inputs: Inputs, mechanism: str) -> bool:
     if job is None or job.schedule is None or mechanism != job.mechanism or inputs.coarse:
         return False
     schedule, repeated = job.schedule, reduces_every_pass(job.schedule)
+    has_size = job.size or "size" in inputs.params
+    if has_size and not schedule.payloads[schedule.is_gradient].any():
+        return False  # The recorded collectives would never send the gradients.
     unsupported = parameter_names(mechanism) - parameter_names(_TRACED) | _STEP_PARAMETERS
     tensors = {len(cycle[0].gradient_sizes) for cycle in schedule.cycles}
     if schedule.buckets.any() and len(tensors) == 1 and 0 not in tensors and not repeated:

@@ -168,6 +168,8 @@ def predict(  # noqa: PLR0913
             work.runs, warnings = read_runs(measured, mechanisms, work.declared())
             work.warnings += warnings
         logged = work.add_logged_run(unknown) if "size" in params else None
+        if inputs.job is None and (unknown or not measured):  # Otherwise the time is fitted.
+            _require_step_time(mechanisms, {*params, *(n for r in work.runs for n, _ in r.params)})
         work.warn_own_nodes()
         counts = work.resolve_workers(workers, "size" in params)
         work.warn_unused(counts)
@@ -185,6 +187,15 @@ def predict(  # noqa: PLR0913
         # Parameters that fit equally well can have different bottlenecks.
         can_explain = prediction.complete and not work.is_ambiguous and not out_of_time
         return work.explain(prediction) if explain and can_explain else prediction
+
+
+def _require_step_time(mechanisms: Sequence[str], given: set[str]) -> None:
+    """Reject a prediction that would rest on the example time of a library model."""
+    for mechanism in mechanisms:
+        names = parameter_names(mechanism) & {"compute", "step", "step_time"}
+        if names and not names & {*given, *list_own_declarations(mechanism_file(mechanism))}:
+            help = f"give a trace or a log, or the time on one device, as in -p {min(names)}=300ms"
+            raise make_error(DataError, "E0840", "the time of a step is unknown", help=help)
 
 
 def _resolve_mechanisms(

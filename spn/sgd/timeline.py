@@ -411,10 +411,10 @@ class _Worker:
         optimizer = self._optimizer_window(self._within(self.updates, pass_ends[-1], end), stop)
         bounds = np.array([zero, *optimizer, stop])
         idle = np.diff(local(bounds) - length_before(self.busy, bounds) * NS)[::2].sum()
-        issued, finished = (
-            local(self._issue_times(transfers)),
-            local(self._first_use(transfers)),
-        )
+        issued = local(self._issue_times(transfers))
+        finished = local(self._first_use(transfers))
+        if self.on_device:
+            finished = np.maximum(issued, finished)
         blocked = (np.clip(np.transpose(self.blocked), *edges) - zero) * NS
         return Step(
             worker=worker,
@@ -479,7 +479,12 @@ class _Worker:
         start = self.start[transfers]
         link_free = np.append(NO_TIME, np.maximum.accumulate(self.end[transfers]))[:-1]
         queued = start < link_free + MAX_BURST_GAP_NS
-        return np.where(queued, np.minimum(self.reach(self.launched[transfers]), start), start)
+        ready = self.reach(self.launched[transfers])
+        issued = np.where(queued, np.minimum(ready, start), start)
+        # With one rank, NCCL runs no kernel. Its call can be far ahead of the device, and would
+        # then seem to be part of the forward pass.
+        is_call = self.host[transfers] & ~np.isin(self.trace.collective[transfers], POINT_TO_POINT)
+        return np.where(is_call, np.maximum(issued, ready), issued)
 
     def _first_use(self, transfers: Ints) -> Ints:
         """Return the start of the first operation that depends on each transfer, or its end."""

@@ -48,13 +48,14 @@ class Rank:
 def write_job(
     folder, workers=1, *, buckets=1, passes=1, gap=0, late=0, stall=0, steps=6, marks=True,
     shapes=True, evaluation=0, checkpoint=False, no_sync=True, sharded=False, sparse=False,
-    kernel="ncclDevKernel_AllReduce_Sum_f32_RING_LL",
+    kernel="ncclDevKernel_AllReduce_Sum_f32_RING_LL", call=None,
 ):  # fmt: skip
     """Write the steps of each rank, with unrelated clocks, and return the files.
 
     The host loads data for `gap` ms, and the last rank's forward pass takes `late` ms longer.
     In every third step, a transfer takes `stall` ms longer, and an `evaluation` comes first.
     If `sharded`, the optimizer runs between a reduce-scatter and an all-gather.
+    A `call` is a collective without a kernel for each bucket, as NCCL has with one rank.
     """
     shape = {"Input Dims": [[ELEMENTS]], "Input type": ["float"]} if shapes else {}
     activation = {"Input Dims": [[8, 1024, 1024]], "Input type": ["float"]}
@@ -85,6 +86,8 @@ def write_job(
                 for layer in range(1, LAYERS + 1):
                     rank.compute("autograd::engine::evaluate_function: MmBackward0", 20)
                     rank.operator("torch::autograd::AccumulateGrad", **shape)
+                    if call and layer * buckets % LAYERS == 0:
+                        rank.operator(call, "user_annotation", **shape)
                     if (
                         workers > 1
                         and not (remaining and no_sync)
