@@ -18,7 +18,7 @@ import numpy as np
 
 from spn.core.distributions.base import Floats
 from spn.traces.classify import GRADIENT
-from spn.traces.intervals import Intervals, covers, length_before, union, without
+from spn.traces.intervals import Intervals, clip, covers, length_before, union, without
 from spn.traces.records import NO_TIME, Collective, Flags, Ints, Kind, Layer, Trace
 from spn.traces.steps import Steps, launch_times, members
 
@@ -208,6 +208,7 @@ class _Worker:
         self.server_updates = np.flatnonzero(servers & (trace.kind == Kind.UPDATE))
         self.loader_calls = np.flatnonzero(self.host & trace.matching(PREFETCH))
         self.remote = servers
+        self.transfer_uses = trace.dependencies[np.isin(trace.dependencies[:, 1], self.transfers)]
         self.backward = self._union(self.host & trace.matching(_BACKWARD))
         # Calls from the hooks of gradients are part of the backward pass.
         calls = self.updates[trace.matching(r"^Optimizer\.step")[self.updates]]
@@ -390,32 +391,35 @@ class _Worker:
 
     def measure(self, worker: int, number: int, begin: int, end: int) -> Step:
         """Measure the step whose work was launched between two host times."""
-        zero, stop = edges = self.reach(np.array([begin, end]))
+        zero, stop = self.reach(np.array([begin, end]))
+        waits = clip(self.blocked, zero, stop)
+        busy = clip(self.busy, zero, stop)
 
         def local(times: Ints) -> Floats:
             times = np.clip(times, zero, stop)
-            blocked = length_before(self.blocked, times) - length_before(self.blocked, zero)
-            return np.asarray((times - zero - blocked) * NS)
+            return np.asarray((times - zero - length_before(waits, times)) * NS)
 
         passes = self._split_passes(self._within(self.gradients, begin, end))
         sizes = merge_gradients(self.trace.bytes[own] for own in passes)
         gradients = np.array([_stretch(own, len(sizes)) for own in passes])
         pass_ends = self.end[gradients].max(axis=1, initial=begin)
-        following = np.searchsorted(self.backward.start, np.append(begin, pass_ends[:-1]))
+        first, last = self.backward.start.searchsorted([begin, end])
+        backward_starts = self.backward.start[first:last]
+        following = np.searchsorted(backward_starts, np.append(begin, pass_ends[:-1]))
         backward = np.minimum(
-            np.append(self.backward.start, end)[following],
+            np.append(backward_starts, end)[following],
             self.start[gradients].min(axis=1, initial=end),
         )
         first_gradient = self.start[gradients].min(initial=end)
         transfers = self._within(self.transfers, begin, end)
         optimizer = self._optimizer_window(self._within(self.updates, pass_ends[-1], end), stop)
         bounds = np.array([zero, *optimizer, stop])
-        idle = np.diff(local(bounds) - length_before(self.busy, bounds) * NS)[::2].sum()
+        idle = np.diff(local(bounds) - length_before(busy, bounds) * NS)[::2].sum()
         issued = local(self._issue_times(transfers))
         finished = local(self._first_use(transfers))
         if self.on_device:
             finished = np.maximum(issued, finished)
-        blocked = (np.clip(np.transpose(self.blocked), *edges) - zero) * NS
+        blocked = (np.transpose(waits) - zero) * NS
         return Step(
             worker=worker,
             number=number,
@@ -490,7 +494,7 @@ class _Worker:
         """Return the start of the first operation that depends on each transfer, or its end."""
         times = self.end[transfers]
         if not self.on_device:
-            pairs = self.trace.dependencies[np.isin(self.trace.dependencies[:, 1], transfers)]
+            pairs = self.transfer_uses[np.isin(self.transfer_uses[:, 1], transfers)]
             for i, record in enumerate(transfers.tolist()):
                 uses = self.start[pairs[pairs[:, 1] == record, 0]]
                 times[i] = uses.min() if len(uses) else times[i]
