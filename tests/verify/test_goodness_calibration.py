@@ -7,11 +7,9 @@ import math
 import numpy as np
 import pytest
 import scipy.stats
-from scipy.optimize import minimize
 
 from spn.core.distributions.base import Distribution, Floats
 from spn.core.distributions.families import (
-    Coxian,
     Erlang,
     Gamma,
     HyperExponential,
@@ -42,8 +40,6 @@ CASES: list[tuple[str, Distribution, int]] = [
         Mixture(parts=((0.4, Erlang(k=8, rate=16)), (0.6, Erlang(k=6, rate=1.5)))),
         200,
     ),
-    ("hypoexp", HypoExponential(rates=(2, 5)), 200),
-    ("coxian", Coxian(rates=(4, 0.5), completion=(0.8, 1)), 200),
 ]
 
 
@@ -127,28 +123,3 @@ def test_no_partition_of_few_stages_is_better(distribution: Distribution) -> Non
     assert float(log_density(fitted, x).sum()) > best - 0.5
     # equation 11 of the paper: each step keeps the mean
     assert fitted.mean() == pytest.approx(x.mean(), rel=1e-3)
-
-
-def test_coxian_distributions_are_as_likely_as_a_search_finds_them() -> None:
-    """Simplex search of the likelihood of two phases in closed form, from several starts."""
-    x = draws(Lognormal(mu=0, sigma=0.9), 800, np.random.default_rng(24))
-
-    def loss(theta: Floats) -> float:
-        a, b = np.exp(theta[:2])
-        stop = 1 / (1 + math.exp(-theta[2]))
-        if abs(a - b) < 1e-6 * a:
-            return math.inf
-        density = stop * a * np.exp(-a * x) + (1 - stop) * a * b / (b - a) * (
-            np.exp(-a * x) - np.exp(-b * x)
-        )
-        return -float(np.log(np.maximum(density, 1e-300)).sum())
-
-    starts = [(1, 2, 0), (2, 0.5, 0), (0.5, 3, -1), (3, 1, 1)]
-    best = min(
-        minimize(
-            loss, [math.log(a), math.log(b), c], method="Nelder-Mead", options={"maxiter": 4000}
-        ).fun
-        for a, b, c in starts
-    )
-    distribution = fit(x, "coxian", "bic", samples=0).distribution
-    assert float(log_density(distribution, x).sum()) > -best - 0.2

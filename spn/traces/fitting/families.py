@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 
 from spn.core.distributions.base import Distribution, Floats
 from spn.core.distributions.mixture import Mixture
-from spn.traces.fitting import acyclic_phase_type, bounded, estimate, hyper_erlang, mixtures, shift
+from spn.traces.fitting import bounded, estimate, hyper_erlang, mixtures, shift
 
 END = 2  # effective number of parameters per endpoint
 # Log-likelihood tolerance for bootstrap refits, far below the sampling variation.
@@ -69,16 +69,6 @@ def _branches(distribution: Distribution) -> int:
     return hyper_erlang.parameters(len(distribution.parts))
 
 
-def _chain(name: str, fitted: Callable[[Floats, str], Distribution], min_samples: int) -> Estimator:
-    return Estimator(
-        name=name,
-        estimate=fitted,
-        refit=acyclic_phase_type.refit,
-        parameters=acyclic_phase_type.parameters,
-        least=min_samples,
-    )
-
-
 _SIMPLE = [_plain(name, f, parameters) for name, (f, parameters) in estimate.ESTIMATORS.items()]
 _BOUNDED = [
     _plain("normal", bounded.normal, 2),
@@ -97,8 +87,6 @@ _SHIFTED = [
     _plain("shifted_weibull", shift.shifted_estimator(estimate.weibull), 2 + END, 30),
 ]
 _COMPOSED = [
-    _chain("hypoexp", acyclic_phase_type.hypoexponential, 30),
-    _chain("coxian", acyclic_phase_type.coxian, 30),
     Estimator(
         name="hyper_erlang",
         estimate=hyper_erlang.hyper_erlang,
@@ -116,5 +104,3 @@ _COMPOSED = [
 ]
 ESTIMATED: dict[str, Estimator] = {e.name: e for e in (*_SIMPLE, *_BOUNDED, *_SHIFTED, *_COMPOSED)}
 AUTO = tuple(ESTIMATED)  # what `auto` tries
-# Excluded from AUTO because it is the Coxian fit in a different representation.
-ESTIMATED["ph"] = _chain("ph", acyclic_phase_type.phase_type, 30)

@@ -16,12 +16,10 @@ import numpy as np
 
 from spn.core import budget
 from spn.core.distributions.base import Distribution, Floats
-from spn.core.distributions.coxian import Coxian
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.erlang import Erlang
 from spn.core.distributions.gamma import Gamma
 from spn.core.distributions.hyperexponential import HyperExponential
-from spn.core.distributions.hypoexponential import HypoExponential
 from spn.core.distributions.mixture import Mixture
 from spn.core.distributions.shifted import Shifted
 from spn.traces.fitting.arrays import Ints
@@ -212,15 +210,6 @@ def draws(distribution: Distribution, n: int, rng: np.random.Generator) -> Float
                     [draws(part, int(c), rng) for (_, part), c in zip(parts, counts, strict=True)]
                 )
             )
-        case HypoExponential(rates=rates):
-            values = rng.standard_exponential((n, len(rates))) @ (1 / np.array(rates))
-        case Coxian(rates=rates, completion=completion):
-            going = np.cumprod(rng.random((n, len(rates))) >= np.array(completion), axis=1)[:, :-1]
-            values = (
-                rng.standard_exponential((n, len(rates)))
-                / np.array(rates)
-                * np.hstack((np.ones((n, 1)), going))
-            ).sum(axis=1)
         case _:
             values = distribution.quantile(rng.random(n))
     return np.maximum(values, TINY)

@@ -15,7 +15,6 @@ from spn.core.distributions.exponential import Exponential
 from spn.core.distributions.factory import build_distribution
 from spn.core.distributions.families import FAMILIES
 from spn.core.distributions.gamma import Gamma
-from spn.core.distributions.hypoexponential import HypoExponential
 from spn.core.distributions.lognormal import Lognormal
 from spn.core.distributions.pareto import Pareto
 from spn.core.distributions.shifted import Shifted
@@ -99,14 +98,6 @@ def _pareto(s: Sample) -> Distribution:
     return Pareto(alpha=alpha, scale=s.mean * (alpha - 1) / alpha)
 
 
-def _hypoexponential(s: Sample) -> Distribution:
-    square = s.cv**2
-    if not 0.5 <= square < 1:
-        raise FitError(f"two stages have a cv from {math.sqrt(0.5):.4g} to 1, not {s.cv:.4g}")
-    root = math.sqrt(2 * square - 1)
-    return HypoExponential(rates=(2 / (s.mean * (1 + root)), 2 / (s.mean * (1 - root))))
-
-
 def _two_erlangs(s: Sample) -> Distribution:
     return match_moments(s.mean, s.cv).distribution
 
@@ -174,7 +165,6 @@ MOMENTS: dict[str, Callable[[Sample], Distribution]] = {
     "triangular": _triangular,
     "beta": lambda s: beta_of_moments(s.mean, s.sd, s.low, s.high, s.n),
     "pareto": _pareto,
-    "hypoexp": _hypoexponential,
     "hyper_erlang": _two_erlangs,
     "shifted_exp": _shifted_exponential,
     "shifted_gamma": _shifted_gamma,

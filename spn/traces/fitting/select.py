@@ -10,13 +10,11 @@ from numbers import Integral
 import numpy as np
 
 from spn.core.distributions.base import Distribution, Floats
-from spn.core.distributions.coxian import Coxian
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.erlang import Erlang
 from spn.core.distributions.exponential import Exponential
 from spn.core.distributions.family import assign
 from spn.core.distributions.hyperexponential import HyperExponential
-from spn.core.distributions.hypoexponential import HypoExponential
 from spn.core.distributions.mixture import Mixture
 from spn.core.errors import DataError, closest_match, make_error
 from spn.core.expr.nodes import exact
@@ -65,7 +63,7 @@ ALIASES = {
     "smoothed": "smooth",
 }
 CRITERIA = ("aicc", "bic")
-RANKED_FAMILIES = ("auto", "hypoexp", "coxian", "ph", "hyper_erlang", "mix_lognormal")
+RANKED_FAMILIES = ("auto", "hyper_erlang", "mix_lognormal")
 METHODS = ("likelihood", "moments")
 LEAST = 5  # minimum sample size for automatic selection
 MAX_ASSUMED_TAIL = 0.05  # probability for which a family that fits poorly may supply the values
@@ -150,8 +148,8 @@ def fit(  # noqa: PLR0913
         NumPy or pandas. Masked values are left out.
     family : str, optional
         "auto"; exp, erlang, gamma, lognormal, weibull, normal, uniform, triangular, beta, pareto;
-        hyperexp (two branches), hypoexp, coxian (up to five phases), ph (coxian in matrix form),
-        hyper_erlang, mix_lognormal; shifted_exp, shifted_gamma, shifted_lognormal, shifted_weibull;
+        hyperexp (two branches), hyper_erlang, mix_lognormal;
+        shifted_exp, shifted_gamma, shifted_lognormal, shifted_weibull;
         det (the mean), empirical, or smooth (piecewise uniform with the sample mean and variance).
     criterion : {"aicc", "bic"}, optional
         Information criterion for selecting the family and order. With a family of fixed order,
@@ -669,7 +667,7 @@ def _phases(distribution: Distribution | None) -> int:
             return 1
         case Erlang(k=k):
             return k
-        case HyperExponential(rates=rates) | HypoExponential(rates=rates) | Coxian(rates=rates):
+        case HyperExponential(rates=rates):
             return len(rates)
         case Mixture(parts=parts):
             return sum(_phases(part) for _, part in parts)

@@ -184,8 +184,6 @@ RECOVERED: list[tuple[str, Distribution, int]] = [
     ("shifted_weibull", Shifted(distribution=Weibull(shape=0.7, scale=0.2), by=1), 4000),
     ("normal", TruncatedNormal(mu=1, sigma=0.7), 4000),
     ("triangular", Triangular(low=1, mode=1.5, high=4), 4000),
-    ("hypoexp", HypoExponential(rates=(2.0, 5.0)), 4000),
-    ("coxian", Coxian(rates=(4.0, 0.5), completion=(0.8, 1.0)), 4000),
     (
         "hyper_erlang",
         Mixture(parts=((0.4, Erlang(k=8, rate=16)), (0.6, Erlang(k=6, rate=1.5)))),
@@ -334,7 +332,6 @@ def test_moments_are_those_of_the_durations(name: str) -> None:
         "hyperexp": _wide(500),
         "uniform": RNG(1).uniform(1, 2, 500),
         "triangular": draws(Triangular(low=1, mode=1.5, high=4), 500, RNG(4)),
-        "hypoexp": draws(HypoExponential(rates=(1.0, 2.0)), 500, RNG(3)),
         "hyper_erlang": RNG(1).gamma(2.5, 0.1, 500),
         "shifted_exp": 1 + RNG(2).gamma(0.8, 0.1, 500),
         "shifted_gamma": 0.5 + RNG(2).gamma(6, 0.05, 500),
@@ -354,7 +351,6 @@ def test_moments_are_those_of_the_durations(name: str) -> None:
 def test_infeasible_moments_are_rejected() -> None:
     x = 10 + RNG(1).normal(0, 1, 200)
     for name, text in (
-        ("hypoexp", "two stages"),
         ("hyperexp", "at least 1"),
         ("shifted_gamma", "right"),
     ):

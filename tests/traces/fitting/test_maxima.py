@@ -33,7 +33,7 @@ def test_rescaling_stays_in_the_family(family):
     rng = np.random.default_rng(1)
     x = (
         rng.lognormal(0, 1.5, 80)
-        if family in ("hyperexp", "coxian")
+        if family == "hyperexp"
         else 1 + rng.gamma(2, 0.4, 80) + 2 * (np.arange(80) < 15)
     )
     distribution = ESTIMATED[family].estimate(x, "aicc")

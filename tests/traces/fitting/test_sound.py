@@ -276,7 +276,7 @@ def test_the_bootstrap_has_the_asymptotic_spread() -> None:
 
 
 @pytest.mark.parametrize(
-    "name", ["coxian", "hyper_erlang", "mix_lognormal", "shifted_exp", "smooth", "empirical"]
+    "name", ["hyper_erlang", "mix_lognormal", "shifted_exp", "smooth", "empirical"]
 )
 def test_every_family_can_be_bootstrapped(name: str) -> None:
     x = 0.1 + RNG(16).gamma(2, 0.5, 200)
@@ -332,7 +332,6 @@ def test_zeros_are_resampled() -> None:
         ([1.0, 2.0], {"censored": [True, False], "family": "pareto"}, "E0812", "censored"),
         ([1.0, 2.0, 4.0], {"method": "least squares"}, "E0811", "likelihood or moments"),
         ([1.0] * 9, {"family": "mix_lognormal"}, "E0812", "at least 20"),
-        ([1.0], {"family": "coxian"}, "E0812", "cv 0"),
     ],
 )
 def test_invalid_input_is_rejected(
