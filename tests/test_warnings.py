@@ -230,14 +230,3 @@ def test_unfinished_check_is_reported(monkeypatch):
     monkeypatch.setattr("spn.core.model.RELOAD_SECONDS", 1e-12)
     assert "no time to check" in str(spn.solve(spn.parse(TEXT, factor=3)))
     assert "no time to check" not in str(spn.solve(spn.parse(TEXT)))
-
-
-@pytest.mark.parametrize(("deadline", "is_beyond"), [(30, True), (6, False)])
-def test_deadline_that_runs_beside_a_measured_delay(deadline, is_beyond):
-    model = spn.parse(
-        f"""units none  place busy = 1, done, armed = 1, due
-        timed work : busy -> done ~ empirical({list(range(1, 13))})
-        timed clock : armed -> due ~ det({deadline})
-        immediate met : due, done -> busy, armed priority 2  immediate missed : due -> armed"""
-    )
-    assert ("W0403" in [w.code for w in model.warnings]) == is_beyond

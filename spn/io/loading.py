@@ -6,7 +6,7 @@ import os
 import stat
 import sys
 import unicodedata
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from fractions import Fraction
@@ -15,7 +15,6 @@ from pathlib import Path
 from typing import Any, TextIO
 
 from spn.core import resources
-from spn.core.distributions.base import Distribution
 from spn.core.errors import (
     DataError,
     Diagnostic,
@@ -448,14 +447,7 @@ def _build_model(
     if not replaces_table:
         sizes[RECORDED_STEPS] = int(_get_value(model, RECORDED_STEPS))
     model = replace(model, fixed_fits=tuple(n for n in sizes if sizes[n]))
-    has_literals = any(not isinstance(settings.get(n), Distribution) for n in model.fixed_fits)
-    model = flag_extrapolation(
-        model,
-        [*files.sample_sizes, *sizes.values()],
-        files.maxima,
-        has_literals=has_literals,
-        uses_library=any(p.span and resources.is_bundled(p.span.source) for p in model.parameters),
-    )
+    model = flag_extrapolation(model, [*files.sample_sizes, *sizes.values()])
     build = partial(_build_model, file, name, base)
     given = (n for n, value in settings.items() if not isinstance(value, FileSetting))
     return replace(
@@ -800,7 +792,6 @@ class Files(Resolver, Reader):
         self.base = base
         self.sample_sizes: list[int] = []
         self.warnings: list[str] = []
-        self.maxima: dict[int, tuple[Distribution, Sequence[Distribution], int]] = {}
 
     def library(self, file: str, importer: Source) -> Source:
         """Read an imported file, or raise DataError.
@@ -872,11 +863,6 @@ class Files(Resolver, Reader):
             name: tuple(Fraction(v, 10**9) for v in values[rows].tolist())
             for name, values in columns.items()
         }
-
-    def record_parts(self, result: Distribution, parts: Sequence[Distribution], n: int) -> None:
-        """Record that `result` waits for n concurrent draws of each of the `parts`."""
-        if all(result is not part for part in parts):
-            self.maxima[id(result)] = result, parts, n
 
     def samples(self, file: Text, options: Mapping[str, str]) -> tuple[Exact, ...]:
         from spn.traces import read

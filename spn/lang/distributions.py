@@ -87,9 +87,6 @@ class Resolver(Protocol):
     def rows(self, file: ast.Text, options: Mapping[str, str]) -> Mapping[str, tuple[Exact, ...]]:
         """Return each operation's duration in each recorded step, in seconds."""
 
-    def record_parts(self, result: Distribution, parts: Sequence[Distribution], n: int) -> None:
-        """Record that `result` waits for n concurrent draws of each of the `parts`."""
-
 
 # --- before values --------------------------------------------------------------------------------
 
@@ -648,22 +645,18 @@ class Distributions:
             case "maximum":
                 part = self._independent(arguments[0].value, what)
                 n = self._count(arguments[1].value)
-                largest = (
+                return (
                     self._try_build(node, lambda: self._last_arrival(part, n, node, what))
                     if arguments[2:]
                     else self._try_build(node, lambda: arithmetic.maximum(part, n))
                 )
-                self.resolver.record_parts(largest, [part], n)
-                return largest
             case "total":
                 terms = tuple(
                     (self._count(a.weight), self._independent(a.value, what))
                     for a in arguments
                     if a.weight
                 )
-                total = self._try_build(node, lambda: arithmetic.total(terms))
-                self.resolver.record_parts(total, [part for n, part in terms if n], 1)
-                return total
+                return self._try_build(node, lambda: arithmetic.total(terms))
             case "shared":
                 message = "shared(…) needs a name of its own"
                 self.report.error("E0416", message, node.span, help="write dist x = shared(…)")

@@ -33,7 +33,6 @@ from spn.core.net.model import (
 )
 from spn.core.source import Span
 from spn.structural.bounds import Bounds, bounds, enabling_limit, refilled_once
-from spn.structural.extrapolation import flag_extrapolation
 from spn.structural.incidence import constant
 from spn.structural.marked_graph import (
     describe_circuit,
@@ -79,8 +78,7 @@ def lint_built_model(model: Model) -> Model:
         return model
     timed = timed_transitions(model.net)
     warnings = lint_net(model.net, SourceHints(servers={t.name for t in timed}))
-    model = replace(model, warnings=tuple(dict.fromkeys((*model.warnings, *warnings))))
-    return flag_extrapolation(model, (), {})
+    return replace(model, warnings=tuple(dict.fromkeys((*model.warnings, *warnings))))
 
 
 def _warning(code: str, message: str, span: Span | None, help: str, *notes: str) -> Diagnostic:

@@ -54,12 +54,11 @@ def test_fitted_object_keeps_the_sample_size() -> None:
 
 
 @pytest.mark.parametrize("freeze", [False, True])
-@pytest.mark.parametrize("name", ["workers", "nodes"])
-def test_every_device_counts_as_a_worker(table: str, name: str, freeze: bool) -> None:
-    text = BARRIER.format(n=f"{name} * 5", work=f'fit("{table}")')
-    (path := Path("m.spn")).write_text(f"param {name} : count = 2\n{text}")
+def test_fit_in_a_model_keeps_the_sample_size(table: str, freeze: bool) -> None:
+    text = BARRIER.format(n="workers", work=f'fit("{table}")')
+    (path := Path("m.spn")).write_text(f"param workers : count = 2\n{text}")
     path.write_text(format_model(path, freeze=freeze)[1])
-    assert [extrapolates(spn.load(path, params={name: n})) for n in (2, 3)] == [False, True]
+    assert [extrapolates(spn.load(path, workers=n)) for n in (10, 11)] == [False, True]
 
 
 def test_hand_written_value_without_effect(tmp_path: Path) -> None:
@@ -87,12 +86,6 @@ def test_printed_fit_keeps_its_options(
     assert timed.distribution.mean() == pytest.approx(values.mean())
 
 
-def test_sum_of_a_fitted_gamma_keeps_the_sample_size(table: str) -> None:
-    work = f'total(4: fit("{table}", family = erlang))'
-    models = (spn.parse(BARRIER.format(n=n, work=work)) for n in (10, 11))
-    assert list(map(extrapolates, models)) == [False, True]
-
-
 @pytest.mark.parametrize(
     ("usual", "unusual", "share"), [(100, 0, 0.1), (20, 120, 0.3), (60, 310, 0.03)]
 )
@@ -118,35 +111,11 @@ def test_maximum_of_the_update_is_kept(
     assert prediction["step_time"][0] == pytest.approx(expected, rel=0.03)
 
 
-@pytest.mark.parametrize("replicated", [False, True])
-def test_workers_are_counted_far_from_the_initial_marking(table: str, replicated: bool) -> None:
-    stages = """timed load{i} : idle{i} -> loaded{i} ~ exp(mean = 1 ms) servers inf
-        timed pull{i} : loaded{i} -> ready{i} ~ exp(mean = 1 ms) servers inf
-        timed run{i} : ready{i} -> done ~ fit("steps.csv", family = gamma) servers inf"""
-    if replicated:
-        places = "place idle[i] = 1, loaded[i], ready[i]"
-        text = f"for i in 1..256 {{ {places}\n{stages.format(i='[i]')} }}\nplace done"
-    else:
-        text = f"place idle = 256, loaded, ready, done\n{stages.format(i='')}"
-    (warning,) = (w for w in spn.parse(text).warnings if w.code == "W0403")
-    assert "for 256 workers" in warning.help
-
-
-@pytest.mark.parametrize("workers", [10, 11])
-def test_net_built_by_hand_keeps_the_sample_size(workers: int) -> None:
-    builder = spn.NetBuilder()
-    builder.place("idle", workers)
-    work = spn.fit(TIMES, "gamma", samples=0).distribution
-    builder.timed("run", "idle", "idle", distribution=work, servers="inf")
-    measures = (spn.Measure(name="steps", body=spn.Throughput("run")),)
-    model = spn.Model(name="loop", net=builder.build(), measures=measures)
-    for result in (spn.solve(model), spn.simulate(model, seed=1, precision=0.1, n_jobs=1)):
-        assert str(result).count("W0403") == (workers > 10)
-
-
 def test_expectation_with_more_workers(table: str, capsys: pytest.CaptureFixture[str]) -> None:
-    text = BARRIER.format(n="n", work=f'fit("{table}", family = gamma)')
-    Path("m.spn").write_text(f"param n : count = 2\n{text}\nexpect steps > 0/s where n = 64")
+    text = BARRIER.format(n="workers", work=f'fit("{table}", family = gamma)')
+    Path("m.spn").write_text(
+        f"param workers : count = 2\n{text}\nexpect steps > 0/s where workers = 64"
+    )
     assert main(["test", "m.spn"]) == 0
     assert "W0403" in capsys.readouterr().err
 
@@ -182,22 +151,6 @@ def test_diagnosis_follows_the_step_of_an_own_mechanism(tmp_path: Path) -> None:
 def test_redeclared_parameter_without_effect(name: str, warns: bool) -> None:
     model = spn.parse(f'import "sgd/all_reduce.spn"  param {name} : number = 1.5')
     assert [w.code for w in check_overrides(model).warnings] == ["W0202"] * warns
-
-
-@pytest.mark.parametrize(
-    "declarations",
-    [
-        "dist step = det(1 s)",
-        "param compute : time = 1 s  param spread : number = 0.1\n"
-        "dist step_ = lognormal(mean = compute, cv = spread)",
-    ],
-)
-def test_calibration_in_a_model_with_other_names(table: str, declarations: str) -> None:
-    Path("p.spn").write_text(str(spn.calibrate(table)))
-    work = "step_" if "step_" in declarations else "step"
-    text = f"param n : count = 2  {declarations}\n{BARRIER.format(n='n', work=work)}"
-    params = {n: v for n, v in read_settings("p.spn").items() if f" {n} " in declarations}
-    assert [extrapolates(spn.parse(text, params=params, n=n)) for n in (10, 11)] == [False, True]
 
 
 @pytest.mark.parametrize(("earlier", "expected"), [(600, 40), (12, 12)])
@@ -292,35 +245,6 @@ def test_a_parameter_that_only_an_expectation_uses() -> None:
 
 
 @pytest.mark.parametrize(
-    ("statement", "warns"),
-    [
-        ("timed timeout : a -> b ~ det(0.3 s)", False),
-        ("timed timeout : a -> b ~ det(2 s)", True),
-        ("timed checkpoint : a -> b ~ det(2 s) memory resume", False),
-        ("place retry = 3  timed timeout : a, retry -> a ~ det(2 s) when #b == 0", True),
-        ("timed timeout : a -> b ~ uniform(2 s, 3 s)", True),
-        ("place c = 1  timed alarm : c -> ~ det(2 s)  immediate stop : b, c ->", True),
-        ("place c = 1  timed alarm : c, !b -> ~ det(2 s)", True),
-        ("place c = 1  timed alarm : c -> ~ det(2 s) when #a > 0", True),
-        ("place c = 1  timed alarm : c -> ~ det(2 s) when #b < 4", True),
-        ("place c = 1  timed next : c -> ~ det(2 s) when #a == 0", False),
-        ("place c  immediate start : b -> c  timed next : c -> a ~ det(2 s)", False),
-        ("measure q = quantile(0.95, time until #b > 0)", False),
-        ("measure q = quantile(0.999, time until #b > 0)", True),
-        ("expect quantile(0.999, time until #b > 0) < 2 s", True),
-        ("measure late = P(time until #b > 0 > 0.3 s)", False),
-        ("measure late = P(time until #b > 0 > 2 s)", True),
-        ("measure late = P(#b == 0) at 2 s", True),
-        ("measure late = P(#b == 0) at 0.3 s", False),
-        ("expect P(time until #b > 0 <= 2 s) > 0.9999", True),
-    ],
-)
-def test_timeouts_and_quantiles_beyond_the_sample(table: str, statement: str, warns: bool) -> None:
-    text = f'place a = 1, b  timed work : a -> b ~ fit("{table}")  {statement}'
-    assert extrapolates(spn.parse(text, base=".")) == warns
-
-
-@pytest.mark.parametrize(
     ("mechanism", "params"), [("own.spn", {}), ("all-reduce", {"fine": "false"})]
 )
 def test_export_keeps_the_recorded_step(table: str, mechanism: str, params: dict[str, str]) -> None:
@@ -332,21 +256,6 @@ def test_export_keeps_the_recorded_step(table: str, mechanism: str, params: dict
     prediction.focus.export("job.spn")
     result = spn.simulate(spn.load("job.spn"), seed=1, precise_for=["steps"])
     assert result["steps"] == pytest.approx(prediction["steps"][0], rel=0.1)
-
-
-@pytest.mark.parametrize(
-    ("work", "timeout", "warns"),
-    [
-        ("maximum({}, 4)", 2, True),
-        ("maximum({}, 4)", 0.3, False),
-        ("total(2: {})", 2, True),
-        ("{} when #b == 0", 2, True),
-    ],
-)
-def test_timeout_of_combined_work(table: str, work: str, timeout: float, warns: bool) -> None:
-    delay = work.format(f'empirical("{table}")')
-    text = f"place a = 1, b  timed t : a -> b ~ {delay}  timed u : a -> b ~ det({timeout} s)"
-    assert extrapolates(spn.parse(text, base=".")) == warns
 
 
 @pytest.mark.parametrize("is_given", [False, True])
@@ -451,19 +360,3 @@ def test_percentiles_need_the_variation_that_ranks_share(table: str, shared: flo
     (breakdown,) = spn.predict(table, workers=4, params=JOB, **QUICK | {"explain": True}).breakdowns
     expected = np.nan if shared > 0.1 else np.quantile(times.max(axis=1), 0.99)
     assert breakdown.p99 == pytest.approx(expected, rel=0.05, nan_ok=True)
-
-
-@pytest.mark.parametrize(
-    ("timer", "is_extrapolated"),
-    [
-        ("a -> c ~ uniform(1 s, 3 s)", True),
-        ("a -> c ~ uniform(0.2 s, 3 s)", False),
-        ("flush a, flush b, !c -> c ~ det(1 s)", True),
-        ("flush a, flush b, !c -> c ~ det(0.2 s)", False),
-        ("flush a, flush b, flush c -> c ~ det(1 h)", False),  # Nothing cancels this restart.
-    ],
-)
-def test_timeout_with_jitter_or_for_two_stages(table: str, timer: str, is_extrapolated: bool):
-    text = f"""place a = 1, b, c  timed work : a -> b ~ empirical("{table}")  timed stop : {timer}
-        timed reply : b -> c ~ det(1 ms)  timed think : c -> a ~ det(1 s)"""
-    assert ("race of work with stop" in str(spn.parse(text).warnings)) == is_extrapolated

@@ -75,17 +75,6 @@ def test_calibration_keeps_the_mean_and_warns_beyond_the_sample(tmp_path):
     )
 
 
-@pytest.mark.parametrize(("tokens", "codes"), [(2, []), (3, ["W0403"])])
-def test_concurrent_clocks_count_as_workers(tokens, codes):
-    text = f"dist work = det(1 s)\nplace p = {tokens}\ntimed t : p -> p ~ work servers inf"
-    assert [
-        w.code
-        for w in spn.parse(
-            text, work=spn.fit(np.arange(1.0, 9), "gamma", samples=0).distribution
-        ).warnings
-    ] == codes
-
-
 @pytest.mark.slow
 @pytest.mark.parametrize("samples", [0, 20])
 def test_selection_does_not_depend_on_the_number_of_replicates(samples):
@@ -101,45 +90,12 @@ def test_columns_are_not_pooled():
     assert spn.fit(x[:, :1], "exp", samples=0).mean == 10
 
 
-@pytest.mark.parametrize(
-    ("delay", "tokens", "warns"),
-    [
-        ("maximum(work, 10)", 1, False),
-        ("maximum(work, 256)", 1, True),
-        ("maximum(work, 4)", 3, True),
-        ("shift(maximum(maximum(work, 4), 4), 1 s)", 1, True),
-        ("total(1: work, 1: maximum(exp(mean = 1 s), 256))", 1, False),
-    ],
-)
-def test_draws_of_a_maximum_count_as_workers(tmp_path, delay, tokens, warns):
-    np.savetxt(tmp_path / "x.csv", np.arange(1.0, 41), header="duration_s", comments="")
-    (tmp_path / "m.spn").write_text(f"""dist work = empirical("x.csv")
-        place p = {tokens}  timed t : p -> p ~ {delay} servers inf""")
-    assert ("W0403" in [w.code for w in spn.load(tmp_path / "m.spn").warnings]) == warns
-
-
 def test_a_heavy_tail_must_explain_the_straggler():
     """A shifted lognormal passes both tests of significance with a maximum 20 % too small."""
     for seed in (0, 1):
         x = np.append(np.sort(np.random.default_rng(seed).normal(0.1, 0.003, 39)), 0.5)
         fitted = spn.fit(x, samples=0).distribution
         assert maximum(fitted, 10).mean() == pytest.approx(estimate_maximum(x, 10)[0], rel=0.1)
-
-
-@pytest.mark.parametrize(
-    ("delay", "warns"),
-    [
-        ("maximum(empirical([{}]), 64)", True),
-        ("total(4: maximum(empirical([{}]), 64))", True),
-        ("scale(total(1: exp(mean = 1), 2: maximum(empirical([{}]), 8)), 2)", True),
-        ("total(64: empirical([{}]))", False),
-        ("maximum(empirical([1, 2, 3]), 64)", False),
-    ],
-)
-def test_listed_sample_limits_the_maximum(delay: str, warns: bool) -> None:
-    delay = delay.format(", ".join(map(str, range(1, 21))))
-    model = spn.parse(f"units none  place a = 1  timed t : a -> a ~ {delay} servers 1")
-    assert any(w.code == "W0403" for w in model.warnings) == warns
 
 
 def test_array_of_durations_is_a_sample() -> None:
@@ -154,20 +110,6 @@ def test_a_skipped_family_is_not_replaced_by_a_worse_one(seed):
     x = np.sort(np.append(np.random.default_rng(seed).gamma(2, 0.1, 199), 1.43))
     fitted = spn.fit(x, samples=0).distribution
     assert maximum(fitted, 50).mean() == pytest.approx(estimate_maximum(x, 50)[0], rel=0.1)
-
-
-@pytest.mark.parametrize(("period", "warns"), [(8, False), (24, True)])
-@pytest.mark.parametrize(
-    "net",
-    [
-        "timed t : a -> b ~ work  timed frame : flush a, flush b -> a ~ det({})",
-        "timed t : a, flush b -> a ~ work resets beat  timed beat : -> b ~ det({} / 8)",
-        "timed t : a -> ~ work  timed frame : -> b ~ det({})  immediate take : b, !a -> a",
-    ],
-)
-def test_period_beyond_the_sample(net: str, period: int, warns: bool) -> None:
-    start = f"units none  dist work = empirical({list(range(1, 21))})  place a = 1, b capacity 8 "
-    assert any(w.code == "W0403" for w in spn.parse(start + net.format(period)).warnings) == warns
 
 
 def test_model_shows_every_warning_of_its_fit(tmp_path) -> None:

@@ -25,7 +25,6 @@ from spn.core.distributions.families import (
 )
 from spn.core.distributions.order_statistics import expected_maximum
 from spn.core.errors import DataError
-from spn.io.loading import serialize_model
 from spn.traces.fitting import bootstrap, durations, fit, fit_file
 from spn.traces.fitting.censored import censored_likelihood, kaplan_meier
 from spn.traces.fitting.cross_validation import cross_validate
@@ -426,11 +425,10 @@ def test_a_timeout_limits_the_supported_workers(
     rows = (f"{min(v, x[360])},{int(v >= x[360])}" for v in RNG(6).permutation(x))
     (tmp_path / "t.csv").write_text("\n".join(["duration_s,killed", *rows]))
     assert "read as complete" in spn.read_trace(tmp_path / "t.csv").warnings()[0]
-    text = f"""place a = {workers}
+    text = f"""param workers : count = {workers}  place a = workers
     timed work : a -> a ~ fit("t.csv", censored = "killed") servers inf"""
     model = spn.parse(text, base=tmp_path)
-    for version in (model, spn.parse(serialize_model(model, "spn").files[""])):
-        assert any(w.code == "W0403" for w in version.warnings) == is_extrapolated
+    assert any(w.code == "W0403" for w in model.warnings) == is_extrapolated
 
 
 def test_timeouts_that_do_not_bound_the_mean() -> None:
