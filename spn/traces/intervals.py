@@ -32,12 +32,6 @@ def union(start: Ints, end: Ints) -> Intervals:
     return Intervals(start[first], latest_end[last])
 
 
-def clip(a: Intervals, begin: int, end: int) -> Intervals:
-    """Return the part of ``a`` between two times."""
-    inside = slice(a.end.searchsorted(begin, side="right"), a.start.searchsorted(end))
-    return Intervals(np.maximum(a.start[inside], begin), np.minimum(a.end[inside], end))
-
-
 def length_before(a: Intervals, times: Ints) -> Ints:
     """Return the length of the part of ``a`` that precedes each time."""
     index = np.searchsorted(a.start, times, side="right")
@@ -63,7 +57,7 @@ def merge(a: Intervals, b: Intervals) -> Intervals:
 
 def clip(a: Intervals, start: int, end: int) -> Intervals:
     """Intersect ``a`` with [start, end)."""
-    inside = (a.end > start) & (a.start < end)
+    inside = slice(a.end.searchsorted(start, side="right"), a.start.searchsorted(end))
     return Intervals(np.maximum(a.start[inside], start), np.minimum(a.end[inside], end))
 
 
