@@ -154,7 +154,7 @@ class TraceCommand(Command):
     """A command that reads profiling traces."""
 
     mark: Mark = None
-    column: Annotated[str | None, option("Column of durations in a table.", "NAME")] = None
+    column: Annotated[str | None, option("Column of a table, or timer of a log.", "NAME")] = None
     unit: Annotated[str | None, option("Unit of the durations in a table or log.", "U")] = None
     pattern: Annotated[
         str | None, option("Format of a log, such as 'step {step} took {time}{unit}'.", "REGEX")

@@ -31,7 +31,7 @@ _MEAN = "avg|average|mean|median|overall|smoothed|ema|running"
 _HARMLESS = re.compile(
     rf"{STEP}|{_UNIT}|{_TIME}|{_MEAN}|per|in|t|this|last|curr(ent)?|total|global|wall|clock|cost|"
     r"train(ing|er)?|perf|stats|metrics|speed|throughput|rate|ips|ups|info|done|ran|finished|completed|"
-    r"value|interval"
+    r"value"
 )
 # As in "time (100 ns)", "time_x10_ms" or "time (centi seconds)". "time_m_sec" is ambiguous.
 MULTIPLE_OF_UNIT = re.compile(
@@ -71,8 +71,6 @@ class Label(NamedTuple):
         Whether it mentions steps. A bare ``time`` may also cover several of them.
     is_mean : bool
         Whether it is an average.
-    is_sum : bool
-        Whether it is the time of an interval of several steps.
     """
 
     role: Role
@@ -80,7 +78,6 @@ class Label(NamedTuple):
     is_whole: bool = False
     is_per_step: bool = False
     is_mean: bool = False
-    is_sum: bool = False
 
 
 def separate_unit(name: str) -> str:
@@ -123,7 +120,7 @@ def parse_label(name: str) -> Label:
         return Label(Role.OTHER)
     is_per_step = role is not Role.TIME or has("step|iter(ation)?|it|batch")
     is_whole = all(map(_HARMLESS.fullmatch, text.split()))
-    return Label(role, unit, is_whole, is_per_step, has(_MEAN), has("interval"))
+    return Label(role, unit, is_whole, is_per_step, has(_MEAN))
 
 
 def is_step_time(name: str) -> bool:
@@ -143,6 +140,5 @@ def rank_counter(name: str) -> int:
     if parse_label(name).role is not Role.OTHER:
         return 0
     kind = name if name == "_step" else counters[0]
-    return 2 * next(i for i, c in enumerate(_COUNTERS, 1) if kind.startswith(c)) + (
-        "global" in words
-    )
+    rank = 2 * next(i for i, c in enumerate(_COUNTERS, 1) if kind.startswith(c))
+    return rank + 1 if "global" in words else rank

@@ -8,6 +8,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from spn.core.distributions.base import Floats
 from spn.core.expr.dimensions import TIME
 from spn.core.formatting import number, quantity
 from spn.core.table import Align, Column, Table
@@ -42,11 +43,29 @@ def is_running_total(values: Sequence[float]) -> bool:
     return is_periodic and bool(np.median(restarts) < 1.5 * np.quantile(steps, 0.25))
 
 
-def find_usual_gap(gaps: Sequence[float]) -> float:
-    """Return the recurring number of steps between log entries that covers the most steps, or 1."""
-    values, counts = np.unique([gap for gap in gaps if gap > 0], return_counts=True)
-    covered = values * counts * (counts > 2)
-    return float(values[covered.argmax()]) if covered.any() else 1.0
+def differentiate_total(totals: Floats, steps: Floats) -> Floats:
+    """Convert running totals at the given step numbers to times per step, or NaN at a restart.
+
+    Entries much closer than usual are skipped, so that ten single steps at the start do not
+    outweigh later blocks of 100. Entries between two ticks of a coarse clock share their time.
+    """
+    gaps, counts = np.unique(np.diff(steps), return_counts=True)
+    recurring = (counts > 2) & (gaps > 0)
+    usual = gaps[np.where(recurring, gaps * counts, 0).argmax()] if recurring.any() else 1
+    times = np.full(len(totals), np.nan)
+    previous = 0
+    waiting = []
+    for i in np.flatnonzero(np.isfinite(totals)).tolist():
+        gap = steps[i] - steps[previous]
+        if 0 <= gap < usual / 2:
+            continue
+        waiting.append(i)
+        if increase := totals[i] - totals[previous]:
+            if increase > 0 and gap > 0:
+                times[waiting] = increase / gap
+            previous = i
+            waiting = []
+    return times
 
 
 def statistics_table(records: list[dict[str, Any]], heading: str, title: str) -> Table:

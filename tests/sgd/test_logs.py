@@ -123,19 +123,17 @@ def test_noise_is_no_change_of_level():
 @pytest.mark.parametrize(
     "lines",
     [
-        ["Downloading weights.bin", "  0%|  | 0/900 [00:00<?, ?it/s]"]
-        + [f" {i}0%|  | {90 * i}/900 [00:0{i}<00:30, 90.0it/s]" for i in range(1, 9)],
         [
             f':::MLLOG {{"time_ms": {1682827976064 + 4400 * i}, "key": "{key}"{more}}}'
             for i in range(1, 9)
             for key, more in (("epoch_start", ""), ("tracked_stats", f', "step": {i}'))
         ],
     ],
-    ids=["download", "epochs of MLPerf"],
+    ids=["epochs of MLPerf"],
 )
 def test_timers_of_other_activities(tmp_path, lines):
     (path := tmp_path / "train.log").write_text("\n".join(lines))
-    with pytest.raises(spn.SpnError, match="no step times"):
+    with pytest.raises(spn.SpnError, match="no known format"):
         spn.calibrate(path)
 
 

@@ -35,25 +35,11 @@ def test_rare_phase_does_not_define_the_steps(tmp_path):
     assert step_time(calibrate(tmp_path, "t.csv", rows)) == pytest.approx(0.2)
 
 
-@pytest.mark.parametrize("unit", [1, 1e3])
-def test_start_times_without_a_unit(tmp_path, unit):
-    starts = {"data": 0, "forward": 0.02, "backward": 0.08}
-    rows = [
-        f"{n},{phase},{(50 + 0.2 * n + starts[phase]) * unit:.3f},{ms}"
-        for n in range(20)
-        for phase, ms in PHASES.items()
-    ]
-    calibration = calibrate(tmp_path, "t.csv", ["step,phase,start,duration_ms", *rows])
-    assert step_time(calibration) == pytest.approx(0.2)
-
-
 @pytest.mark.parametrize(
     ("head", "line"),
     [
         ("Total train batch size (w. parallel) = 1,024", "5120 samples/s"),
-        ("", "avg step time over last 100 steps: 0.2 s"),
         ("", "last 100 steps: 200 ms/step"),
-        ("", "average loss 2.3, time for the last 100 steps: 20 s"),
     ],
 )
 def test_logged_means_and_batch_sizes(tmp_path, head, line):

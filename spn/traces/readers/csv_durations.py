@@ -160,7 +160,7 @@ def build_trace(
             entry,
         )
         ranks_and_steps.extend((rank, step))
-    about = {"workers": layout.workers} if layout.workers > 1 else {}
+    about = {"workers": layout.workers, "matched": layout.source}
     origin = Origin(path=path, format=format_, events=entry + 1, sha256=digest(), about=about)
     return with_ranks_and_steps(
         table, np.array(ranks_and_steps, dtype=np.int64).reshape(-1, 2), origin
@@ -251,8 +251,6 @@ def _parse_row(
     duration = parse_time(row, layout.duration, layout.scale, line, path)
     if layout.minus and duration is not None:
         duration = duration - start if start is not None else None
-    if layout.start_is_end and start is not None and duration is not None:
-        start -= duration
     return (
         start,
         duration,

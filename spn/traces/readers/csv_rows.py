@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import csv
 import re
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import chain, islice
 
 from spn.core.errors import DataError, make_error
@@ -33,9 +33,6 @@ _SUMMARY = re.compile(
 )
 _COMMA_NUMBER = re.compile(r"(?i)-?(\d+|\d{1,3}(\.\d{3})+)(,\d+)?(e[+-]?\d+)?")
 THOUSANDS = re.compile(r"-?[1-9]\d{0,2},\d{3}")
-MAY_BE_THOUSANDS = "point that may separate thousands, read as decimal"
-_BELOW_THOUSAND = re.compile(r"\d{1,3}|\D*")  # or missing
-_DOTTED_THOUSANDS = re.compile(r"[1-9]\d{0,2}\.\d{3}")
 
 
 def is_number(text: str) -> bool:
@@ -77,7 +74,6 @@ def numbered_rows(source: Source, report: Report) -> Iterator[Row]:
         for i, cell in enumerate(cells)
         if "," in cell and _COMMA_NUMBER.fullmatch(cell) and not THOUSANDS.fullmatch(cell)
     }
-    _report_dotted_thousands(source, [cells for _, cells in sample], report)
     has_names = not any(map(is_number, header))
     has_labels = has_names and len(header) > 1 and header[0].lower() not in OPERATION_COLUMNS
     # Among numbered steps, a label in any language marks a summary.
@@ -109,10 +105,6 @@ def numbered_rows(source: Source, report: Report) -> Iterator[Row]:
                 help="write numbers with a decimal point and no thousands separator, and name "
                 "every column",
             )
-        # The decimals may have moved into a last column that is otherwise empty.
-        if len(cells) > len(header) > 1 and "".join(cells[len(header) - 2 :]).isdecimal():
-            example = f"line {line}: {','.join(cells)[-60:]}"
-            report("extra comma, which may be a decimal comma but is read as a separator", example)
         for i in comma_columns:
             if i < len(cells) and _COMMA_NUMBER.fullmatch(cells[i]):
                 cells[i] = cells[i].replace(".", "").replace(",", ".")
@@ -122,20 +114,6 @@ def numbered_rows(source: Source, report: Report) -> Iterator[Row]:
             report("incomplete row, left out", f"line {line}")
         else:
             yield line, cells
-
-
-def _report_dotted_thousands(source: Source, sample: list[list[str]], report: Report) -> None:
-    """Warn about 1.057 in a table with semicolons, whose locale may group thousands by points."""
-    for name, *column in zip(*sample, strict=False):
-        has_semicolons = f"{sample[0][0]};".encode() in source.head.replace(b'"', b"")
-        if has_semicolons and (dotted := find_dotted_thousands(column)):
-            report(MAY_BE_THOUSANDS, f"{name} {dotted}")
-
-
-def find_dotted_thousands(numbers: Iterable[str]) -> str:
-    """Return a number such as 1.057 if all but the integers below 1000 have that form, else ""."""
-    large = [number for number in numbers if not _BELOW_THOUSAND.fullmatch(number)]
-    return large[0] if large and all(map(_DOTTED_THOUSANDS.fullmatch, large)) else ""
 
 
 def _split_lines(source: Source, report: Report) -> Iterator[Row]:

@@ -38,7 +38,7 @@ LOG = Reader(
     name="training log",
     recognises=logs.recognises,
     read=logs.read,
-    options=frozenset({"pattern", "unit"}),
+    options=frozenset({"column", "pattern", "unit"}),
 )
 _TABLE_OPTIONS = frozenset({"column", "unit"})
 READERS: tuple[Reader, ...] = (
@@ -84,8 +84,8 @@ def read(
         (since the start), ``{unit}``, ``{rate}`` (steps/s),
         ``{samples}`` (samples/s) and ``{step}``, as in ``"step {step} took {time}{unit}"``.
     **options : str
-        ``column`` names the duration column of a table. ``unit`` (ns, us, ms, s, min or h) is that
-        of durations for which a table or log states none.
+        ``column`` names the duration column of a table, or the timer of a log. ``unit`` (ns, us,
+        ms, s, min or h) is that of durations for which a table or log states none.
 
     Returns
     -------

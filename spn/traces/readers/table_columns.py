@@ -55,7 +55,7 @@ class Layout:
     step: Column | None
     bytes: Column | None
     device: Column | None = None
-    start_is_end: bool = False  # whether the timestamps were taken after the operations
+    source: str = ""  # the columns that are read, for display
     workers: int = 1  # of the run that the table describes
 
 
@@ -132,7 +132,11 @@ def find_column(header: Sequence[Column], name: str, path: str) -> Column:
         return matches[0]
     column_names = [c.text for c in header]
     suggestion = closest_match(name, column_names)
-    advice = "rename one; " if matches else f"did you mean {suggestion}? " if suggestion else ""
+    advice = ""
+    if matches:
+        advice = "rename one; "
+    elif suggestion:
+        advice = f"did you mean {suggestion}? "
     raise make_error(
         DataError,
         "E0806",

@@ -8,41 +8,46 @@ column that is not a timestamp, or the difference of an end and a start column. 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 import numpy as np
 
 from spn.core.errors import DataError, make_error
-from spn.traces.labels import Role, is_step_time, parse_label, rank_counter
-from spn.traces.readers.csv_rows import METRIC_COLUMNS, OPERATION_COLUMNS, Report, is_number
+from spn.traces.labels import Role, is_step_time, parse_label, rank_counter, split_words
+from spn.traces.readers.csv_rows import OPERATION_COLUMNS, Report, is_number
 from spn.traces.readers.table_columns import (
     RATE,
     Column,
     Layout,
     find_column,
+    has_operation_column,
     parse_column,
     parse_floats,
     parse_integer,
     unix_time_scale,
 )
+from spn.traces.records import Flags
+from spn.traces.statistics import is_running_total
 
-_START = re.compile(r"(?i)^((start|begin)([ _]?(ts|time))?|from|ts|timestamp|time)$")
+_START = re.compile(r"(?i)^((start|begin)([ _]?(ts|time))?|from|ts)$")
 _END = re.compile(r"(?i)^((end|stop|finish)([ _]?(ts|time))?|until)$")
-_REMAINING = re.compile(r"(?i)(?<![a-z])(eta|remaining|left)(?![a-z])")
+_CLOCK = re.compile(
+    r"(?i)elapsed|cum|since|stamp|wall|clock|total|relative|(run|up)_?time|start|\bend|_end|"
+    r"^(t|ts|(train(ing)?[ _])?time|s|seconds)$"
+)
+_PHASE = re.compile(
+    r"(t |time )?((?P<forward>forward|fwd)|(?P<backward>backward|bwd)|(?P<compute>compute)|"
+    r"data( ?load(er|ing)?| wait)?|load|loss|opt(im(i[sz]er)?)?( step)?|update|zero grad|"
+    r"comm(unication)?|all ?reduce|checkpoint|ckpt)( pass)?( time| duration)?"
+)
+_NOT_A_DURATION = re.compile(r"(?i)(?<![a-z])(eta|remaining|left|timestamp)(?![a-z])|__(min|max)$")
 WEIGHT = re.compile(
     r"(?i)(# of |num[ _]|n_?|cum(ulative)?[ _]?)?(counts?|calls|instances|occurrences|freq(uency)?|"
-    r"weight|prob(ability)?)|n"
+    r"weight|prob(ability)?)|n|percent(ile)?|quantile|(n|num)_(steps|iters)"
 )
-# In a table of two columns these describe a distribution, though not by counts.
-SHARE = re.compile(
-    r"(?i)%|pct|percent(age|ile)?|quantile|fraction|share|proportion|cdf|pdf|density"
-)
-_BIN = re.compile(r"(?i)bucket|(?<![a-z])(bin|le|upper)(?![a-z])")
-# Beside bins these are counts; elsewhere they may describe the work of a step.
-_BIN_SIZE = re.compile(r"(?i)(num[ _]|n_)?(samples|steps|requests|observations|hits)")
-_RANK = ("rank", "global_rank", "worker", "worker_id", "node", "local_rank", "gpu_id")
-_LIKELY_RANK = re.compile(r"(?i)(rank|worker|node|gpu|device|host|proc(ess)?)[ _]?(id|idx|name)?")
+_RANK = ("rank", "global_rank", "worker", "worker_id", "node", "local_rank", "gpu_id", "rank_id")
+_FIRST_DEVICE = re.compile(r"(cuda:|gpu)?0")
 WORKER_COLUMNS = (
     "world_size",
     "worldsize",
@@ -90,49 +95,6 @@ def count_workers(cells: Mapping[Column, list[str]], report: Report) -> int:
     return max(counts, default=1)
 
 
-def find_separating_column(
-    cells: Mapping[Column, list[str]], layout: Layout, candidates: Iterable[Column]
-) -> Column | None:
-    """Find a column of few labels that tells apart the rows of one step, operation and rank."""
-    if layout.step is None:
-        return None
-    epochs = [c for c in cells if "epoch" in c.text.lower()]
-    keys = [cells[c] for c in (layout.step, layout.operation, layout.rank, *epochs) if c]
-    distinct = len(set(zip(*keys, strict=True)))
-    return next(
-        (
-            c
-            for c in candidates
-            if c.scale is None
-            and c != layout.duration
-            and MIN_GROUP * len(set(cells[c])) < len(cells[c])
-            and len(set(zip(cells[c], *keys, strict=True))) > 1.5 * distinct
-        ),
-        None,
-    )
-
-
-def find_weights(cells: Mapping[Column, list[str]], layout: Layout) -> Column | None:
-    """Find a column that says how often each row occurred, unless rows are single events."""
-    if layout.start or layout.bytes or layout.step:
-        return None
-    has_bins = len(cells) == 2 and _BIN.search(layout.duration.base)
-    return next(
-        (
-            column
-            for column, texts in cells.items()
-            if (
-                WEIGHT.fullmatch(column.text)
-                or (has_bins and _BIN_SIZE.fullmatch(column.text))
-                or (len(cells) == 2 and SHARE.fullmatch(column.text))
-            )
-            and set(texts) - {"1"}
-            and not (len(texts) > 2 and (np.diff(parse_floats(texts)) == 1).all())  # an index
-        ),
-        None,
-    )
-
-
 def find_roles(
     cells: Mapping[Column, list[str]], duration: Column, minus: Column | None, scale: int
 ) -> Layout:
@@ -153,28 +115,21 @@ def find_roles(
     starts = (
         replace(c, scale=c.scale or unix_time_scale(cells[c][0]))
         for c in header
-        if c is not duration
-        and _START.match(c.base)
-        and (c.scale is not None or c.text.lower() != "time")
-        and any(map(is_number, cells[c]))  # not dates
-        and not any(other.text.lower() in METRIC_COLUMNS for other in header)  # not events
+        if c is not duration and _START.match(c.base) and any(map(is_number, cells[c]))  # not dates
     )
     counters = [c for c in header if c is not duration and is_counter(c, cells[c])]
-    layout = Layout(
+    return Layout(
         duration=duration,
         scale=scale,
         minus=minus,
         start=minus or next(starts, None),
         group=find_named(*_GROUP),
         operation=find_named(*OPERATION_COLUMNS) or _find_phases(cells, duration),
-        rank=find_named(*_RANK),
+        rank=_find_rank(cells),
         step=max(counters, key=lambda c: rank_counter(c.text), default=None),
         bytes=next(sizes, None),
         device=find_named("device"),
     )
-    # A column such as gpu may also hold a model name or a utilisation.
-    likely_ranks = (c for c in header if _LIKELY_RANK.fullmatch(c.text))
-    return replace(layout, rank=layout.rank or find_separating_column(cells, layout, likely_ranks))
 
 
 def _find_phases(cells: Mapping[Column, list[str]], duration: Column) -> Column | None:
@@ -191,57 +146,71 @@ def is_counter(column: Column, cells: Sequence[str]) -> bool:
     )
 
 
-def find_duration(
+def is_clock(column: Column, cells: Mapping[Column, list[str]]) -> bool:
+    """Return whether a column has a name such as elapsed, and keeps rising on the first rank."""
+    if not _CLOCK.search(column.base):
+        return False
+    values = parse_floats(cells[column])
+    values = values[np.isfinite(values) & select_first_rank(cells)]
+    # Sorted durations rise too, but have no step numbers and rarely rise by as much.
+    return is_running_total(values.tolist()) and (
+        any(is_counter(c, cells[c]) for c in cells) or values.max() > min(10 * values[0], 1e9)
+    )
+
+
+def _find_rank(cells: Mapping[Column, list[str]]) -> Column | None:
+    columns = {c.text.lower(): c for c in cells}
+    for name in _RANK:
+        if name in columns:
+            return columns[name]
+    # A column such as gpu may also hold a model name or a utilisation.
+    devices = (columns[name] for name in ("gpu", "device") if name in columns)
+    return next((c for c in devices if cells[c] and _FIRST_DEVICE.fullmatch(min(cells[c]))), None)
+
+
+def select_first_rank(cells: Mapping[Column, list[str]]) -> Flags:
+    """Return a mask of the rows of the first rank, which is a scalar if there are no ranks."""
+    rank = _find_rank(cells)
+    return np.isin(cells[rank], cells[rank][:1]) if rank else np.array(True)
+
+
+def _are_phases(columns: Sequence[Column]) -> bool:
+    """Return whether columns add up to a step. Any other, such as gpu_ms, may overlap a phase."""
+    matches = [_PHASE.fullmatch(" ".join(split_words(c.base))) for c in columns]
+    passes = sorted(kind for m in matches if m for kind, text in m.groupdict().items() if text)
+    return all(matches) and passes in (["backward", "forward"], ["compute"])
+
+
+def find_durations(
     cells: Mapping[Column, list[str]], path: str, options: Mapping[str, str]
-) -> tuple[Column, Column | None]:
-    """Return the column of durations, or those of ends and starts.
+) -> tuple[list[Column], Column | None]:
+    """Return the column of durations or those of phases, or else the columns of ends and starts.
 
     Raises DataError (E0806) if several columns, or none, could be meant.
     """
     header = list(cells)
     if "column" in options:
-        return find_column(header, options["column"], path), None
-    timed = [c for c in header if c.scale is not None and not _REMAINING.search(c.text)]
-    spans = [c for c in timed if not _START.match(c.base) and not _END.match(c.base)]
-    for column in spans:
-        find_column(header, column.text, path)  # rejects a repeated name
-    # Beside a column such as data_ms, the step may be in `duration`, or in `time_s` if that is no
-    # clock.
-    whole = [
+        return [find_column(header, options["column"], path)], None
+    times = [
         c
         for c in header
-        if parse_label(c.text).role is Role.TIME
-        and is_step_time(c.text)
-        and 4 * (np.diff(parse_floats(cells[c])) < 0).sum() > len(cells[c])
+        if (c.scale or (parse_label(c.text).role is Role.TIME and any(map(is_number, cells[c]))))
+        and not (_NOT_A_DURATION.search(c.text) or RATE.search(c.text))
     ]
-    if not spans or not any(is_step_time(c.text) for c in spans):
-        spans += [c for c in whole if spans or (c.scale is None and not timed)]
-    elif len(per_step := [c for c in whole if parse_label(c.text).is_per_step]) == 1:
-        # A column such as step_ms may also time the optimizer, but then it is not the longest.
-        medians = {c: np.nanmedian(parse_floats(cells[c])) * (c.scale or 0) for c in spans}
-        spans = (
-            per_step
-            if max(medians, key=medians.__getitem__) in per_step
-            else list(dict.fromkeys(spans + per_step))
-        )
-    if len(spans) == 1:
-        return spans[0], None
-    starts = [c for c in timed if _START.match(c.base)]
-    ends = [c for c in timed if _END.match(c.base)]
+    starts = [c for c in times if _START.match(c.base)]
+    ends = [c for c in times if _END.match(c.base)]
+    spans = [c for c in times if c not in starts + ends]
     if not spans and len(starts) == len(ends) == 1 and starts[0].scale == ends[0].scale:
-        return ends[0], starts[0]
-    if not spans and len(timed) == 1 and timed[0].base.lower() == "time":
-        return timed[0], None
-    bare = [c for c in header if c.base.lower().strip("_") in _BARE] or (
-        header
-        if len(header) == 1
-        else [c for c in header if RATE.search(c.text) or re.search("(?i)[^_][ _]min$", c.text)]
-    )
-    if not timed and len(bare) == 1:
-        return bare[0], None
+        return ends, starts[0]
+    spans = [c for c in spans if not is_clock(c, cells)] or spans
+    spans = spans or [c for c in header if RATE.search(c.text)] or header
+    # Otherwise the rows may be layers, epochs or batch sizes.
+    has_steps = spans == header or any(is_counter(c, cells[c]) for c in header)
+    if len(spans) == 1 or (_are_phases(spans) and has_steps and not has_operation_column(header)):
+        return spans, None
     choice = ", ".join(
         c.text if len(c.text) <= _MAX_SHOWN_LENGTH else f"{c.text[:_MAX_SHOWN_LENGTH]}…"
-        for c in (spans or header)[:_MAX_SHOWN_COLUMNS]
+        for c in spans[:_MAX_SHOWN_COLUMNS]
     )
     raise make_error(
         DataError,
