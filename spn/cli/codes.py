@@ -24,4 +24,6 @@ def error_code(error: SpnError) -> Code:
 
 def exit_code(*, converged: bool, interrupted: bool) -> int:
     """Return the exit code of an analysis that produced a result."""
-    return Code.INTERRUPTED if interrupted else Code.OK if converged else Code.FAILED
+    if interrupted:
+        return Code.INTERRUPTED
+    return Code.OK if converged else Code.FAILED

@@ -60,7 +60,9 @@ class FormatFiles(ModelCommand):
             )
         elif paths[0] and not (changed or invalid or self.stdout or self.unroll):
             print_note(f"{count(len(paths), 'file')} already formatted")
-        return Code.USAGE if invalid else Code.NEGATIVE if self.check and changed else Code.OK
+        if invalid:
+            return Code.USAGE
+        return Code.NEGATIVE if self.check and changed else Code.OK
 
     def _format(self, path: Path | None) -> bool:
         """Format a file, or stdin for None, and return whether the text changed."""

@@ -111,7 +111,10 @@ def parse_names(text: str) -> list[str]:
     parts = [""]
     depth = 0
     for character in text:
-        depth += (character in "([") - (character in ")]")
+        if character in "([":
+            depth += 1
+        elif character in ")]":
+            depth -= 1
         if character == "," and not depth:
             parts.append("")
         else:
@@ -152,7 +155,9 @@ def parse_duration(text: str, *, allow_zero: bool = False) -> float:
 def parse_fraction(text: str) -> float:
     """Parse a number strictly between 0 and 1, such as ``0.01`` or ``1%``."""
     match = re.fullmatch(rf"{_NUMBER}\s*(%?)", str(text).strip())
-    value = Fraction(match[1]) / (100 if match[2] else 1) if match else 0
+    value = Fraction(0)
+    if match:
+        value = Fraction(match[1]) / (100 if match[2] else 1)
     if not 0 < value < 1:
         raise BadParameter(f"expected a number between 0 and 1 such as 0.01 or 1%, got {text!r}")
     return float(value)

@@ -163,7 +163,8 @@ def print_diagnostics(*diagnostics: Diagnostic) -> None:
 
 def print_error(message: str, help: str = "") -> None:
     """Print an error that has no code on stderr."""
-    status.print(f"error: {message}" + (help and f"\n  help: {help}"), sys.stderr)
+    advice = f"\n  help: {help}" if help else ""
+    status.print(f"error: {message}{advice}", sys.stderr)
 
 
 def print_note(text: str) -> None:

@@ -67,13 +67,12 @@ class ShowTrace(TraceCommand):
 
 def _overview(data: dict[str, Any]) -> Iterator[str | Table]:
     files = data["files"]
-    span = (
-        _time(data["span"])
-        if data["span"]
-        else "durations without starts"
-        if data["durations"]
-        else "no times"
-    )
+    if data["span"]:
+        span = _time(data["span"])
+    elif data["durations"]:
+        span = "durations without starts"
+    else:
+        span = "no times"
     yield f"{files[0]['path'] if len(files) == 1 else count(len(files), 'file')}: {data['format']}"
     yield (
         f"{count(data['records'], 'record')} of {count(data['operations'], 'operation')} from "
@@ -83,7 +82,8 @@ def _overview(data: dict[str, Any]) -> Iterator[str | Table]:
     yield from (f"read as {f['matched']}" for f in files[:MAX_LISTED] if "matched" in f)
     for noun in ("node", "rank"):
         if names := [str(name) for name in data[f"{noun}s"] if name != ""]:
-            yield f"{count(len(names), noun)}: {', '.join(names[:MAX_LISTED])}{' …' * (len(names) > MAX_LISTED)}"
+            more = " …" if len(names) > MAX_LISTED else ""
+            yield f"{count(len(names), noun)}: {', '.join(names[:MAX_LISTED])}{more}"
     rows = tuple(
         (
             r["kind"],
@@ -120,15 +120,16 @@ def _steps(steps: dict[str, Any]) -> Iterator[str | Table]:
         if p["name"] != "local" or has_exposed
     )
     where = f"; compute and communication on the {'device' if steps['on_device'] else 'host'}"
-    yield Table(
-        columns,
-        rows,
-        f"{count(steps['count'], 'step')}, detected by {steps['marked_by']}{where * (len(rows) > 1)}:",
-    )
+    title = f"{count(steps['count'], 'step')}, detected by {steps['marked_by']}"
+    if len(rows) > 1:
+        title += where
+    yield Table(columns, rows, f"{title}:")
     if steps["device_period"] is not None:
         yield f"mean time between step ends on the device: {_time(steps['device_period'])}"
     if size := steps["bytes"]:
-        spread = f" (from {size['least']:,} to {size['most']:,})" * (size["least"] != size["most"])
+        spread = ""
+        if size["least"] != size["most"]:
+            spread = f" (from {size['least']:,} to {size['most']:,})"
         yield f"bytes per step: {round(size['mean']):,}{spread}"
 
 

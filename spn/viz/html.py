@@ -105,7 +105,8 @@ def _styled_columns(data: Table) -> list[tuple[str, list[str], list[str]]]:
         classes = [
             column.align.value if column.align is not Align.LEFT else "",
             "tied" if column.gap < 2 and i > 0 else "",
-            "short" if length <= SHORT else "long" if length > 2 * SHORT else "",
+            "short" if length <= SHORT else "",
+            "long" if length > 2 * SHORT else "",
         ]
         if column.align is Align.POINT:
             cells = [c.rstrip(" ").ljust(len(c), _FIGURE_SPACE) for c in align_decimals(cells)]

@@ -24,11 +24,9 @@ class Theme:
     def colour(self, role: str) -> str:
         """Resolve a role such as ``ink``, or a scale value such as ``tokens:0.25``."""
         scale, _, value = role.partition(":")
-        return (
-            _interpolate(self.tokens if scale == "tokens" else self.use, float(value))
-            if value
-            else self.colours[role]
-        )
+        if not value:
+            return self.colours[role]
+        return _interpolate(self.tokens if scale == "tokens" else self.use, float(value))
 
 
 LIGHT: Final = Theme(

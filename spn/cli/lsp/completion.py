@@ -423,13 +423,12 @@ def _members(cursor: _Cursor) -> list[Proposal]:
     if instance is None or not isinstance(instance.node, ast.Use):
         return _columns(cursor.region.find(Space.VALUE, name))
     use = instance.node
-    where = (
-        names.inside
-        if use.library is None
-        else names.libraries[use.library.text].inside
-        if use.library.text in names.libraries
-        else {}
-    )
+    if use.library is None:
+        where = names.inside
+    elif use.library.text in names.libraries:
+        where = names.libraries[use.library.text].inside
+    else:
+        where = {}
     inside = where.get(use.component.text)
     nodes = (Space.PLACE, Space.TRANSITION, Space.LINK, Space.INSTANCE)
     return (

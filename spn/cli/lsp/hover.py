@@ -168,13 +168,9 @@ def _transition(name: str, model: Model) -> list[str]:
     first = transitions[0]
     if not isinstance(first, Timed):
         return [f"{many}priority {first.priority}"]
-    unit = (
-        " s"
-        if first.transfer is None and not model.unitless
-        else " bytes"
-        if first.transfer and not model.unitless
-        else ""
-    )
+    unit = ""
+    if not model.unitless:
+        unit = " bytes" if first.transfer else " s"
     over = f" over {', '.join(first.transfer.links)}" if first.transfer else ""
     distribution = (
         f"distribution: {first.distribution.describe()}, mean {first.distribution.mean():.6g}"

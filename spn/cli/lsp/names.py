@@ -292,13 +292,12 @@ class _Reader:
         )
         by_name = {f.name.text: f for f in formals}
         for place, argument in enumerate(s.arguments):
-            formal = (
-                by_name.get(argument.name.text)
-                if argument.name
-                else formals[place]
-                if place < len(formals)
-                else None
-            )
+            if argument.name:
+                formal = by_name.get(argument.name.text)
+            elif place < len(formals):
+                formal = formals[place]
+            else:
+                formal = None
             if argument.name is not None and component is not None:
                 self.record_reference(
                     self.region_of(s, region),

@@ -102,11 +102,10 @@ def sample_warnings(
     x: Floats, numbers: Ints, resolution: float, independence: Independence | None
 ) -> list[str]:
     """Warn about a small sample, serial dependence and outliers."""
-    warnings = (
-        [f"only {len(x)} duration{'s' if len(x) > 1 else ''}: parameters and family are uncertain"]
-        if len(x) < SMALL_SAMPLE
-        else []
-    )
+    warnings = []
+    if len(x) < SMALL_SAMPLE:
+        noun = "durations" if len(x) > 1 else "duration"
+        warnings.append(f"only {len(x)} {noun}: parameters and family are uncertain")
     if len(x) >= 10 and not equal(x, resolution):
         warnings += (
             [independence.warning()] if independence is not None and independence.doubtful else []

@@ -175,7 +175,9 @@ class _ExceedanceCounter:
 
     def add(self, beyond: bool) -> None:
         if not self.done:
-            self.beyond, self.tried = self.beyond + beyond, self.tried + 1
+            self.tried += 1
+            if beyond:
+                self.beyond += 1
 
     def p_value(self) -> float:
         return self.beyond / self.tried if self.done else (1 + self.beyond) / (1 + self.tried)

@@ -80,11 +80,11 @@ def parameters(branches: int) -> int:
 def penalty(branches: int, n: int, criterion: str) -> float:
     """Return the criterion's penalty on the log-likelihood scale."""
     k = parameters(branches)
-    return (
-        k * math.log(n) / 2
-        if criterion == "bic"
-        else k + (k * (k + 1) / (n - k - 1) if n > k + 1 else math.inf)
-    )
+    if criterion == "bic":
+        return k * math.log(n) / 2
+    if n <= k + 1:
+        return math.inf
+    return k + k * (k + 1) / (n - k - 1)
 
 
 def _finalists(

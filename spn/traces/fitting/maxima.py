@@ -62,7 +62,8 @@ def find_mismatch(
     within sampling error or the relative difference ``negligible``, and the longest duration is
     possible under ``distribution``. Sampling error excuses at most ``MAX_DIFFERENCE``.
     """
-    x, largest = np.sort(x), largest_supported_group(len(x))
+    x = np.sort(x)
+    largest = largest_supported_group(len(x))
     if (upper := float(distribution.quantile(1.0))) < x[-1] * (1 - NEGLIGIBLE):
         return f"it ends at {upper:.4g} s, before the longest duration, {x[-1]:.4g} s"
     for k in sorted({largest, *(2**i for i in range(largest.bit_length()))} - {1}):

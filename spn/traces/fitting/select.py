@@ -598,7 +598,12 @@ def _build_fit(
 def _fit_warnings(ks: float, p: float | None) -> list[str]:
     if p is None or p >= SIGNIFICANCE:
         return []
-    size = "far" if ks > MAX_KS else "slightly" if ks < 0.02 else "visibly"
+    if ks > MAX_KS:
+        size = "far"
+    elif ks < 0.02:
+        size = "slightly"
+    else:
+        size = "visibly"
     return [f"the durations differ {size} from this distribution (KS distance {ks:.3f}, p {p:.3f})"]
 
 

@@ -234,7 +234,9 @@ class Space:
         main = max(regular, key=lambda own: sum(end - start for start, end in own))
         starts = [start for start, _ in main[:: len(main) // count]]
         # With other programs, the end of the last step is unknown.
-        return list(pairwise(starts + [main[-1][1]] * (len(programs) == 1 or count < 3)))
+        if len(programs) == 1 or count < 3:
+            starts.append(main[-1][1])
+        return list(pairwise(starts))
 
 
 def recognises(head: bytes) -> bool:
@@ -337,7 +339,8 @@ class JsonConsumer:
     def take(self, elements: Sequence[Any]) -> None:
         """Add a batch of events. The names of their threads precede them."""
         for event in (e for e in elements if isinstance(e, dict)):
-            self.space.entry += bool(event) and event.get("ph") != "X"
+            if event and event.get("ph") != "X":
+                self.space.entry += 1
             pid, tid, name = (str(event.get(key, "")) for key in ("pid", "tid", "name"))
             arguments = args if isinstance(args := event.get("args"), dict) else {}
             if event.get("ph") == "M" and name in ("process_name", "thread_name"):

@@ -65,11 +65,9 @@ def _inside(
 
 
 def _node(node: Node) -> str:
-    marks = (
-        []
-        if not node.tokens
-        else ["●" * node.tokens if node.tokens <= MAX_DOTS else str(node.tokens)]
-    )
+    marks = []
+    if node.tokens:
+        marks.append("●" * node.tokens if node.tokens <= MAX_DOTS else str(node.tokens))
     text = "<br/>".join(map(escape_mermaid, [node.label, *marks, *node.notes]))
     return f'(("{text}"))' if node.look is Look.PLACE else f'["{text}"]'
 

@@ -270,7 +270,9 @@ def _groups(items: Iterable[Shape | Group]) -> Iterator[Group]:
 def _kind(group: Group) -> Kind:
     """Classify a group as an obstacle."""
     css = group.css.split()
-    return "edge" if "frame" in css else "arc" if "arc" in css else "node"
+    if "frame" in css:
+        return "edge"
+    return "arc" if "arc" in css else "node"
 
 
 def _lines(shape: Shape, kind: Kind) -> Iterator[Sequence[Point]]:

@@ -86,13 +86,12 @@ def state_graph(states: States, most: int = MAX_NODES) -> StateGraph:
     final = np.array(closed(components, component, graph.source, graph.target))[component] & (
         components > 1
     )
-    label = (
-        np.arange(n)
-        if n <= most
-        else component
-        if components <= most
-        else np.where(final, component + 1, 0)
-    )
+    if n <= most:
+        label = np.arange(n)
+    elif components <= most:
+        label = component
+    else:
+        label = np.where(final, component + 1, 0)
     _, first, part, sizes = np.unique(
         label, return_index=True, return_inverse=True, return_counts=True
     )
@@ -122,12 +121,20 @@ def _node(states: States, state: int, n: int, final: bool, initial: bool) -> Sta
         for p, k in zip(states.net.places, states.graph.markings[state].tolist(), strict=True)
         if k
     }
-    kind = "final" if final else "vanishing" if n == 1 and states.graph.vanishing[state] else ""
+    if final:
+        kind = "final"
+    elif n == 1 and states.graph.vanishing[state]:
+        kind = "vanishing"
+    else:
+        kind = ""
     if n == 1 and not (states.graph.source == state).any():
         kind = "dead"
     notes = ["initial"] if initial else []
     if kind == "dead":
-        notes.append("dead" if not states.stuck else "stuck" if not states.dead else "absorbing")
+        if states.stuck and states.dead:
+            notes.append("absorbing")
+        else:
+            notes.append("stuck" if states.stuck else "dead")
     elif kind == "final":
         notes.append("never left")
     if n > 1:

@@ -77,12 +77,15 @@ def _shape(s: Shape) -> str:
             f"{_at((s.x, s.y))} "
             f"{{{escape_latex(s.text)}}};"
         )
-    style = [f"draw={_colour_name(s.stroke)}"] * bool(s.stroke) + [
-        f"fill={_colour_name(s.fill)}"
-    ] * bool(s.fill)
-    style += [f"line width={_n(0.8 * s.line)}bp"] * (s.line != 1) + [
-        "dash pattern=on 4bp off 3bp"
-    ] * s.dashed
+    style = []
+    if s.stroke:
+        style.append(f"draw={_colour_name(s.stroke)}")
+    if s.fill:
+        style.append(f"fill={_colour_name(s.fill)}")
+    if s.line != 1:
+        style.append(f"line width={_n(0.8 * s.line)}bp")
+    if s.dashed:
+        style.append("dash pattern=on 4bp off 3bp")
     return f"\\path[{', '.join(style)}] {_path(s)};"
 
 

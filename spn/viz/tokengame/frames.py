@@ -69,6 +69,9 @@ class View:
         integrals = dict(zip(self.rewards, totals.tolist(), strict=True))
         means = {p: x / elapsed for p, x in integrals.items()} if elapsed > 0 else {}
         fireable = semantics.may_fire(self.rules, marking)
+        end = ""
+        if not fireable:
+            end = "dead" if semantics.is_dead(self.rules, marking) else "stuck"
         return Frame(
             fired=None,
             chosen=False,
@@ -77,7 +80,7 @@ class View:
             time=time,
             marking=list(marking),
             able=fireable,
-            end="" if fireable else "dead" if semantics.is_dead(self.rules, marking) else "stuck",
+            end=end,
             clocks=[
                 (t, n, [(round_for_json(left), round(part, 3)) for left, part in earliest])
                 for t, (n, earliest) in (clocks or {}).items()
