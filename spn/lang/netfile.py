@@ -48,7 +48,7 @@ def net_text(net: Net, recorded_steps: int = 0) -> str:
     """Format a net as a model file in base units, with ``units none``.
 
     Loading the text gives an equal net if every transition lists its output arcs last. The size of
-    the smallest sample behind its distributions, or `recorded_steps`, is kept for W0403.
+    the smallest sample behind its distributions, or `recorded_steps`, is kept as a parameter.
     """
     statements: list[ast.Statement] = [ast.UnitsNone(span=_SPAN)]
     statements += [statement for row in rows(net) for statement in _declare_row(row)]

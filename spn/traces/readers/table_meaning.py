@@ -74,7 +74,7 @@ def interpret(
             raise make_error(DataError, "E0806", message, help="give each operation's own duration")
         example = f"{duration.text}; rows that are several steps apart give their mean"
         report("time that keeps rising, read as a running total", example)
-        return replace(layout, start=None), _take_differences(list(rows), layout)
+        return replace(layout, start=None), iter(sorted(_take_differences(rows, layout)))
     seconds = np.sum([parse_floats(cells[c]) * scales[c] / 1e9 for c in durations], axis=0)
     if minus:
         seconds -= parse_floats(cells[minus]) * layout.scale / 1e9
@@ -185,7 +185,7 @@ def _split_phases(
             yield line, [*cells, "nan" if time is None else str(time), column.base]
 
 
-def _take_differences(rows: Sequence[Row], layout: Layout) -> Iterator[Row]:
+def _take_differences(rows: Iterator[Row], layout: Layout) -> Iterator[Row]:
     """Convert each rank's running total to the time per step."""
     ranks = defaultdict(list)
     for line, row in rows:
