@@ -20,6 +20,8 @@ from spn.traces.records import Trace
         ("step    {i}/80 | loss 9.1 (+nanz)| lr 3e-06 | 250.00 ms | 4096 tok/s", 0.25, False),
         ("global batch size: 32\nstep {i}: 64 samples/s", 0.5, False),
         ("batch size: 32\nstep {i}: 64 samples/s", 0.5, True),
+        ("Epoch 1 [{i}/600] loss 0.3 time 0.50s", 0.5, False),
+        ("step {i} | iter {i}0 | iter time: 500 ms", 0.5, True),
         ("step {i} time: 1 min 30 s", 90, False),
         ("step {i} 1h 1m 30.5s/step", 3690.5, False),
     ],

@@ -26,7 +26,7 @@ def find_timers(text: str) -> Iterator[tuple[str, Label, str, str]]:
     """Yield the name, meaning, value and unit of each number that is a time or a rate."""
     before, *pieces = _VALUE.split(text)
     key = _extract_key(before)
-    names = set()
+    names: set[str] = set()
     for i in range(0, len(pieces), 2):
         name, label, key = _split_gap(key, pieces[i + 1], i + 2 < len(pieces))
         if label.role is not Role.OTHER:

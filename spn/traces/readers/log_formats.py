@@ -140,10 +140,12 @@ _COMPOUND_TIME: Final = re.compile(
 )
 _NUMBER_PATTERN: Final = re.compile(_NUMBER, re.IGNORECASE)
 _COUNT: Final = r"""s?["' :=#\[]*{step}(?![.,]\d| ?(?:[mu]?s|k)\b)"""
-_STEP_NUMBER: Final = compile_pattern(
+STEP_NUMBER: Final = compile_pattern(
     rf"(?<![a-z])(?<!s/)(?<!sec/)(?<!per[ _])(?<!max_)(?<!after_)(?:step|iter(?:ation)?){_COUNT}"
 )
 _BATCH_NUMBER: Final = compile_pattern(rf"(?<![a-z/])(?<!per[ _])(?:update|batch|it){_COUNT}")
+# As in the PyTorch examples, "[640/60000 (1%)]" counts samples.
+_FRACTION: Final = compile_pattern(rf"(?<!epoch)(?<!epoch[ :])(?<!epoch: ){_LAST_FRACTION}(?! \()")
 _NOT_TRAINING: Final = compile_pattern(
     r"\b(?:eval|valid|val(?![a-z])|dev\b|test|predict|infer|sanity|(?:down)?loading|fetching|"
     r"sav(?:ed|ing)|dataloader|map\b|mllog|callback method)"
@@ -180,7 +182,8 @@ def compile_user_pattern(pattern: str) -> re.Pattern[str]:
 def match_line(raw: str, pattern: re.Pattern[str] | None) -> Iterator[tuple[Timer, dict[str, str]]]:
     """Yield each timer of a line with its fields. Only a pattern can select an evaluation."""
     text = _COMPOUND_TIME.sub(_as_seconds, raw)
-    counter = _STEP_NUMBER.search(text) or _BATCH_NUMBER.search(text)
+    named_counter = STEP_NUMBER.search(text) or _BATCH_NUMBER.search(text)
+    counter = named_counter or _FRACTION.search(text)
     numbered = counter.groupdict() if counter else {}
     if pattern:
         if match := pattern.search(text) or pattern.search(raw):
@@ -200,7 +203,7 @@ def match_line(raw: str, pattern: re.Pattern[str] | None) -> Iterator[tuple[Time
             order = _GENERIC_ORDER + 1 if label.role is Role.SAMPLE_RATE else _GENERIC_ORDER
             fields = {_FIELD_OF_ROLE[label.role]: value, "unit": unit}
             yield Timer(name, label, order), numbered | fields
-    if counter and "loss" in text.lower():
+    if named_counter and "loss" in text.lower():
         yield TIMESTAMPS, numbered
 
 

@@ -12,7 +12,7 @@ import numpy as np
 from spn.core.distributions.base import Floats
 from spn.core.errors import DataError, make_error
 from spn.traces.labels import UNITS
-from spn.traces.readers.log_formats import DURATIONS, Timer, parse_number
+from spn.traces.readers.log_formats import DURATIONS, STEP_NUMBER, Timer, parse_number
 from spn.traces.readers.table_columns import MAX_TIME_NS
 from spn.traces.readers.timestamps import MIN_SPAN, check_timestamps, parse_clock, read_timestamp
 from spn.traces.statistics import TIMER_TOLERANCE, differentiate_total, is_running_total
@@ -92,6 +92,7 @@ class Series:
         agrees = check_timestamps(self.seconds, self.gaps, clock, self._report)
         self.is_confirmed = agrees and self.is_numbered
         self.question = "" if self.is_confirmed or timer.is_known_format else self._find_question()
+        self._check_counters()
         if timer.label.is_mean:
             self._report("smoothed step time, which understates the variance")
         elif not (self.is_numbered or timer.is_known_format or agrees):
@@ -108,6 +109,18 @@ class Series:
 
     def _report(self, what: str, example: str = "") -> None:
         self.problems[what] = example or self.first.text[:80]
+
+    def _check_counters(self) -> None:
+        """Report lines that count both passes and optimizer steps, as those of LitGPT do."""
+        earlier, later = (
+            STEP_NUMBER.findall(line.text) for line in (self.first, self.lines[:20][-1])
+        )
+        rises = {parse_number(b) - parse_number(a) for a, b in zip(earlier, later, strict=False)}
+        if len(rises) > 1 and min(rises) > 0 and not self.timer.is_known_format:
+            self._report(
+                "line with two counters, of which the first is taken for the step",
+                f"if it counts passes, set -p accumulation={max(rises) / min(rises):.0f}",
+            )
 
     def _read_seconds(self, clock: Floats) -> Floats:
         fields = self.first.fields
