@@ -5,6 +5,8 @@ from pathlib import Path
 import pytest
 
 import spn
+from spn.sgd.inputs import read_inputs
+from tests.sgd.synthetic import write_job
 from tests.sgd.test_bounds import TRAFFIC, check_bandwidth_bound
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -18,10 +20,22 @@ TRACES = {
 }
 
 
-@pytest.mark.parametrize("mechanism", TRAFFIC)
 @pytest.mark.parametrize("name", TRACES)
-def test_no_prediction_beats_the_bandwidth(name, mechanism):
+def test_every_trace(name):
+    """Only the traced mechanism can take its bytes from the recorded collectives."""
     try:
-        check_bandwidth_bound(TRACES[name], mechanism)
+        job = read_inputs(TRACES[name], {"size": 102e6}).job
     except spn.DataError as error:
         pytest.skip(error.diagnostics[0].message)
+    for mechanism in sorted({job.mechanism, "all-reduce"}):
+        check_bandwidth_bound(TRACES[name], mechanism)
+
+
+@pytest.mark.parametrize("mechanism", TRAFFIC)
+@pytest.mark.parametrize("source", ["log", "one rank without shapes"])
+def test_every_mechanism(tmp_path, source, mechanism):
+    if source == "log":
+        files = TRACES["logs/nanogpt_cpu_60iters.log"]
+    else:
+        files = write_job(tmp_path, buckets=2, call="nccl:all_reduce", shapes=False)
+    check_bandwidth_bound(files, mechanism)
