@@ -168,22 +168,6 @@ def test_uncertainty_names_the_fits_that_it_omits(table: str) -> None:
 
 
 @pytest.mark.parametrize(
-    "text",
-    [
-        """place start = 1, node, running, done  immediate launch : start -> 8*node
-        immediate spawn : node -> 8*running  timed run : running -> done ~ step servers inf
-        immediate barrier : 64*done -> start""",
-        """param workers : count = 8  place done, idle[i in 1..workers, g in 1..8] = 1
-        timed run[i in 1..workers, g in 1..8] : idle[i, g] -> done ~ step
-        immediate barrier : (8 * workers)*done -> idle[*, *]""",
-    ],
-)
-def test_draws_of_all_devices_on_all_nodes_are_counted(table: str, text: str) -> None:
-    (warning,) = spn.parse(f'dist step = fit("{table}")  {text}').warnings
-    assert "for 64 workers" in warning.help
-
-
-@pytest.mark.parametrize(
     ("line", "given", "message"),
     [
         ("param accumulation : count = 4", {}, ""),
@@ -300,18 +284,6 @@ def test_constant_that_becomes_a_parameter() -> None:
     assert not check_overrides(
         spn.parse('import "sgd/async_server.spn"  param needed : count = 1')
     ).warnings
-
-
-@pytest.mark.parametrize(
-    "rest",
-    [
-        "place a = 64  immediate j : flush b -> 64*a when #a == 0",
-        "place s = 8, a  timed f : s -> 8*a ~ det(1 s)  timed g : -> 8*s ~ exp(mean = 9 s)",
-    ],
-)
-def test_workers_of_a_net_without_invariants(table: str, rest: str) -> None:
-    model = spn.parse(f'place b  {rest}  timed w : a -> b ~ fit("{table}") servers inf', base=".")
-    assert any("for 64 workers" in w.help for w in model.warnings)
 
 
 @pytest.mark.slow

@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import json
 from collections import Counter
-from functools import lru_cache
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -36,9 +36,9 @@ KINETO = (
 )
 
 
-@lru_cache(maxsize=4)
+@cache
 def read(path: Path, unit: str | None = None) -> Trace:
-    """The same file serves several tests that come one after another; a trace cannot be changed."""
+    """The same file serves several tests; a trace cannot be changed."""
     return read_again(path, **({} if unit is None else {"unit": unit}))
 
 

@@ -236,9 +236,8 @@ def test_phases_are_added_up(
     assert read_steps(path)[0] == pytest.approx(TIMES, rel=1e-4)
     assert summary(spn.read_trace(path))["steps"]["count"] == N
     if update:
-        assert spn.calibrate(path).parameters["update"] == pytest.approx(
-            update * TIMES.mean(), 0.01
-        )
+        updates = [step.update for step in detect_job(spn.read_trace(path)).steps]
+        assert updates == pytest.approx(update * TIMES, rel=0.01)
 
 
 @pytest.mark.parametrize(
@@ -311,7 +310,7 @@ def test_phases_of_several_devices(tmp_path: Path, column: str) -> None:
 
 
 def test_matched_line_is_shown(tmp_path: Path) -> None:
-    path = write(tmp_path, lambda i, t, _: f"step {i} took {t} s")
+    path = write(tmp_path, lambda i, t, _: f"step {i} took 1.0 s")
     prediction = spn.predict(path, workers=1, params={"size": 1}, bandwidth=1e9, explain=False)
     for result in (spn.calibrate(path), prediction):
         assert "120 steps from 'took' in line 1: step 1 took" in str(result)

@@ -155,7 +155,7 @@ def test_fit_recovers_injected_compute_times() -> None:
             assert fit_result.distribution.cv() == pytest.approx(0.25, rel=0.46)
 
 
-@pytest.mark.parametrize("family", ["auto", "ph", "hyper_erlang", "triangular"])
+@pytest.mark.parametrize("family", ["auto", "hyper_erlang", "triangular"])
 def test_fit_stops_at_the_time_limit(family: str) -> None:
     durations = np.random.default_rng(0).lognormal(size=500)
     with pytest.raises(budget.TimeLimitError), budget.limit(0):

@@ -44,7 +44,7 @@ def test_the_family_is_found(family: str, criterion: str) -> None:
     exponential distribution a family with one more parameter wins in a sixth of all samples by
     AICc: this seed is not one of them).
     """
-    fit_result = fit(DRAWN[family], criterion=criterion)
+    fit_result = fit(DRAWN[family], criterion=criterion, samples=100)
     assert fit_result.family == family
     assert fit_result.p_value is not None
     assert fit_result.p_value > 0.01
@@ -59,7 +59,7 @@ def test_ties_prefer_phase_type_families() -> None:
     agree. One of many stages helps no solver.
     """
     fit_result = fit(
-        spn.distribution("erlang", 4, mean=0.4).quantile((np.arange(3000) + 0.5) / 3000)
+        spn.distribution("erlang", 4, mean=0.4).quantile((np.arange(3000) + 0.5) / 3000), samples=0
     )
     assert (fit_result.family, fit_result.parameters["k"]) == ("erlang", 4)
     assert (
@@ -67,7 +67,7 @@ def test_ties_prefer_phase_type_families() -> None:
         or fit_result.reason.startswith("lowest")
     )
     assert fit_result.aicc - min(a.aicc for a in fit_result.alternatives) < 2
-    many = fit(RNG(25).gamma(90, 0.1, 3000))
+    many = fit(RNG(25).gamma(90, 0.1, 300), samples=0)
     assert many.family != "erlang" or many.aicc == min(a.aicc for a in many.alternatives)
 
 
@@ -173,10 +173,10 @@ def test_vectorised_draws_follow_the_distribution() -> None:
 
 
 def test_the_same_seed_gives_the_same_fit() -> None:
-    x = DRAWN["lognormal"][:300]
-    first = fit(x, seed=4)
-    assert first.to_dict() == fit(x, seed=4).to_dict()
-    assert first.distribution == fit(x, seed=5).distribution
+    x = DRAWN["lognormal"][:25]
+    first = fit(x, seed=4, samples=20)
+    assert first.to_dict() == fit(x, seed=4, samples=20).to_dict()
+    assert first.distribution == fit(x, seed=5, samples=20).distribution
 
 
 def test_constant_sample_gives_det() -> None:
@@ -210,12 +210,12 @@ def test_poor_fits_fall_back_to_empirical() -> None:
     a quarter.
     """
     x = np.where(RNG(14).random(400) < 0.5, 5.0, 1.0)
-    fit_result = fit(x)
+    fit_result = fit(x, samples=0)
     assert fit_result.family == "empirical"
     assert any("no family fits well" in w and "exact solvers" in w for w in fit_result.warnings)
     assert fit_result.alternatives[0].ks > 0.2
     assert (
-        fit(x, fit_result.alternatives[0].family).distribution
+        fit(x, fit_result.alternatives[0].family, samples=0).distribution
         == fit_result.alternatives[0].distribution
     )
 

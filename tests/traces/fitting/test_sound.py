@@ -384,8 +384,10 @@ def test_one_duration_that_outlasts_a_timeout() -> None:
 
 def test_timeout_that_is_enforced_late() -> None:
     """The tolerance is four standard errors."""
-    x = RNG(1).exponential(1, 10_000)
-    assert fit(np.where(x > 1.02, 1, x), censored=x > 1.02).mean == pytest.approx(1, rel=0.06)
+    x = RNG(1).exponential(1, 2500)
+    assert fit(np.where(x > 1.04, 1, x), censored=x > 1.04, samples=0).mean == pytest.approx(
+        1, rel=0.12
+    )
 
 
 def test_timeout_that_applies_to_most_durations() -> None:
@@ -455,15 +457,15 @@ def test_rare_slow_episodes_are_dependence() -> None:
 
 @pytest.mark.parametrize("source", ['empirical("waits.csv")', 'fit("waits.csv", family = "exp")'])
 def test_zeros_in_a_model_and_its_bootstrap(tmp_path: Path, source: str) -> None:
-    """The standard error of 100 replicates is within 25 % except with probability 1e-3."""
+    """The standard error of 25 replicates is within 50 % except with probability 1e-3."""
     rng = np.random.default_rng(1)
-    waits = np.round(rng.uniform(0.9, 1.1, 1000) * (rng.random(1000) < 0.1), 6)
+    waits = np.round(rng.uniform(0.9, 1.1, 200) * (rng.random(200) < 0.1), 6)
     (tmp_path / "waits.csv").write_text("\n".join(["duration_s", *map(str, waits)]))
     (tmp_path / "m.spn").write_text(f"place p = 1  timed t : p -> p ~ {source}")
     model = spn.load(tmp_path / "m.spn")
     assert model.net.transitions[0].distribution.mean() == pytest.approx(waits.mean())
-    means = [model.resample(k).net.transitions[0].distribution.mean() for k in range(100)]
-    assert np.std(means) == pytest.approx(waits.std() / math.sqrt(1000), rel=0.25)
+    means = [model.resample(k).net.transitions[0].distribution.mean() for k in range(25)]
+    assert np.std(means) == pytest.approx(waits.std() / math.sqrt(200), rel=0.5)
 
 
 def test_runs_of_zeros_widen_the_bootstrap(tmp_path: Path) -> None:

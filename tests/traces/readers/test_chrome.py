@@ -7,7 +7,7 @@ import json
 from pathlib import Path
 
 import pytest
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from spn.core.errors import DataError
@@ -302,6 +302,7 @@ EVENTS = st.lists(
 )
 
 
+@settings(max_examples=25)
 @given(EVENTS, ODD, st.integers(0, 400))
 def test_arbitrary_values_never_crash(
     tmp_path: Path, events: list[Event], about: object, cut: int

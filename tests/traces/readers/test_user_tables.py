@@ -14,6 +14,7 @@ import numpy as np
 import pytest
 
 import spn
+from spn.sgd.inputs import read_inputs
 from spn.sgd.job import detect_job
 from spn.traces import read_rows
 from spn.traces.fitting import bootstrap, durations
@@ -155,8 +156,8 @@ def test_unclear_tables(tmp_path: Path, text: str, options: dict[str, str], mess
     ids=["one run", "two epochs", "kept", "ranks", "given", "MLflow"],
 )
 def test_steps_of_a_job(tmp_path: Path, text: str, options: dict[str, Any], expected: Any) -> None:
-    calibration = spn.calibrate(write(tmp_path, text), **options)
-    assert calibration.parameters["compute"] == pytest.approx(np.mean(expected))
+    job = read_inputs(write(tmp_path, text), {}, **options).job
+    assert job.step_time == pytest.approx(np.mean(expected))
 
 
 def test_unix_times_have_their_own_unit(tmp_path: Path) -> None:
@@ -187,7 +188,9 @@ JOB = {"compute": "300 ms", "spread": 0, "update": "0 s", "size": "100 MB"}
 
 def test_measured_runs_match_by_value(tmp_path: Path) -> None:
     runs = write(tmp_path, "workers;step_time;bandwidth\n2;0,4;8 Gbit/s\n2;0,35;2 GB/s\n")
-    result = spn.predict(workers=2, bandwidth="1 GB/s", params=JOB, measured=runs, explain=False)
+    result = spn.predict(
+        workers=2, bandwidth="1 GB/s", params=JOB, measured=runs, explain=False, n_jobs=1
+    )
     assert result.to_table().rows[0][-2] == "5.00"
     assert any("omits 1 measured run" in warning for warning in result.warnings())
 

@@ -90,14 +90,14 @@ def test_models_and_results_render_as_html() -> None:
     )
     html = model._repr_html_()
     assert html is not None and "<svg" in html and "load = 0.8/s" in html
-    table = spn.sweep(model)
+    table = spn.sweep(model, n_jobs=1)
     assert "<svg" in str(table._repr_html_())
     result = spn.solve(model)._repr_html_()
     # (0.8 + 0.64) / 2.44
     assert result is not None and "<table>" in result and "0.590164" in result and "holds" in result
     assert "<svg" in str(spn.sensitivity(model)._repr_html_())
     compared = spn.compare(
-        ["basics/machine_repairman.spn"], {"machines": [2, 4]}, measure="repairs"
+        ["basics/machine_repairman.spn"], {"machines": [2, 4]}, measure="repairs", n_jobs=1
     )
     assert "<svg" in str(compared._repr_html_()) and "<table>" in str(compared._repr_html_())
     summary = spn.states(model)
@@ -108,7 +108,7 @@ def test_models_and_results_render_as_html() -> None:
         and ">queue<" in displayed
         and "every transition can always fire again" in displayed
     )
-    fitted = spn.fit([0.1, 0.2, 0.15, 0.3, 0.12, 0.2, 0.4, 0.22])
+    fitted = spn.fit([0.1, 0.2, 0.15, 0.3, 0.12, 0.2, 0.4, 0.22], samples=0)
     assert fitted.family in str(fitted._repr_html_())
 
 

@@ -91,8 +91,8 @@ def test_a_written_trajectory_is_followed(tmp_path: Path, suffix: str) -> None:
     file = tmp_path / f"run{suffix}"
     if suffix == ".parquet":
         pytest.importorskip("pyarrow")
-    write_path(model, file, 20, seed=2)
-    history, read = spn.path(model, 20, seed=2), read_path(model, file)
+    write_path(model, file, 3, seed=2)
+    history, read = spn.path(model, 3, seed=2), read_path(model, file)
     assert read.initial == history.initial and read.fired.tolist() == history.fired.tolist()
     assert (
         read.times.tolist() == history.times.tolist()

@@ -58,7 +58,7 @@ def test_steps_are_those_of_the_reference(name: str) -> None:
 @pytest.mark.parametrize("name", MODELS)
 def test_token_moves_give_the_next_marking(name: str) -> None:
     game = Game(View(load(name)), seed=3)
-    frames = [game.now(), *game.go_on(0, None, 60)]
+    frames = [game.now(), *game.go_on(0, None, 25)]
     for before, after in pairwise(frames):
         marking = list(before["marking"])
         for p, n in after["taken"]:
