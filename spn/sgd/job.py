@@ -636,12 +636,15 @@ def _distribute_size(schedule: Schedule, size: float, service: Floats) -> Schedu
     steps = np.repeat(range(schedule.period), [len(step.transfers) for step in schedule.cycles[0]])
     service = np.maximum(service, NS)
     reducing = np.bincount(steps, service * schedule.is_gradient).max()
-    scalable = schedule.is_gradient | np.isin(schedule.patterns, "all_gather")
+    gathers = np.isin(schedule.patterns, "all_gather")
     if not reducing:
         return schedule
-    return replace(
-        schedule, payloads=np.where(scalable, size * service / reducing, schedule.payloads)
-    )
+    scalable = schedule.is_gradient | gathers
+    payloads = np.where(scalable, size * service / reducing, schedule.payloads)
+    if gathers.any():  # What is scattered must be gathered again, however short that seems.
+        scattered = payloads[np.isin(schedule.patterns, "reduce_scatter")].sum()
+        payloads[gathers] *= max(1.0, scattered / payloads[gathers].sum())
+    return replace(schedule, payloads=payloads)
 
 
 def _name_collective_mechanism(schedule: Schedule) -> str:
