@@ -203,7 +203,7 @@ def test_parameter_file_has_no_ranges_or_indices(tmp_path, line):
         read_settings(tmp_path / "p.spn")
 
 
-@pytest.mark.parametrize("family", ["auto", "empirical", "det", "smooth", "coxian"])
+@pytest.mark.parametrize("family", ["auto", "empirical", "det", "smooth", "mix_lognormal"])
 def test_moments_need_a_family_that_is_fitted_by_them(family):
     with pytest.raises(spn.DataError, match=f"{family} cannot be fitted by moments"):
         spn.fit([0.1] * 20, family, method="moments")

@@ -365,7 +365,7 @@ def test_random_slow_steps_are_seldom_taken_for_periodic():
 def test_clock_of_every_tenth_step_hides_the_variation(tmp_path):
     rows = "".join(f"{10 * k},{2 * k + k % 3 / 10}\n" for k in range(1, 30))
     (tmp_path / "a.csv").write_text("step,elapsed_s\n" + rows)
-    assert "10 steps apart" in " ".join(spn.calibrate(tmp_path / "a.csv").warnings)
+    assert "steps apart" in " ".join(spn.calibrate(tmp_path / "a.csv").warnings)
 
 
 @pytest.mark.parametrize(

@@ -78,7 +78,10 @@ class Series:
             # Several ranks, or a redrawn progress bar, repeat a step.
             distinct = [next(group) for _, group in groupby(lines, lambda line: line.step)]
             if 2 * len(distinct) <= len(lines) and not timer.is_known_format:
-                self._report("several lines per step, of which the first is read")
+                self._report(
+                    "several lines per step, of which the first is read",
+                    "if these are passes of one step, set -p accumulation=N",
+                )
             lines = distinct
             self.steps = np.array([line.step for line in lines])
         self.lines = lines
@@ -112,11 +115,9 @@ class Series:
 
     def _check_counters(self) -> None:
         """Report lines that count both passes and optimizer steps, as those of LitGPT do."""
-        earlier, later = (
-            STEP_NUMBER.findall(line.text) for line in (self.first, self.lines[:20][-1])
-        )
+        earlier, later = (STEP_NUMBER.findall(line.text) for line in (self.first, self.lines[-1]))
         rises = {parse_number(b) - parse_number(a) for a, b in zip(earlier, later, strict=False)}
-        if len(rises) > 1 and min(rises) > 0 and not self.timer.is_known_format:
+        if rises and 0 < 1.5 * min(rises) < max(rises) and not self.timer.is_known_format:
             self._report(
                 "line with two counters, of which the first is taken for the step",
                 f"if it counts passes, set -p accumulation={max(rises) / min(rises):.0f}",
