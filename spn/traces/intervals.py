@@ -57,7 +57,7 @@ def merge(a: Intervals, b: Intervals) -> Intervals:
 
 def clip(a: Intervals, start: int, end: int) -> Intervals:
     """Intersect ``a`` with [start, end)."""
-    inside = (a.end > start) & (a.start < end)
+    inside = slice(a.end.searchsorted(start, side="right"), a.start.searchsorted(end))
     return Intervals(np.maximum(a.start[inside], start), np.minimum(a.end[inside], end))
 
 

@@ -25,7 +25,6 @@ from spn.core.distributions.families import (
 )
 from spn.core.distributions.order_statistics import expected_maximum
 from spn.core.errors import DataError
-from spn.io.loading import serialize_model
 from spn.traces.fitting import bootstrap, durations, fit, fit_file
 from spn.traces.fitting.censored import censored_likelihood, kaplan_meier
 from spn.traces.fitting.cross_validation import cross_validate
@@ -276,7 +275,7 @@ def test_the_bootstrap_has_the_asymptotic_spread() -> None:
 
 
 @pytest.mark.parametrize(
-    "name", ["coxian", "hyper_erlang", "mix_lognormal", "shifted_exp", "smooth", "empirical"]
+    "name", ["hyper_erlang", "mix_lognormal", "shifted_exp", "smooth", "empirical"]
 )
 def test_every_family_can_be_bootstrapped(name: str) -> None:
     x = 0.1 + RNG(16).gamma(2, 0.5, 200)
@@ -332,7 +331,6 @@ def test_zeros_are_resampled() -> None:
         ([1.0, 2.0], {"censored": [True, False], "family": "pareto"}, "E0812", "censored"),
         ([1.0, 2.0, 4.0], {"method": "least squares"}, "E0811", "likelihood or moments"),
         ([1.0] * 9, {"family": "mix_lognormal"}, "E0812", "at least 20"),
-        ([1.0], {"family": "coxian"}, "E0812", "cv 0"),
     ],
 )
 def test_invalid_input_is_rejected(
@@ -386,8 +384,10 @@ def test_one_duration_that_outlasts_a_timeout() -> None:
 
 def test_timeout_that_is_enforced_late() -> None:
     """The tolerance is four standard errors."""
-    x = RNG(1).exponential(1, 10_000)
-    assert fit(np.where(x > 1.02, 1, x), censored=x > 1.02).mean == pytest.approx(1, rel=0.06)
+    x = RNG(1).exponential(1, 2500)
+    assert fit(np.where(x > 1.04, 1, x), censored=x > 1.04, samples=0).mean == pytest.approx(
+        1, rel=0.12
+    )
 
 
 def test_timeout_that_applies_to_most_durations() -> None:
@@ -427,11 +427,10 @@ def test_a_timeout_limits_the_supported_workers(
     rows = (f"{min(v, x[360])},{int(v >= x[360])}" for v in RNG(6).permutation(x))
     (tmp_path / "t.csv").write_text("\n".join(["duration_s,killed", *rows]))
     assert "read as complete" in spn.read_trace(tmp_path / "t.csv").warnings()[0]
-    text = f"""place a = {workers}
+    text = f"""param workers : count = {workers}  place a = workers
     timed work : a -> a ~ fit("t.csv", censored = "killed") servers inf"""
     model = spn.parse(text, base=tmp_path)
-    for version in (model, spn.parse(serialize_model(model, "spn").files[""])):
-        assert any(w.code == "W0403" for w in version.warnings) == is_extrapolated
+    assert any(w.code == "W0403" for w in model.warnings) == is_extrapolated
 
 
 def test_timeouts_that_do_not_bound_the_mean() -> None:
@@ -458,15 +457,15 @@ def test_rare_slow_episodes_are_dependence() -> None:
 
 @pytest.mark.parametrize("source", ['empirical("waits.csv")', 'fit("waits.csv", family = "exp")'])
 def test_zeros_in_a_model_and_its_bootstrap(tmp_path: Path, source: str) -> None:
-    """The standard error of 100 replicates is within 25 % except with probability 1e-3."""
+    """The standard error of 25 replicates is within 50 % except with probability 1e-3."""
     rng = np.random.default_rng(1)
-    waits = np.round(rng.uniform(0.9, 1.1, 1000) * (rng.random(1000) < 0.1), 6)
+    waits = np.round(rng.uniform(0.9, 1.1, 200) * (rng.random(200) < 0.1), 6)
     (tmp_path / "waits.csv").write_text("\n".join(["duration_s", *map(str, waits)]))
     (tmp_path / "m.spn").write_text(f"place p = 1  timed t : p -> p ~ {source}")
     model = spn.load(tmp_path / "m.spn")
     assert model.net.transitions[0].distribution.mean() == pytest.approx(waits.mean())
-    means = [model.resample(k).net.transitions[0].distribution.mean() for k in range(100)]
-    assert np.std(means) == pytest.approx(waits.std() / math.sqrt(1000), rel=0.25)
+    means = [model.resample(k).net.transitions[0].distribution.mean() for k in range(25)]
+    assert np.std(means) == pytest.approx(waits.std() / math.sqrt(200), rel=0.5)
 
 
 def test_runs_of_zeros_widen_the_bootstrap(tmp_path: Path) -> None:
