@@ -45,7 +45,6 @@ METHODS = (
     "mrp",
     "state-classes",
     "phase-type",
-    "meanfield",
     "simulate",
 )
 

@@ -4,7 +4,6 @@ from spn.solvers.base import Solver
 from spn.solvers.ctmc.solver import CTMCSolver
 from spn.solvers.deterministic.solver import DeterministicSolver
 from spn.solvers.fork_join.solver import ForkJoinSolver
-from spn.solvers.mean_field.solver import MeanFieldSolver
 from spn.solvers.mrp.solver import MRPSolver
 from spn.solvers.phase_type.solver import PhaseTypeSolver
 from spn.solvers.product_form.solver import ProductFormSolver
@@ -17,7 +16,6 @@ __all__ = [
     "DeterministicSolver",
     "ForkJoinSolver",
     "MRPSolver",
-    "MeanFieldSolver",
     "PhaseTypeSolver",
     "ProductFormSolver",
     "Simulation",

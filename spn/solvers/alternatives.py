@@ -8,7 +8,6 @@ from spn.core.result import Result
 from spn.solvers import simulation
 from spn.solvers.cost import format_states, phase_states, simulation_cost
 from spn.solvers.ctmc import solver as ctmc
-from spn.solvers.mean_field import solver as meanfield
 from spn.solvers.mrp import solver as mrp
 from spn.solvers.phase_type import solver as phasetype
 from spn.solvers.phase_type.solver import PhaseTypeSolver
@@ -19,7 +18,7 @@ def describe_alternatives(model: Model, result: Result) -> str:
     """Describe the cost of other useful methods, or return "" if there are none."""
     descriptions = []
     if (
-        result.method not in (ctmc.NAME, phasetype.NAME, meanfield.NAME)
+        result.method not in (ctmc.NAME, phasetype.NAME)
         and general_transitions(model.net)
         and not PhaseTypeSolver().check(model)
     ):

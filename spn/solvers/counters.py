@@ -43,7 +43,6 @@ from spn.core.provenance import provenance
 from spn.core.result import Estimate, Result
 from spn.solvers import simulation
 from spn.solvers.ctmc.solver import CTMCSolver
-from spn.solvers.mean_field import solver as meanfield
 from spn.solvers.mixed import with_exact
 from spn.structural.bounds import bounds
 
@@ -128,12 +127,7 @@ def solve_reduced(model: Model, options: Mapping[str, Any], solver: SolveFunctio
     with budget.share(0.75):  # Some measures may need a second run.
         result = solve_for([*independent, *probes.values()])
     rates = {place: result.measures[probe.name] for place, probe in probes.items()}
-    # A fluid limit only approaches a rate of 0, so it cannot show that a counter keeps growing.
-    growing = {
-        place: rate
-        for place, rate in rates.items()
-        if rate.value > (rate.error or 0) and result.method != meanfield.NAME
-    }
+    growing = {place: rate for place, rate in rates.items() if rate.value > (rate.error or 0)}
     values = {m.name: result.measures[m.name] for m in independent}
     for m in means:
         if all(_places_read(atom) & growing.keys() for atom in atoms(m.body)):

@@ -9,7 +9,6 @@ from spn.solvers.base import Solver
 from spn.solvers.ctmc.solver import CTMCSolver
 from spn.solvers.deterministic.solver import DeterministicSolver
 from spn.solvers.fork_join.solver import ForkJoinSolver
-from spn.solvers.mean_field.solver import MeanFieldSolver
 from spn.solvers.mrp.solver import MRPSolver
 from spn.solvers.phase_type.solver import PhaseTypeSolver
 from spn.solvers.product_form.solver import ProductFormSolver
@@ -24,7 +23,6 @@ _SOLVERS: Final[tuple[type[Solver], ...]] = (
     MRPSolver,
     StateClassSolver,
     PhaseTypeSolver,
-    MeanFieldSolver,
     Simulation,
 )
 METHODS: Final[Mapping[str, type[Solver]]] = {solver.name: solver for solver in _SOLVERS}

@@ -32,7 +32,6 @@ from spn.solvers.ctmc.solver import CTMCSolver
 from spn.solvers.deterministic.solver import DeterministicSolver
 from spn.solvers.fork_join import solver as forkjoin
 from spn.solvers.fork_join.solver import ForkJoinSolver
-from spn.solvers.mean_field.solver import MeanFieldSolver
 from spn.solvers.methods import AUTO, CHAIN_OPTIONS, METHODS, SIMULATION_OPTIONS
 from spn.solvers.mixed import with_exact
 from spn.solvers.mrp.solver import MRPSolver
@@ -101,7 +100,7 @@ def solve(
         :func:`spn.sweep`.
     method : str or Solver
         A solver, or its name. The exact methods are "ctmc", "product-form", "fork-join",
-        "deterministic", "mrp" and "state-classes". The others are "phase-type", "meanfield" and
+        "deterministic", "mrp" and "state-classes". The others are "phase-type" and
         "simulate". The default, "auto", splits the net into independent components and uses the
         first exact method that applies and is fast. It simulates the remaining measures.
     max_seconds : float, optional
@@ -182,9 +181,7 @@ def _select_options(options: Mapping[str, Any], names: frozenset[str]) -> dict[s
 
 def run_requested(solver: Solver, model: Model) -> Result:
     """Run a solver that was not selected automatically, and say so in the reason."""
-    result = solver.solve(model)
-    # The reason of a mean-field result describes the attractor, which the reader needs.
-    return result if isinstance(solver, MeanFieldSolver) else replace(result, reason="requested")
+    return replace(solver.solve(model), reason="requested")
 
 
 def _dispatch(model: Model, solver_type: type[Solver] | None, options: Mapping[str, Any]) -> Result:

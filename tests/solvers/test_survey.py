@@ -119,18 +119,6 @@ def test_a_simulation_without_a_finite_interval_verifies_nothing():
     assert "has no finite error for x" in str(second)
 
 
-def test_an_approximation_that_states_no_error_is_not_contradicted():
-    model = load("models/basics/epidemic.spn")
-    second = verify(model, solve(model, method="meanfield"), seed=1, max_seconds=20)
-    assert second.details["checks"] and not any(
-        c["stated"] for c in second.details["checks"].values()
-    )
-    assert all(
-        c["agrees"] is not False and c["first"] == pytest.approx(c["second"], rel=0.1)
-        for c in second.details["checks"].values()
-    )
-
-
 @pytest.mark.parametrize(
     ("file", "name", "some"),
     [

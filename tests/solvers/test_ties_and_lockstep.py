@@ -22,10 +22,6 @@ LOCKSTEP = """link up(capacity = 100 MB/s)  place idle = 2, sending
 TIMERS = """place on[i in 1..2] = 1, off[i in 1..2]
     timed stop[i in 1..2] : on[i] -> off[i] ~ det(1 s)
     timed start[i in 1..2] : off[i] -> on[i] ~ det(1 s)  measure m = P(#on[1] + #on[2] == 2)"""
-CRASHES = """place idle = 200, running, node = 1
-    timed submit : idle -> running ~ exp(mean = 10 min) servers inf
-    timed job : running -> idle ~ lognormal(mean = 1 h, cv = 0.2) servers inf
-    timed crash : node -> node ~ exp(mean = 1 h) resets job  measure m = throughput(job)"""
 
 
 @pytest.mark.parametrize(
@@ -34,21 +30,15 @@ CRASHES = """place idle = 200, running, node = 1
         (BARRIER, "state-classes", 100 / 120),
         (DEADLINE, "state-classes", 1 / 0.32),
         (LOCKSTEP, "phase-type", 2 / 3),
-        (LOCKSTEP, "meanfield", 2 / 3),
         (TIMERS, "phase-type", 0.5),
     ],
-    ids=["barrier", "deadline", "lockstep", "fluid lockstep", "timers"],
+    ids=["barrier", "deadline", "lockstep", "timers"],
 )
 def test_automatic_method_avoids_one_that_misses_ties(text, method, expected):
     model = spn.parse(text)
     with pytest.raises(spn.AnalysisError):
         spn.solve(model, method)
     assert spn.solve(model, seed=1)["m"] == pytest.approx(expected, rel=0.02)
-
-
-def test_a_clock_that_is_reset_is_not_insensitive():
-    with pytest.raises(spn.AnalysisError, match="not phase-type"):
-        spn.solve(spn.parse(CRASHES), "meanfield")
 
 
 @pytest.mark.parametrize("share", [1, 3])

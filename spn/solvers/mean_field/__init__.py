@@ -1,1 +1,0 @@
-"""Mean-field approximation for large populations."""
