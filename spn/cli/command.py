@@ -44,7 +44,6 @@ METHODS = (
     "deterministic",
     "mrp",
     "state-classes",
-    "phase-type",
     "simulate",
 )
 

@@ -30,7 +30,6 @@ class Solve(AnalysisCommand):
 
     Options for -O:
       exact methods  solver=gth|lu|idr|sor|power  lump=off  tolerance=R  max_states=N
-      phase-type     phases=moments2|moments3  order=N  accuracy=R
       simulation     confidence=C  absolute=W  replications=N  horizon=T  warmup=T
       resources      n_jobs=N  cluster=ADDRESS  checkpoint=FILE
       measured data  uncertainty=N (bootstrap replicates)

@@ -5,7 +5,6 @@ from spn.solvers.ctmc.solver import CTMCSolver
 from spn.solvers.deterministic.solver import DeterministicSolver
 from spn.solvers.fork_join.solver import ForkJoinSolver
 from spn.solvers.mrp.solver import MRPSolver
-from spn.solvers.phase_type.solver import PhaseTypeSolver
 from spn.solvers.product_form.solver import ProductFormSolver
 from spn.solvers.selection import may_solve, solve
 from spn.solvers.simulation import Simulation
@@ -16,7 +15,6 @@ __all__ = [
     "DeterministicSolver",
     "ForkJoinSolver",
     "MRPSolver",
-    "PhaseTypeSolver",
     "ProductFormSolver",
     "Simulation",
     "Solver",

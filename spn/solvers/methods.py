@@ -10,7 +10,6 @@ from spn.solvers.ctmc.solver import CTMCSolver
 from spn.solvers.deterministic.solver import DeterministicSolver
 from spn.solvers.fork_join.solver import ForkJoinSolver
 from spn.solvers.mrp.solver import MRPSolver
-from spn.solvers.phase_type.solver import PhaseTypeSolver
 from spn.solvers.product_form.solver import ProductFormSolver
 from spn.solvers.simulation import Simulation
 from spn.solvers.state_classes.solver import StateClassSolver
@@ -22,7 +21,6 @@ _SOLVERS: Final[tuple[type[Solver], ...]] = (
     DeterministicSolver,
     MRPSolver,
     StateClassSolver,
-    PhaseTypeSolver,
     Simulation,
 )
 METHODS: Final[Mapping[str, type[Solver]]] = {solver.name: solver for solver in _SOLVERS}

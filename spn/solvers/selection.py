@@ -16,7 +16,6 @@ from spn.core.errors import (
     LimitExceededError,
     NotApplicableError,
     RunInterruptedError,
-    SemanticsError,
     make_error,
 )
 from spn.core.keywords import check_keywords
@@ -25,7 +24,6 @@ from spn.core.model import Model, check_overrides, validate_model
 from spn.core.net.model import ArcKind, Net, timed_transitions
 from spn.core.result import Result, with_missing
 from spn.solvers import components, counters, joint, simulation
-from spn.solvers.alternatives import describe_alternatives
 from spn.solvers.base import Solver, check_choice
 from spn.solvers.ctmc import solver as ctmc
 from spn.solvers.ctmc.solver import CTMCSolver
@@ -100,7 +98,7 @@ def solve(
         :func:`spn.sweep`.
     method : str or Solver
         A solver, or its name. The exact methods are "ctmc", "product-form", "fork-join",
-        "deterministic", "mrp" and "state-classes". The others are "phase-type" and
+        "deterministic", "mrp" and "state-classes". The only other method is
         "simulate". The default, "auto", splits the net into independent components and uses the
         first exact method that applies and is fast. It simulates the remaining measures.
     max_seconds : float, optional
@@ -114,8 +112,7 @@ def solve(
     Returns
     -------
     Result
-        Values and verdicts. Under "auto", ``reason`` explains the choice of method, and
-        ``details["alternatives"]`` estimates the cost of others.
+        Values and verdicts. Under "auto", ``reason`` explains the choice of method.
 
     Raises
     ------
@@ -200,14 +197,7 @@ def _dispatch(model: Model, solver_type: type[Solver] | None, options: Mapping[s
     outcome = solve_exactly(model, options)
     if not isinstance(outcome, Result):
         outcome = _simulate_remaining(model, options, _summarise(outcome))
-    outcome = with_notes(outcome, model, options)
-    others = ""
-    # The estimates of cost ignore delays, and so can meet an invalid marking that no run reaches.
-    with suppress(budget.TimeLimitError, SemanticsError), budget.share(0.1):
-        others = describe_alternatives(model, outcome)
-    return (
-        replace(outcome, details={**outcome.details, "alternatives": others}) if others else outcome
-    )
+    return with_notes(outcome, model, options)
 
 
 def _simulate_remaining(model: Model, options: Mapping[str, Any], reason: str) -> Result:

@@ -10,16 +10,20 @@ from typing import TYPE_CHECKING, Any
 
 from spn.core import budget
 from spn.core.errors import AnalysisError, Diagnostic
+from spn.core.formatting import number
 from spn.core.model import Model
+from spn.core.net.model import timed_transitions
 from spn.core.result import Estimate, Result
 from spn.solvers.base import Solver
-from spn.solvers.cost import simulation_cost
 from spn.statespace.space import Limits
 
 if TYPE_CHECKING:
     from spn.simulation.control import Progress
 
 NAME = "simulate"
+FIRINGS = 50_000  # per timed transition, for a precision of 1 %
+FIRINGS_PER_SECOND = 1e7
+START_SECONDS = 0.2
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -66,7 +70,8 @@ class Simulation(Solver):
 
     def estimate_cost(self, model: Model, limits: Limits) -> str:
         """Estimate the run time, assuming that no measure depends on a rare event."""
-        return f"{simulation_cost(model)}; a rare event takes longer"
+        seconds = START_SECONDS + FIRINGS * len(timed_transitions(model.net)) / FIRINGS_PER_SECOND
+        return f"about {number(seconds, 1)} s for 1 %; a rare event takes longer"
 
     def _compute(self, model: Model) -> Result:
         return compute(model, **self.changed_options())

@@ -17,11 +17,8 @@ from spn.solvers import components, simulation
 from spn.solvers.base import Solver
 from spn.solvers.counters import drop_unmeasured, solve_reduced
 from spn.solvers.ctmc import solver as ctmc
-from spn.solvers.ctmc.solver import CTMCSolver
 from spn.solvers.methods import METHODS
 from spn.solvers.mrp import solver as mrp
-from spn.solvers.phase_type import solver as phasetype
-from spn.solvers.phase_type.solver import PhaseTypeSolver
 from spn.solvers.selection import exact_candidates, partial_candidates, run_requested
 from spn.solvers.simulation import Simulation
 from spn.solvers.state_classes import solver as stateclasses
@@ -32,12 +29,7 @@ MAX_WORK = 10_000_000  # markings times (places + transitions)
 CONFIDENCE = 0.9999  # confidence of a simulation that checks another method
 ROUNDING = 1e-7  # relative error allowed for exact values
 # These methods share the state-space exploration, so they cannot check it for each other.
-SHARED_EXPLORER = frozenset(
-    {ctmc.NAME, mrp.NAME, stateclasses.NAME, phasetype.NAME, components.NAME}
-)
-# Share of the verification time for phase-type approximation. Simulation gets the rest.
-PHASES_SHARE = 0.5
-PHASES_STATES = 50_000  # state limit of a phase-type verification
+SHARED_EXPLORER = frozenset({ctmc.NAME, mrp.NAME, stateclasses.NAME, components.NAME})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -132,25 +124,20 @@ def predict_method(model: Model, survey: Sequence[Applicability]) -> tuple[str, 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Check:
-    """The values of one measure by two methods, and the difference their errors allow.
-
-    `stated` is False if the first method has no error estimate. A larger difference is then no
-    contradiction, and `agrees` is None.
-    """
+    """The values of one measure by two methods, and the difference their errors allow."""
 
     first: float
     second: float
     allowed: float
-    stated: bool = True
 
     @property
     def agrees(self) -> bool | None:
-        """Whether the values agree, or None if they differ but an error is unknown or infinite."""
+        """Whether the values agree, or None if they differ but an error is infinite."""
         if self.first == self.second or (math.isnan(self.first) and math.isnan(self.second)):
             return True
         if self.allowed == math.inf:
             return None
-        return abs(self.first - self.second) <= self.allowed or (False if self.stated else None)
+        return abs(self.first - self.second) <= self.allowed
 
     @property
     def apart(self) -> float:
@@ -162,19 +149,24 @@ class Check:
 
 def _tabulate(first: Result, second: Result, passed_over: str, also: str) -> ResultTable:
     checks = _compare(first, second)
-    verdicts = [c.agrees for c in checks.values()]
-    agrees = False if False in verdicts else None if None in verdicts else True
-    gaps = ", ".join(f"{n} by {percent(c.apart, 2)}" for n, c in checks.items() if not c.agrees)
-    doubt = f"{first.method} states no error, and {second.method} differs in {gaps}"
-    if unbounded := [n for n, c in checks.items() if c.allowed == math.inf and not c.agrees]:
-        doubt = (
-            f"the comparison with {second.method} has no finite error for {join_names(unbounded)}"
+    gaps = [f"{n} by {percent(c.apart, 2)}" for n, c in checks.items() if c.agrees is False]
+    undecided = [n for n, c in checks.items() if c.agrees is None]
+    agrees: bool | None
+    if gaps:
+        agrees = False
+        sentence = f"NOT VERIFIED: {second.method} differs in {', '.join(gaps)}."
+    elif undecided:
+        agrees = None
+        sentence = (
+            f"Inconclusive: the comparison with {second.method} has no finite error for "
+            f"{join_names(undecided)}."
         )
-    sentence = {
-        True: f"Verified by {second.method}{also and ' and '}{also}: all values agree within their errors.",
-        False: f"NOT VERIFIED: {second.method} differs in {gaps}.",
-        None: f"Inconclusive: {doubt}." + (also and f" All values agree with {also}."),
-    }[agrees]
+        if also:
+            sentence += f" All values agree with {also}."
+    else:
+        agrees = True
+        verifiers = f"{second.method} and {also}" if also else second.method
+        sentence = f"Verified by {verifiers}: all values agree within their errors."
     rows = tuple(
         Row(
             {"measure": name},
@@ -218,8 +210,8 @@ def verify(
 ) -> ResultTable:
     """Check a result with a second, independent method.
 
-    An exact method is preferred, then phase-type approximation, then simulation. If the second
-    method shares the state-space explorer with the first, a simulation is run as well.
+    An exact method is preferred, then simulation. If the second method shares the state-space
+    explorer with the first, a simulation is run as well.
 
     Parameters
     ----------
@@ -230,7 +222,7 @@ def verify(
     seed : int, optional
         Seed of the first run. The verifying simulation uses a different one.
     max_seconds : float
-        Time limit of the simulation. Phase-type approximation gets half as much.
+        Time limit of the simulation.
 
     Returns
     -------
@@ -253,7 +245,6 @@ def verify(
                 second = _solve_without_counters(solver, model)
         except AnalysisError as error:
             reason = error.diagnostics[0].message
-            passed_over = f"{name}: {reason}" if name == phasetype.NAME else passed_over
             continue
         # Confidence intervals are valid even if they are wider than requested.
         if second.converged or name == simulation.NAME:
@@ -263,7 +254,7 @@ def verify(
                 return verification
             related = verification
             continue
-        reason = passed_over = _describe_nonconvergence(name, second)
+        reason = passed_over = f"{name} did not converge"
     return related or _unverified_table(reason)
 
 
@@ -281,38 +272,15 @@ def _shares_code(name: str, result: Result) -> bool:
     return name in used or any({name, other} <= SHARED_EXPLORER for other in {result.method, *used})
 
 
-def _describe_nonconvergence(name: str, second: Result) -> str:
-    """Explain why an unconverged result was discarded."""
-    stopped = next((n for n in second.notes if n.startswith("order ")), "")
-    return f"{name} did not converge{f': {stopped}' if stopped else ''}"
-
-
 def _verifiers(
     model: Model, result: Result, seed: int | None, max_seconds: float
 ) -> Iterator[Solver]:
     """Yield the solvers for verification: exact ones first, the most independent leading."""
     exact = [solver for solver in exact_candidates(model) if solver.name != result.method]
     yield from sorted(exact, key=lambda solver: _shares_code(solver.name, result))
-    # Without simulation, phase-type approximation is used even if it shares the explorer.
-    cannot_simulate = bool(Simulation().check(model))
-    if (
-        (cannot_simulate or not _shares_code(phasetype.NAME, result))
-        and CTMCSolver().check(model)
-        and not PhaseTypeSolver().check(model)
-    ):
-        yield PhaseTypeSolver(max_states=PHASES_STATES, max_seconds=PHASES_SHARE * max_seconds)
-    if not cannot_simulate:
+    if not Simulation().check(model):
         other = None if seed is None else seed + 1
         yield Simulation(confidence=CONFIDENCE, max_seconds=max_seconds, seed=other)
-
-
-def _has_error_bound(r: Result, name: str) -> bool:
-    """Return whether a value is exact or has an error estimate."""
-    return (
-        r.measures[name].error is not None
-        or r.method in (simulation.NAME, components.NAME)
-        or METHODS[r.method].exact
-    )
 
 
 def _compare(first: Result, second: Result) -> dict[str, Check]:
@@ -324,6 +292,5 @@ def _compare(first: Result, second: Result) -> dict[str, Check]:
             first=a.value,
             second=b.value,
             allowed=math.fsum(widths),
-            stated=_has_error_bound(first, name),
         )
     return checks

@@ -62,20 +62,6 @@ LONG_RUN = [f for f in CASES if f.name != "kanban4" and model(f)[1]]
 
 
 @pytest.mark.parametrize(
-    "name",
-    ["md1k-4", "md1k10", "fork-join-det-exp", "rejuvenation-det-clock", "preempt-repeat-det"],
-)
-def test_by_phases(name: str) -> None:
-    """One general distribution at a time: 1e-6, and within the error stated."""
-    m, expected, _ = model(next(f for f in CASES if f.name == name))
-    result = solve(m, method="phase-type")
-    for n, value in expected.items():
-        v = result.measures[n]
-        assert v.half_width is not None
-        assert abs(v.value - value) <= min(1e-6 * max(1.0, abs(value)), v.half_width + 1e-9)
-
-
-@pytest.mark.parametrize(
     "folder",
     [*(f for f in MARKOV if f.name not in LARGE), *slow(f for f in MARKOV if f.name in LARGE)],
     ids=lambda f: f.name,

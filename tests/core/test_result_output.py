@@ -25,7 +25,6 @@ def test_digits_follow_the_error(fields, text):
     ("method", "options", "kind"),
     [
         ("mrp", {}, "exact"),
-        ("phase-type", {}, "approximate"),
         ("simulate", {"precision": 0.3, "seed": 1}, "statistical"),
     ],
 )

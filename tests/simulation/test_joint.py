@@ -178,7 +178,7 @@ def test_one_column_alone_is_an_empirical_distribution() -> None:
 
 @pytest.mark.parametrize(
     "method",
-    ["ctmc", "fork-join", "mrp", "state-classes", "deterministic", "phase-type"],
+    ["ctmc", "fork-join", "mrp", "state-classes", "deterministic"],
 )
 def test_exact_methods_reject_rows_by_name(method: str) -> None:
     with pytest.raises(AnalysisError) as caught:

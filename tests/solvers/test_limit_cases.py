@@ -292,15 +292,6 @@ def test_zero_delays_count_at_time_zero(measure: str) -> None:
         spn.solve(model, "state-classes")
 
 
-@pytest.mark.parametrize("time", [0, 1])
-def test_phases_cannot_give_the_value_at_a_jump(time: int) -> None:
-    model = spn.parse(f"""units none  place a = 1, b  measure x = P(#b == 1) at {time}
-        timed t : a -> b ~ mix(0.5: det({time}), 0.5: exp(mean = 2))""")
-    result = spn.solve(model, "phase-type")
-    assert not result.converged
-    assert result.measures["x"].error == math.inf
-
-
 def test_transient_analysis_does_not_depend_on_the_time_scale() -> None:
     """The token leaves at the rate 1 / scale, and cannot have returned yet."""
     for scale in (1, 1e-13):

@@ -48,14 +48,3 @@ def test_large_error_is_not_converged(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(semi_markov_transient, "LEVELS", 3)
     result = spn.solve(cycle("lognormal(mean = 1, cv = 0.1)", 40.5), "state-classes")
     assert not result.converged and "too coarse" in " ".join(result.notes)
-
-
-def test_phases_do_not_converge_on_a_narrow_cycle() -> None:
-    """All orders give 0.5, but the probability is 0.58."""
-    result = spn.solve(cycle("uniform(0.95, 1.05)", 1000.5), "phase-type", max_states=50)
-    assert not result.converged and "almost periodically" in " ".join(result.notes)
-
-
-def test_phases_converge_on_a_cycle_with_a_wide_delay() -> None:
-    result = spn.solve(cycle("exp(mean = 3)", 100.5), "phase-type")
-    assert result.converged and result["p"] == pytest.approx(0.75)

@@ -272,18 +272,6 @@ def test_the_command_line_knows_the_methods():
     assert tuple(METHODS) == command.METHODS
 
 
-def test_auto_reports_the_cost_of_alternatives():
-    md1k = load("models/basics/md1k.spn")
-    result = solve(md1k)
-    assert (
-        result.details["alternatives"]
-        == "phase-type about 510 states, approximate; simulation about 0.2 s for 1 %"
-    )
-    assert result.to_dict()["details"]["alternatives"] == result.details["alternatives"]
-    assert "alternatives phase-type about" in result.statistics()
-    assert "alternatives" not in solve(md1k, method="mrp").details
-
-
 def test_rounds_with_a_shared_last_link_are_exact():
     """Throughputs and times alone: no simulation. The values are those of
     tests/solvers/fork_join/test_contention.py.

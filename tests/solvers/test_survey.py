@@ -24,7 +24,6 @@ def test_every_method_is_listed_and_errors_point_at_the_text():
     assert {name for name, o in methods.items() if o.applies} == {
         "mrp",
         "state-classes",
-        "phase-type",
         "simulate",
     }
     assert methods["mrp"].cost == "4 markings"
@@ -156,19 +155,6 @@ def test_applicable_methods_report_their_cost():
 def test_the_second_method_does_not_repeat_the_first():
     ring = load("models/sgd/ring.spn")
     assert verify(ring, solve(ring), seed=1, max_seconds=20).details["method"] != "fork-join"
-
-
-@pytest.mark.slow
-def test_verification_respects_the_time_limit():
-    """Four constant transfers at once: phases would take minutes; they are left in time, with the
-    reason, and a simulation is used.
-    """
-    model = load("models/sgd/sync_ps.spn")
-    first = solve(model, seed=1, max_seconds=20)
-    second = verify(model, first, seed=1, max_seconds=20)
-    assert second.details["method"] == "simulate"
-    assert second.details["passed_over"].startswith("phase-type did not converge: order")
-    assert second.to_dict()["passed_over"] == second.details["passed_over"]
 
 
 def test_survey_of_an_empty_net():

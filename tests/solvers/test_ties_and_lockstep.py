@@ -16,12 +16,6 @@ DEADLINE = """place go = 1, load, work, half, timer, over
     timed backward : half, timer -> over ~ det(200 ms) priority 2
     timed deadline : timer, flush work, flush half -> over ~ det(300 ms)
     timed next : over, flush load -> go ~ exp(mean = 20 ms)  measure m = throughput(backward)"""
-LOCKSTEP = """link up(capacity = 100 MB/s)  place idle = 2, sending
-    timed compute : idle -> sending ~ det(1 s) servers inf
-    timed push : sending -> idle ~ 100 MB over up  measure m = throughput(push)"""
-TIMERS = """place on[i in 1..2] = 1, off[i in 1..2]
-    timed stop[i in 1..2] : on[i] -> off[i] ~ det(1 s)
-    timed start[i in 1..2] : off[i] -> on[i] ~ det(1 s)  measure m = P(#on[1] + #on[2] == 2)"""
 
 
 @pytest.mark.parametrize(
@@ -29,10 +23,8 @@ TIMERS = """place on[i in 1..2] = 1, off[i in 1..2]
     [
         (BARRIER, "state-classes", 100 / 120),
         (DEADLINE, "state-classes", 1 / 0.32),
-        (LOCKSTEP, "phase-type", 2 / 3),
-        (TIMERS, "phase-type", 0.5),
     ],
-    ids=["barrier", "deadline", "lockstep", "timers"],
+    ids=["barrier", "deadline"],
 )
 def test_automatic_method_avoids_one_that_misses_ties(text, method, expected):
     model = spn.parse(text)

@@ -32,7 +32,7 @@ from spn.statespace.space import Floats, Graph, Ints, Limits
 from spn.statespace.vanishing import Passages, passages
 
 CODE = "E0694"
-HELP = "use --method phase-type, or simulate"
+HELP = "simulate instead"
 MAX_CLASSES = 3_000
 # what the age of the older clocks is after an epoch of length x
 NOTHING = "nothing"

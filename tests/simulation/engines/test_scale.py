@@ -15,7 +15,6 @@ from spn.core import budget
 from spn.core.compiled import compile_net
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.estimators.base import collect_rewards
-from spn.solvers.cost import phase_states
 from tests.simulation.engines.test_agreement import observe_run, pair, same
 
 WORKERS = """
@@ -58,11 +57,6 @@ def test_ties_barrier_lock_links_and_cached_sums(options: dict[str, object]) -> 
 def test_links_that_never_limit_do_not_split_groups(nic: int, groups: int) -> None:
     model = spn.parse(WORKERS.format(n=3, nic=nic, work="", push="", enter=""))
     assert len(compile_net(model.net).groups) == groups
-
-
-def test_cost_of_a_thousand_clocks_does_not_overflow() -> None:
-    model = spn.parse("timed t[i in 1..1100] : -> ~ det(1 s)")
-    assert phase_states(model.net) > 1e300
 
 
 @pytest.mark.parametrize("transition", ["timed t : p -> p ~ det(1 s)", "immediate t : p -> p"])

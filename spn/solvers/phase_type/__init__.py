@@ -1,1 +1,0 @@
-"""Approximation of general distributions by phase-type distributions."""
