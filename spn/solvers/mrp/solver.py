@@ -46,7 +46,6 @@ from spn.solvers import recurrent_classes
 from spn.solvers.ctmc import queries
 from spn.solvers.ctmc import solver as ctmc
 from spn.solvers.markov.transient import StiffnessError
-from spn.solvers.mrp import variable_speed
 from spn.solvers.mrp.first_passage import mean_passage
 from spn.solvers.mrp.preemptive_repeat import InfiniteMeanError
 from spn.solvers.mrp.quadrature import nodes, tail_decay_rate
@@ -339,10 +338,7 @@ class _Solution:
     ) -> Snapshots:
         try:
             clocks = [clock_of(t) for t in c.general]
-            by_work = variable_speed.has_variable_speed(process, clocks)
-            solution = (variable_speed.solve_transient if by_work else solve_transient)(
-                process, clocks, times
-            )
+            solution = solve_transient(process, clocks, times)
         except StiffnessError as stiff:
             raise queries.stiffness_error(q, stiff) from None
         except AnalysisError as error:
@@ -351,7 +347,7 @@ class _Solution:
             ) from None
         self.others.residual = max(self.others.residual, solution.error)
         self.others.converged = self.others.converged and solution.error <= ACCURACY
-        self.others.methods.append("steps of work" if by_work else "collocation")
+        self.others.methods.append("collocation")
         return solution
 
     def _passages(self, condition: Node, group: Sequence[Passage]) -> None:

@@ -181,7 +181,6 @@ def test_a_race_against_an_exponential_clock_gives_the_laplace_transform(
     """P(distribution first) = E[exp(-X)], by an independent rule: the mean of exp(-x) over the
     quantiles, or over the atoms.
     """
-    from scipy.integrate import quad
 
     if distribution.atoms() is not None:
         expected = math.fsum(p * math.exp(-float(v)) for v, p in distribution.atoms())
@@ -295,7 +294,6 @@ def test_marking_dependent_clock_speed() -> None:
     """The time to do work d at speed v(state) of a chain Q on the states: integral over (0, d) of p
     exp(V^-1 Q x) V^-1 1.
     """
-    from scipy.integrate import quad
     from scipy.linalg import expm
 
     b = NetBuilder("speeds")
@@ -725,34 +723,15 @@ def test_transient_analysis_rejects_preemptive_repeat() -> None:
     assert e.value.diagnostics[0].span is not None
 
 
-def test_too_many_work_steps_fall_back_to_simulation() -> None:
-    text = """
-        units none
-        place a = 1, b
-        timed work : a -> a ~ uniform(0.5, 1) memory resume when #b == 0
-        timed go   : -> b ~ exp(rate = 1e5) when #b < 1
-        timed back : b -> ~ exp(rate = 1e5)
-        measure x = E(#b) at 3
-    """
-    with pytest.raises(AnalysisError, match="steps in 2 markings are too many"):
-        solve(parse(text), method="mrp")
-
-
-@pytest.mark.slow
-def test_a_constant_work_stopped_and_resumed_is_done_by_a_time() -> None:
-    """Work of 1 is done at 1 plus its stops: Poisson many, each exponential."""
+def test_transient_measures_of_resumed_work_are_simulated() -> None:
+    """Work of 1 is done at 1 plus its stops: Poisson many, each exponential. False alarm: 1e-4."""
     net = """
         units none
         place up = 1, down, job = 1, done
         timed work : job, up -> done, up ~ det(1) memory resume
         timed fail : up -> down ~ exp(rate = 0.7)
         timed mend : down -> up ~ exp(rate = 1.3)
-        measure first  = P(#done == 1) at 1
-        measure before = P(#done == 1) at 0.75
-        measure later  = P(#done == 1) at 2.5
-        measure mean   = E(#done) over 0..3
-        measure flow   = throughput(work) at 2.5
-        measure within = P(time until #done == 1 <= 2.5)
+        measure later = P(#done == 1) at 2.5
     """
 
     def done(t: float) -> float:
@@ -761,51 +740,9 @@ def test_a_constant_work_stopped_and_resumed_is_done_by_a_time() -> None:
             1 + sum(0.7**k / math.factorial(k) * float(gammainc(k, 1.3 * (t - 1))) for k in stops)
         )
 
-    result = solve(parse(net), method="mrp")
-    assert result.converged
-    assert result["before"] == pytest.approx(0, abs=1e-12)
-    assert [result[m] for m in ("first", "later", "within")] == pytest.approx(
-        [done(1), done(2.5), done(2.5)], abs=1e-8
-    )
-    assert result["mean"] == pytest.approx(quad(done, 1, 3)[0] / 3, abs=1e-8)
-    assert result["flow"] == pytest.approx((done(2.501) - done(2.499)) / 0.002, abs=1e-5)
-
-
-@pytest.mark.parametrize(
-    "options",
-    [
-        pytest.param("speed 1 + 2*#b", marks=pytest.mark.slow),
-        "speed 1.5 - #b",
-        "memory resume when #b == 0",
-        "memory resume speed 2 when #b == 0",
-    ],
-)
-def test_clocks_that_change_speed_or_are_suspended_follow_the_chain_of_their_phases(
-    options: str,
-) -> None:
-    """A gamma distribution whose shape is next to an integer is next to an Erlang distribution,
-    which the chain takes.
-    """
-    text = """
-        units none
-        place a = 2, c, b
-        timed work : a -> c ~ {} {}
-        timed rest : c -> a ~ exp(rate = 0.6)
-        timed go   :   -> b ~ exp(rate = 1) when #b < 1
-        timed back : b ->   ~ exp(rate = 1.5)
-        measure x = E(#a) at 3
-        measure y = P(#a == 2 and #b == 1) at 1.5
-        measure z = E(#c) over 0..3
-        measure n = throughput(work) over 0..3
-    """
-    result = solve(
-        parse(text.format("gamma(shape = 3.000000001, scale = 0.4)", options)), method="mrp"
-    )
-    expected = solve(parse(text.format("erlang(3, mean = 1.2)", options)), method="ctmc")
-    assert result.converged
-    for name, v in result.measures.items():
-        assert v.half_width is not None and v.half_width < 1e-6
-        assert abs(v.value - expected[name]) <= v.half_width + 1e-9, name
+    estimate = solve(parse(net), seed=1, confidence=0.9999, precision=0.05).measures["later"]
+    assert estimate.method == "simulate"
+    assert estimate.low < done(2.5) < estimate.high
 
 
 # --- values at a time where the distribution is continuous ----------------------------------------
