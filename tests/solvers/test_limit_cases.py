@@ -288,8 +288,6 @@ def test_zero_delays_count_at_time_zero(measure: str) -> None:
         timed train : ready -> waiting ~ lognormal(mean = 180 ms, cv = 0.3)""")
     estimate = spn.solve(model, seed=1).measures["x"]
     assert estimate.value == pytest.approx(0.75, abs=2 * estimate.half_width)
-    with pytest.raises(AnalysisError, match="may take no time"):
-        spn.solve(model, "state-classes")
 
 
 def test_transient_analysis_does_not_depend_on_the_time_scale() -> None:

@@ -140,12 +140,6 @@ def test_rare_event_has_all_digits(method: str, net: str, measure: str, expected
         ("fork-join", BARRIER, "1 - utilisation(u)", math.exp(-40) / 40),
         ("deterministic", RETRY, "sqrt(1 - P(#bad == 0))", math.sqrt(0.5e-25)),
         (CLOCK_AGES, RARE_TIMEOUT, "throughput(timeout)", TIMEOUT_RATE),
-        (
-            "state-classes",
-            "place a = 1  timed t : a -> ~ weibull(shape = 2, scale = 1)",
-            "P(#a == 1) at 8",
-            math.exp(-64),
-        ),
         ("auto", PARTS, "1 - P(#up[1] == 1) * P(#up[2] == 1)", 3e-20),
     ],
 )

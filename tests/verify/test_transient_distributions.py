@@ -32,8 +32,5 @@ def test_transient_alternating_renewal_process(distribution: Distribution) -> No
         if phases
         else resting(distribution, float(END), CELLS)
     )
-    for method in ("mrp",) if phases else ("mrp", "state-classes"):
-        estimate = solve(turns, method=method).measures["p"]
-        assert abs(estimate.value - expected) <= (estimate.half_width or 0.0) + 3 * off + 1e-11, (
-            method
-        )
+    estimate = solve(turns, method="mrp").measures["p"]
+    assert abs(estimate.value - expected) <= (estimate.half_width or 0.0) + 3 * off + 1e-11, "mrp"

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Callable
 from dataclasses import dataclass
 
 import numpy as np
@@ -20,7 +19,6 @@ from spn.core.distributions.order_statistics import breakpoints, doublings, inte
 
 # Breakpoints of the exponential survival function, in multiples of its mean.
 RATES = np.array([0.01, 0.1, 0.5, 1.0, 2.0, 4.0, 8.0, 16.0, 38.0])
-NODES = 12
 TINY = 1e-300  # stands for a positive probability that underflows
 TIE = 1e-15  # relative difference below which two atoms coincide
 
@@ -104,15 +102,6 @@ class Race:
                 probability = probability * r.survival(t + side * (TIE * t + 1e-300))
         return np.asarray(probability)
 
-    def narrowest(self, end: float) -> float:
-        """Return the least interquartile range of the continuous delays that can end by `end`."""
-        widths = [math.log(3) / self.rate if self.rate else math.inf]
-        for r in self.runners:
-            for leaf in r.smooth():
-                start, low, high = _time(np.array([TIE, 0.25, 0.75]), r, leaf).tolist()
-                widths.append(high - low if start <= end else math.inf)
-        return min(widths)
-
     def corners(self) -> Floats:
         """Return ascending breakpoints of the survival function, up to a negligible tail."""
         points = self._places()
@@ -189,36 +178,6 @@ class Race:
             for r in self.runners[:k] + self.runners[k + 1 :]
         )
 
-    def steps(self, grid: Floats) -> tuple[Floats, Floats]:
-        """Return continuous winning probabilities per cell and discrete ones per grid point.
-
-        There is one row per general clock and a last row for the exponential ones. Atoms must lie
-        on the grid.
-        """
-        low = grid[:-1]
-        high = grid[1:]
-        smooth = np.zeros((len(self.runners) + 1, len(low)))
-        jumps = np.zeros((len(self.runners) + 1, len(grid)))
-        for k, runner in enumerate(self.runners):
-            for t, p in runner.atoms():
-                if t <= grid[-1] * (1 + 1e-12):
-                    jumps[k, int(np.argmin(np.abs(grid - t)))] += p * float(
-                        self.survival(np.array([t]), k, is_atom=True)[0]
-                    )
-            for leaf in runner.smooth():
-                a, b = (
-                    np.asarray(leaf.distribution.cdf(np.maximum(_inside(x, runner, leaf), 0.0)))
-                    for x in (low, high)
-                )
-                smooth[k] += leaf.prob * _cells(
-                    lambda u, k=k, r=runner, leaf=leaf: self.survival(_time(u, r, leaf), k),  # type: ignore[misc]  # lambda defaults
-                    a,
-                    b,
-                )
-        if self.rate:
-            smooth[-1] = self.rate * _cells(self.survival, low, high)
-        return smooth, jumps
-
 
 def _inside(t: Floats, runner: Runner, leaf: Leaf) -> Floats:
     return np.asarray((t / runner.factor - float(leaf.shift)) / float(leaf.scale))
@@ -227,15 +186,3 @@ def _inside(t: Floats, runner: Runner, leaf: Leaf) -> Floats:
 def _time(u: Floats, runner: Runner, leaf: Leaf) -> Floats:
     inner = leaf.distribution.quantile(np.clip(u, 0.0, np.nextafter(1.0, 0.0)))
     return np.asarray(runner.factor * (float(leaf.shift) + float(leaf.scale) * inner))
-
-
-def _cells(f: Callable[[Floats], Floats], low: Floats, high: Floats) -> Floats:
-    """Integrate over each cell with one Gauss rule."""
-    integrals = np.zeros(len(low))
-    nonempty = high > low
-    if nonempty.any():
-        x, w = np.polynomial.legendre.leggauss(NODES)
-        half = (high[nonempty] - low[nonempty]) / 2
-        at = (low[nonempty] + half)[:, None] + half[:, None] * x
-        integrals[nonempty] = (np.asarray(f(at.ravel())).reshape(at.shape) @ w) * half
-    return integrals

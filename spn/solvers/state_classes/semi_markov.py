@@ -4,17 +4,14 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Sequence
-from dataclasses import replace
-from fractions import Fraction
 from itertools import chain
 
 import numpy as np
 
-from spn.core.errors import AnalysisError, Diagnostic
-from spn.core.expr.nodes import Node, exact
+from spn.core.errors import Diagnostic
+from spn.core.expr.nodes import Node
 from spn.core.measure import (
     Delay,
-    FiringRate,
     Horizon,
     Measure,
     Passage,
@@ -23,7 +20,6 @@ from spn.core.measure import (
     Special,
     TimeAverage,
     measure_rewards,
-    ratio,
     value,
 )
 from spn.core.model import Model
@@ -44,12 +40,10 @@ from spn.solvers.state_classes.semi_markov_space import (
     build_process,
     non_exponential,
 )
-from spn.solvers.state_classes.semi_markov_transient import Snapshot, solve_transient
 from spn.statespace.space import Floats
 
 NAME = "state-classes"
 ACCURACY = 1e-9
-TRANSIENT_ACCURACY = 1e-3  # of a transient value, relative to its largest possible value
 UNDERFLOW = 1e20 * TINY  # smaller rates stand for probabilities that underflow
 
 
@@ -84,16 +78,14 @@ def _check_queries(model: Model) -> Iterator[Diagnostic]:
         match q:
             case Delay():
                 what = "token delays"
-            case Passage(quantile=None) | Quantile(given=None):
+            case Passage(quantile=None, within=None) | Quantile(given=None):
                 continue
             case Passage():
-                what = "quantiles of first passages"
+                what = "distributions of first-passage times"
             case Quantile():
                 what = "quantiles over firings"
-            case Horizon(measure=m):
-                if not any(isinstance(p, FiringRate) for p in ratio(m, model.net).numerators):
-                    continue
-                what = "transient firing measures"
+            case Horizon():
+                what = "transient measures"
         yield Diagnostic(
             code=CODE,
             message=f"{what} are not supported for semi-Markov processes",
@@ -103,7 +95,7 @@ def _check_queries(model: Model) -> Iterator[Diagnostic]:
 
 
 def compute(model: Model, options: ctmc.ChainSolver) -> Result:
-    """Compute the measures. Transient values come with an error estimate."""
+    """Compute long-run measures and mean first-passage times."""
     solution = _Solution(model, options)
     classes = solution.classes()
     return Result(
@@ -147,7 +139,6 @@ class _Solution:
         steady = [q for q in special if isinstance(q, Quantile)]
         if plain or steady or not special:
             self._solve_steady_state(plain, steady)
-        self._solve_transient([q for q in special if isinstance(q, Horizon)])
         for condition, group in queries.group_by_condition(special).items():
             self._passages(condition, group)
         self.values.update(self.results.values)
@@ -178,81 +169,21 @@ class _Solution:
         self.results.residual = max(self.results.residual, self.steady_state.residual)
         self.results.converged = self.results.converged and self.steady_state.converged
 
-    def _solve_transient(self, group: Sequence[Horizon]) -> None:
-        """Evaluate instantaneous and interval queries from one transient solution."""
-        if not group:
-            return
-        process = self._explore(self.model.net, queries.required_rewards(group, self.model.net))
-        times = sorted(
-            {Fraction(exact(t)) for q in group for t in (q.start, q.end) if t is not None}
-        )
-        solution = dict(zip(times, self._snapshots(group[0], process, times), strict=True))
-        for q in group:
-            (reward,) = (
-                process.space.rewards[p] for p in ratio(q.measure, self.model.net).numerators
-            )
-            end = solution[Fraction(exact(q.end))]
-            if q.start is None:
-                self._record(q, reward, end.at, end.at_error)
-                continue
-            start = solution[Fraction(exact(q.start))]
-            length = 1.0 if q.total else float(q.end) - float(q.start)
-            self._record(
-                q, reward / length, end.spent - start.spent, end.spent_error + start.spent_error
-            )
-
-    def _record(self, q: Reward, reward: Floats, weights: Floats, errors: Floats) -> None:
-        support = weights > errors  # what is undefined where there is no weight does not matter
-        self.results.values[q] = math.fsum((reward[support] * weights[support]).tolist())
-        # The weights are differences of distribution functions, so their rounding is absolute.
-        errors = np.where(support, errors, errors + np.abs(weights))
-        errors += queries.ROUNDING * float(weights.sum())
-        defined = support | np.isfinite(reward)
-        self.errors[q] = math.fsum((np.abs(reward[defined]) * errors[defined]).tolist())
-        if self.errors[q] > queries.bound_error(reward, TRANSIENT_ACCURACY * float(weights.sum())):
-            self.results.residual = max(self.results.residual, self.errors[q])
-            self.doubts.append(
-                "not converged: the finest affordable time step is too coarse for a transient "
-                "measure; use an earlier time, or simulate"
-            )
-
-    def _snapshots(
-        self, q: Horizon | Passage, process: SemiMarkov, times: Sequence[Fraction]
-    ) -> list[Snapshot]:
-        try:
-            solution = solve_transient(process, times)
-        except AnalysisError as error:
-            raise type(error)(
-                *(replace(d, span=d.span or q.span) for d in error.diagnostics)
-            ) from None
-        self.results.methods.append("Markov renewal equations")
-        return solution
-
-    def _passages(self, condition: Node, group: Sequence[Passage]) -> None:
+    def _passages(self, condition: Node, means: Sequence[Passage]) -> None:
         met = TimeAverage(condition)
         process = self._explore(make_absorbing(self.model.net, condition), (met,))
         target = process.space.rewards[met] != 0
-        within = [q for q in group if q.within is not None]
-        means = [q for q in group if q.within is None]
-        if within:
-            times = sorted({Fraction(exact(q.within)) for q in within if q.within is not None})
-            solution = dict(zip(times, self._snapshots(within[0], process, times), strict=True))
-            for q in within:
-                assert q.within is not None
-                then = solution[Fraction(exact(q.within))]
-                self._record(q, target.astype(np.float64), then.at, then.at_error)
-        if means:
-            # Markings behind a race that is always lost must not count as missing the target.
-            target = target | ~reachable(process.space.rates, process.space.initial > 0)
-            rewards: dict[Reward, Floats] = {TimeAverage(condition): target.astype(np.float64)}
-            queries.passages(means, process.space, rewards, self.results, self.options.tolerance)
-            is_finite = math.isfinite(self.results.values[means[0]])
-            if is_finite and count_tiny_exits(process.space.rates, UNDERFLOW):
-                self.errors.update(dict.fromkeys(means, math.inf))
-                self.doubts.append(queries.out_of_range_note(means[0]))
+        # Markings behind a race that is always lost must not count as missing the target.
+        target = target | ~reachable(process.space.rates, process.space.initial > 0)
+        rewards: dict[Reward, Floats] = {TimeAverage(condition): target.astype(np.float64)}
+        queries.passages(means, process.space, rewards, self.results, self.options.tolerance)
+        is_finite = math.isfinite(self.results.values[means[0]])
+        if is_finite and count_tiny_exits(process.space.rates, UNDERFLOW):
+            self.errors.update(dict.fromkeys(means, math.inf))
+            self.doubts.append(queries.out_of_range_note(means[0]))
 
     def error_of(self, m: Measure) -> float | None:
-        """Return the estimated error of a transient measure, or None for other measures."""
+        """Return the estimated error of a measure, or None if it is negligible."""
         return queries.propagate_error(m, self.model.net, self.values, self.errors, {})
 
     def classes(self) -> tuple[RecurrentClass, ...]:

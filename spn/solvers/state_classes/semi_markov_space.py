@@ -30,21 +30,11 @@ CODE = "E0683"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Branch:
-    """A competitor (-1 for exponential clocks) and the distribution of states if it wins."""
-
-    runner: int
-    targets: Ints
-    probabilities: Floats
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
 class SemiMarkov:
-    """The equivalent CTMC, the race and branches of each state, and the quadrature error."""
+    """The equivalent CTMC, the race of each state, and the quadrature error."""
 
     space: StateSpace
     races: tuple[Race, ...]
-    branches: tuple[tuple[Branch, ...], ...]
     error: float
 
 
@@ -77,7 +67,7 @@ def build_process(net: Net, requested: Sequence[Reward], limits: Limits) -> Semi
 def count_markings(net: Net, limits: Limits) -> int:
     """Count the tangible markings. Raise E0683 if a general clock outlives a firing."""
     builder = _ProcessBuilder(net, limits)
-    builder.successors()
+    builder.check_firings()
     return int(builder.number[-1]) + 1
 
 
@@ -111,10 +101,10 @@ class _ProcessBuilder:
                         raise self._outlives(t, fired, np.array(m))
 
     def result(self, requested: Sequence[Reward]) -> SemiMarkov:
-        return self._build(requested, *self.successors())
+        return self._build(requested, self.check_firings())
 
-    def successors(self) -> tuple[Ints, list[tuple[Ints, Floats]]]:
-        """Return the source and the target distribution of each timed firing."""
+    def check_firings(self) -> Ints:
+        """Check that no general clock outlives a timed firing, and return the source of each."""
         graph = self.graph
         passing = passages(
             semantics.rules(self.plain), graph, np.zeros((len(graph.source), 0)), self.limits.memory
@@ -129,7 +119,7 @@ class _ProcessBuilder:
             else:
                 ends.append((self.number[to], np.ones(1)))
         self._fresh(source, ends)
-        return source, ends
+        return source
 
     def _fresh(self, source: Ints, ends: Sequence[tuple[Ints, Floats]]) -> None:
         """Raise unless every firing resamples all general clocks."""
@@ -174,14 +164,11 @@ class _ProcessBuilder:
         assert isinstance(error, AnalysisError)
         return error
 
-    def _build(
-        self, requested: Sequence[Reward], source: Ints, ends: Sequence[tuple[Ints, Floats]]
-    ) -> SemiMarkov:
+    def _build(self, requested: Sequence[Reward], source: Ints) -> SemiMarkov:
         graph = self.graph
         weight = graph.weight.copy()
         error = 0.0
         races = []
-        branches = []
         of = {self.index[t.name]: t for t in self.general}
         cache: dict[Race, tuple[float, Floats, float]] = {}
         for i in range(int(self.number[-1]) + 1 if len(self.number) else 0):
@@ -196,16 +183,10 @@ class _ProcessBuilder:
             place = [k for k, t in enumerate(fired) if t is not None]
             weight[arcs[place]] = first / mean if place else 0.0
             races.append(race)
-            branches.append(
-                tuple(
-                    _branches([ends[k] for k in own.tolist()], fired, graph.weight[arcs], race.rate)
-                )
-            )
         changed = replace(graph, weight=weight)
         return SemiMarkov(
             space=state_space_of(self.plain, changed, requested, self.limits),
             races=tuple(races),
-            branches=tuple(branches),
             error=error,
         )
 
@@ -241,19 +222,3 @@ class _ProcessBuilder:
         # The probabilities come from separate quadratures and must sum to 1.
         missing = abs(1.0 - float(first.sum()) - race.rate * mean)
         return mean, first, max(mean_error / mean, win_error, missing)
-
-
-def _branches(
-    ends: Sequence[tuple[Ints, Floats]], fired: Sequence[Timed | None], weight: Floats, rate: float
-) -> list[Branch]:
-    branches = []
-    runner = 0
-    for (targets, probabilities), t, w in zip(ends, fired, weight.tolist(), strict=True):
-        if t is None:
-            branches.append(
-                Branch(runner=-1, targets=targets, probabilities=probabilities * (w / rate))
-            )
-        else:
-            branches.append(Branch(runner=runner, targets=targets, probabilities=probabilities))
-            runner += 1
-    return branches

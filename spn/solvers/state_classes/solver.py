@@ -73,7 +73,7 @@ class StateClassSolver(ctmc.ChainSolver):
         Limit on the discretised chain, whose states are a marking, clocks and a grid point.
     algorithm : {"auto", "semi-markov", "clock-ages"}
         "semi-markov" requires that every firing resamples all general clocks, and also computes
-        transient measures and first passages. "clock-ages" tracks one unknown age, in steady
+        mean first-passage times. "clock-ages" tracks one unknown age, in steady
         state only. "auto" tries them in this order.
     tolerance, max_memory, solver
         See :class:`~spn.solvers.CTMCSolver`. "clock-ages" always uses dense LU factorisation.
