@@ -22,6 +22,7 @@ from spn.statespace.vanishing import Passages, passages
 
 # Up to this size the whole graph is kept, which also gives the number of vanishing markings.
 MAX_GRAPH_STATES = 3_000
+MAX_INTERPRETED = 1_000  # markings up to which rewards are evaluated in rational arithmetic
 
 
 def explore(
@@ -205,6 +206,8 @@ def state_rewards(
     )
     if len(markings) > LARGE:
         return lazy
+    if len(markings) > MAX_INTERPRETED:
+        return dict(lazy)
     r = semantics.rules(net)
     return {
         p: expression_values(r, p.value, markings) if isinstance(p, TimeAverage) else lazy[p]
