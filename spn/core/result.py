@@ -341,6 +341,11 @@ class Result(Tabular):
         accuracy = describe_accuracy(self.measures.values(), self.seed) or self.method
         if self.provenance and (horizon := self.provenance.options.get("horizon")):
             accuracy += f"; horizon {float(horizon):g} s"
+        for part in self.details.get("truncation", ()):
+            accuracy += (
+                f"; {join_names(part['places'])} truncated at {part['limit']:,} tokens, "
+                f"estimated relative error {part['error']:.0e}"
+            )
         yield f"{model}{accuracy}; {duration(self.seconds)}"
         if verbose:
             yield f"method: {self.method}: {self.reason}"

@@ -33,6 +33,7 @@ from spn.core.net.model import Net, Timed
 from spn.core.result import Estimate, Result
 from spn.core.source import Span
 from spn.solvers.ctmc.queries import ROUNDING
+from spn.solvers.mixed import collect_truncations
 from spn.structural.marked_graph import precedence_graph
 
 NAME = "parts"
@@ -106,7 +107,8 @@ def solve_each(model: Model, solve: Callable[[Model], Result | Sequence[Diagnost
             "parts": [
                 {"of": _name(part.net), "method": r.method, **r.details}
                 for part, r in zip(split.models, results, strict=True)
-            ]
+            ],
+            **collect_truncations(results),
         },
         notes=tuple(
             n for part, r in zip(split.models, results, strict=True) for n in _notes(part, r)
@@ -134,6 +136,7 @@ def _combine(
     has_errors = any(values[name].error is not None for name in names.values())
     return Estimate(
         value=best,
+        kind="exact" if all(values[n].kind == "exact" for n in names.values()) else "approximate",
         error=error if has_errors or error > abs(best) * 10**-DIGITS else None,
         unit=m.unit,
         unit_factor=float(m.unit_factor),

@@ -43,7 +43,7 @@ from spn.core.provenance import provenance
 from spn.core.result import Estimate, Result
 from spn.solvers import simulation
 from spn.solvers.ctmc.solver import CTMCSolver
-from spn.solvers.mixed import with_exact
+from spn.solvers.mixed import collect_truncations, with_exact
 from spn.structural.bounds import bounds
 
 SolveFunction = Callable[[Model, Mapping[str, Any]], Result]
@@ -287,6 +287,7 @@ def _merge(first: Result, second: Result, names: list[str]) -> Result:
         measures={name: values[name] for name in names},
         residual=max((r.residual for r in (first, second) if r.residual is not None), default=None),
         converged=first.converged and second.converged,
+        details={**first.details, **collect_truncations([first, second])},
         notes=tuple(dict.fromkeys((*first.notes, *second.notes))),
         seconds=first.seconds + second.seconds,
     )

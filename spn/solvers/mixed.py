@@ -10,6 +10,12 @@ from spn.core.result import Result
 EXACT = "exact"
 
 
+def collect_truncations(results: Sequence[Result]) -> dict[str, object]:
+    """Return the details on truncation for a result that combines several."""
+    parts = [part for r in results for part in r.details.get("truncation", ())]
+    return {"truncation": parts} if parts else {}
+
+
 def with_exact(simulated: Result, solved: Result, names: Sequence[str]) -> Result:
     """Add exact values to a simulation result, and order the measures by `names`.
 
@@ -24,7 +30,11 @@ def with_exact(simulated: Result, solved: Result, names: Sequence[str]) -> Resul
         residual=solved.residual,
         converged=simulated.converged and solved.converged,
         classes=solved.classes or simulated.classes,
-        details={**simulated.details, "exactly": dict.fromkeys(exact, solved.method)},
+        details={
+            **simulated.details,
+            "exactly": dict.fromkeys(exact, solved.method),
+            **collect_truncations([solved]),
+        },
         notes=(*simulated.notes, *solved.notes),
         seconds=simulated.seconds + solved.seconds,
     )

@@ -23,7 +23,7 @@ from spn.core.measure import Measure
 from spn.core.model import Model, check_overrides, validate_model
 from spn.core.net.model import ArcKind, Net, timed_transitions
 from spn.core.result import Result, with_missing
-from spn.solvers import components, counters, joint, simulation
+from spn.solvers import components, counters, joint, simulation, truncation
 from spn.solvers.base import Solver, check_choice
 from spn.solvers.ctmc import solver as ctmc
 from spn.solvers.ctmc.solver import CTMCSolver
@@ -112,7 +112,9 @@ def solve(
     Returns
     -------
     Result
-        Values and verdicts. Under "auto", ``reason`` explains the choice of method.
+        Values and verdicts. Under "auto", ``reason`` explains the choice of method. If "ctmc" or
+        "mrp" truncated an open net, ``details["truncation"]`` lists for each independent part the
+        ``places``, the ``limit`` on their tokens, and the estimated relative ``error``.
 
     Raises
     ------
@@ -178,7 +180,7 @@ def _select_options(options: Mapping[str, Any], names: frozenset[str]) -> dict[s
 
 def run_requested(solver: Solver, model: Model) -> Result:
     """Run a solver that was not selected automatically, and say so in the reason."""
-    return replace(solver.solve(model), reason="requested")
+    return replace(truncation.solve(solver, model), reason="requested")
 
 
 def _dispatch(model: Model, solver_type: type[Solver] | None, options: Mapping[str, Any]) -> Result:
@@ -226,10 +228,7 @@ def _simulate_remaining(model: Model, options: Mapping[str, Any], reason: str) -
 def _solve_partially(model: Model, options: Mapping[str, Any]) -> Result | None:
     """Return the result of the first exact method that solves a subset of the measures."""
     for solver, supported in partial_candidates(model):
-        outcome = _try_solver(
-            replace(model, measures=supported),
-            _configure(solver, model, options),
-        )
+        outcome = _try_solver(replace(model, measures=supported), solver, options)
         if isinstance(outcome, Result):
             return outcome
     return None
@@ -277,7 +276,7 @@ def _first_exact(model: Model, options: Mapping[str, Any] | None) -> Result | Se
     diagnostics = CTMCSolver().check(model)
     reasons: Sequence[Diagnostic] = dependent or diagnostics
     for solver in () if dependent else _candidates(model, chain=not diagnostics):
-        outcome = _try_solver(model, _configure(solver, model, options or {}))
+        outcome = _try_solver(model, solver, options or {})
         if isinstance(outcome, Result):
             return outcome
         # This is the last resort, and the earlier failures are more informative.
@@ -373,11 +372,14 @@ def _configure(solver: Solver, model: Model, options: Mapping[str, Any]) -> Solv
     return replace(solver, **_select_options(options, solver.option_names()))
 
 
-def _try_solver(model: Model, solver: Solver) -> Result | Sequence[Diagnostic]:
+def _try_solver(
+    model: Model, solver: Solver, options: Mapping[str, Any]
+) -> Result | Sequence[Diagnostic]:
     """Return the result of a solver, or why it gave up if simulation can take over."""
     budget.check()
+    solver = _configure(solver, model, options)
     try:
-        result = solver.solve(model)
+        result = truncation.solve(solver, model, options.get("precision"))
     except (NotApplicableError, LimitExceededError) as error:
         if Simulation().check(model):
             raise

@@ -13,7 +13,7 @@ from spn.core.keywords import strict_keywords
 from spn.core.model import Model, validate_model
 from spn.core.result import Result, record_to_json
 from spn.core.result_table import ResultTable, Row
-from spn.solvers import components, simulation
+from spn.solvers import components, simulation, truncation
 from spn.solvers.base import Solver
 from spn.solvers.counters import drop_unmeasured, solve_reduced
 from spn.solvers.ctmc import solver as ctmc
@@ -100,6 +100,10 @@ def _assess(solver: Solver, model: Model) -> Applicability:
             certain=False,
         )
     except AnalysisError as error:
+        if error.diagnostics[0].code == truncation.UNBOUNDED and truncation.applies(
+            solver, model.net
+        ):
+            return replace(entry, cost="depends on where the net can be truncated", certain=False)
         return replace(entry, reasons=error.diagnostics)
 
 

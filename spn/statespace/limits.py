@@ -82,8 +82,5 @@ class Watch:
             span=place.span,
             label=f"grown to {size} tokens so far",
             help="raise the limit, make the model smaller, or simulate it",
-            notes=(
-                f"{place.name} has grown to {size} tokens; {why}",
-                "a truncated state space is never analysed",
-            ),
+            notes=(f"{place.name} has grown to {size} tokens; {why}",),
         )

@@ -40,7 +40,7 @@ def pair(distribution, start=1, **options) -> NetBuilder:
 def queue() -> NetBuilder:
     b = NetBuilder("open")
     b.place("Q")
-    b.timed("arrive", (), "Q", rate=0.9)
+    b.timed("arrive", (), "Q", rate=1.1)
     b.timed("serve", "Q", (), rate=1)
     return b
 
@@ -136,18 +136,13 @@ def test_all_errors_are_reported_together():
     assert caught.value.diagnostics == tuple(may_solve(m))
 
 
-def test_an_unbounded_net_given_to_the_exact_method_is_an_error():
-    with pytest.raises(AnalysisError, match="the net is unbounded"):
-        solve(model(queue(), x=X("serve")), method="ctmc")
-
-
 def test_an_unbounded_net_with_phases_is_reported_in_the_terms_of_the_model():
     b = NetBuilder()
     b.place("Q")
-    b.timed("arrive", (), "Q", rate=0.9)
+    b.timed("arrive", (), "Q", rate=1.1)
     b.timed("serve", "Q", (), distribution=Erlang(k=3, rate=3.0))
     with pytest.raises(AnalysisError, match="arrive puts ever more tokens into Q") as caught:
-        solve(model(b, x=X("serve")), method="ctmc")
+        solve(model(b, x=X("serve")), method="ctmc", max_states=1000)
     assert "phase" not in str(caught.value)
 
 

@@ -18,6 +18,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import lru_cache
 
 import numpy as np
 
@@ -55,6 +56,7 @@ class JumpCounts:
     later: float
 
 
+@lru_cache(maxsize=8)  # Truncation needs the same counts at every limit.
 def counts(distribution: Distribution, q: float, scale: float = 1.0) -> JumpCounts:
     """Compute the distribution of Poisson jumps at rate `q` within a scaled firing time."""
     mean = q * scale * distribution.mean()
