@@ -51,6 +51,7 @@ from spn.core.result import PropertyResult, Result
 from spn.solvers.deterministic.steps import SETTLING, TANGIBLE, State, Steps
 from spn.solvers.deterministic.unboundedness import repeatable_from
 from spn.statespace.extremes import avoid_tiny_draws, favour_extremes, favour_windows
+from spn.statespace.fairness import preserves_liveness
 from spn.statespace.packing import pack_markings
 from spn.statespace.properties import SAFETY, GraphChecker, Monitor, Verdict, decide
 from spn.statespace.space import TINY_SPEED, Graph, Ints, Limits
@@ -107,6 +108,21 @@ def _rests_on_underflow(net: Net, verdict: Verdict) -> bool:
             return True
         marking = semantics.fire(rules, index[name], marking)
     return False
+
+
+def _check_fairness(
+    net: Net, properties: dict[int, Property], limits: Limits, checker: GraphChecker | None
+) -> Iterator[tuple[int, Verdict]]:
+    """Carry liveness over from the untimed net if the delays cannot starve a transition."""
+    if checker is None or any(_is_tabulated(t.distribution) for t in timed_transitions(net)):
+        return
+    for i, p in properties.items():
+        if (
+            p.claim == "live"
+            and checker.verdict(p).holds
+            and preserves_liveness(net, checker.graph)
+        ):
+            yield i, checker.verdict(p)
 
 
 def _check_races(
@@ -374,7 +390,7 @@ def _check_runs(
                 firings.append(fired)
 
 
-_TIMED_CHECKS = (_check_schedule, _check_races, _check_runs)
+_TIMED_CHECKS = (_check_schedule, _check_races, _check_fairness, _check_runs)
 
 
 def _has_fair_ties(net: Net) -> bool:

@@ -306,3 +306,12 @@ def test_deadline_below_the_worst_case_of_many_stages(deadline: str, is_feasible
         timed timer : running -> missed ~ {deadline}  property p : always #missed == 0"""
     )
     assert (solve(model).properties["p"].holds is False) == is_feasible
+
+
+@pytest.mark.parametrize(("longest", "holds"), [(5, True), (4, None), (3.5, None)])
+def test_a_buffer_overflows_again_only_if_service_can_be_slower_than_arrivals(longest, holds):
+    model = spn.parse(f"""units none  place offered, room = 3, queue  property alive : live
+        timed arrive : -> offered ~ det(4)
+        immediate admit : offered, room -> queue  immediate drop : offered, !room ->
+        timed serve : queue -> room ~ uniform(3, {longest}) servers 1""")
+    assert spn.solve(model).properties["alive"].holds is holds
