@@ -19,7 +19,7 @@ from spn.core import budget
 from spn.core.errors import LimitExceededError, NotApplicableError
 from spn.core.expr import nodes
 from spn.core.expr.linear import linear_form
-from spn.core.expr.nodes import Binary, BinaryOp, Call, Node
+from spn.core.expr.nodes import Binary, BinaryOp, Call
 from spn.core.formatting import DIGITS
 from spn.core.measure import Average, Delay, Horizon, Measure, Passage, atoms, expressions_in
 from spn.core.model import Model
@@ -40,7 +40,7 @@ ROUNDING = 1e-12
 FIRST_LIMIT = 4
 MAX_LIMIT = 20_000
 MAX_STATES = {CTMCSolver.name: 400_000, MRPSolver.name: 10_000}  # a few seconds each
-CHEAP_SHARE = 0.04  # of MAX_STATES; larger chains must be both needed and promising
+CHEAP_SHARE = 0.125  # of MAX_STATES; larger chains must be both needed and promising
 SMALL_NET = 2_000  # states that are explored before a net is treated as open
 MAX_SECONDS = 20.0  # for stiff nets, whose cost the number of states does not show
 MAX_RATIO = 0.9  # of successive changes; it tends to 1 if a mean diverges logarithmically
@@ -216,7 +216,11 @@ def _raise_limit(solver: ChainSolver, model: Model, accuracy: float) -> Result |
             if error <= min(accuracy, solver.tolerance) and not may_collapse:
                 break
             is_cheap = next_states <= CHEAP_SHARE * MAX_STATES[solver.name]
-            is_worthwhile = is_cheap or (accepted is None and _is_boundary_fading(history))
+            is_promising = _is_boundary_fading(history)
+            if next_states * growth > solver.max_states and BOUNDARY in result.measures:
+                # One doubling is left, and it roughly squares the probability of a geometric tail.
+                is_promising &= result[BOUNDARY] < math.sqrt(accuracy) * result[POPULATION]
+            is_worthwhile = is_cheap or (accepted is None and is_promising)
             if next_states > solver.max_states or not is_worthwhile:
                 break
             limit *= 2
