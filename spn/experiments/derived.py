@@ -116,12 +116,11 @@ def _add_columns(
     table: ResultTable, compute: Callable[[Row], Mapping[str, Estimate]]
 ) -> ResultTable:
     taken = table.measures
-    rows = (
-        row.with_measures({f"derived {n}" if n in taken else n: e for n, e in compute(row).items()})
-        if row.result
-        else row
-        for row in table.rows
-    )
+    rows = list(table.rows)
+    for i, row in enumerate(rows):
+        if row.result:
+            derived = {f"derived {n}" if n in taken else n: e for n, e in compute(row).items()}
+            rows[i] = row.with_measures(derived)
     return replace(table, rows=tuple(rows))
 
 
@@ -179,7 +178,8 @@ def describe_leaders(table: ResultTable, over: str, sign: int) -> Iterator[str]:
                 " to ".join(dict.fromkeys((xs[0], xs[-1]))) if numeric else " or ".join(xs),
                 table.unit(over)[0],
             )
-            where = f"For {over} = {span}{fixed and ' and '}{fixed}, " if over else ""
+            condition = f" and {fixed}" if fixed else ""
+            where = f"For {over} = {span}{condition}, " if over else ""
             if names:
                 yield f"{where}{join_names(names)} {'tie for' if names[1:] else 'has'} {best}."
 

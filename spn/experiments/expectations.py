@@ -139,13 +139,11 @@ def _solve_sides(
             for i, e in members.items()
         )
 
-    result = (
-        None
-        if method == simulation.NAME
-        else solve_exactly(model)
-        if method == "auto"
-        else solve(model, method)
-    )
+    result = None
+    if method == "auto":
+        result = solve_exactly(model)
+    elif method != simulation.NAME:
+        result = solve(model, method)
     if not isinstance(result, Result):
         return simulation.compute(model, confidence=CONFIDENCE, until=is_decided, **options)
     if not result.converged:
@@ -178,9 +176,15 @@ def decide(e: Expectation, left: float, right: float, half_width: float | None) 
         return Outcome.FAIL
     finite = math.isfinite(left) and math.isfinite(right)
     gap = 0.0 if left == right else left - right
-    stated = float(e.tolerance) * (1.0 if e.absolute else abs(right)) if e.op == "==" else 0.0
+    scale = 1.0 if e.absolute else abs(right)
+    stated = float(e.tolerance) * scale if e.op == "==" else 0.0
     tolerance = (stated or ROUNDING * max(abs(left), abs(right))) if finite else 0.0
-    excess = abs(gap) if e.op == "==" else gap if e.op.startswith("<") else -gap
+    if e.op == "==":
+        excess = abs(gap)
+    elif e.op.startswith("<"):
+        excess = gap
+    else:
+        excess = -gap
     if half_width is None:
         noise = tolerance if e.op == "==" else tolerance * LAST_DIGITS / ROUNDING
         if excess > tolerance or (left == right and "=" not in e.op):
@@ -195,4 +199,6 @@ def decide(e: Expectation, left: float, right: float, half_width: float | None) 
     else:
         passes = excess <= -SEPARATION * half_width
         fails = excess > SEPARATION * half_width
-    return Outcome.FAIL if fails else Outcome.PASS if passes else Outcome.UNDECIDED
+    if fails:
+        return Outcome.FAIL
+    return Outcome.PASS if passes else Outcome.UNDECIDED

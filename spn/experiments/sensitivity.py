@@ -304,7 +304,8 @@ def _differentiate(
         is_hidden = value == 0 and noise > KINK * unit > 0
         has_error = math.isfinite(value) and (value or spread > noise or is_hidden)
         derivative = replace(derivative, value=value, error=spread + noise if has_error else None)
-        notes += (HIDDEN,) * is_hidden
+        if is_hidden:
+            notes += (HIDDEN,)
     elif {-1, 1} <= results.keys() and _bends(results, factor, measure):
         derivative = replace(derivative, value=math.nan, error=None)
         notes = (*notes, NOT_SMOOTH)

@@ -95,7 +95,8 @@ def with_notes(result: Result, model: Model, options: Mapping[str, Any]) -> Resu
     tolerance = options.get("tolerance")
     if tolerance and "tolerance" not in used:
         is_simulated = any(e.confidence for e in result.measures.values())
-        unused += ["tolerance"] * (is_simulated or (result.residual or 0.0) > tolerance)
+        if is_simulated or (result.residual or 0.0) > tolerance:
+            unused.append("tolerance")
     notes = [unused_option_note(name, result.method) for name in unused]
     notes += shadowing_notes(model, options)
     if result.method != Simulation.name:  # the simulator adds them itself

@@ -239,7 +239,8 @@ def _heavy_tailed(net: Net, p: Property) -> str:
         if math.isinf(t.distribution.mean())
         or (t.memory is Memory.REPEAT and np.isinf(t.distribution.quantile(1.0)))
     ]
-    return _list_names(heavy) if sum(1 if t.servers == 1 else 2 for t in heavy) > 1 else ""
+    has_several_clocks = len(heavy) > 1 or any(t.servers != 1 for t in heavy)
+    return _list_names(heavy) if has_several_clocks else ""
 
 
 def _has_competitor(clocks: ClockCounter, t: int, graph: Graph) -> bool:

@@ -290,7 +290,12 @@ def _classes(
     inside = np.flatnonzero(number[label] >= 0)
     _, first = np.unique(number[label[inside]], return_index=True)
     for s in np.sort(inside[first])[:LISTED].tolist():
-        kind = "dead" if dead[s] else "stuck" if stuck[s] else "recurrent"
+        if dead[s]:
+            kind = "dead"
+        elif stuck[s]:
+            kind = "stuck"
+        else:
+            kind = "recurrent"
         path = path_to(s, graph.parent)[1:]
         lost = np.flatnonzero(~fired[number[label[s]]]).tolist()
         yield Recurrent(

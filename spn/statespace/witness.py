@@ -94,8 +94,10 @@ def is_schedulable(net: Net, firings: Sequence[str]) -> bool:
         if clock.has_fired and low == high:
             equations.append((work, low / fastest))
         else:
-            inequalities += [(margin - work, -low / fastest)] * clock.has_fired
-            inequalities += [(margin + work, high / fastest)] * (high < math.inf)
+            if clock.has_fired:
+                inequalities.append((margin - work, -low / fastest))
+            if high < math.inf:
+                inequalities.append((margin + work, high / fastest))
     (a_ub, b_ub), (a_eq, b_eq) = (
         map(np.array, zip(*rows, strict=True)) for rows in (inequalities, equations)
     )

@@ -126,11 +126,11 @@ class Structure(Tabular):
             )
         left = len(self.invariants) - MAX_LISTED
         unbounded = [p for p, b in self.bounds.items() if b is None]
-        lines += [f"  … {left} more invariants"] * (left > 0)
-        lines += [
-            f"no bound: {', '.join(unbounded[:MAX_LISTED])}"
-            f"{', …' if len(unbounded) > MAX_LISTED else ''}"
-        ] * bool(unbounded)
+        if left > 0:
+            lines.append(f"  … {left} more invariants")
+        if unbounded:
+            more = ", …" if len(unbounded) > MAX_LISTED else ""
+            lines.append(f"no bound: {', '.join(unbounded[:MAX_LISTED])}{more}")
         return "\n".join(lines)
 
     def names(self, places: Places) -> tuple[str, ...]:
@@ -389,7 +389,11 @@ def _behaviour(net: Net, matrix: Incidence) -> dict[str, bool | None]:
     is_limited = not {"inhibitor arcs", "guards", "capacities"}.isdisjoint(obstacles(net))
 
     def verdict(yes: object, no: object) -> bool | None:
-        return True if yes is not None else False if no is not None and not varies else None
+        if yes is not None:
+            return True
+        if no is not None and not varies:
+            return False
+        return None
 
     return {
         "bounded": verdict(

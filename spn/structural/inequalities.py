@@ -203,7 +203,9 @@ class _Search:
             all(_min_value(a, case) >= a.total for a in self._of(branch)) for branch in left
         ):
             del case.open[c]
-        return None if not left else left[0] if len(left) == 1 else ()
+        if not left:
+            return None
+        return left[0] if len(left) == 1 else ()
 
     def _of(self, branch: Branch) -> Iterator[AtLeast]:
         return (self.inequalities[k] for k in branch)

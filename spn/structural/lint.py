@@ -125,13 +125,12 @@ def _check_dead_nodes(net: Net, hints: SourceHints) -> Iterator[Diagnostic]:
     # Bounds are costly, and a place that tokens can reach is not short of a single one.
     ordinary = all(k == 1 for t in net.transitions for k in _inputs(t).values())
     for t in net.transitions:
-        why = (
-            _why_not(t, marked)
-            if t.name not in fireable
-            else ""
-            if hints.varying or ordinary
-            else _token_shortage(t, bounds(net))
-        )
+        if t.name not in fireable:
+            why = _why_not(t, marked)
+        elif hints.varying or ordinary:
+            why = ""
+        else:
+            why = _token_shortage(t, bounds(net))
         if why:
             yield _warning(
                 "W0302",
@@ -311,7 +310,10 @@ def _check_lags(row: str, sequence: Sequence[tuple[str, Timed]]) -> Iterator[Dia
     """
     first, t = sequence[0]
     for column, late in dict(sequence).items():
-        lags = list(accumulate((c == first) - (c == column) for c, _ in sequence))
+        if column == first:
+            continue
+        steps = {first: 1, column: -1}
+        lags = list(accumulate(steps.get(c, 0) for c, _ in sequence))
         fall = max(map(sub, accumulate(lags, max), lags))
         rise = max(map(sub, lags, accumulate(lags, min)))
         # Readers that start together in any order are up to one draw ahead or behind.

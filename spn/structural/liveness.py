@@ -47,7 +47,12 @@ def commoner(net: Net, siphons: Sets) -> Commoner:
     }
     used = [s for s in siphons.sets if any(net.places[p].name in needed for p in s)]
     uncontrolled = tuple(s for s in used if not any(initial[p] for p in maximal_trap(net, s)))
-    holds = False if uncontrolled else None if siphons.stopped else True
+    if uncontrolled:
+        holds = False
+    elif siphons.stopped:
+        holds = None
+    else:
+        holds = True
     why = inapplicable(net)
     return (
         Commoner(holds, uncontrolled, None, None, why)

@@ -107,9 +107,10 @@ def count_steps_across(net: Net) -> int:
         for arc in t.arcs:
             place = net.places[p := index[arc.place]]
             # A length of 0 would count as a missing arc.
-            lengths[(i, p) if arc.kind is ArcKind.OUTPUT else (p, i)] = 1e-9 + (
-                arc.kind is not ArcKind.OUTPUT and place.initial > 0
-            )
+            if arc.kind is ArcKind.OUTPUT:
+                lengths[i, p] = 1e-9
+            else:
+                lengths[p, i] = 1e-9 + min(place.initial, 1)
             if place.capacity is not None:  # Room passes in the other direction.
                 lengths.setdefault((p, i) if arc.kind is ArcKind.OUTPUT else (i, p), 0.5)
     if not lengths:
@@ -133,7 +134,8 @@ def empty_circuit(graph: Precedence) -> list[str]:
     missing = dict.fromkeys(graph, 0)
     for out in graph.values():
         for u, tokens in out:
-            missing[u] += not tokens
+            if not tokens:
+                missing[u] += 1
     fired = [t for t, count in missing.items() if not count]
     for t in fired:
         for u, tokens in graph[t]:

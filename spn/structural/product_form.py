@@ -178,7 +178,8 @@ def _check_servers(net: Net, bounds: Sequence[int | None]) -> str:
             return f"{t.name} takes several tokens at once with more than one server"
         for p, _ in bag:
             most = bounds[p]
-            n = min(k, math.inf if most is None else most) if alone else 1
+            bound = math.inf if most is None else most
+            n = min(k, bound) if alone else 1
             if servers.setdefault(p, n) != n and most != 1:
                 return f"the consumers of {net.places[p].name} have different numbers of servers"
     return ""
@@ -186,7 +187,7 @@ def _check_servers(net: Net, bounds: Sequence[int | None]) -> str:
 
 def _most_running(t: Timed, bag: Bag, bounds: Sequence[int | None]) -> float:
     degrees = [b // w for p, w in bag if (b := bounds[p]) is not None]
-    most = math.inf if t.servers == INFINITE and bag else 1 if t.servers == INFINITE else t.servers
+    most = 1 if t.servers == INFINITE and not bag else float(t.servers)
     return min([most, *(max(1, d) for d in degrees)])
 
 

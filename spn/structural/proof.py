@@ -247,7 +247,8 @@ def weighted_sum(names: Sequence[str], weights: Mapping[int, int], most: int = 0
     terms = items[:most] if 0 < most < len(items) else items
     text = ""
     for k, w in terms:
-        sign = ("-" if w < 0 else "") if not text else (" - " if w < 0 else " + ")
+        plus, minus = (" + ", " - ") if text else ("", "-")
+        sign = minus if w < 0 else plus
         text += sign + (f"{abs(w)} " if abs(w) != 1 else "") + name(names[k])
     return (text or "0") + (f" + … ({len(items)} terms)" if len(terms) < len(items) else "")
 
@@ -275,11 +276,9 @@ def _systems(node: Node, index: Mapping[str, int], *, truth: bool) -> list[Syste
             )
         case Binary(op=op, left=x, right=y) if op in _COMPARED:
             gap = add_forms(linear_form(x), scale_form(linear_form(y), Fraction(-1)))
-            return (
-                None
-                if gap is None
-                else _comparison_systems(op if truth else _OPPOSITE[op], gap[0], gap[1], index)
-            )
+            if gap is None:
+                return None
+            return _comparison_systems(op if truth else _OPPOSITE[op], gap[0], gap[1], index)
         case Number(value=v):
             return [()] if (v != 0) is truth else []
     return None

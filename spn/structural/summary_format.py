@@ -115,10 +115,8 @@ def _property_lines(structure: Structure) -> list[str]:
     else:
         lines.append(c.why)
     p = structure.product_form
-    lines.append(
-        f"product form: {'yes' if p.found else 'no' if p.found is False else 'not known'} "
-        f"({p.reason})"
-    )
+    verdict = {True: "yes", False: "no", None: "not known"}[p.found]
+    lines.append(f"product form: {verdict} ({p.reason})")
     return lines
 
 

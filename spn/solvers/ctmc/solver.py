@@ -434,13 +434,11 @@ def _details(explored: Explored, solver: str) -> dict[str, object]:
 
 def _format_count(number: int) -> str:
     """Format a count, as a power of ten if it is very large."""
-    return (
-        f"{number:,}"
-        if number < 10**12
-        else f"10^{len(str(number)) - 1}"
-        if number < 10**4000
-        else "very many"
-    )
+    if number < 10**12:
+        return f"{number:,}"
+    if number < 10**4000:
+        return f"10^{len(str(number)) - 1}"
+    return "very many"
 
 
 def _notes(

@@ -189,7 +189,12 @@ def build_edges(net: Net) -> tuple[list[Edge], dict[int, str]]:
         if isinstance(t, Timed):
             inputs = k in consumers
             # without inputs its degree is 1
-            servers = t.servers if t.servers != INFINITE else 0 if inputs else 1
+            if t.servers != INFINITE:
+                servers = t.servers
+            elif inputs:
+                servers = 0
+            else:
+                servers = 1
             if servers:
                 edges.append(
                     Edge(

@@ -117,9 +117,10 @@ def _notes(model: Model, times: CycleTimes) -> Iterator[str]:
         names = [model.net.transitions[e.head].name for e in c.edges]
         tokens = sum(e.tokens for e in c.edges)
         where = f"{_abbreviate(names)} (through {_abbreviate([e.label for e in c.edges])})"
+        noun = "token" if tokens == 1 else "tokens"
         yield (
             f"critical cycle: {where}: {float(sum(e.weight for e in c.edges)):.10g}{unit} over "
-            f"{tokens} token{'s' * (tokens != 1)}"
+            f"{tokens} {noun}"
         )
     if len(cycles) > 1:
         yield (

@@ -198,10 +198,12 @@ class Steps:
     def _enter_links(self, t: int, own: Clocks) -> Clocks:
         """Start the transfers whose latency has elapsed."""
         keep = self._transition(t).memory is Memory.REPEAT
-        moved = (
-            Clock(False, c.total, c.total if keep else ZERO) if c.entering and c.left == 0 else c
-            for c in own.running
-        )
+        moved = []
+        for c in own.running:
+            if c.entering and c.left == 0:
+                moved.append(Clock(False, c.total, c.total if keep else ZERO))
+            else:
+                moved.append(c)
         return Clocks(tuple(sorted(moved)), own.suspended)
 
     def _expiries(

@@ -77,7 +77,9 @@ def mean_of_largest_time(parts: Sequence[tuple[Time, int]]) -> tuple[float, floa
         value, error = _extrapolate([lattice_mean(step * 2**k, points >> k) for k in (3, 2, 1, 0)])
         error += ROUNDING * value + TRANSFORM * points * terms * top
         # A heavy tail leaves the body in one cell, whatever the step.
-        return max(error, value * (step > typical)), value, size
+        if step > typical:
+            error = max(error, value)
+        return error, value, size
 
     error, value, size = estimate(1 << FIRST)
     for bits in range(FIRST + 1, LAST + 1):
@@ -212,13 +214,12 @@ class _Lattice:
     def _of(self, time: Time) -> tuple[Floats, float]:
         budget.check()
         if time not in self._cache:
-            self._cache[time] = (
-                self._sum(time)
-                if isinstance(time, Sum)
-                else self._largest(time)
-                if isinstance(time, Largest)
-                else self._distribution(time)
-            )
+            if isinstance(time, Sum):
+                self._cache[time] = self._sum(time)
+            elif isinstance(time, Largest):
+                self._cache[time] = self._largest(time)
+            else:
+                self._cache[time] = self._distribution(time)
         return self._cache[time]
 
     def _distribution(self, distribution: Distribution) -> tuple[Floats, float]:

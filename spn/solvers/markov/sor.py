@@ -46,10 +46,12 @@ class ErrorEstimator:
         self.steps = [*self.steps[1 - MEMORY :], step]
         self.residuals = [*self.residuals[1 - MEMORY :], before]
         if len(self.steps) > 3:
-            q = max(
-                b / a if min(a, b) > ROUNDING else 0.0 if b <= ROUNDING else math.inf
-                for a, b in zip(self.steps[-4:], self.steps[-3:], strict=False)
-            )
+            q = 0.0
+            for a, b in zip(self.steps[-4:], self.steps[-3:], strict=False):
+                if b <= ROUNDING:
+                    continue
+                ratio = b / a if a > ROUNDING and b > ROUNDING else math.inf
+                q = max(q, ratio)
             to_come = step * q / (1.0 - q) if q < 1 else math.inf
             distance = np.cumsum(self.steps[::-1])[::-1]
             per_unit = max(

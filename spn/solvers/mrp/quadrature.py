@@ -156,7 +156,9 @@ def _tail(distribution: Distribution) -> float:
         case Uniform() | Deterministic() | Empirical() | Triangular() | Beta() | TruncatedNormal():
             return math.inf
         case Weibull(shape=shape, scale=scale):
-            return math.inf if shape > 1 else 1 / scale if shape == 1 else 0.0
+            if shape == 1:
+                return 1 / scale
+            return math.inf if shape > 1 else 0.0
         case Gamma(scale=scale):
             return 1 / scale
         case Combination(terms=terms):

@@ -178,10 +178,10 @@ def _grid(
     ends = [0.0]
     for i, (a, b) in enumerate(pairwise(breakpoints)):
         cuts = np.linspace(a, b, 1 + max(1, math.ceil((b - a) / longest - 1e-9)))[1:]
-        ends += [
-            *(_towards(a, float(cuts[0]), HALVINGS if i == 0 else HALVINGS // 2) if rough else []),
-            *cuts.tolist(),
-        ]
+        if rough:
+            halvings = HALVINGS if i == 0 else HALVINGS // 2
+            ends += _towards(a, float(cuts[0]), halvings)
+        ends += cuts.tolist()
     return np.array([*ends, ends[-1] + min(longest, 1.0 if math.isinf(longest) else longest)])
 
 

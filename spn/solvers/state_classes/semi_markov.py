@@ -228,11 +228,12 @@ class _Solution:
     def details(self) -> dict[str, object]:
         assert self.process is not None
         space = self.process.space
+        races = {r for r in self.process.races if len(r.runners) > 1 or (r.runners and r.rate > 0)}
         return {
             "states": space.n,
             "arcs": space.arcs,
             "vanishing": space.vanishing,
-            "races": len({r for r in self.process.races if len(r.runners) + (r.rate > 0) > 1}),
+            "races": len(races),
             "solver": ", ".join(dict.fromkeys(self.results.methods)),
             "quadrature_error": self.error,
         }

@@ -314,10 +314,16 @@ def _class(model: Model, a: AgeClasses, c: ClassSolution) -> RecurrentClass:
         )
     }
     row = a.markings[visited[0]].tolist()
+    if visited[0] in a.dead:
+        kind = "dead"
+    elif visited[0] in a.stuck:
+        kind = "stuck"
+    else:
+        kind = "recurrent"
     return RecurrentClass(
         probability=c.probability,
         size=len(visited),
-        kind="dead" if visited[0] in a.dead else "stuck" if visited[0] in a.stuck else "recurrent",
+        kind=kind,
         marking={p.name: int(k) for p, k in zip(model.net.places, row, strict=True) if k},
         measures={m.name: value(m.body, model.net, values) for m in steady},
     )

@@ -356,10 +356,17 @@ class _ClassBuilder:
         resets = {self.index[name] for name in self.rules.transitions[fired].transition.resets}
         survivors: _ClockCounts = {}
         for at, c in enumerate(own.clocks):
-            left = c.count - (at == expired)
+            left = c.count - 1 if at == expired else c.count
             if left and self.index[self.general[c.owner].name] not in resets:
                 moved = not c.suspended and c.owner in own.ageing
-                age = (GROWN if moved else SAME) if c.older else (FRESH if moved else NOTHING)
+                if c.older and moved:
+                    age = GROWN
+                elif c.older:
+                    age = SAME
+                elif moved:
+                    age = FRESH
+                else:
+                    age = NOTHING
                 key = (c.owner, age, c.suspended)
                 survivors[key] = survivors.get(key, 0) + left
         return survivors

@@ -714,7 +714,7 @@ class _Race:
         """Return the probability that no clock expires within `x`, except one of group `but`."""
         probability = np.ones_like(x)
         for at, (_, _, count) in self.clocks.items():
-            k = count - (at == but)
+            k = count - 1 if at == but else count
             if k:
                 probability = probability * self._remaining_survival(at, x) ** k
         return probability

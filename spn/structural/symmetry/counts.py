@@ -554,9 +554,10 @@ class _Folder:
             )
         blocked = [Tokens(self.names[s]) for s in range(len(self.states)) if s not in moves]
         free = _is_zero(_combine(BinaryOp.ADD, blocked)) if blocked else None
-        guard = (
-            free if guard is None else guard if free is None else Binary(BinaryOp.AND, free, guard)
-        )
+        if guard is None:
+            guard = free
+        elif free is not None:
+            guard = Binary(BinaryOp.AND, free, guard)
         steps = [(s, self._then(move)) for s, move in moves.items()]
         arcs = [
             a
@@ -626,7 +627,9 @@ class _Folder:
 
         def leaf(n: Tokens) -> Node:
             j, k = self.place.get(n.place, (-1, 0))
-            return Tokens(self.group.parts[i if j == 0 else 0].places[k]) if j in (0, i) else n
+            if j not in (0, i):
+                return n
+            return Tokens(self.group.parts[i if j == 0 else 0].places[k])
 
         return map_expression(v, leaf)
 
