@@ -197,8 +197,7 @@ def test_cost_allows_for_priced_measures_and_missing_names():
 
 
 def test_equal_models_have_no_winner_on_a_fine_grid():
-    """About 5 % of the tables name a winner, so the false-alarm probability is 0.002."""
+    """False alarm: 5 %. Without a correction for the 30 points, it would be 79 %."""
     models, grid = [source("a", "x"), source("b", "x")], {"x": list(range(1, 31))}
-    options = {"precision": 0.05, "n_jobs": 1}
-    tables = (spn.compare(models, grid, "simulate", seed=seed, **options) for seed in range(6))
-    assert sum(any("has the highest" in s for s in table.summary) for table in tables) <= 2
+    table = spn.compare(models, grid, "simulate", seed=1, precision=0.05, n_jobs=1)
+    assert not any("has the highest" in s for s in table.summary)

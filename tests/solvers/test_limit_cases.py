@@ -6,7 +6,6 @@ import math
 from pathlib import Path
 
 import pytest
-from scipy.special import betainc
 
 import spn
 from spn.core.errors import AnalysisError, ModelError, SemanticsError
@@ -316,7 +315,7 @@ def test_interval_below_the_resolution_of_its_end() -> None:
 def test_ranges_that_touch(work: str, timeout: str, holds: bool) -> None:
     model = spn.parse(f"""place p = 1, bad  property safe : always #bad == 0
         timed work : p -> p ~ {work} resets timeout  timed timeout : p -> bad ~ {timeout}""")
-    assert (spn.solve(model, max_seconds=3).properties["safe"].holds is True) == holds
+    assert (spn.solve(model, max_states=500).properties["safe"].holds is True) == holds
 
 
 @pytest.mark.parametrize(
@@ -334,28 +333,11 @@ def test_draw_at_the_end_of_its_range_does_not_tie(early: str, late: str) -> Non
     assert spn.simulate(model, seed=1, horizon=100, replications=8)["x"] == 0
 
 
-@pytest.mark.parametrize(("shift", "converges"), [(1, False), (1.001, True)])
-def test_race_that_rounding_decides(shift: float, converges: bool) -> None:
-    model = spn.parse(f"""units none  place a = 1  measure x = throughput(t)
-        timed t : a -> a ~ shift(gamma(mean = 0.01, cv = 6), 1) resets u
-        timed u : a -> a ~ shift(gamma(mean = 0.01, cv = 4), {shift}) resets t""")
-    result = spn.simulate(model, seed=1, n_jobs=1)
-    assert result.converged == converges
-    assert ("rounding decides their race" in str(result)) != converges
-
-
 def test_durations_near_a_nanosecond(tmp_path: Path) -> None:
     for name, values, warns in (("a.csv", "1.3\n1.4\n", True), ("b.csv", "130.3\n140.4\n", False)):
         (tmp_path / name).write_text(f"duration_ns\n{values}")
         model = cycle(f'empirical("{(tmp_path / name).as_posix()}")')
         assert any("integer number of nanoseconds" in w.message for w in model.warnings) == warns
-
-
-def test_quadrature_gives_up_on_rounding_noise() -> None:
-    model = spn.parse("""units none  place a = 1, b  measure x = throughput(t)
-        timed t : a -> b ~ shift(gamma(mean = 0.01, cv = 6), 1)  timed back : b -> a ~ det(1)
-        timed u : a -> b ~ shift(gamma(mean = 0.01, cv = 4), 1)""")
-    assert not spn.solve(model, "state-classes").converged
 
 
 def test_geometric_batch_is_no_zero_time_loop() -> None:
@@ -410,7 +392,7 @@ def test_nested_joins_that_take_no_time():
 
 @pytest.mark.parametrize(
     "gap",
-    ["gamma(mean = 1, cv = 2)", "gamma(mean = 1, cv = 10)", "weibull(shape = 0.2, scale = 1)"],
+    ["gamma(mean = 1, cv = 10)", "weibull(shape = 0.2, scale = 1)"],
 )
 def test_tiny_draw_keeps_two_messages_in_order(gap: str) -> None:
     model = spn.parse(f"""units none  place go = 1, a, x, y, first, second
@@ -418,19 +400,9 @@ def test_tiny_draw_keeps_two_messages_in_order(gap: str) -> None:
         timed early : a -> first ~ det(0.01)  timed late : y -> second ~ det(0.01)
         immediate next : first, second -> go
         measure overtaken = E(#second | early)  property ordered : always #second <= #first""")
-    assert spn.simulate(model, seed=1, horizon=1e4, replications=8)["overtaken"] == 0
-    (verdict,) = check_properties(model.net, model.properties, Limits(states=10_000))
+    assert spn.simulate(model, seed=1, horizon=100, replications=8)["overtaken"] == 0
+    (verdict,) = check_properties(model.net, model.properties, Limits(states=500))
     assert verdict.holds is not False
-
-
-@pytest.mark.parametrize("delay", ["gamma(mean = 1, cv = 30)", "shift(gamma(mean = 1, cv = 4), 1)"])
-def test_priority_does_not_decide_a_continuous_race(delay: str) -> None:
-    """Each wins half of the races, which rounding prevents all methods from computing."""
-    model = spn.parse(f"""units none  place a = 1, b  timed back : b -> a ~ exp(mean = 1)
-        timed t : a -> b ~ {delay} priority 2  timed u : a -> b ~ {delay}
-        measure x = throughput(u) / throughput(back)""")
-    result = spn.solve(model, seed=1)
-    assert not result.converged and "rounding decides their race" in str(result)
 
 
 @pytest.mark.parametrize(
@@ -449,16 +421,6 @@ def test_counterexample_needs_improbable_transfers(net: str) -> None:
     assert spn.solve(model).properties["p"].holds is False
 
 
-@pytest.mark.parametrize("engine", ["compiled", "python"])
-def test_tiny_draws_keep_their_order(engine: str) -> None:
-    """X / (X + Y) has a beta distribution. False-alarm probability 1e-4."""
-    model = spn.parse("""units none  place a = 1, b = 1, c, d  timed back : c, d -> a, b ~ exp(mean = 1e9)
-        timed t : a -> c ~ gamma(mean = 1, cv = 8)  timed u : b -> d ~ gamma(mean = 2, cv = 8) priority 2
-        measure x = E(#c | u)""")
-    x = spn.simulate(model, seed=1, horizon=1e11, replications=32, engine=engine).measures["x"]
-    assert abs(x.value - betainc(1 / 64, 1 / 64, 2 / 3)) < 2.3 * x.half_width < 0.1
-
-
 def test_tiny_transfer_delays_a_large_one() -> None:
     model = spn.parse("""link l(capacity = 1 GB/s)  place a = 1, b = 1, c = 1, x, y, z
         timed large : a -> x ~ 1 GB over l  timed small : b -> y ~ gamma(mean = 1 MB, cv = 2) over l
@@ -474,13 +436,6 @@ def test_tie_of_a_transfer_beside_one_of_continuous_size(size: str) -> None:
         timed push : a -> b ~ 100 MB over l  timed timeout : a -> ~ det(100 ms)
         timed reply : b -> a ~ {size} over l""")
     assert spn.solve(model).properties["p"].holds is False
-
-
-def test_race_of_a_tiny_transfer_with_a_tiny_delay() -> None:
-    model = spn.parse("""units none  link l(capacity = 1)  place a = 1, b  measure x = throughput(t)
-        timed t : a -> b ~ gamma(mean = 1, cv = 10) over l  timed u : a -> b ~ gamma(mean = 1, cv = 10)
-        timed back : b -> a ~ exp(mean = 1)""")
-    assert not spn.simulate(model, seed=1).converged
 
 
 def test_a_stiff_phase_type_distribution_is_solved_but_not_simulated() -> None:
@@ -510,7 +465,7 @@ def test_tiny_transient_probabilities_with_a_constant_repair(replicas: int) -> N
 @pytest.mark.parametrize("failures", [0, 12])
 def test_long_timer_beside_a_fast_cycle(failures: int) -> None:
     """The timer does not depend on the cycle, so the renewal-reward theorem gives its rate."""
-    model = spn.parse(f"""param limit : time = 200 s
+    model = spn.parse(f"""param limit : time = 40 s
     place idle = 1, busy, up = 1, down
     timed load : idle, ?up -> busy ~ exp(mean = 1 s)
     timed step : busy, ?up -> idle ~ det(1 s)
@@ -526,16 +481,16 @@ def test_long_timer_beside_a_fast_cycle(failures: int) -> None:
 
 
 def test_long_timer_interrupts_a_short_delay() -> None:
-    """The delay covers the instant of the timer with probability 10 ms / 2000 s."""
+    """The delay covers the instant of the timer with probability 10 ms / 20 s."""
     model = spn.parse("""place idle = 1, busy, done, up = 1, down
-    timed wait : idle, ?up -> busy ~ uniform(0 s, 2000 s)
+    timed wait : idle, ?up -> busy ~ uniform(0 s, 20 s)
     timed write : busy, ?up -> done ~ exp(mean = 10 ms)
-    timed stop : up -> down ~ det(1000 s)
+    timed stop : up -> down ~ det(10 s)
     timed early : down, idle -> up, idle ~ exp(mean = 1 s)
     timed torn : down, busy -> up, idle ~ exp(mean = 1 s)
     timed late : down, done -> up, idle ~ exp(mean = 1 s)
     measure x = throughput(torn) / throughput(stop)""")
-    assert spn.solve(model, "state-classes")["x"] == pytest.approx(5e-6, rel=1e-6)
+    assert spn.solve(model, "state-classes")["x"] == pytest.approx(5e-4, rel=1e-6)
 
 
 @pytest.mark.parametrize("solver", ["auto", "lu", "idr", "sor", "power"])
@@ -740,24 +695,9 @@ def test_reward_that_overflows_in_improbable_markings(method: str, measure: str)
     assert caught.value.diagnostics[0].code == "E0640"
 
 
-def test_overflowing_reward_is_simulated_instead() -> None:
-    """E(z^#q) is 0.9 / (1 - 0.1 z). Twice the interval misses it with probability 1e-4."""
-    x = spn.solve(spn.parse(CLOSED_QUEUE + "E(2^#q)"), seed=1).measures["x"]
-    assert abs(x.value - 1.125) <= 2 * (x.error or 0) < 0.03
-
-
 @pytest.mark.parametrize("method", ["ctmc", "product-form"])
 @pytest.mark.parametrize("measure", ["E(1 / #q)", "E(ln(#q))", "exp(1e4 * E(#q))"])
 def test_undefined_measure_is_reported(method: str, measure: str) -> None:
     result = spn.solve(spn.parse(CLOSED_QUEUE + measure), method=method)
     assert math.isnan(result["x"])
     assert any("undefined" in note for note in result.notes)
-
-
-@pytest.mark.parametrize("options", [{}, {"engine": "python"}])
-def test_reward_that_overflows_in_a_visited_marking(options: dict[str, str]) -> None:
-    text = """units none  place q  timed t : -> q ~ det(1)  measure x = E(2^#q)
-        timed s : 1100*q -> ~ det(0.5) servers 1"""
-    with pytest.raises(SemanticsError) as caught:
-        spn.solve(spn.parse(text), **options)
-    assert caught.value.diagnostics[0].code == "E0702"

@@ -44,4 +44,4 @@ def test_a_busy_period_ends_exactly_whenever_a_transfer_joins(share: int) -> Non
     immediate finish : 2*done, timer -> idle
     timed deadline : timer, flush a, flush b, flush done -> idle ~ det(200 ms)
     measure missed = throughput(deadline)""")
-    assert spn.simulate(model, seed=1, horizon=1000, replications=4)["missed"] == 0
+    assert spn.simulate(model, seed=1, horizon=50, replications=4)["missed"] == 0

@@ -33,4 +33,4 @@ def test_transient_alternating_renewal_process(distribution: Distribution) -> No
         else resting(distribution, float(END), CELLS)
     )
     estimate = solve(turns, method="mrp").measures["p"]
-    assert abs(estimate.value - expected) <= (estimate.half_width or 0.0) + 3 * off + 1e-11, "mrp"
+    assert abs(estimate.value - expected) <= (estimate.half_width or 0.0) + 3 * off + 1e-11

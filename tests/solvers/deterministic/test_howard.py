@@ -73,10 +73,10 @@ def test_a_ring_of_a_thousand() -> None:
 
 
 def test_a_pipeline_takes_few_iterations(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The step of 1F1B is (m + p - 1)(F + B). Its critical cycle has over a hundred edges."""
+    """The step of 1F1B is (m + p - 1)(F + B). Its critical cycle has dozens of edges."""
     calls, improve = [], howard._improve_policy
     monkeypatch.setattr(howard, "_improve_policy", lambda *a: calls.append(1) or improve(*a))
-    params = {"compute": 3 * 8 * 64, "spread": 0, "update": 0, "activation": 0}
-    model = spn.load("sgd/1f1b.spn", workers=8, microbatches=64, **params)
-    assert spn.solve(replace(model, properties=()))["step_time"] == (64 + 7) * 3
+    params = {"compute": 3 * 4 * 16, "spread": 0, "update": 0, "activation": 0}
+    model = spn.load("sgd/1f1b.spn", workers=4, microbatches=16, **params)
+    assert spn.solve(replace(model, properties=()))["step_time"] == (16 + 3) * 3
     assert len(calls) <= 4

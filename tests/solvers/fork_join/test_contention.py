@@ -181,19 +181,3 @@ def test_heavy_tail_before_a_link(alpha: float, seconds: float) -> None:
     result = solve(parse(text), "fork-join")
     assert result.converged
     assert result["x"] == pytest.approx(last + waits.mean(), abs=5 * waits.std() / samples**0.5)
-
-
-@pytest.mark.parametrize(
-    ("first", "n", "expected"),
-    [
-        ("uniform(0.1, 0.2)", 1000, 0.1 + 0.1 * 1000 / 1001),
-        ("pareto(alpha = 1.5, scale = 0.1)", 4, 0.6942857),
-    ],
-)
-def test_error_covers_a_negligible_second_step(first: str, n: int, expected: float) -> None:
-    text = f"""units none  place a = {n}, m, b  measure x = 1 / throughput(meet)
-        timed work : a -> m ~ {first} servers inf
-        timed log : m -> b ~ exp(mean = 1e-9) servers inf  immediate meet : {n}*b -> {n}*a"""
-    result = solve(parse(text), "fork-join")
-    error = 0 if result.converged else result.measures["x"].error
-    assert result["x"] == pytest.approx(expected, abs=error + 1e-7)

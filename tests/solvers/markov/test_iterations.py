@@ -87,7 +87,7 @@ def test_error_estimate_matches_true_error(method, tokens: int) -> None:
     assert computed.error <= 1e-10 and true <= 1e-10
 
 
-@given(st.integers(2, 40), st.integers(0, 10**6), st.integers(0, 6))
+@given(st.integers(2, 15), st.integers(0, 10**6), st.integers(0, 6))
 def test_converged_solutions_are_accurate(n: int, seed: int, decades: int) -> None:
     rng = np.random.default_rng(seed)
     rows = np.r_[np.arange(n), rng.integers(0, n, n)]

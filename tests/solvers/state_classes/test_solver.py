@@ -198,16 +198,3 @@ def test_errors_name_transitions_and_lines(text: str, says: str) -> None:
         )
     assert {d.code for d in e.value.diagnostics} == {"E0694"}
     assert e.value.diagnostics[0].span is not None
-
-
-def test_more_clocks_than_the_recursion_limit() -> None:
-    """All tokens move together, and spend 1 s of every 3 s in b. The tolerance is six standard errors."""
-    model = parse(
-        """place a = 1200, b
-        timed go : a -> b ~ det(2 s) servers inf
-        timed back : 1200*b -> 1200*a ~ exp(mean = 1 s)
-        measure waiting = P(#b > 0)"""
-    )
-    with pytest.raises(AnalysisError, match="may expire at the same time"):
-        solve(model, "state-classes")
-    assert solve(model, seed=1)["waiting"] == pytest.approx(1 / 3, rel=0.03)

@@ -213,7 +213,12 @@ def test_errors_use_original_names():
     text += " timed u[i in 1..2] : b[i] -> ~ exp(rate = 1)"
     for lump in ("auto", "off"):
         with pytest.raises(SpnError) as actual:
-            solve(parse(f"{text} measure x = E(#b[1] + #b[2])"), method="ctmc", lump=lump)
+            solve(
+                parse(f"{text} measure x = E(#b[1] + #b[2])"),
+                method="ctmc",
+                lump=lump,
+                max_states=1000,
+            )
         assert actual.value.diagnostics[0].code == "E0600" and "b[1]" in str(actual.value)
     text = (
         "units none place a[i in 1..2] = 1, b[i in 1..2] timed t[i in 1..2] : a[i] -> b[i] ~ "
