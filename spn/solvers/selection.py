@@ -197,9 +197,13 @@ def _dispatch(model: Model, solver_type: type[Solver] | None, options: Mapping[s
             options,
         )
     outcome = solve_exactly(model, options)
-    if not isinstance(outcome, Result):
-        outcome = _simulate_remaining(model, options, _summarise(outcome))
-    return with_notes(outcome, model, options)
+    if isinstance(outcome, Result):
+        return with_notes(outcome, model, options)
+    result = _simulate_remaining(model, options, _summarise(outcome))
+    # A short run cannot tell a load of 1 from one just below it.
+    if truncation.UNSTABLE in outcome[0].notes:
+        result = replace(result, notes=(*result.notes, truncation.UNSTABLE))
+    return with_notes(result, model, options)
 
 
 def _simulate_remaining(model: Model, options: Mapping[str, Any], reason: str) -> Result:

@@ -44,6 +44,13 @@ CHEAP_SHARE = 0.125  # of MAX_STATES; larger chains must be both needed and prom
 SMALL_NET = 2_000  # states that are explored before a net is treated as open
 MAX_SECONDS = 20.0  # for stiff nets, whose cost the number of states does not show
 MAX_RATIO = 0.9  # of successive changes; it tends to 1 if a mean diverges logarithmically
+LONG_QUEUE = 1_000  # limit from which a net that stays half full is called unstable
+HALF_FULL = 0.45  # At a load of 1, the mean population tends to half of the limit.
+UNSTABLE = (
+    f"the net seems to have no steady state: even with room for over {LONG_QUEUE:,} tokens, its "
+    "queues are on average half full or more; check that the load is below 1"
+)
+UNSETTLED = "truncation failed: the net is unstable, heavy-tailed or too costly to solve"
 POPULATION = "mean population"
 BOUNDARY = "population at the limit"
 _COMPARISONS = (BinaryOp.LT, BinaryOp.LE, BinaryOp.GT, BinaryOp.GE, BinaryOp.EQ, BinaryOp.NE)
@@ -70,11 +77,13 @@ def solve(solver: Solver, model: Model, precision: float | None = None) -> Resul
         if cause.code not in (UNBOUNDED, TOO_MANY_STATES):
             raise
         accuracy = ACCURACY if solver.tolerance == TOLERANCE else solver.tolerance
-        truncated = _raise_limit(solver, model, min(accuracy, precision or ACCURACY))
-        if truncated is None and cause.code == UNBOUNDED:
-            note = "truncation failed: the net is unstable, heavy-tailed or too costly to solve"
-            raise NotApplicableError(replace(cause, notes=(*cause.notes, note))) from None
-        result = truncated or solver.solve(model)
+        outcome = _raise_limit(solver, model, min(accuracy, precision or ACCURACY))
+        if isinstance(outcome, Result):
+            result = outcome
+        elif cause.code == UNBOUNDED:
+            raise NotApplicableError(replace(cause, notes=(*cause.notes, outcome))) from None
+        else:
+            result = solver.solve(model)
     assert result.provenance is not None
     options = {**result.provenance.options, "max_states": solver.max_states}
     return replace(
@@ -183,10 +192,10 @@ def _truncate(model: Model, limit: int) -> Model:
     )
 
 
-def _raise_limit(solver: ChainSolver, model: Model, accuracy: float) -> Result | None:
-    """Double the limit while that is useful and affordable. Return None if `accuracy` is missed."""
+def _raise_limit(solver: ChainSolver, model: Model, accuracy: float) -> Result | str:
+    """Double the limit while that is worthwhile. Return the result, or why there is none."""
     if not _is_suitable(model):
-        return None
+        return UNSETTLED
     # A server that slows down under load can look stable at small limits.
     places = set(_list_open_places(model.net))
     may_collapse = any(nodes.places_of(t.speed) & places for t in timed_transitions(model.net))
@@ -195,6 +204,7 @@ def _raise_limit(solver: ChainSolver, model: Model, accuracy: float) -> Result |
     limit = max(FIRST_LIMIT, 1 + int(min(MAX_LIMIT, max(_list_thresholds(model)))))
     history: list[Result] = []
     accepted = None
+    failure = UNSETTLED
     with (
         suppress(NotApplicableError, LimitExceededError, budget.TimeLimitError),
         budget.limit(MAX_SECONDS),
@@ -206,8 +216,9 @@ def _raise_limit(solver: ChainSolver, model: Model, accuracy: float) -> Result |
             states = result.details["states"]
             growth = states / history[-1].details["states"] if history else 2
             if growth == 1:
-                return None  # The net is bounded after all.
+                return UNSETTLED  # The net is bounded after all.
             history.append(result)
+            failure = UNSTABLE if _is_saturated(model.net, result, limit) else UNSETTLED
             next_states = states * growth
             if has_tagged_token:  # It can be at any position in the queue.
                 next_states *= limit
@@ -224,7 +235,16 @@ def _raise_limit(solver: ChainSolver, model: Model, accuracy: float) -> Result |
             if next_states > solver.max_states or not is_worthwhile:
                 break
             limit *= 2
-    return accepted
+    return accepted or failure
+
+
+def _is_saturated(net: Net, result: Result, limit: int) -> bool:
+    """Return whether long queues stay full, although more tokens would not speed up service."""
+    if limit < LONG_QUEUE or BOUNDARY not in result.measures:
+        return False
+    if any(float(t.servers) > limit or nodes.places_of(t.speed) for t in timed_transitions(net)):
+        return False
+    return result[POPULATION] > HALF_FULL * limit
 
 
 def _is_boundary_fading(history: Sequence[Result]) -> bool:
