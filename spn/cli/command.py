@@ -44,8 +44,6 @@ METHODS = (
     "deterministic",
     "mrp",
     "state-classes",
-    "phase-type",
-    "meanfield",
     "simulate",
 )
 

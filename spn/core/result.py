@@ -345,6 +345,11 @@ class Result(Tabular):
             accuracy += f"; horizon {float(horizon):g} s"
         if simulated_time := self.details.get("simulated_time"):
             accuracy += f"; simulated time {simulated_time:.3g} s"
+        for part in self.details.get("truncation", ()):
+            accuracy += (
+                f"; {join_names(part['places'])} truncated at {part['limit']:,} tokens, "
+                f"estimated relative error {part['error']:.0e}"
+            )
         yield f"{model}{accuracy}; {duration(self.seconds)}"
         if verbose:
             yield f"method: {self.method}: {self.reason}"

@@ -43,8 +43,7 @@ from spn.core.provenance import provenance
 from spn.core.result import Estimate, Result
 from spn.solvers import simulation
 from spn.solvers.ctmc.solver import CTMCSolver
-from spn.solvers.mean_field import solver as meanfield
-from spn.solvers.mixed import with_exact
+from spn.solvers.mixed import collect_truncations, with_exact
 from spn.structural.bounds import bounds
 
 SolveFunction = Callable[[Model, Mapping[str, Any]], Result]
@@ -128,12 +127,7 @@ def solve_reduced(model: Model, options: Mapping[str, Any], solver: SolveFunctio
     with budget.share(0.75):  # Some measures may need a second run.
         result = solve_for([*independent, *probes.values()])
     rates = {place: result.measures[probe.name] for place, probe in probes.items()}
-    # A fluid limit only approaches a rate of 0, so it cannot show that a counter keeps growing.
-    growing = {
-        place: rate
-        for place, rate in rates.items()
-        if rate.value > (rate.error or 0) and result.method != meanfield.NAME
-    }
+    growing = {place: rate for place, rate in rates.items() if rate.value > (rate.error or 0)}
     values = {m.name: result.measures[m.name] for m in independent}
     for m in means:
         if all(_places_read(atom) & growing.keys() for atom in atoms(m.body)):
@@ -293,6 +287,7 @@ def _merge(first: Result, second: Result, names: list[str]) -> Result:
         measures={name: values[name] for name in names},
         residual=max((r.residual for r in (first, second) if r.residual is not None), default=None),
         converged=first.converged and second.converged,
+        details={**first.details, **collect_truncations([first, second])},
         notes=tuple(dict.fromkeys((*first.notes, *second.notes))),
         seconds=first.seconds + second.seconds,
     )

@@ -16,7 +16,6 @@ from spn.core.errors import (
     LimitExceededError,
     NotApplicableError,
     RunInterruptedError,
-    SemanticsError,
     make_error,
 )
 from spn.core.keywords import check_keywords
@@ -24,15 +23,13 @@ from spn.core.measure import Measure
 from spn.core.model import Model, check_overrides, validate_model
 from spn.core.net.model import ArcKind, Net, timed_transitions
 from spn.core.result import Result, with_missing
-from spn.solvers import components, counters, joint, simulation
-from spn.solvers.alternatives import describe_alternatives
+from spn.solvers import components, counters, joint, simulation, truncation
 from spn.solvers.base import Solver, check_choice
 from spn.solvers.ctmc import solver as ctmc
 from spn.solvers.ctmc.solver import CTMCSolver
 from spn.solvers.deterministic.solver import DeterministicSolver
 from spn.solvers.fork_join import solver as forkjoin
 from spn.solvers.fork_join.solver import ForkJoinSolver
-from spn.solvers.mean_field.solver import MeanFieldSolver
 from spn.solvers.methods import AUTO, CHAIN_OPTIONS, METHODS, SIMULATION_OPTIONS
 from spn.solvers.mixed import with_exact
 from spn.solvers.mrp.solver import MRPSolver
@@ -101,7 +98,7 @@ def solve(
         :func:`spn.sweep`.
     method : str or Solver
         A solver, or its name. The exact methods are "ctmc", "product-form", "fork-join",
-        "deterministic", "mrp" and "state-classes". The others are "phase-type", "meanfield" and
+        "deterministic", "mrp" and "state-classes". The only other method is
         "simulate". The default, "auto", splits the net into independent components and uses the
         first exact method that applies and is fast. It simulates the remaining measures.
     max_seconds : float, optional
@@ -115,8 +112,9 @@ def solve(
     Returns
     -------
     Result
-        Values and verdicts. Under "auto", ``reason`` explains the choice of method, and
-        ``details["alternatives"]`` estimates the cost of others.
+        Values and verdicts. Under "auto", ``reason`` explains the choice of method. If "ctmc" or
+        "mrp" truncated an open net, ``details["truncation"]`` lists for each independent part the
+        ``places``, the ``limit`` on their tokens, and the estimated relative ``error``.
 
     Raises
     ------
@@ -182,9 +180,7 @@ def _select_options(options: Mapping[str, Any], names: frozenset[str]) -> dict[s
 
 def run_requested(solver: Solver, model: Model) -> Result:
     """Run a solver that was not selected automatically, and say so in the reason."""
-    result = solver.solve(model)
-    # The reason of a mean-field result describes the attractor, which the reader needs.
-    return result if isinstance(solver, MeanFieldSolver) else replace(result, reason="requested")
+    return replace(truncation.solve(solver, model), reason="requested")
 
 
 def _dispatch(model: Model, solver_type: type[Solver] | None, options: Mapping[str, Any]) -> Result:
@@ -201,16 +197,13 @@ def _dispatch(model: Model, solver_type: type[Solver] | None, options: Mapping[s
             options,
         )
     outcome = solve_exactly(model, options)
-    if not isinstance(outcome, Result):
-        outcome = _simulate_remaining(model, options, _summarise(outcome))
-    outcome = with_notes(outcome, model, options)
-    others = ""
-    # The estimates of cost ignore delays, and so can meet an invalid marking that no run reaches.
-    with suppress(budget.TimeLimitError, SemanticsError), budget.share(0.1):
-        others = describe_alternatives(model, outcome)
-    return (
-        replace(outcome, details={**outcome.details, "alternatives": others}) if others else outcome
-    )
+    if isinstance(outcome, Result):
+        return with_notes(outcome, model, options)
+    result = _simulate_remaining(model, options, _summarise(outcome))
+    # A short run cannot tell a load of 1 from one just below it.
+    if truncation.UNSTABLE in outcome[0].notes:
+        result = replace(result, notes=(*result.notes, truncation.UNSTABLE))
+    return with_notes(result, model, options)
 
 
 def _simulate_remaining(model: Model, options: Mapping[str, Any], reason: str) -> Result:
@@ -239,10 +232,7 @@ def _simulate_remaining(model: Model, options: Mapping[str, Any], reason: str) -
 def _solve_partially(model: Model, options: Mapping[str, Any]) -> Result | None:
     """Return the result of the first exact method that solves a subset of the measures."""
     for solver, supported in partial_candidates(model):
-        outcome = _try_solver(
-            replace(model, measures=supported),
-            _configure(solver, model, options),
-        )
+        outcome = _try_solver(replace(model, measures=supported), solver, options)
         if isinstance(outcome, Result):
             return outcome
     return None
@@ -290,7 +280,7 @@ def _first_exact(model: Model, options: Mapping[str, Any] | None) -> Result | Se
     diagnostics = CTMCSolver().check(model)
     reasons: Sequence[Diagnostic] = dependent or diagnostics
     for solver in () if dependent else _candidates(model, chain=not diagnostics):
-        outcome = _try_solver(model, _configure(solver, model, options or {}))
+        outcome = _try_solver(model, solver, options or {})
         if isinstance(outcome, Result):
             return outcome
         # This is the last resort, and the earlier failures are more informative.
@@ -386,11 +376,14 @@ def _configure(solver: Solver, model: Model, options: Mapping[str, Any]) -> Solv
     return replace(solver, **_select_options(options, solver.option_names()))
 
 
-def _try_solver(model: Model, solver: Solver) -> Result | Sequence[Diagnostic]:
+def _try_solver(
+    model: Model, solver: Solver, options: Mapping[str, Any]
+) -> Result | Sequence[Diagnostic]:
     """Return the result of a solver, or why it gave up if simulation can take over."""
     budget.check()
+    solver = _configure(solver, model, options)
     try:
-        result = solver.solve(model)
+        result = truncation.solve(solver, model, options.get("precision"))
     except (NotApplicableError, LimitExceededError) as error:
         if Simulation().check(model):
             raise

@@ -73,7 +73,7 @@ class StateClassSolver(ctmc.ChainSolver):
         Limit on the discretised chain, whose states are a marking, clocks and a grid point.
     algorithm : {"auto", "semi-markov", "clock-ages"}
         "semi-markov" requires that every firing resamples all general clocks, and also computes
-        transient measures and first passages. "clock-ages" tracks one unknown age, in steady
+        mean first-passage times. "clock-ages" tracks one unknown age, in steady
         state only. "auto" tries them in this order.
     tolerance, max_memory, solver
         See :class:`~spn.solvers.CTMCSolver`. "clock-ages" always uses dense LU factorisation.
@@ -314,10 +314,16 @@ def _class(model: Model, a: AgeClasses, c: ClassSolution) -> RecurrentClass:
         )
     }
     row = a.markings[visited[0]].tolist()
+    if visited[0] in a.dead:
+        kind = "dead"
+    elif visited[0] in a.stuck:
+        kind = "stuck"
+    else:
+        kind = "recurrent"
     return RecurrentClass(
         probability=c.probability,
         size=len(visited),
-        kind="dead" if visited[0] in a.dead else "stuck" if visited[0] in a.stuck else "recurrent",
+        kind=kind,
         marking={p.name: int(k) for p, k in zip(model.net.places, row, strict=True) if k},
         measures={m.name: value(m.body, model.net, values) for m in steady},
     )
