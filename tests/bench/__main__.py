@@ -2,6 +2,7 @@
 
 import argparse
 import json
+import math
 import os
 import platform
 import shutil
@@ -18,8 +19,9 @@ COMPARE = (
     "compare sgd/async_ps.spn sgd/sync_ps.spn sgd/ring.spn --over workers=1..16 "
     "--trace examples/training_trace.json.gz --seed 1 -o"
 )
-RESNET = ROOT.parent / "shared/traces/kineto/kineto_resnet50_1gpu_nw0_v1_8.json.gz"  # third-party
-PREDICT = "predict --mechanism all-reduce,async-ps,sync-ps --workers 1,2,4,8,16,32,64 --seed 1"
+RESNET = ROOT.parent / "shared/traces/kineto/hta_ddp_resnet50_2gpu_rank0_sizes.json.gz"
+EXAMPLE = "examples/plain_trace.json.gz"
+FAMILIES = ("all-reduce", "local-sgd", "fsdp", "1f1b", "async-ps", "sync-ps", "ssp", "gossip")
 PYTHONS = {}  # by checkout: the environment that has its dependencies
 WORKLOADS = {
     ("M/M/1/K, million firings/s",): ("firings", "basics/mm1k.spn", 3e6),
@@ -79,9 +81,6 @@ def measure(trees, folder, fresh):
     }.items():
         rounds = [[run(tree, "-m", "spn.cli", *arguments)[0] for tree in trees] for _ in range(3)]
         yield label, *map(min, zip(*rounds, strict=True))
-    if RESNET.exists():
-        seconds = run(ROOT, "-m", "spn.cli", *PREDICT.split(), RESNET)[0]
-        yield "`spn predict`, ResNet-50, three mechanisms, 1 to 64 workers, s", seconds
     for labels, workload in WORKLOADS.items():
         rounds = [  # alternating, because the speed of a virtual machine drifts
             [json.loads(run(tree, HERE / "workloads.py", *workload)[1]) for tree in trees]
@@ -94,10 +93,56 @@ def measure(trees, folder, fresh):
         yield "Kanban 5 in Storm (gmm++), CPU s", *json.loads(output.splitlines()[-1])
 
 
+def list_predictions():
+    """Yield a label and the arguments of ``spn predict``."""
+    readme = "--mechanism all-reduce,local-sgd --workers 1,2,3,4,6,8 --bandwidth 100Mbit/s"
+    yield (
+        "the README's, without its plot",
+        [EXAMPLE, *readme.split(), "--measured=examples/measured.csv"],
+    )
+    for name in FAMILIES:
+        yield name, [EXAMPLE, f"--mechanism={name}", "--workers=2,4,8", "--bandwidth=1Gbit/s"]
+    if RESNET.exists():  # third-party
+        resnet = [RESNET, "--bandwidth=25Gbit/s"]
+        yield "ResNet-50, all-reduce, 1 to 64 workers", resnet
+        for name in ("all-reduce", "fsdp"):
+            yield (
+                f"ResNet-50, {name}, 1,024 workers",
+                [*resnet, f"--mechanism={name}", "--workers=1024"],
+            )
+
+
+def measure_predictions(trees):
+    """Yield table rows with the CPU seconds of each checkout, and this version's share of checks."""
+    for label, arguments in list_predictions():
+        outputs = (run(tree, HERE / "workloads.py", "predict", *arguments)[1] for tree in trees)
+        seconds, shares = zip(*map(json.loads, outputs), strict=True)
+        yield [label, *format_cells(seconds, len(trees)), f"{shares[0]:.0f} %"]
+
+
+def format_cells(values, checkouts):
+    """Return one cell per checkout, and their ratio if there are two."""
+    values = [*values, math.nan][:checkouts]
+    cells = [f"{x:.3g}" if x < 100 else f"{x:,.0f}" for x in values]
+    if checkouts == 2:
+        cells.append(f"{values[0] / values[1]:.2f}")
+    return [cell.replace("nan", "-") for cell in cells]
+
+
+def format_table(titles, rows):
+    """Return the lines of a Markdown table, and print each as it is measured."""
+    lines = [f"| {' | '.join(titles)} |", "| --- |" + " ---: |" * len(titles[1:])]
+    for row in rows:
+        lines.append(f"| {' | '.join(row)} |")
+        print(lines[-1], flush=True)
+    return lines
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--baseline", nargs=2, metavar=("LABEL", "CHECKOUT"), help="add a column")
     parser.add_argument("--no-install", action="store_true", help="skip the fresh installation")
+    parser.add_argument("--predictions", action="store_true", help="only print spn predict's times")
     options = parser.parse_args()
     trees = {"this version": ROOT}
     if options.baseline:
@@ -106,17 +151,22 @@ def main():
     lines = [
         "# Benchmarks\n",
         f"Measured on {time.strftime('%Y-%m-%d')}: {os.cpu_count()} {platform.machine()} cores, Python {platform.python_version()}, initial load {os.getloadavg()[0]:.1f}.",
-        "`python -m tests.bench` regenerates this page. Commands are whole processes in wall-clock",
-        "time, and rates are per CPU second. Kanban 5 has 2,546,432 markings.\n",
-        f"| benchmark | {' | '.join(columns)} |",
-        "| --- |" + " ---: |" * len(columns),
+        "`python -m tests.bench` regenerates this page.\n",
+        "## Predictions\n",
+        "CPU seconds of `spn predict` on one core, with advice. Unless stated otherwise, the input is the",
+        "example trace with 2, 4 and 8 workers at 1 Gbit/s. The last column is the share of this",
+        "version's time in convergence checks. A dash marks a prediction that did not converge.\n",
+        *format_table(["prediction", *columns, "checks"], measure_predictions(trees.values())),
+        "\n## Solvers and simulator\n",
+        "Commands are whole processes in wall-clock time, and rates are per CPU second. Kanban 5 has",
+        "2,546,432 markings.\n",
     ]
+    if options.predictions:
+        return
     with tempfile.TemporaryDirectory() as folder:
-        for label, *values in measure(trees.values(), Path(folder), not options.no_install):
-            cells = [f"{x:.3g}" if x < 100 else f"{x:,.0f}" for x in values]
-            cells += [f"{values[0] / values[1]:.2f}"] if len(values) == 2 else ["", ""]
-            lines.append(f"| {label} | {' | '.join(cells[: len(columns)])} |")
-            print(lines[-1], flush=True)
+        measured = measure(trees.values(), Path(folder), not options.no_install)
+        rows = ([label, *format_cells(values, len(trees))] for label, *values in measured)
+        lines += format_table(["benchmark", *columns], rows)
     (ROOT / "docs/benchmarks.md").write_text("\n".join(lines) + "\n", encoding="utf-8")
 
 

@@ -3,11 +3,15 @@
 Only long-standing interfaces are used, so that older checkouts can run this file too.
 """
 
+import io
 import json
+import math
+import os
 import resource
 import sys
 import tempfile
 import time
+from contextlib import redirect_stdout
 from dataclasses import replace
 from importlib import import_module
 from pathlib import Path
@@ -32,6 +36,33 @@ def firings(path, horizon, workers=None):
 
     (few, before), (many, after) = fastest(0.005), fastest(0.5)
     return [(many - few) / (after - before) / 1e6]
+
+
+def predict(*arguments):
+    """CPU seconds of the whole process on one core, and the percentage in convergence checks."""
+    from spn.cli.main import main
+    from spn.simulation.estimators.base import Estimation
+
+    seconds = {}
+
+    def add_timer(name):
+        method = getattr(Estimation, name)
+
+        def wrapper(self, sample):
+            seconds[name] += timed(method, self, sample)[1]
+
+        seconds[name] = 0.0
+        setattr(Estimation, name, wrapper)
+
+    for name in ("_assess", "_estimate", "_check_ergodicity"):
+        add_timer(name)
+    os.sched_setaffinity(0, [min(os.sched_getaffinity(0))])  # so that no worker process starts
+    with redirect_stdout(io.StringIO()):
+        status = main(["predict", *arguments, "--seed", "1"])
+    if status:
+        return [math.nan, math.nan]
+    checks = seconds["_assess"] - seconds["_estimate"] + seconds["_check_ergodicity"]
+    return [time.process_time(), 100 * checks / time.process_time()]
 
 
 def replications():
