@@ -27,6 +27,7 @@ from spn.core.formatting import (
 from spn.core.table import Align, Column, Table
 
 MAX_LISTED = 12  # recurrent classes, places of a marking, or firings at each end of a run
+NOT_CONVERGED = "not converged"  # the note of a provisional estimate
 MAX_REASON = 70  # characters in the table of properties
 
 
@@ -84,6 +85,11 @@ class Estimate:
     def high(self) -> float:
         """The upper end of the interval."""
         return self.interval[1] if self.interval else self.value + (self.error or 0.0)
+
+    @property
+    def is_provisional(self) -> bool:
+        """Whether a simulation broke a convergence rule, so that the interval proves nothing."""
+        return self.note == NOT_CONVERGED
 
     @property
     def half_width(self) -> float | None:
@@ -385,7 +391,7 @@ class Result(Tabular):
             if (relative or absolute)
             and name in (options.get("precise_for") or self.measures)
             and (
-                e.note == "not converged"
+                e.is_provisional
                 or not (e.error or 0.0) <= max(relative * abs(e.value), absolute * e.unit_factor)
             )
         ]

@@ -151,7 +151,10 @@ def leaders(rows: Sequence[Row], measure: str, sign: int, n_rankings: int = 1) -
 
 def _is_estimated(row: Row, measure: str) -> bool:
     """Return whether a row has a value; one with an infinite error would tie with any other."""
-    return row.result is not None and row.result.measures[measure].error != math.inf
+    if row.result is None:
+        return False
+    estimate = row.result.measures[measure]
+    return estimate.error != math.inf and not estimate.is_provisional
 
 
 def describe_leaders(table: ResultTable, over: str, sign: int) -> Iterator[str]:

@@ -167,7 +167,8 @@ def _evaluate(
         for name, body in (("left", e.left), ("right", e.right))
     )
     gap = estimates.get(_name_side("gap", index)) or (right if left.error is None else left)
-    return ExpectationResult(e, left.value, right.value, gap.error, method)
+    error = math.inf if gap.is_provisional else gap.error
+    return ExpectationResult(e, left.value, right.value, error, method)
 
 
 def decide(e: Expectation, left: float, right: float, half_width: float | None) -> Outcome:

@@ -12,7 +12,7 @@ from spn.core import budget
 from spn.core.distributions.base import Floats
 from spn.core.errors import Diagnostic
 from spn.core.model import Model
-from spn.core.result import Estimate, Result
+from spn.core.result import NOT_CONVERGED, Estimate, Result
 from spn.simulation.common_random_numbers import PairedEstimation, check_time_averages
 from spn.simulation.control import Control
 from spn.simulation.estimators.base import PRECISION
@@ -87,6 +87,8 @@ def linear_combination(
     """
     weighted = [(weight, result.measures[measure]) for weight, result in terms]
     total = replace(weighted[0][1], value=sum(w * e.value for w, e in weighted), note="")
+    if any(e.is_provisional for _, e in weighted):
+        total = replace(total, note=NOT_CONVERGED)
     numerical = sum(abs(w) * (e.error or 0.0) for w, e in weighted if not e.confidence)
     confidence = next((e.confidence for _, e in weighted if e.confidence), None)
     if confidence is None:
@@ -105,7 +107,8 @@ def linear_combination(
         if variance := unseen_variance(observations, weights):
             n = observations.shape[1]
             allowance = student(level, n - 1) * math.sqrt(variance / n)
-            total = replace(total, note=SELDOM_VARIED if allowance > error else "")
+            if allowance > error:
+                total = replace(total, note=total.note or SELDOM_VARIED)
             error = math.hypot(error, allowance)
         # Pairing cancels the usual noise, so firings that no replication contains can dominate.
         error += sum(abs(w) * result.details["bias"][measure] for w, result in terms)
@@ -136,6 +139,8 @@ def significant_difference(
 ) -> float:
     """Return `second` minus `first`, or 0 if their errors could explain the difference."""
     gap = linear_combination([(1, second), (-1, first)], measure, comparisons)
+    if gap.is_provisional:
+        return 0.0
     rounding = ROUNDING * min(abs(first[measure]), abs(second[measure]))
     return gap.value if abs(gap.value) > (gap.error or 0.0) + rounding else 0.0
 

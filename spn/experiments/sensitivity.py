@@ -364,4 +364,8 @@ def _list_rivals(leader: Row, rows: Sequence[Row]) -> list[str]:
 def _strength(row: Row) -> float:
     """Return the size of a significant elasticity, rounded so that ties keep their order."""
     e = row.measures.get("elasticity")
-    return round(abs(e.value), 7) if e and abs(e.value) > (e.error or 0.0) else 0.0
+    return (
+        round(abs(e.value), 7)
+        if e and not e.is_provisional and abs(e.value) > (e.error or 0.0)
+        else 0.0
+    )

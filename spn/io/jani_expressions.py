@@ -133,7 +133,8 @@ class Scope:
                 str(name),
             )
         body = self.expression(function.get("body"))
-        self.bound, self.calls = outer, self.calls - 1
+        self.bound = outer
+        self.calls = self.calls - 1
         return body
 
     def _name(self, name: str) -> Node:

@@ -162,7 +162,7 @@ def _tabulate(first: Result, second: Result, passed_over: str, also: str) -> Res
     elif undecided:
         agrees = None
         sentence = (
-            f"Inconclusive: the comparison with {second.method} has no finite error for "
+            f"Inconclusive: the comparison with {second.method} has no reliable error for "
             f"{join_names(undecided)}."
         )
         if also:
@@ -295,6 +295,6 @@ def _compare(first: Result, second: Result) -> dict[str, Check]:
         checks[name] = Check(
             first=a.value,
             second=b.value,
-            allowed=math.fsum(widths),
+            allowed=math.inf if a.is_provisional or b.is_provisional else math.fsum(widths),
         )
     return checks

@@ -24,7 +24,8 @@ def substitute_constant_averages(model: Model) -> Model:
 
     def substitute(node: Node) -> Node:
         if isinstance(node, Binary):
-            left, right = substitute(node.left), substitute(node.right)
+            left = substitute(node.left)
+            right = substitute(node.right)
             if left is not node.left or right is not node.right:
                 return replace(node, left=left, right=right)
         elif isinstance(node, Average) and node.given:

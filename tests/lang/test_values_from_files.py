@@ -147,7 +147,7 @@ def test_rows_that_are_left_out(table: str, warning: str) -> None:
 @pytest.mark.parametrize("column", ["percent", "percentile"])
 def test_shares_are_not_samples(column: str) -> None:
     write({"steps.csv": f"time_s,{column}\n1,90\n9,1\n2,9"})
-    with pytest.raises(spn.SpnError, match="seems to be a summary"):
+    with pytest.raises(spn.SpnError, match="suggests a summary"):
         spn.parse(JOB, step=READS[0])
     with pytest.raises((TypeError, spn.SpnError), match="list of numbers"):
         spn.distribution("empirical", {1: 90, 9: 1})

@@ -319,7 +319,9 @@ def test_periodic_slow_steps_are_common_to_all_workers(tmp_path, positions):
     times = np.random.default_rng(0).normal(0.3, 0.01, 200)
     times[list(positions)] += 3
     np.savetxt(tmp_path / "a.csv", times, header="step_s", comments="")
-    table = spn.predict(tmp_path / "a.csv", workers=32, params={"size": 1}, seed=1, n_jobs=1)
+    table = spn.predict(
+        tmp_path / "a.csv", workers=32, params={"size": 1}, seed=1, n_jobs=1, precision=0.03
+    )
     periodic = positions[0] == 49
     assert ("recur every 50 steps" in " ".join(table.notes)) == periodic
     expected = 0.3 + 2.07 * 0.01 + 3 * (0.02 if periodic else 1 - 0.98**32)
@@ -391,9 +393,9 @@ def test_table_of_ranks_has_the_cost_of_its_own_barriers(tmp_path, slow_rank, sl
     rows = "".join(f"{rank},{step},{x}\n" for (step, rank), x in np.ndenumerate(times))
     rows = re.sub(r"\n(1,3|2,5|2,6),.*", "", rows)  # Missing rows must not misalign the ranks.
     (tmp_path / "a.csv").write_text("rank,step,compute_ms\n" + rows)
-    table = spn.predict(tmp_path / "a.csv", workers=4, params={"size": 1}, seed=1, n_jobs=1)
+    table = spn.predict(tmp_path / "a.csv", workers=4, params={"size": 1}, **QUICK)
     expected = times.max(axis=1).mean() / 1000
-    assert sum(table.breakdowns[0].parts.values()) == pytest.approx(expected, rel=0.02)
+    assert table["step_time"][0] == pytest.approx(expected, rel=0.02)
 
 
 def add_before(events, name, **fields):

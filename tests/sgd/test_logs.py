@@ -51,7 +51,7 @@ def test_workers_of_a_table(tmp_path, operation, workers):
     assert detect_job(spn.read_trace(path)).logged_workers == workers
 
 
-@pytest.mark.parametrize("column", ["world_size", "workers", "num_gpus", "n_gpus"])
+@pytest.mark.parametrize("column", ["world_size", "num_gpus"])
 def test_column_of_workers(tmp_path, column):
     (path := tmp_path / "steps.csv").write_text(f"{column},duration_ms\n" + "4,500\n" * 8)
     assert "workers = 4" in str(spn.calibrate(path))

@@ -173,7 +173,7 @@ def test_expectations_on_unobserved_events(tmp_path: Path) -> None:
     ]
     file.write_text(NEVER + "expect never == 1e-9 within 1 %")
     assert [
-        v.outcome for v in check_expectations(spn.load(file), "simulate", seed=1, max_seconds=5.0)
+        v.outcome for v in check_expectations(spn.load(file), "simulate", seed=1, max_firings=2e6)
     ] == [Outcome.UNDECIDED]
 
 

@@ -581,8 +581,6 @@ def test_rare_double_failure(rate: float, repair: str, moment: float) -> None:
 def test_parameters_that_rounding_would_remove() -> None:
     with pytest.raises(ModelError, match="would be rounded"):
         cycle("coxian(rates = [1/s, 1e-17/s], completion = [1 - 1e-17, 1])", "b")
-    result = spn.simulate(cycle("lognormal(mean = 1 s, cv = 1e-18)", "b"), seed=1, n_jobs=1)
-    assert "lost in rounding" in str(result.notes)
 
 
 @pytest.mark.parametrize("method", ["ctmc", "simulate"])

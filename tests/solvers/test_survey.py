@@ -115,7 +115,7 @@ def test_a_simulation_without_a_finite_interval_verifies_nothing():
     assert result.measures["x"].value == pytest.approx(4 / 3)
     second = verify(model, result, seed=1, max_seconds=5)
     assert second.details["agrees"] is None
-    assert "has no finite error for x" in str(second)
+    assert "has no reliable error for x" in str(second)
 
 
 @pytest.mark.parametrize(

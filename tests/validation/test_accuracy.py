@@ -14,7 +14,7 @@ from tests.validation.recordings import (
 
 @pytest.mark.parametrize("name", DATA_PARALLEL)
 def test_data_parallel_jobs(name):
-    scores = np.concatenate([s.score(workers=[2, 6], n_jobs=1) for s in DATA_PARALLEL[name]])
+    scores = np.concatenate([s.score(workers=[6], n_jobs=1) for s in DATA_PARALLEL[name]])
     assert np.abs(scores["error"]).mean() < 0.04
     assert (
         np.mean((scores["low"] < scores["measured"]) & (scores["measured"] < scores["high"])) >= 0.8

@@ -48,11 +48,6 @@ def all_token_changes(net: Net) -> list[dict[str, int | None]]:
     return [token_changes(t) for t in net.transitions]
 
 
-def changed_places(t: Transition) -> frozenset[str]:
-    """Return the places that a firing may change, excluding constant self-loops."""
-    return frozenset(token_changes(t))
-
-
 def constant_conditions(
     t: Transition, changes: Mapping[str, int | None], capacities: Mapping[str, int]
 ) -> dict[str, Condition] | None:

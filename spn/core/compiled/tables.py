@@ -127,7 +127,8 @@ class Tables:
         for ordinal, i in enumerate(timed):
             self.transitions[i]["ordinal"] = ordinal
         self.timed = _append(self.indices, timed)
-        self.ranked_timed, self.ranked_immediates = self._rank(timed), self._rank(immediates)
+        self.ranked_timed = self._rank(timed)
+        self.ranked_immediates = self._rank(immediates)
         self._add_groups(groups)
         self._add_rewards(rewards)
         self._add_programs()

@@ -6,7 +6,6 @@ These are used for rewards and distance functions, and are tested against
 
 from __future__ import annotations
 
-from spn.core.expr.deficit import nonzero_condition
 from spn.core.expr.nodes import (
     ONE,
     Binary,
@@ -20,7 +19,6 @@ from spn.core.expr.nodes import (
     balanced_tree,
     call,
     conditional,
-    places_of,
 )
 from spn.core.net.model import INFINITE, Arc, ArcKind, Net, Timed, Transition
 
@@ -30,28 +28,6 @@ MAX_CLOCKS = 2**31  # stands for infinitely many servers
 def enabling_condition(t: Transition, net: Net) -> Node:
     """Return the marking expression that is true when a transition is enabled."""
     return _conjunction(_enabling_terms(t, net))
-
-
-def unopposed_condition(t: Transition, net: Net) -> Node:
-    """Return the condition that a transition can fire and no immediate one takes its tokens first.
-
-    It must be enabled, with a positive speed or weight.
-    Conditions that it shares with a rival are left out of the rival's, so that
-    :func:`spn.core.expr.deficit.deficit` measures the distance to markings in which it can fire.
-    """
-    terms = _enabling_terms(t, net)
-    needed = {arc.place for arc in t.arcs if arc.kind in (ArcKind.INPUT, ArcKind.TEST)}
-    obstacles: list[Node] = []
-    for rival in net.transitions:
-        is_first = isinstance(t, Timed) or rival.priority > t.priority
-        if is_first and not isinstance(rival, Timed) and needed & _inputs(rival).keys():
-            further = [x for x in _enabling_terms(rival, net) if x not in terms]
-            if further:
-                obstacles.append(Unary(UnaryOp.NOT, _conjunction(further)))
-    progress = nonzero_condition(t.speed if isinstance(t, Timed) else t.weight)
-    if places_of(progress):
-        terms = [*terms, progress]
-    return _conjunction(terms + obstacles)
 
 
 def _conjunction(terms: list[Node]) -> Node:

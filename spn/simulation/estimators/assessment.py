@@ -10,7 +10,7 @@ from spn.core.expr.deficit import deficit
 from spn.core.expr.dimensions import NUMBER
 from spn.core.expr.nodes import Node
 from spn.core.measure import Average, Delay, Horizon, Measure, Passage, Reward, Utilisation, atoms
-from spn.core.result import Estimate
+from spn.core.result import NOT_CONVERGED, Estimate
 from spn.simulation.estimators.convergence.facts import LONG_RUN, Problem, Severity
 from spn.simulation.estimators.intervals import Interval
 from spn.simulation.estimators.quantiles import QuantileInterval
@@ -199,7 +199,7 @@ class Assessment:
 
     def _note(self, name: str, i: Interval) -> str:
         if any(p.severity >= Severity.UNSAMPLED and name in p.measures for p in self.problems):
-            return "not converged"
+            return NOT_CONVERGED
         if name in self.unseen:
             return "never seen to vary"
         if isinstance(i, QuantileInterval) and i.half_width > 0:

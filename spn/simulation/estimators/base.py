@@ -157,9 +157,9 @@ class Estimation:
         self.min_replications = 0
         self.settled = False
         self.reason = ""
-        self._prepare(engine)
+        self._set_up(engine)
 
-    def _prepare(self, engine: EngineChoice) -> None:
+    def _set_up(self, engine: EngineChoice) -> None:
         """Explore the net if it is small, and compile it."""
         self.graph = marking_graph(self.model.net)
         self.proofs = ValueRanges(self.graph, closed=self.options.horizon is None)

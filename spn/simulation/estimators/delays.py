@@ -130,7 +130,8 @@ class TokenStream(Stream):
         per_token = max(1.0, self.engine.firings / ((len(self.rows) + 1) * self.batch))
         firings = min(CHUNK, math.ceil(per_token * max(FIRST_BATCH, self.batch - len(self.open))))
         self.absorbed = self.simulator.run(self.engine, firings, np.inf) is StopReason.STILL
-        self.firings, log = self.engine.firings, self.engine.take_log()
+        self.firings = self.engine.firings
+        log = self.engine.take_log()
         arrived, departed = (
             log["instant"].compress(log["transition"] == t, axis=0) for t in self.ends
         )

@@ -138,7 +138,8 @@ def measure_function(body: Node, net: Net, rewards: Sequence[Reward]) -> Functio
         """Make one leaf of a sum of throughputs, which may have a term for each of many workers."""
         if not isinstance(node, Binary):
             return node
-        left, right = merge_sums(node.left), merge_sums(node.right)
+        left = merge_sums(node.left)
+        right = merge_sums(node.right)
         if node.op is BinaryOp.MUL and left == ONE:
             return right
         if (

@@ -197,7 +197,9 @@ class MixtureCollector:
 
     def grow(self, factors: Sequence[float]) -> bool:
         """Plan more work for each source; return False if the limit on firings allows none."""
-        sources = len(self.live) + (self.exact is None)
+        sources = len(self.live)
+        if self.exact is None:  # The absorption probabilities are estimated too.
+            sources += 1
         class_factors = list(factors) if len(factors) == sources else [max(factors)] * sources
         grown = False
         if self.exact is None:

@@ -133,7 +133,11 @@ def order_statistic_interval(
     ordered = np.sort(times)
     middle, low, high = ranks(n, level, confidence)
     inside = np.unique(ordered[max(low, 1) - 1 : min(high, n)]).tolist()
-    outside = [0.0] * (low < 1) + [math.inf] * (high > n)
+    outside = []
+    if low < 1:
+        outside.append(0.0)
+    if high > n:
+        outside.append(math.inf)
     relative_error = math.inf
     if len(inside) <= 2 and not outside:
         relative_error = (

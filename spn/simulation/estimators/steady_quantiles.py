@@ -164,7 +164,8 @@ class SteadyStateQuantiles(AverageEstimation):
             cuts = list(self.cuts.at)
             begun = self.begun
             reason = self.reason
-            self.simulator, self.begun = self._with_cuts(sorted(self.finer)), self.control.firings
+            self.simulator = self._with_cuts(sorted(self.finer))
+            self.begun = self.control.firings
             refined = None
             with suppress(SimulationStoppedError):
                 refined = super()._sample()
@@ -256,9 +257,8 @@ class SteadyStateQuantiles(AverageEstimation):
         for m in self.model.measures:
             level = float(self.quantiles[m.name].level)
             estimate = self.assessment.intervals[m.name].value
-            extreme = (
-                self.support.values[-1 if level > 0.5 else 0] if self.support.complete else None
-            )
+            position = -1 if level > 0.5 else 0
+            extreme = self.support.values[position] if self.support.complete else None
             # No further sample could move a quantile beyond the extreme value.
             if observed and (extreme is None or estimate != self._transform(m)(extreme)):
                 yield m.name, level, observed, self.control.max_firings * observed / firings

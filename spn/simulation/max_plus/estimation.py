@@ -142,7 +142,7 @@ class MaxPlusEstimation(Estimation):
                 firings[index[t.name]] = operation.width * probability
         return firings
 
-    def _prepare(self, engine: EngineChoice) -> None:
+    def _set_up(self, engine: EngineChoice) -> None:
         self.graph = None
         self.proofs = ValueRanges(None, closed=True)
         index = transition_index(self.model.net)

@@ -12,6 +12,7 @@ import numpy as np
 
 from spn.core.errors import AnalysisError, Diagnostic, make_error
 from spn.core.expr.nodes import Node, Operators
+from spn.core.formatting import count
 from spn.core.keywords import strict_keywords
 from spn.core.measure import (
     Delay,
@@ -372,10 +373,7 @@ class _Split(Estimation):
         if tally.sums["sum"][k] < MOSTLY * total or not len(tally.hits):
             return ""
         if carried < FEW_ROOTS:
-            return (
-                f"only {carried} independent root{'s' * (carried != 1)} of {tally.count:,} "
-                "contributed"
-            )
+            return f"only {count(carried, 'independent root')} of {tally.count:,} contributed"
         share = float(tally.sums["largest"][k] / total)
         return (
             f"one root of {tally.count:,} makes {100 * share:.0f} % of it" if share > HEAVY else ""

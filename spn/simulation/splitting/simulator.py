@@ -39,7 +39,8 @@ class SplittingSimulator(Simulator):
 
     def set_levels(self, levels: Levels) -> None:
         """Change the levels and reset the tally."""
-        self.levels, self.tally = levels, Tally(levels, self.width, len(self.net.transitions))
+        self.levels = levels
+        self.tally = Tally(levels, self.width, len(self.net.transitions))
 
     def path(self, stream: int) -> Path:
         """Create the path for a random stream, without splitting."""

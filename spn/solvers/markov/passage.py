@@ -82,10 +82,8 @@ class Passage:
             )
 
         solution, restart_rate = solve_with_restart(chain, np.array([self.hub]), r, self.tolerance)
-        self.residual, self.converged = (
-            max(self.residual, solution.residual),
-            self.converged and solution.converged,
-        )
+        self.residual = max(self.residual, solution.residual)
+        self.converged = self.converged and solution.converged
         if not solution.pi[self.hub]:  # below the range or the accuracy of the solver
             self.converged = False
             return math.inf

@@ -269,7 +269,8 @@ class _Integrator:
         self.generator = internal + events - exits
         self.killed = internal - exits
         self.expired = dense(p.completion)
-        self.events_into, self.expired_into = events * active, self.expired * active
+        self.events_into = events * active
+        self.expired_into = self.expired * active
         self.active = active
         self._weights: dict[tuple[int, float, float, float], Floats] = {}
         self._moved: dict[float, tuple[Floats, Floats, Floats]] = {}

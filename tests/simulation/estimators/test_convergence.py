@@ -7,6 +7,7 @@ import math
 import pytest
 
 import spn
+from spn.experiments.expectations import Outcome, check_expectations
 
 MODES = """
     place fast = 1, slow
@@ -500,3 +501,10 @@ def test_a_cold_cache_is_only_a_warm_up() -> None:
     result = spn.simulate(model, seed=1)
     assert result.converged
     assert result["x"] == pytest.approx(1000 / 11, abs=2 * result.measures["x"].error)
+
+
+def test_provisional_interval_decides_no_expectation() -> None:
+    """Until the credit is used up, the throughput is 1; in the long run it is 0.5."""
+    model = parse(SLOW_NETS["draining credit"][0] + "  expect x > 0.9", 10**9)
+    (verdict,) = check_expectations(model, "simulate", seed=1, max_firings=1e5)
+    assert verdict.outcome is Outcome.UNDECIDED

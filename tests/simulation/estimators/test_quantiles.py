@@ -392,7 +392,7 @@ FLEET = """place up = 6000, down  timed fail : up -> down ~ exp(mean = 9 s) serv
 )
 def test_quantile_among_values_that_the_pilot_missed(net: str, expression: str, median: float):
     model = spn.parse(f"{net}  measure median = quantile(0.5, {expression})")
-    result = spn.simulate(model, seed=1, n_jobs=1)
+    result = spn.simulate(model, seed=1, n_jobs=1, precision=0.05)
     assert result.converged
     assert result["median"] == pytest.approx(median, rel=0.01)
 

@@ -47,7 +47,9 @@ def test_regeneration_at_a_barrier(extra, expected):
 )
 def test_independent_rounds_are_not_grouped(extra, batches):
     """An error of two half-widths has a false-alarm probability of 2e-4."""
-    result = spn.simulate(spn.parse(FORK_JOIN + extra), seed=1, precision=0.1, n_jobs=1)
+    result = spn.simulate(
+        spn.parse(FORK_JOIN + extra), seed=1, precision=0.1, n_jobs=1, engine="compiled"
+    )
     estimate = result.measures["answer"]
     assert result.converged and result.details["batches"] == batches
     assert abs(estimate.value - ROUND_TIME) < 2 * estimate.half_width

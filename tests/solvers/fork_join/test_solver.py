@@ -103,7 +103,7 @@ measure early  = E(#v)
             "has a condition",
         ),
         (
-            "timed go : a -> b ~ det(1) servers inf\ntimed no : a -> c ~ det(2) servers inf\n"
+            "timed go : a -> b ~ det(1) servers inf\ntimed no : a -> c ~ exp(mean = 2) servers inf\n"
             "immediate meet : 3*b -> 3*a",
             "compete",
         ),

@@ -1,0 +1,44 @@
+"""Textbook queues, reliability models and training jobs, solved without choosing a method.
+
+Each ``case.json`` gives the right values and their source. These tests ask for a precision of 5 %;
+tests/verify/test_ordinary_defaults.py uses the defaults.
+"""
+
+import json
+import re
+from pathlib import Path
+
+import pytest
+
+import spn
+from tests.datasets import DATA
+
+UNSOLVED = pytest.mark.xfail(reason="the library's all-reduce reaches no exact solver", strict=True)
+CASES = [
+    pytest.param(x, id=x.name, marks=UNSOLVED if x.name == "sgd-all-reduce-pareto-2" else ())
+    for x in sorted((DATA / "ordinary").iterdir())
+]
+# They need tens of millions of firings at any precision, to sample their slow events.
+LONG = {"sgd-spot-restart", "sgd-slow-periods"}
+
+
+def check_case(folder: Path, **options: float) -> None:
+    """Twice the half-width has a false-alarm probability of 1e-4 per simulated value."""
+    case = json.loads((folder / "case.json").read_text(encoding="utf-8"))
+    result = spn.solve(spn.load(folder / "model.spn"), seed=1, **options)
+    warnings = " ".join(note for note in result.notes if note.startswith("warning"))
+    if warnings:
+        assert "or_warning" in case and re.search(case["or_warning"], warnings)
+        return
+    assert result.converged, result.notes
+    for name, value in case["values"].items():
+        error = result.measures[name].error or 0.0
+        # Some of the right values come from independent simulations.
+        assert abs(result[name] - value) <= 2 * error + 0.005 * value
+    for name, holds in case.get("properties", {}).items():
+        assert result.properties[name].holds is holds
+
+
+@pytest.mark.parametrize("folder", [x for x in CASES if x.id not in LONG])
+def test_everyday_model(folder: Path) -> None:
+    check_case(folder, precision=0.05)
