@@ -372,7 +372,10 @@ def follow_schedule(
     after, awaited = cuts.reshape(2, -1)
     after = np.maximum.accumulate(after)
     reduced = schedule.payloads * schedule.is_gradient
-    weights = schedule.payloads * schedule.spreads * (job.mechanism in ("zero1", "fsdp"))
+    weights = np.zeros_like(reduced)
+    if job.mechanism in ("zero1", "fsdp"):
+        # A reduction to one rank has the pattern of a broadcast, but carries gradients.
+        weights = np.where(schedule.spreads & ~schedule.is_gradient, schedule.payloads, 0.0)
     columns = np.column_stack(
         [
             reduced / size / job.settings.get("compression", 1),

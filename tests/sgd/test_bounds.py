@@ -1,5 +1,7 @@
 """A prediction contains the time to send its bytes, and no time that nobody gave."""
 
+import re
+
 import pytest
 
 import spn
@@ -84,3 +86,15 @@ def test_assumed_values_are_listed():
 def test_step_time_is_required():
     with pytest.raises(spn.DataError, match="time of a step is unknown"):
         predict(workers=8, params={"size": "1 MB"})
+
+
+def test_gradients_that_are_reduced_to_their_owner_count_once(tmp_path):
+    """DeepSpeed's ZeRO-2 uses reduce. On a slow link, a quarter of the bytes take a quarter as long."""
+    files = write_job(tmp_path, workers=2, buckets=4, sharded=True)
+    for file in files:
+        file.write_text(re.sub("(?i)all_?reduce|reduce_?scatter", "Reduce", file.read_text()))
+    full, quarter = (
+        predict(files, workers=2, bandwidth=1e6, params={"size": size})["step_time"][0]
+        for size in (40e6, 10e6)
+    )
+    assert quarter == pytest.approx(full / 4, rel=0.02)
