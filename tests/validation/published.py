@@ -453,7 +453,9 @@ def solve_step_time(name: str, **params) -> float:
     model = spn.load(f"sgd/{name}.spn", params=DEFAULTS | params)
     steps = tuple(m for m in model.measures if m.name == "steps")
     method = "simulate" if name == "sync_server" else "auto"  # ties make exact methods slow
-    result = spn.solve(replace(model, measures=steps, properties=()), method, seed=1, n_jobs=1)
+    result = spn.solve(
+        replace(model, measures=steps, properties=(), overrides=()), method, seed=1, n_jobs=1
+    )
     assert result.converged, (name, params)
     return params["workers"] / result["steps"]
 
