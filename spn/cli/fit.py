@@ -74,7 +74,7 @@ class FitDurations(TraceCommand):
         if self.name is None:
             trace = read(path, **self.reader_options())
             flags = [self.typed[n] for n in (*FIT_OPTIONS, "bootstrap", "plot") if n in self.typed]
-            if not flags:
+            if not flags and not (self.column and len(trace.operations) == 1):
                 return self._list_contents(trace)
             if len(trace.operations) != 1:
                 message = f"{flags[0]} needs --name: {path} has {count(len(trace.operations), 'operation')}"

@@ -143,3 +143,10 @@ def test_the_summary_of_a_pipeline_counts_batches(tmp_path):
     params = {"size": "1 kB", "activation": "1 kB", "microbatches": 8}
     (line,) = predict(write_log(tmp_path), params=params, **options).summary
     assert line.endswith("5.82 batches/s.")
+
+
+@pytest.mark.parametrize("header", ["Wall time,Step,Value", "_runtime,_step,loss"])
+def test_exports_of_tensorboard_and_wandb_are_in_seconds(tmp_path, header):
+    rows = "".join(f"{100 + 0.4 * step:.1f},{step},2.1\n" for step in range(10, 300, 10))
+    (path := tmp_path / "run.csv").write_text(f"{header}\n{rows}")
+    assert spn.calibrate(path).parameters["compute"] == pytest.approx(0.4)

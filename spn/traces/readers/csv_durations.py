@@ -101,7 +101,7 @@ def _header(row: Sequence[str], path: str, options: Mapping[str, str]) -> list[C
             DataError,
             "E0806",
             f"{path} is one column without a header: in which unit?",
-            help='specify --unit ms, or unit = "ms" in fit(…)',
+            help='give its unit, as in --unit s or --unit ms, or unit = "ms" in fit(…)',
         )
     return None
 

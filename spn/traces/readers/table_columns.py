@@ -28,6 +28,7 @@ RATE = re.compile(
 )
 # Unless it is in brackets, "min" may be a minimum and "h" a height.
 _DOUBTFUL_UNIT = re.compile(rf"(?i)^(?!start|end)(?:(?:.*[\s_.-])?min|(?!.*{TIME_WORD}).*h)$")
+_IN_SECONDS = ("Wall time", "_runtime")  # as TensorBoard and Weights & Biases export them
 MAX_TIME_NS = 2.0**62  # nanoseconds
 
 
@@ -82,7 +83,8 @@ def scale_of(column: Column, options: Mapping[str, str], path: str) -> int:
             DataError,
             "E0806",
             f"column {column.text!r} of {path} names no unit",
-            help='specify --unit ms, or unit = "ms" in fit(…); or name the column like duration_ms',
+            help='give its unit, as in --unit s or --unit ms, or unit = "ms" in fit(…); or name the '
+            "column like duration_ms",
         )
     return scale
 
@@ -103,6 +105,8 @@ def nanoseconds(row: Sequence[str], column: Column, scale: int, line: int, path:
 
 def parse_column(index: int, text: str) -> Column:
     """Split a heading into its name and unit."""
+    if text in _IN_SECONDS:
+        return Column(text=text, base=text, scale=UNITS["s"], index=index)
     match = _UNIT.match(separate_unit(_PER_STEP.sub("", text)))
     is_time = not (
         RATE.search(separate_unit(text))
