@@ -186,7 +186,7 @@ class Solve(AnalysisCommand):
         )
         print_blocks(
             [
-                f"The automatic choice is {name}{measures and f' for {measures}, and simulation for the rest'}.",
+                f"The automatic choice is {name}{measures and f' for {measures}, and other methods for the rest'}.",
                 Table(tuple(map(Column, ("method", "applies", "exact", "cost"))), rows),
                 *(
                     f"{m.name}: {d.message} [{d.code}]"

@@ -41,9 +41,8 @@ from spn.core.net.components import list_expressions
 from spn.core.net.model import OUTPUT, Net, cached_by_net, initial_marking
 from spn.core.provenance import provenance
 from spn.core.result import Estimate, Result
-from spn.solvers import simulation
 from spn.solvers.ctmc.solver import CTMCSolver
-from spn.solvers.mixed import collect_truncations, with_exact
+from spn.solvers.mixed import merge_results
 from spn.structural.bounds import bounds
 
 SolveFunction = Callable[[Model, Mapping[str, Any]], Result]
@@ -156,7 +155,7 @@ def solve_reduced(model: Model, options: Mapping[str, Any], solver: SolveFunctio
         ),
     )
     remaining = [m for m in measures if m.name not in values]
-    return _merge(result, solve_for(remaining), names) if remaining else result
+    return merge_results(result, solve_for(remaining), names) if remaining else result
 
 
 def _is_always_count(node: Node) -> bool:
@@ -267,27 +266,4 @@ def _growth_note(place: str, rate: Estimate, unitless: bool) -> str:
     return (
         f"{place} has no steady state: it grows by {amount} tokens per {unit}, so its long-run "
         "mean is infinite"
-    )
-
-
-def _merge(first: Result, second: Result, names: list[str]) -> Result:
-    """Combine results for disjoint measures. If either is simulated, so is the combination."""
-    if not first.measures:
-        return second
-    if first.method == simulation.NAME:
-        first, second = second, first
-    if second.method == simulation.NAME != first.method:
-        return with_exact(second, first, names)
-    values = {**first.measures, **second.measures}
-    return replace(
-        first,
-        reason=first.reason
-        if first.method == second.method
-        else f"{first.reason}; {', '.join(second.measures)} by {second.method}",
-        measures={name: values[name] for name in names},
-        residual=max((r.residual for r in (first, second) if r.residual is not None), default=None),
-        converged=first.converged and second.converged,
-        details={**first.details, **collect_truncations([first, second])},
-        notes=tuple(dict.fromkeys((*first.notes, *second.notes))),
-        seconds=first.seconds + second.seconds,
     )

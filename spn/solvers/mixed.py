@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from spn.core.result import Result
+from spn.solvers import simulation
 
 EXACT = "exact"
 
@@ -32,9 +33,32 @@ def with_exact(simulated: Result, solved: Result, names: Sequence[str]) -> Resul
         classes=solved.classes or simulated.classes,
         details={
             **simulated.details,
-            "exactly": dict.fromkeys(exact, solved.method),
+            "exactly": {name: e.method or solved.method for name, e in exact.items()},
             **collect_truncations([solved]),
         },
         notes=(*simulated.notes, *solved.notes),
         seconds=simulated.seconds + solved.seconds,
+    )
+
+
+def merge_results(first: Result, second: Result, names: list[str]) -> Result:
+    """Combine results for disjoint measures. If either is simulated, so is the combination."""
+    if not first.measures:
+        return second
+    if first.method == simulation.NAME:
+        first, second = second, first
+    if second.method == simulation.NAME != first.method:
+        return with_exact(second, first, names)
+    values = {**first.measures, **second.measures}
+    return replace(
+        first,
+        reason=first.reason
+        if first.method == second.method
+        else f"{first.reason}; {', '.join(second.measures)} by {second.method}",
+        measures={name: values[name] for name in names},
+        residual=max((r.residual for r in (first, second) if r.residual is not None), default=None),
+        converged=first.converged and second.converged,
+        details={**first.details, **collect_truncations([first, second])},
+        notes=tuple(dict.fromkeys((*first.notes, *second.notes))),
+        seconds=first.seconds + second.seconds,
     )

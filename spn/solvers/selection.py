@@ -31,7 +31,7 @@ from spn.solvers.deterministic.solver import DeterministicSolver
 from spn.solvers.fork_join import solver as forkjoin
 from spn.solvers.fork_join.solver import ForkJoinSolver
 from spn.solvers.methods import AUTO, CHAIN_OPTIONS, METHODS, SIMULATION_OPTIONS
-from spn.solvers.mixed import with_exact
+from spn.solvers.mixed import merge_results, with_exact
 from spn.solvers.mrp.solver import MRPSolver
 from spn.solvers.options import check_precise_for, check_targets, with_notes
 from spn.solvers.product_form import solver as productform
@@ -209,12 +209,20 @@ def _dispatch(model: Model, solver_type: type[Solver] | None, options: Mapping[s
 def _simulate_remaining(model: Model, options: Mapping[str, Any], reason: str) -> Result:
     """Simulate the measures that no exact method can compute."""
     sampling = _select_options(options, SIMULATION_OPTIONS)
+    names = [m.name for m in model.measures]
     exact = None
     with suppress(budget.TimeLimitError), budget.share(0.25):
-        exact = _solve_partially(model, options)
+        for result in _solve_each_kind(model, options):
+            if exact is None:
+                exact = result
+            else:
+                solved = {*exact.measures, *result.measures}
+                exact = merge_results(exact, result, [name for name in names if name in solved])
     if exact is None:
         return simulation.compute(model, reason=f"{reason}: simulated", **sampling)
     rest = replace(model, measures=tuple(m for m in model.measures if m.name not in exact.measures))
+    if not rest.measures:
+        return exact
     if precise_for := [
         n for n in sampling.pop("precise_for", None) or () if n not in exact.measures
     ]:
@@ -225,8 +233,25 @@ def _simulate_remaining(model: Model, options: Mapping[str, Any], reason: str) -
     except AnalysisError as error:
         if error.diagnostics[0].code != "E0706" or isinstance(error, RunInterruptedError):
             raise
-        return with_missing(exact, [m.name for m in model.measures])
-    return with_exact(simulated, exact, [m.name for m in model.measures])
+        return with_missing(exact, names)
+    return with_exact(simulated, exact, names)
+
+
+def _solve_each_kind(model: Model, options: Mapping[str, Any]) -> Iterator[Result]:
+    """Yield exact results for long-run, transient and first-passage measures separately.
+
+    An availability may follow from the product form, for example, and the time to failure from a
+    regenerative process.
+    """
+    from spn.simulation.estimators.transient import split_by_kind
+
+    parts = split_by_kind(model).values()
+    for part in parts:
+        outcome = _first_exact(part, options) if len(parts) > 1 else None
+        if not isinstance(outcome, Result):
+            outcome = _solve_partially(part, options)
+        if outcome is not None:
+            yield outcome
 
 
 def _solve_partially(model: Model, options: Mapping[str, Any]) -> Result | None:

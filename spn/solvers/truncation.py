@@ -26,6 +26,7 @@ from spn.core.model import Model
 from spn.core.net.components import list_expressions
 from spn.core.net.general_clock import general_transitions
 from spn.core.net.model import INPUT, OUTPUT, Immediate, Net, timed_transitions
+from spn.core.net.tagged import ignores_later_arrivals
 from spn.core.provenance import provenance
 from spn.core.result import Estimate, Result
 from spn.solvers.base import Solver
@@ -199,7 +200,10 @@ def _raise_limit(solver: ChainSolver, model: Model, accuracy: float) -> Result |
     # A server that slows down under load can look stable at small limits.
     places = set(_list_open_places(model.net))
     may_collapse = any(nodes.places_of(t.speed) & places for t in timed_transitions(model.net))
-    has_tagged_token = any(isinstance(a, Delay) for a in _list_atoms(model))
+    has_tagged_token = any(
+        isinstance(a, Delay) and not ignores_later_arrivals(model.net, a.first)
+        for a in _list_atoms(model)
+    )
     solver = replace(solver, max_states=min(solver.max_states, MAX_STATES[solver.name]))
     limit = max(FIRST_LIMIT, 1 + int(min(MAX_LIMIT, max(_list_thresholds(model)))))
     history: list[Result] = []

@@ -5,6 +5,7 @@ tests/verify/test_ordinary_defaults.py uses the defaults.
 """
 
 import json
+import math
 import re
 from pathlib import Path
 
@@ -42,3 +43,22 @@ def check_case(folder: Path, **options: float) -> None:
 @pytest.mark.parametrize("folder", [x for x in CASES if x.id not in LONG])
 def test_everyday_model(folder: Path) -> None:
     check_case(folder, precision=0.05)
+
+
+def test_tail_latency_of_two_queues_in_series() -> None:
+    """The times in the two queues are independent exponentials with rates 2 and 4 (Reich 1957)."""
+    model = spn.parse("""units none  place q, r  timed arrive : -> q ~ exp(rate = 8)
+        timed first : q -> r ~ exp(rate = 10) servers 1  timed second : r -> ~ exp(rate = 12) servers 1
+        measure p99 = quantile(0.99, time from arrive to second)""")
+    assert spn.solve(model, "ctmc")["p99"] == pytest.approx(-math.log(1 - 0.99**0.5) / 2, rel=1e-6)
+
+
+def test_measures_of_mirrored_disks_use_different_exact_methods() -> None:
+    model = spn.parse("""units none  place up = 2, down
+        timed fail : up -> down ~ exp(mean = 1000) servers inf
+        timed repair : down -> up ~ uniform(0, 20) servers 2
+        measure unavailable = P(#up == 0)  measure mttf = E(time until #up == 0)""")
+    result = spn.solve(model)
+    loss = 1 + math.expm1(-0.02) / 0.02  # The other disk fails during a repair.
+    assert result["unavailable"] == pytest.approx((10 / 1010) ** 2)
+    assert result["mttf"] == pytest.approx(500 / loss + 1000)

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
-from spn.core.expr.nodes import Binary, BinaryOp, Node, call, equal, tokens
+from spn.core.expr.nodes import Binary, BinaryOp, Node, call, equal, places_of, tokens
+from spn.core.net.components import list_expressions
 from spn.core.net.model import Arc, ArcKind, Immediate, Net, Place, Transition
 
 
@@ -26,8 +27,8 @@ def tag_token(net: Net, first: str, second: str, held: Node) -> TaggedNet:
     """Extend a net to tag at most one token produced by ``first``.
 
     After each firing of ``first``, a top-priority immediate tags the token with probability 1/2.
-    ``held`` counts the tokens in transit, which ``second`` removes in FIFO order. The original
-    behaviour is preserved: vanishing markings do not affect clocks, and the new arc of ``second``
+    ``held`` counts the tokens in transit, which ``second`` removes in FIFO order. The behaviour
+    of that token is preserved: vanishing markings do not affect clocks, and the new arc of ``second``
     has multiplicity 0 unless a token is tagged.
     """
     taken = {x.name for x in (*net.places, *net.transitions, *net.links)}
@@ -38,7 +39,10 @@ def tag_token(net: Net, first: str, second: str, held: Node) -> TaggedNet:
 
     def add_tag_arcs(t: Transition) -> Transition:
         if t.name == first:
-            return replace(t, arcs=(*t.arcs, Arc(kind=ArcKind.OUTPUT, place=brought)))
+            arcs = [*t.arcs, Arc(kind=ArcKind.OUTPUT, place=brought)]
+            if ignores_later_arrivals(net, first):  # Leaving them out saves most of the states.
+                arcs.append(Arc(kind=ArcKind.TEST, place=free))
+            return replace(t, arcs=tuple(arcs))
         if t.name == second:
             return replace(
                 t,
@@ -77,6 +81,21 @@ def tag_token(net: Net, first: str, second: str, held: Node) -> TaggedNet:
         ahead=ahead,
         over=Binary(BinaryOp.AND, equal(tokens(free), 0), equal(tokens(ahead), 0)),
     )
+
+
+def ignores_later_arrivals(net: Net, first: str) -> bool:
+    """Return whether the tokens that ``first`` brings cannot affect those that came before them.
+
+    This holds for queues in series, where each other transition looks only at its one input.
+    """
+    if net.links or any(p.capacity is not None for p in net.places):
+        return False
+    for t in net.transitions:
+        conditions = [a.kind for a in t.arcs if a.kind is not ArcKind.OUTPUT]
+        is_plain = conditions == [ArcKind.INPUT] and not any(map(places_of, list_expressions(t)))
+        if t.resets or not (is_plain or t.name == first):
+            return False
+    return True
 
 
 def _unique_name(name: str, taken: set[str]) -> str:

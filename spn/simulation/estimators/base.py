@@ -622,7 +622,10 @@ class Estimation:
             i.correlation >= MAX_BATCH_CORRELATION and i.half_width > 0 for i in intervals
         )
         if sample.batches and (is_correlated or not sample.warmed):
-            return f"the estimates still drift, so there may be no steady state; {RUN_LONGER}"
+            return (
+                "the estimates still drift: the run is too short, or there is no steady state; "
+                f"{RUN_LONGER}"
+            )
         planned = min(REPLICATIONS, self.options.replications or REPLICATIONS)
         if not sample.batches and sample.replications < planned:
             return (

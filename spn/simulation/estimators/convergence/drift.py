@@ -55,7 +55,8 @@ def check_drift(facts: NetFacts, runs: Sequence[Activity], counters: Floats) -> 
             yield Problem(Severity.MINOR, message, measures)
             continue
         message = (
-            f"the token count of {name} still drifts, so there may be no steady state; {RUN_LONGER}"
+            f"the token count of {name} still drifts: the run is too short, or there is no steady state; "
+            f"{RUN_LONGER}"
         )
         if is_lasting and name not in bounds(facts.net).most:
             # Each run is so far about one observation of a count that wanders without a bound.
