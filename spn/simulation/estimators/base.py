@@ -42,7 +42,7 @@ from spn.simulation.estimators.batch_means import (
     Sample,
     collect,
 )
-from spn.simulation.estimators.convergence.events import list_unfired
+from spn.simulation.estimators.convergence.events import extrapolate_firings, list_unfired
 from spn.simulation.estimators.convergence.facts import (
     LONG_RUN,
     MIN_RARE_EVENTS,
@@ -443,8 +443,6 @@ class Estimation:
         for problem in self._apply_rules(sample):
             if problem.slow_start and must_forget_start:
                 yield replace(problem, severity=Severity.UNSAMPLED)
-            elif problem.slow_start:
-                yield replace(problem, message="")
             elif WORTHWHILE * problem.growth > max_growth:
                 yield replace(problem, severity=Severity.UNRESOLVABLE)
             else:
@@ -617,6 +615,9 @@ class Estimation:
 
     def _explain_stop(self, sample: Outcome) -> str:
         """Advise on a run that ended before its target although it broke no rule."""
+        for problem in self.assessment.problems:
+            if problem.slow_start:
+                return problem.message
         intervals = self.assessment.relevant().values()
         is_correlated = any(
             i.correlation >= MAX_BATCH_CORRELATION and i.half_width > 0 for i in intervals
@@ -641,6 +642,7 @@ class Estimation:
         if activity := get_mean_activity(sample):
             firings = [activity[0][Counter.FIRINGS]]
             if sample.replications > OBSERVED:
+                firings = [extrapolate_firings(self.facts, activity[0], sample.replications)]
                 where = f"a sample of {OBSERVED} replications"
         if firings and (names := list_unfired(self.facts, np.sum(firings, axis=0))):
             yield f"{_list_names(names)} never fired in {where}"

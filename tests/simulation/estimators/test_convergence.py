@@ -508,3 +508,17 @@ def test_provisional_interval_decides_no_expectation() -> None:
     model = parse(SLOW_NETS["draining credit"][0] + "  expect x > 0.9", 10**9)
     (verdict,) = check_expectations(model, "simulate", seed=1, max_firings=1e5)
     assert verdict.outcome is Outcome.UNDECIDED
+
+
+def test_very_regular_workers_have_not_forgotten_their_start() -> None:
+    model = spn.load("sgd/async_ps.spn", spread=0.002, apply="det(12 ms)")
+    result = spn.simulate(model, seed=1, precise_for=["steps"], max_firings=1e6)
+    assert not result.converged and "start together" in str(result)
+
+
+def test_unlikely_failure_that_many_replications_contain_is_not_called_unfired() -> None:
+    model = spn.parse("""units none  place up = 1, down  measure x = P(#down > 0) at 1
+        timed fail : up -> down ~ exp(rate = 0.001)  timed repair : down -> up ~ det(2)""")
+    result = spn.simulate(model, seed=1, precision=0.2)
+    assert_covers(result, -math.expm1(-0.001))
+    assert not result.notes

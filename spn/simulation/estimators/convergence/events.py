@@ -143,29 +143,39 @@ def check_replicated_events(
     rare = set(np.flatnonzero(firings < COMMON).tolist())
     seldom_enabled = set(np.flatnonzero(active < COMMON * duration).tolist())
     for i in sorted(rare.intersection(facts.representatives)):
-        if not expected[i]:
-            if active[i] and replications * facts.precision < RULE_OF_THREE:
-                yield Problem(Severity.INCONCLUSIVE, "", facts.affected_by_group(i))
-            continue
-        required = MIN_RARE_EVENTS / expected[i]
-        if replications >= required:
+        if not (expected[i] or active[i]) or replications * expected[i] >= MIN_RARE_EVENTS:
             continue
         detour = facts.graph.followers({i}, rare & seldom_enabled) - {i}
         length = _sum_delays(facts, detour) / duration
-        share = expected[i]
+        share = expected[i] or RULE_OF_THREE / replications
         if open_ended:
             share *= max(1.0, length)
         elif length and facts.graph.can_be_undone({i}):
             share *= min(1.0, length)
         measures = facts.affected_by_group(i)
+        if not expected[i]:  # Only a bound on its probability is known.
+            if share > facts.precision:
+                yield Problem(Severity.INCONCLUSIVE, "", measures)
+            continue
         if share <= facts.negligible:
             yield Problem(Severity.MINOR, "", measures, share)
             continue
+        required = MIN_RARE_EVENTS / expected[i]
         message = (
             f"{facts.family_name(i)} fires only about once in {1 / expected[i]:.3g} replications; "
             f"run more than {required:,.0f}"
         )
         yield Problem(Severity.UNSAMPLED, message, measures, share, required / replications)
+
+
+def extrapolate_firings(facts: NetFacts, counters: Floats, replications: int) -> Floats:
+    """Estimate the firings of all replications from the mean `counters` of the first few."""
+    firings = replications * counters[Counter.FIRINGS]
+    expected = replications * facts.expected_firings(counters, facts.is_memoryless)
+    unseen = set(np.flatnonzero(facts.pool(firings) == 0).tolist())
+    likely = {i for i in unseen if expected[i] > RULE_OF_THREE}
+    firings[list(facts.graph.followers(likely, unseen))] = 1.0
+    return np.asarray(firings)
 
 
 def list_unfired(facts: NetFacts, firings: Floats) -> list[str]:
