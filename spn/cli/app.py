@@ -15,6 +15,7 @@ from spn.cli.command import Command
 from spn.core.version import __version__
 
 COMMANDS = {
+    "record": ("spn.cli.record:Record", "Record a PyTorch training job."),
     "predict": ("spn.cli.predict:Predict", "Predict training throughput from a trace."),
     "check": ("spn.cli.check:Check", "Find errors in model files."),
     "solve": ("spn.cli.solve:Solve", "Compute measures and check properties."),

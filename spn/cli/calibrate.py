@@ -8,8 +8,8 @@ from typing import Annotated
 from typer import Argument
 
 from spn.cli.codes import Code
-from spn.cli.command import Strict, TraceCommand, Warmup, option
-from spn.cli.inputs import existing_file
+from spn.cli.command import StepTime, Strict, TraceCommand, Warmup, option
+from spn.cli.inputs import trace_path
 from spn.cli.terminal import echo, print_json, print_note
 from spn.core.files import write
 
@@ -25,9 +25,10 @@ class Calibrate(TraceCommand):
 
     files: Annotated[
         list[str],
-        Argument(metavar="TRACE...", help="One trace per rank; also nccl-tests or iperf3 output."),
+        Argument(metavar="TRACE...", help="A folder or traces; also nccl-tests or iperf3 output."),
     ]
     warmup: Warmup = None
+    step_time: StepTime = None
     strict: Strict = False
     output: Annotated[
         str | None, option("The parameter file (default: print it).", "FILE", "-o", "--output")
@@ -37,8 +38,10 @@ class Calibrate(TraceCommand):
         from spn.sgd.calibrate import calibrate
         from spn.traces import sound
 
-        files = [existing_file(name) for name in self.files]
-        calibration = calibrate(files, **self.reader_options(), **self.values("mark", "warmup"))
+        files = [trace_path(name) for name in self.files]
+        calibration = calibrate(
+            files, **self.reader_options(), **self.values("mark", "warmup", "step_time")
+        )
         if self.strict and calibration.inputs.trace:
             sound(calibration.inputs.trace)
         if self.output:

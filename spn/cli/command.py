@@ -22,6 +22,7 @@ from spn.cli.inputs import (
     parse_fraction,
     parse_names,
     parse_options,
+    trace_path,
     usage_error,
 )
 from spn.cli.terminal import print_blocks, print_diagnostics, print_json, print_note, status
@@ -92,6 +93,10 @@ Mark = Annotated[
 Lossy = Annotated[bool, flag("--lossy", "Import a file even if features must be replaced.")]
 Warmup = Annotated[
     int | None, option("Skip the first N steps (default: the slow ones).", "N", min=0)
+]
+StepTime = Annotated[
+    float | None,
+    option("Time of a step without the profiler, such as 76ms.", "T", parser=parse_duration),
 ]
 Strict = Annotated[bool, flag("--strict", "Reject a trace that has invalid records.")]
 
@@ -301,7 +306,7 @@ class AnalysisCommand(ModelCommand):
             return values
         from spn.sgd.calibrate import calibrate
 
-        paths = [Path(name) if Path(name).is_dir() else existing_file(name) for name in self.trace]
+        paths = [trace_path(name) for name in self.trace]
         note = "options for reading traces belong to `spn calibrate`; pass its output with --params"
         try:
             calibration = calibrate(paths)

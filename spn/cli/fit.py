@@ -14,7 +14,7 @@ from typer import Argument
 
 from spn.cli.codes import Code
 from spn.cli.command import TraceCommand, option
-from spn.cli.inputs import existing_file
+from spn.cli.inputs import trace_path
 from spn.cli.terminal import print_blocks, print_json, print_note
 from spn.core.errors import DataError, SpnError, make_error
 from spn.core.expr.dimensions import TIME
@@ -63,7 +63,7 @@ class FitDurations(TraceCommand):
     )
 
     def run(self) -> int:
-        path = existing_file(self.file)
+        path = trace_path(self.file)
         if self.plot:
             from spn.viz.diagram.draw import chosen_format
             from spn.viz.plot import FORMATS

@@ -52,6 +52,11 @@ def existing_file(text: str) -> Path:
     return path
 
 
+def trace_path(text: str) -> Path:
+    """Return the path of an existing file or folder, or raise DataError."""
+    return Path(text) if Path(text).is_dir() else existing_file(text)
+
+
 def model_file(text: str) -> Path:
     """Return the path of a model, which may be bundled, ``FILE#NET``, or ``-`` for stdin."""
     from spn.io.loading import STDIN, describe_replacement, split_net_name

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal
 from typer import Argument
 
 from spn.cli.codes import exit_code
-from spn.cli.command import MaxSeconds, Precision, Seed, TraceCommand, Warmup, option
+from spn.cli.command import MaxSeconds, Precision, Seed, StepTime, TraceCommand, Warmup, option
 from spn.cli.inputs import parse_assignments, parse_values
 from spn.cli.terminal import echo, print_blocks, print_json, print_note, status
 from spn.core import budget
@@ -36,7 +36,7 @@ class Predict(TraceCommand):
 
     files: Annotated[
         list[str] | None,
-        Argument(metavar="TRACE...", help="One trace per rank; also nccl-tests or iperf3 output."),
+        Argument(metavar="TRACE...", help="A folder or traces; also nccl-tests or iperf3 output."),
     ] = None
     mechanism: Annotated[str | None, option("Mechanisms or model files, with commas.", "NAMES")] = (
         None
@@ -76,6 +76,7 @@ class Predict(TraceCommand):
         ),
     ] = None
     warmup: Warmup = None
+    step_time: StepTime = None
     seed: Seed = None
     precision: Precision = None
     max_seconds: MaxSeconds = None
@@ -93,6 +94,7 @@ class Predict(TraceCommand):
             "measured",
             "mark",
             "warmup",
+            "step_time",
             "seed",
             "precision",
         )

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Annotated, Any
 
 from typer import Argument
 
 from spn.cli.codes import Code
 from spn.cli.command import Strict, TraceCommand, option
-from spn.cli.inputs import existing_file
+from spn.cli.inputs import trace_path
 from spn.cli.terminal import print_blocks, print_json, print_note
 from spn.core.expr.dimensions import TIME
 from spn.core.formatting import count, number, quantity
@@ -31,19 +31,22 @@ class ShowTrace(TraceCommand):
       spn trace step.pb -o records.parquet
     """
 
-    files: Annotated[list[str], Argument(metavar="TRACE...", help="Trace files.")]
+    files: Annotated[list[str], Argument(metavar="TRACE...", help="Trace files or folders.")]
     strict: Strict = False
     output: Annotated[
         str | None, option("Write the records (.csv, .parquet).", "FILE", "-o", "--output")
     ] = None
 
     def run(self) -> int:
+        from spn.sgd.recording import read_recording
         from spn.traces.export import write_records
+        from spn.traces.files import list_files
         from spn.traces.readers.registry import read, sound
         from spn.traces.records import Problem
         from spn.traces.summary import summary
 
-        paths = [existing_file(name) for name in self.files]
+        paths = list_files(map(trace_path, self.files))
+        recording = read_recording(paths)
         trace = read(paths[0] if len(paths) == 1 else paths, **self.reader_options())
         if self.strict:
             sound(trace)
@@ -52,6 +55,10 @@ class ShowTrace(TraceCommand):
                 f"{count(write_records(trace, self.output), 'record')} written to {self.output}"
             )
         data = summary(trace, self.mark)
+        if data["steps"]["count"] and not trace.is_table():
+            recording = replace(recording, profiled_time=data["steps"]["phases"][0]["mean"])
+        if recording.step_time:
+            data["recording"] = {name: value for name, value, *_ in recording.list_facts()}
         if self.json:
             print_json(data)
             return Code.OK
@@ -61,7 +68,9 @@ class ShowTrace(TraceCommand):
             *data["collectives"]["problems"],
         ):
             print_note(str(Problem(**problem)))
-        print_blocks([*_overview(data), *_steps(data["steps"]), *_communication(data)])
+        print_blocks(
+            [*_overview(data), *_steps(data["steps"]), *_communication(data), *recording.describe()]
+        )
         return Code.OK
 
 

@@ -219,6 +219,9 @@ def list_assumptions(
             )
     if job:
         yield from _structural_assumptions(inputs, job, configurations)
+    for name, value, text, note in inputs.recording.list_facts():
+        is_given = name == "unprofiled step" and not inputs.recording.source
+        yield Assumption(name, value, text, "given" if is_given else "measured", note)
 
 
 def _list_unusual(parameters: Mapping[str, Parameter]) -> list[str]:

@@ -146,6 +146,7 @@ class Calibration:
                 f"update is the time for one of {job.workers} shards; spn predict rescales it for "
                 "other numbers": job.mechanism in ("zero1", "fsdp") and job.workers > 1,
             }
+        notes |= dict.fromkeys(self.inputs.recording.describe(), True)
         return [f"warning: {' '.join(warning.split())}" for warning in self.warnings] + [
             f"note: {note}" for note, applies in notes.items() if applies
         ]
@@ -209,7 +210,7 @@ def calibrate(traces: Files, **options: Any) -> Calibration:
         Traces of one job, or the output of nccl-tests or iperf3, or both.
     **options
         ``mark`` and ``warmup`` as for :func:`spn.traces.steps`, and the options of
-        :func:`spn.read_trace`.
+        :func:`spn.read_trace`. ``step_time`` is as for :func:`spn.predict`.
 
     Returns
     -------

@@ -14,7 +14,10 @@ from spn.core.errors import DataError, make_error
 from spn.io.loading import Setting, parse
 from spn.sgd.job import Job, detect_job
 from spn.sgd.network import Link, read_benchmark
+from spn.sgd.recording import Recording, apply_recording, read_recording
+from spn.simulation.options import require
 from spn.traces import Trace, read
+from spn.traces.files import list_files
 from spn.traces.records import TABLE_FORMATS
 
 Files = str | os.PathLike[str] | Sequence[str | os.PathLike[str]]
@@ -29,6 +32,7 @@ class Inputs:
     benchmarks: tuple[Link, ...] = ()
     params: Mapping[str, Setting] = field(default_factory=dict)
     coarse: bool = False
+    recording: Recording = field(default_factory=Recording)
 
     def with_params(self, values: Mapping[str, Setting]) -> Inputs:
         """Return a copy with further given values."""
@@ -79,6 +83,7 @@ def read_inputs(
     *,
     mark: str | None = None,
     warmup: int | None = None,
+    step_time: Setting | None = None,
     **options: Any,
 ) -> Inputs:
     """Sort files into traces and network benchmarks, and analyse them.
@@ -86,9 +91,7 @@ def read_inputs(
     A folder stands for the files in it. ``options`` go to :func:`spn.read_trace`.
     """
     named = [Path(files)] if isinstance(files, str | os.PathLike) else [Path(f) for f in files]
-    paths = [
-        p for path in named for p in (sorted(path.glob("*")) if path.is_dir() else []) or [path]
-    ]
+    paths = list_files(named)
     links = {path: read_benchmark(path) for path in paths}
     benchmarks = tuple(link for link in links.values() if link)
     if len({link.within_node for link in benchmarks}) < len(benchmarks):
@@ -98,16 +101,24 @@ def read_inputs(
         )
     traces = [path for path, link in links.items() if link is None]
     if not traces:
-        if mark is not None or warmup is not None or options:
+        if mark is not None or warmup is not None or step_time is not None or options:
             raise make_error(DataError, "E0840", "options for reading a trace need a trace")
         return Inputs(benchmarks=benchmarks, params=params)
+    recording = read_recording(traces)
     trace, unused = read(traces[0] if len(traces) == 1 else traces, **options), []
     tables = {part.path for part in trace.parts if part.format in TABLE_FORMATS}
     if tables and not trace.is_table():
         unused = [path for path in traces if str(path) in tables]
         trace = read([path for path in traces if path not in unused], **options)
     size = evaluate(params["size"], "size", "bytes in 1 B..1000 TB") if "size" in params else None
-    job = detect_job(trace, mark, warmup, size)
+    if step_time is not None:
+        if trace.is_table():
+            raise make_error(DataError, "E0840", "--step-time needs a profiler trace, not a log")
+        seconds = evaluate(step_time, "step_time", "time")
+        require(seconds > 0, "step_time", "positive", step_time)
+        recording = replace(recording, step_time=seconds, source="")
+    job = detect_job(trace, mark, warmup, size or recording.sizes.get("trainable_bytes"))
+    job, recording = apply_recording(job, trace, recording)
     warnings = (f"{path} is not used, since there is a profiler trace" for path in unused)
     job = replace(job, warnings=(*warnings, *job.warnings))
-    return Inputs(trace=trace, job=job, benchmarks=benchmarks, params=params)
+    return Inputs(trace=trace, job=job, benchmarks=benchmarks, params=params, recording=recording)

@@ -69,7 +69,7 @@ MAX_AMBIGUITY = 1.2  # ratio between predictions that fit the measured runs equa
 MAX_TRIAL_FIRINGS = 1_000_000  # for each of the many variants that a fit tries
 ADVICE_EFFORT = 16  # firings for a change, relative to a trial or to the longest predicted run
 _SIMULATION = Simulation(estimator="batches")  # measured durations leave no regeneration
-_READER_OPTIONS = ("mark", "warmup", "column", "unit", "pattern")
+_READER_OPTIONS = ("mark", "warmup", "step_time", "column", "unit", "pattern")
 _SIZE_ADVICE = (
     "give the bytes of all gradients, as in -p size=100MB, or record backward() with "
     "record_shapes=True"
@@ -97,7 +97,8 @@ def predict(  # noqa: PLR0913
     Parameters
     ----------
     traces : path or sequence of paths
-        Traces of one job, one per rank, and optionally the output of nccl-tests or iperf3.
+        A folder from ``spn record`` or the traces of one job, one per rank, and optionally
+        the output of nccl-tests or iperf3.
     mechanism : str or sequence of str, optional
         Names such as "all-reduce", "async-ps", "ssp", "fsdp" or "1f1b", or model files. By default
         the traced mechanism.
@@ -120,7 +121,8 @@ def predict(  # noqa: PLR0913
     **options
         ``seed``, ``precision``, ``max_seconds``, ``n_jobs`` and ``progress`` as for
         :func:`spn.sweep`; ``mark`` and ``warmup`` as for :func:`spn.traces.steps`; and the options
-        of :func:`spn.read_trace`.
+        of :func:`spn.read_trace`. ``step_time`` is the time of a step without the profiler, in
+        seconds or as text such as "76 ms".
 
     Returns
     -------
@@ -178,7 +180,8 @@ def predict(  # noqa: PLR0913
         if measured:
             work.runs, warnings = read_runs(measured, mechanisms, work.declared())
             work.warnings += warnings
-        logged = work.add_logged_run(unknown) if "size" in params else None
+        has_size = "size" in params or inputs.recording.sizes
+        logged = work.add_logged_run(unknown) if has_size else None
         if inputs.job is None and (unknown or not measured):  # Otherwise the time is fitted.
             _require_step_time(mechanisms, {*params, *(n for r in work.runs for n, _ in r.params)})
         work.warn_own_nodes()

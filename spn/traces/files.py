@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import codecs
 import hashlib
+import re
 import tarfile
 import zlib
 from collections.abc import Iterable, Iterator
@@ -33,6 +34,11 @@ ARCHIVES = {
     b"\x89PNG": "a picture",
     b"%PDF": "a PDF document",
 }
+# What spn record, Lightning and TensorBoard write beside a PyTorch trace.
+_COMPANION = re.compile(
+    r"rank\d+\.steps\.csv|(fit|validate|test|predict)-.*\.txt|hparams\.yaml|metrics\.csv"
+    r"|events\.out\.tfevents\..*"
+)
 
 
 @dataclass(slots=True)
@@ -129,6 +135,23 @@ class Source:
         return self.digest.hexdigest()
 
 
+def list_files(paths: Iterable[str | Path]) -> list[Path]:
+    """Replace folders by their files, and omit those that only accompany a trace."""
+    files = []
+    for path in map(Path, paths):
+        files += _list_folder(path) if path.is_dir() else [path]
+    if any(".pt.trace.json" in file.name for file in files):
+        files = [file for file in files if not _COMPANION.fullmatch(file.name)]
+    return [file for file in files if not file.name.endswith(".recording.json")] or files
+
+
+def _list_folder(folder: Path) -> list[Path]:
+    # JAX and TensorFlow name each run by its time, and write it in several formats.
+    folder = max(folder.glob("plugins/profile/*/"), default=folder)
+    files = sorted(folder.glob("*.xplane.pb")) or sorted(folder.glob("[!.]*"))
+    return [file for file in files if file.is_file()] or [folder]
+
+
 def open_sources(path: str | Path) -> Iterator[Source]:
     """Yield a file, or each member of a tar archive, decompressing gzip as needed.
 
@@ -189,8 +212,8 @@ def _read_chunks(path: Path, display_path: str, digest: hashlib._Hash) -> Iterat
         raise make_error(
             DataError,
             "E0801",
-            f"{display_path} is a folder, not a trace",
-            help="name the files in it",
+            f"{display_path} is a folder without traces",
+            help="name the folder that holds the files",
         ) from None
     except (OSError, ValueError) as error:
         raise make_error(

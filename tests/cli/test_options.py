@@ -21,6 +21,7 @@ SOLVING = "solve compare sensitivity test"
 # that reaches other commands too must name its command, as in `spn check --explain`.
 PRINTED_BY = {
     "": " ".join(COMMANDS),
+    "recorder": "record",
     **{f"cli/{name}": name for name in COMMANDS},
     "cli/command": "solve simulate compare sensitivity",
     "core/budget": f"{SOLVING} simulate",
@@ -74,7 +75,7 @@ def files(spn):
 
 
 def test_the_interface_stays_small():
-    assert len(COMMANDS) <= 17 and max(len(options(name)) for name in COMMANDS) <= 16
+    assert len(COMMANDS) <= 18 and max(len(options(name)) for name in COMMANDS) <= 17
 
 
 def messages(path):

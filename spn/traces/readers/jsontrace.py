@@ -26,6 +26,8 @@ _METADATA_KEYS = (
     "metadata",
     "pid",
     "start_ts",
+    "with_stack",
+    "profile_memory",
 )
 
 

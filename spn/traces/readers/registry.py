@@ -9,7 +9,7 @@ from pathlib import Path
 
 from spn.core.errors import DataError, closest_match, make_error
 from spn.traces.combine import combine
-from spn.traces.files import Source, open_sources
+from spn.traces.files import Source, list_files, open_sources
 from spn.traces.readers import (
     csv_durations,
     execution_graphs,
@@ -77,7 +77,8 @@ def read(
     Parameters
     ----------
     path : str, Path or sequence of these
-        Trace files or tar archives, optionally gzipped. The format is detected from the content.
+        Trace files or tar archives, optionally gzipped, or folders of them. The format is detected
+        from the content.
     pattern : str, optional
         Read the files as training logs with this regular expression. It marks values with
         ``{time}`` (per step), ``{interval}`` (since the previous line), ``{total}``
@@ -109,7 +110,7 @@ def read(
     """
     if pattern is not None:
         options["pattern"] = pattern
-    paths = [path] if isinstance(path, str | Path) else list(path)
+    paths = list_files([path] if isinstance(path, str | Path) else path)
     for file, times in Counter(Path(file).resolve() for file in paths).items():
         if times > 1:
             message = f"{file} is named {times} times, so its records would be counted repeatedly"

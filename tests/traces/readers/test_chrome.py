@@ -205,6 +205,7 @@ def test_missing_files_and_folders(tmp_path: Path) -> None:
     with pytest.raises(DataError, match=r"no file(.|\n)*other\.json\.gz") as error:
         read(tmp_path / "trace.json.gz")
     assert code(error) == "E0801"
+    (tmp_path / "other.json.gz").unlink()
     with pytest.raises(DataError, match="is a folder") as error:
         read(tmp_path)
     assert code(error) == "E0801"

@@ -1,0 +1,33 @@
+"""The ``spn record`` command."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Annotated
+
+from typer import Argument
+
+from spn.cli.command import Command, option
+from spn.recorder import PROFILED_STEPS, WARMUP_STEPS, record
+
+
+@dataclass(kw_only=True)
+class Record(Command):
+    """Record a PyTorch training job for spn predict, without changing its script.
+
+    Profiles a few optimizer steps, times up to 500 others, and measures the parameters, optimizer
+    state, batch and device memory. The job runs until it ends or you press Ctrl-C, and its exit
+    code is passed on. Where spn is not installed, run a copy of the file spn/recorder.py.
+
+    Examples:
+      spn record -o run -- python train.py
+      spn record -o run --steps 20 -- torchrun train.py
+    """
+
+    command: Annotated[list[str], Argument(metavar="-- COMMAND...", help="The training command.")]
+    folder: Annotated[str, option("Folder for the recording.", "DIR", "-o", "--output")]
+    warmup: Annotated[int, option("Initial steps to skip.", "N", min=1)] = WARMUP_STEPS
+    steps: Annotated[int, option("Steps to profile.", "N", min=1)] = PROFILED_STEPS
+
+    def run(self) -> int:
+        return record(self.command, self.folder, self.warmup, self.steps)

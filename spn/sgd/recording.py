@@ -1,0 +1,161 @@
+"""What ``spn record`` adds to a trace, and the removal of profiler overhead."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+
+import numpy as np
+
+from spn.core.errors import DataError, make_error
+from spn.core.expr.dimensions import DATA, TIME
+from spn.core.formatting import count, quantity
+from spn.sgd.job import Job
+from spn.sgd.schedule import find_schedule
+from spn.sgd.timeline import NS, Step
+from spn.traces import Layer, Trace
+
+MIN_PAUSE = 3  # relative to the 95th percentile, which still includes regular waits for data
+# Rough seconds that the profiler adds to an operator. They only decide whether to warn.
+OPERATOR_COST = 2e-6
+DETAILED_OPERATOR_COST = 5e-6  # with stacks or memory
+MAX_OVERHEAD = 0.05
+_SIZES = {
+    "trainable_bytes": "trainable parameters",
+    "frozen_bytes": "frozen parameters",
+    "optimizer_bytes": "optimizer state",
+    "peak_memory_bytes": "peak device memory",
+    "batch_size": "batch size",
+}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Recording:
+    """What is known about a job besides its trace.
+
+    ``step_time`` and ``profiled_time`` are the mean seconds per step without and with the profiler.
+    ``source`` says how the first was measured, and is empty if the user gave it. ``sizes`` has the
+    keys that the recorder writes.
+    """
+
+    step_time: float | None = None
+    profiled_time: float | None = None
+    source: str = ""
+    sizes: dict[str, int] = field(default_factory=dict)
+
+    def list_facts(self) -> Iterator[tuple[str, float, str, str]]:
+        """Yield the name, value in base units, text and note of each fact."""
+        if self.step_time and self.profiled_time:
+            overhead = self.profiled_time - self.step_time
+            note = f"{100 * overhead / self.step_time:+z.0f} %; removed for predictions"
+            yield "unprofiled step", self.step_time, quantity(self.step_time, TIME, 3), self.source
+            yield "profiler overhead", overhead, quantity(overhead, TIME, 3), note
+        for key, value in self.sizes.items():
+            text = str(value) if key == "batch_size" else quantity(value, DATA, 3)
+            yield _SIZES[key], value, text, ""
+
+    def describe(self) -> Iterator[str]:
+        """Yield a line for each fact."""
+        for name, _, text, note in self.list_facts():
+            yield f"{name}: {text} ({note})" if note else f"{name}: {text}"
+
+
+def read_recording(traces: Sequence[Path]) -> Recording:
+    """Read what the recorder wrote beside the first trace, if anything.
+
+    One rank is enough, because ranks that wait for each other have the same mean step time.
+    """
+    stem = traces[0].parent / traces[0].name.partition(".")[0]
+    file = Path(f"{stem}.recording.json")
+    if not file.exists():
+        return Recording()
+    try:
+        facts = json.loads(file.read_text())
+        sizes = {key: int(facts[key]) for key in _SIZES if key in facts}
+        rows = Path(f"{stem}.steps.csv").read_text().splitlines()[1:]
+        times = np.array([float(row.partition(",")[0]) for row in rows])
+    except (OSError, TypeError, ValueError) as error:
+        message = f"the recording in {file.parent} is damaged: {error}"
+        raise make_error(DataError, "E0802", message, help="copy or record it again") from None
+    if not rows:
+        message = f"the recording in {file.parent} has no steps"
+        help = "record a longer run, without the script's own profiler"
+        raise make_error(DataError, "E0805", message, help=help)
+    early = times[: facts.get("steps_before_profile")]
+    if facts.get("device") == "cuda" and np.median(times) > np.quantile(early, 0.75):
+        times = early  # CUDA's tracing library has left the process slower.
+    is_pause = times > MIN_PAUSE * np.quantile(times, 0.95, method="lower")
+    steps = times[~is_pause]
+    source = f"mean of {count(len(steps), 'step')}"
+    if is_pause.any():
+        source += f", without {times[is_pause].sum():.3g} s of pauses"
+    return Recording(step_time=float(steps.mean()), source=source, sizes=sizes)
+
+
+def apply_recording(job: Job, trace: Trace, recording: Recording) -> tuple[Job, Recording]:
+    """Return the job as it runs without the profiler, and the recording with its profiled time."""
+    job = replace(job, size=job.size or recording.sizes.get("trainable_bytes"))
+    if trace.is_table():
+        if recording.sizes:
+            warning = (
+                "the recording has no trace, so its step times show neither layers nor "
+                "communication: record a longer run"
+            )
+            job = replace(job, warnings=(warning, *job.warnings))
+        return job, recording
+    if recording.step_time is None:
+        return replace(job, warnings=(*_warn_overhead(job, trace), *job.warnings)), recording
+    recording_with_profile = replace(recording, profiled_time=job.step_time)
+    return _remove_overhead(job, recording.step_time), recording_with_profile
+
+
+def _remove_overhead(job: Job, step_time: float) -> Job:
+    """Scale the local work so that steps take `step_time`. The network stays as measured."""
+    blocked = float(np.mean([step.duration - step.local for step in job.steps]))
+    ratio = step_time / job.step_time
+    factor = (step_time - blocked) / (job.step_time - blocked)
+    wait_factor = 1.0
+    if not 0.5 < factor / ratio < 2:  # Noise of the network can exceed all local work.
+        factor = wait_factor = ratio
+    steps = [_scale_step(step, factor, wait_factor) for step in job.steps]
+    schedule = job.schedule
+    if schedule:
+        schedule = replace(find_schedule(steps, job.workers), payloads=schedule.payloads)
+    return replace(job, steps=steps, schedule=schedule)
+
+
+def _scale_step(step: Step, factor: float, wait_factor: float) -> Step:
+    local = factor * step.local
+    return replace(
+        step,
+        duration=local + wait_factor * (step.duration - step.local),
+        local=local,
+        # The profiler slows the host, so the device's waits for it shrink first.
+        idle=max(0.0, step.idle + local - step.local) if step.on_device else factor * step.idle,
+        optimizer=(factor * step.optimizer[0], factor * step.optimizer[1]),
+        backward=factor * step.backward,
+        gradient_times=factor * step.gradient_times,
+        transfers=tuple(
+            replace(t, issued=factor * t.issued, finished=factor * t.finished)
+            for t in step.transfers
+        ),
+    )
+
+
+def _warn_overhead(job: Job, trace: Trace) -> Iterator[str]:
+    starts = trace.start_ns[(trace.part == 0) & (trace.layer == Layer.HOST) & trace.timed()]
+    if trace.origin.format != "Kineto" or len(starts) < 2:
+        return
+    idle = np.mean([step.idle for step in job.steps])
+    if job.steps[0].on_device and idle < MAX_OVERHEAD * job.step_time:
+        return  # A busy device hides a slow host.
+    options = [name for name in ("with_stack", "profile_memory") if trace.parts[0].about.get(name)]
+    cost = DETAILED_OPERATOR_COST if options else OPERATOR_COST
+    if cost * len(starts) > MAX_OVERHEAD * np.ptp(starts) * NS:
+        causes = ", ".join(["many short operators", *options])
+        yield (
+            f"the profiler probably slowed this job ({causes}): give the time of a step without "
+            "the profiler as --step-time, or use spn record"
+        )

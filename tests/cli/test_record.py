@@ -1,0 +1,119 @@
+"""``spn record`` and its recordings, without PyTorch; see also tests/verify/test_record.py."""
+
+import gzip
+import json
+import shutil
+import sys
+from pathlib import Path
+from types import SimpleNamespace
+
+import numpy as np
+import pytest
+
+from spn import calibrate, predict, read_trace
+from spn.recorder import StepTimer
+from tests.sgd.synthetic import write_job
+
+TRACES = Path(__file__).parents[1] / "data/traces"
+RECORDING = TRACES / "recording"
+TRACE = RECORDING / "rank0.pt.trace.json.gz"
+UNPROFILED = np.loadtxt(RECORDING / "rank0.steps.csv", delimiter=",", skiprows=1)[:, 0].mean()
+
+
+def add_recording(folder, times, **facts):
+    (folder / "rank0.steps.csv").write_text("\n".join(["duration_s", *map(str, times)]))
+    (folder / "rank0.recording.json").write_text(json.dumps(facts))
+
+
+def test_exit_code_and_existing_sitecustomize(spn, tmp_path, monkeypatch):
+    Path("sitecustomize.py").write_text("code = 7")
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path))
+    script = "import sys; sys.exit(sys.modules['sitecustomize'].code)"
+    done = spn("record", "-o", "run", "--", sys.executable, "-c", script, "--steps", "-o")
+    assert done.code == 7 and "no trace was written" in done.err
+    assert not list(Path("run").iterdir())
+
+
+def test_invalid_input(spn):
+    shutil.copytree(RECORDING, "run")
+    assert spn("record", "-o", "new", "--", "no-such-program").code == 2
+    assert "already holds" in spn("record", "-o", "run", "--", "python").err
+    assert "not a log" in spn("calibrate", "run/rank0.steps.csv", "--step-time", "1s").err
+    Path("run/rank0.recording.json").write_text("{")
+    assert "damaged" in spn("trace", "run").err
+
+
+def test_cuda_steps_are_timed_on_the_device_without_waiting():
+    milliseconds = iter([0, 30, 30, 80])
+
+    class Event(SimpleNamespace):
+        def record(self, stream):
+            self.time = next(milliseconds)
+
+        def query(self):
+            return self.time <= device.time
+
+        def elapsed_time(self, end):
+            return end.time - self.time
+
+    device = SimpleNamespace(type="cuda", time=40)
+    timer = StepTimer(SimpleNamespace(Event=Event, current_stream=id), device)
+    timer.add_step(timer.now())
+    timer.add_step(timer.now())
+    assert timer.collect() == [0.03]
+    device.time = 80
+    assert timer.collect() == [0.05]
+
+
+def test_overhead_is_removed_and_reported(spn):
+    events = json.loads(gzip.decompress(TRACE.read_bytes()))["traceEvents"]
+    profiled = np.mean([e["dur"] for e in events if e["name"].startswith("ProfilerStep")]) / 1e6
+    overhead = pytest.approx(profiled - UNPROFILED, abs=1e-4)
+    prediction = predict(RECORDING, workers=1, seed=1, explain=False)
+    # Twice the 95 % half-width of the simulation: the false-alarm probability is below 0.001.
+    assert prediction["step_time"][0] == pytest.approx(UNPROFILED, rel=0.02)
+    assert {a.name: a.value for a in prediction.assumptions}["profiler overhead"] == overhead
+    facts = json.loads(spn("trace", RECORDING, "--json").out)["recording"]
+    assert facts["profiler overhead"] == overhead and facts["batch size"] == 8
+    assert "profiler overhead" in spn("calibrate", RECORDING).out
+
+
+@pytest.mark.parametrize("later", [[0.13] * 40 + [60], [0.15] * 40], ids=["pause", "slower"])
+def test_size_and_time_come_from_the_recording(tmp_path, later):
+    write_job(tmp_path, gap=20, shapes=False)[0].rename(tmp_path / TRACE.name)
+    times = [0.13] * 20 + later
+    add_recording(tmp_path, times, device="cuda", steps_before_profile=20, trainable_bytes=1000)
+    values = calibrate(tmp_path).parameters
+    assert values["size"] == 1000
+    assert values["compute"] + values["update"] == pytest.approx(0.13, abs=1e-4)
+
+
+def test_given_step_time_keeps_the_network(tmp_path):
+    files = write_job(tmp_path, 2, gap=20)
+    # Without the gap, a step has 130 ms of work and 160 ms of communication.
+    corrected = predict(files, workers=2, seed=1, explain=False, step_time="290 ms")
+    assert corrected["step_time"][0] == pytest.approx(0.29, rel=0.005)
+    assert corrected.replay.modelled_local == pytest.approx(0.13, rel=1e-3)
+
+
+def test_warning_about_likely_overhead(spn):
+    trace = json.loads(gzip.decompress(TRACE.read_bytes()))
+    Path("stock.json").write_text(json.dumps({"with_stack": 1, **trace}))
+    assert "with_stack" in spn("calibrate", "stock.json").out
+    assert "slowed" not in spn("calibrate", "stock.json", "--step-time", "12ms").out
+    assert "slowed" not in str(calibrate(TRACES / "torch_gloo/plain_w1_r0.json.gz"))
+
+
+def test_lightning_folder(tmp_path):
+    shutil.copy(TRACE, tmp_path)
+    (tmp_path / "fit-profile.txt").write_text("FIT Profiler Report\n")
+    (tmp_path / "checkpoints").mkdir()
+    assert len(read_trace(tmp_path)) == len(read_trace(TRACE))
+
+
+def test_jax_folder(tmp_path):
+    for run in ("2025_01_01", "2025_01_02"):
+        folder = tmp_path / "plugins/profile" / run
+        folder.mkdir(parents=True)
+        shutil.copy(TRACE, folder / "host.trace.json.gz")
+    assert [Path(part.path).parent for part in read_trace(tmp_path).parts] == [folder]
