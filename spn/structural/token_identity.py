@@ -56,7 +56,7 @@ def check_inherited_clocks(net: Net) -> Iterator[Diagnostic]:
                     message=f"{admit.name} can refill {place} in the instant in which {t.name} "
                     f"fires, so the new token continues the old one's clock of {inherited[0]}",
                     span=admit.span,
-                    help=f"to start new clocks, make {admit.name} timed, with ~ det(0 s)",
+                    help=f"to start new clocks, make {admit.name} timed, with ~ det(0 s) servers 1",
                     severity=Severity.WARNING,
                 )
                 break
