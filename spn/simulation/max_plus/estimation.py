@@ -110,7 +110,10 @@ class Runs:
         if not (np.isfinite(durations).all() and durations.all()):
             raise NoRecursionError("a run took no time, or an infinite time")
         # In the steady state, all operations take equally long for the same number of cycles.
-        self.bias = float(abs((ends - starts).mean(axis=0) / durations.mean() - 1).max())
+        mismatch = abs((ends - starts).mean(axis=0) / durations.mean() - 1).max()
+        # A small mismatch is mostly noise, so it is added to the sampling error in quadrature.
+        error = float(2 * durations.std(ddof=1) / durations.mean()) / math.sqrt(RUNS)
+        self.bias = math.hypot(mismatch, error) - error
         measured = 3 * self.warm_up
         self.cycles = RUNS * measured
         rows = np.column_stack([durations, np.tile(measured * self.rewards, (RUNS, 1))])
