@@ -7,7 +7,7 @@ import os
 from collections.abc import Container, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from functools import cache, lru_cache
+from functools import cache, lru_cache, partial
 from pathlib import Path
 
 import numpy as np
@@ -30,6 +30,7 @@ from spn.sgd.variation import Variation, fit_variation
 from spn.sgd.workload import Table, Workload, build_workload, follow_schedule, has_dependent_passes
 
 MAX_LAYERS = 32
+MAX_CACHED_WORKERS = 64
 MAX_PIPELINE_LAYERS = 128
 COARSE_LAYERS = 12
 # Layers, and layers times workers, in a net that has places for every worker.
@@ -88,13 +89,13 @@ class Configuration:
 
     def load(self) -> Model:
         """Build the model."""
-        return load(self.file, params=self.params)
+        return _load_model(self.file, **self.params)
 
     def point(self) -> Point:
         """Return the experiment that computes the throughput."""
         return Point(
             {"mechanism": self.mechanism, "workers": self.workers},
-            self.file,
+            partial(_load_model, self.file),
             self.params,
             transform=keep_throughput,
         )
@@ -158,6 +159,23 @@ class Configuration:
         for file, text in files.items():
             write(text.encode(), file)
         return list(files)
+
+
+def _load_model(file: Path, /, **params: Setting) -> Model:
+    """Build a model. A prediction needs the same one several times, so small ones are kept."""
+    # Text in quotes names a data file, which may change like a user's model.
+    is_plain = all(
+        type(x) in (bool, int, float, str) and '"' not in str(x) for x in params.values()
+    )
+    is_small = int(str(params.get("workers", 1))) <= MAX_CACHED_WORKERS
+    if is_plain and is_small and file.is_relative_to(folder("models")):
+        return _load_cached(file, **params)
+    return load(file, params=params)
+
+
+@lru_cache(maxsize=8, typed=True)
+def _load_cached(file: Path, /, **params: Setting) -> Model:
+    return load(file, params=params)
 
 
 def align_means(inputs: Inputs, mechanism: str, workers: int) -> Inputs:
