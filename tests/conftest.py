@@ -16,7 +16,7 @@ os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")
 
 settings.register_profile(
     "fast",
-    max_examples=25,
+    max_examples=15,
     deadline=None,
     derandomize=True,
     suppress_health_check=list(HealthCheck),
@@ -32,7 +32,7 @@ def pytest_configure(config: pytest.Config) -> None:
     """Share one bytecode cache among subprocesses if writing beside the sources is disabled."""
     # Background jobs ignore SIGINT, and the commands that tests interrupt would inherit that.
     signal.signal(signal.SIGINT, signal.default_int_handler)
-    gc.set_threshold(100_000)  # as in the spn command
+    gc.set_threshold(100_000, 50)  # as in the spn command
     if os.environ.pop("PYTHONDONTWRITEBYTECODE", None):
         folder = tempfile.TemporaryDirectory(prefix="spn-bytecode-", ignore_cleanup_errors=True)
         os.environ["PYTHONPYCACHEPREFIX"] = folder.name

@@ -154,7 +154,7 @@ def test_estimates_are_judged_by_their_intervals(spn: Run) -> None:
 
 def test_undecided_expectation_exits_with_3(spn: Run) -> None:
     Path("cycle.spn").write_text(ESTIMATED.format(high=0.5))
-    done = spn("test", "cycle.spn", "--method", "simulate", "--max-seconds", "3")
+    done = spn("test", "cycle.spn", "--method", "simulate", "--max-seconds", "2")
     assert done.code == 3
     assert "2 passed, 1 undecided" in done.out
 

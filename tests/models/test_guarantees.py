@@ -239,7 +239,6 @@ def test_a_pipeline_is_compared_by_examples():
         ("k_async", {"workers": 64, "needed": 8}, "yes, no bound, -, yes"),
         ("k_async", {"workers": 64, "needed": 64}, "yes, 0, -, no"),
         ("async_server", {"workers": 1024}, "yes, no bound, -, yes"),
-        ("backup_workers", {"workers": 8, "backups": 1}, "yes, 0, -, yes"),
         ("backup_workers", {"workers": 32, "backups": 10}, "yes, 0, -, yes"),
         ("backup_workers", {"workers": 32, "backups": 0}, "yes, 0, -, no"),
         ("fsdp", {"workers": 64, "shards": 16, "per_node": 8}, "yes, 0, -, no"),

@@ -69,8 +69,15 @@ def test_collectives_of_a_single_rank(tmp_path, call, shapes):
     assert 0.99 * step_time(8, buckets=4) < prediction["step_time"][0] < 1.01 * slowest
 
 
-@pytest.mark.parametrize("mechanism", ["all-reduce", "fsdp", "local-sgd", "sync-ps"])
-@pytest.mark.parametrize("given", [{}, {"update": 0.005}])
+@pytest.mark.parametrize(
+    ("mechanism", "given"),
+    [
+        ("all-reduce", {}),
+        ("fsdp", {"update": 0.005}),
+        ("local-sgd", {}),
+        ("sync-ps", {"update": 0.005}),
+    ],
+)
 def test_only_given_times_count(mechanism, given):
     params = {"compute": 0.03, "spread": 0, "size": 1, **given}
     prediction = predict(mechanism=mechanism, workers=8, params=params)

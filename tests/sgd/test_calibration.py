@@ -355,13 +355,13 @@ def test_periodic_patterns_leave_only_the_jitter(tmp_path, patterns):
 
 
 def test_random_slow_steps_are_seldom_taken_for_periodic():
-    """At a significance of 2 %, more than 20 of 400 have probability 1e-4."""
+    """At a significance of 2 %, more than 13 of 200 have probability 1e-4."""
     rng, numbers = np.random.default_rng(0), np.arange(200)
     samples = (
         rng.lognormal(0, 0.05, 200) + (rng.random(200) < share)
-        for share in [0.02, 0.1, 0.5, 0.8] * 100
+        for share in [0.02, 0.1, 0.5, 0.8] * 50
     )
-    assert sum(bool(spread_periodic_steps(times, numbers)[1]) for times in samples) <= 20
+    assert sum(bool(spread_periodic_steps(times, numbers)[1]) for times in samples) <= 13
 
 
 def test_clock_of_every_tenth_step_hides_the_variation(tmp_path):

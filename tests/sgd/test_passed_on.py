@@ -309,10 +309,10 @@ def test_slow_steps_that_come_in_runs(table: str, run_length: int) -> None:
     assert ("come in runs" in " ".join(prediction.notes)) == (run_length > 1)
 
 
-@pytest.mark.parametrize("period", [32])
-def test_local_sgd_waits_for_runs_of_slow_steps(table: str, period: int) -> None:
+def test_local_sgd_waits_for_runs_of_slow_steps(table: str) -> None:
     """Each worker replays a random window of the log. Independent steps give over 10 % more."""
     rng = np.random.default_rng(1)
+    period = 32
     times = 0.2 * np.exp(0.2 * np.convolve(rng.normal(size=3000), np.ones(4), "valid"))
     np.savetxt(table, times, header="step_time_s", comments="")
     slowest = rng.choice(np.convolve(times, np.ones(period), "valid"), (20_000, 16)).max(axis=1)

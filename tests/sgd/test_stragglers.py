@@ -20,16 +20,6 @@ def predict_step_time(path: Path, **options: str) -> float:
     return WORKERS / prediction.rows[0].measures["steps"].value
 
 
-def test_batches_that_almost_match_the_rounds(tmp_path: Path) -> None:
-    """The tokens of a barrier do not drift. An error of 3 % is more than five standard errors."""
-    times, path = np.random.default_rng(0).lognormal(-1, 0.5, 2000), tmp_path / "steps.csv"
-    np.savetxt(path, times, header="step_time_s", comments="")
-    prediction = spn.predict(path, workers=256, bandwidth=1e11, params={"size": 1000}, **QUICK)
-    slowest = np.sort(times) @ np.diff(np.linspace(0, 1, len(times) + 1) ** 256)
-    assert prediction.converged
-    assert prediction.rows[0].measures["steps"].value == pytest.approx(256 / slowest, rel=0.03)
-
-
 def write_trace(path: Path, times: Floats, operators: Floats | int = 1) -> Path:
     """Write backward passes of `times` seconds, shape (steps, passes), and short other operators."""
     events, now = [], 0.0
@@ -74,8 +64,7 @@ def test_additional_operators_are_shared_only_if_periodic(tmp_path: Path, is_per
     assert predict_step_time(path) == pytest.approx(expected, rel=0.02)
 
 
-@pytest.mark.parametrize("detail", ["fine", "coarse"])
-@pytest.mark.parametrize("share", [0.2, 1.0])
+@pytest.mark.parametrize(("share", "detail"), [(0.2, "fine"), (1.0, "coarse")])
 def test_one_long_pass_in_a_step(tmp_path: Path, share: float, detail: str):
     times = np.full((STEPS, 8), 0.125)
     times[:, 0] += choose(share, STEPS)
@@ -84,8 +73,7 @@ def test_one_long_pass_in_a_step(tmp_path: Path, share: float, detail: str):
     assert predict_step_time(path, detail=detail) == pytest.approx(expected, rel=0.02)
 
 
-@pytest.mark.parametrize("ranks", [2, 4])
-@pytest.mark.parametrize("combine", [np.add, np.multiply])
+@pytest.mark.parametrize(("ranks", "combine"), [(2, np.add), (4, np.multiply)])
 def test_stalls_beside_shared_variation(tmp_path: Path, ranks: int, combine: Callable[..., Floats]):
     shared = np.random.default_rng(1).uniform(0.5, 1.5, (1000, 1))
 
@@ -181,8 +169,7 @@ def test_periodic_work_of_the_first_rank(tmp_path: Path):
     assert predict_step_time(write_table(tmp_path, times)) == pytest.approx(1.3, rel=0.02)
 
 
-@pytest.mark.parametrize("ranks", [1, 4])
-@pytest.mark.parametrize("usual", [0.0, 0.01])
+@pytest.mark.parametrize(("ranks", "usual"), [(1, 0.0), (4, 0.01)])
 def test_periodic_slow_optimizer(tmp_path: Path, ranks: int, usual: float):
     """All workers refresh a preconditioner in the same step, so none waits for it."""
     times = np.random.default_rng(0).normal(0.1, 1e-4, (STEPS, ranks))

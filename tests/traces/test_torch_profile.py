@@ -79,8 +79,10 @@ def test_missing_torch_is_reported(tmp_path: Path) -> None:
     )
 
 
-def test_the_recipe_of_the_readme(tmp_path: Path) -> None:
-    (recipe,) = re.findall(r"```py\n(.*?)```", (SCRIPT.parents[1] / "README.md").read_text(), re.S)
+def test_the_documented_recipe(tmp_path: Path) -> None:
+    (recipe,) = re.findall(
+        r"```py\n(.*?)```", (SCRIPT.parents[1] / "docs/how-to/traces.md").read_text(), re.S
+    )
     job = """import torch
 model, loader = torch.nn.Linear(500, 200), torch.randn(30, 64, 500)
 optimizer = torch.optim.Adam(model.parameters())

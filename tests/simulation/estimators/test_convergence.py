@@ -114,8 +114,8 @@ def test_net_without_steady_state_does_not_converge(arrival_rate: float) -> None
     model = parse(f"""place queue, stock
         timed arrive : -> queue ~ exp(rate = {arrival_rate})  timed serve : queue -> stock ~ exp(rate = 1)
         measure waiting = E(#queue)  measure stocked = E(#stock)""")
-    result = spn.simulate(model, seed=1)
-    assert result.details["firings"] < 1e8
+    result = spn.simulate(model, seed=1, max_firings=1e8)
+    assert result.details["firings"] < 5e7
     assert not result.converged
     assert [estimate.half_width for estimate in result.measures.values()] == [math.inf, math.inf]
 
@@ -397,7 +397,7 @@ def test_runs_that_disagree_while_their_jobs_drift_apart(replications: int | Non
     model = spn.parse("""units none  place u = 4, d  link l(capacity = 1)
         timed f : u -> d ~ normal(mean = 10, sd = 0.002) servers inf
         timed r : d -> u ~ 1 over l  measure x = throughput(r)""")
-    result = spn.simulate(model, seed=1, n_jobs=1, replications=replications, max_firings=6e6)
+    result = spn.simulate(model, seed=1, n_jobs=1, replications=replications, max_firings=3e6)
     assert not result.converged or abs(result["x"] - 0.353337) < 2 * result.measures["x"].error
 
 

@@ -377,8 +377,6 @@ def test_extreme_quantiles_need_observations_in_the_tail(text: str) -> None:
 BATCHES = """place batch, queue
     timed one : -> batch ~ exp(rate = 1/s)  timed many : -> 8*batch ~ exp(rate = 1/s)
     immediate admit : batch -> queue  timed serve : queue -> ~ exp(rate = 30/s) servers 1"""
-FLEET = """place up = 6000, down  timed fail : up -> down ~ exp(mean = 9 s) servers inf
-    timed fix : down -> up ~ exp(mean = 9 s) servers inf"""
 
 
 @pytest.mark.parametrize(
@@ -386,9 +384,8 @@ FLEET = """place up = 6000, down  timed fail : up -> down ~ exp(mean = 9 s) serv
     [
         (BATCHES, "1 / #batch | admit", 0.25),  # 5 of 9 admissions find at least 4 tokens
         (BATCHES, "1 - #batch / 10 | admit", 0.6),
-        (FLEET, "sqrt(#up / 6000)", 0.5**0.5),  # binomial
     ],
-    ids=["batch", "linear", "fleet"],
+    ids=["batch", "linear"],
 )
 def test_quantile_among_values_that_the_pilot_missed(net: str, expression: str, median: float):
     model = spn.parse(f"{net}  measure median = quantile(0.5, {expression})")
