@@ -151,7 +151,7 @@ def main():
     lines = [
         "# Benchmarks\n",
         f"Measured on {time.strftime('%Y-%m-%d')}: {os.cpu_count()} {platform.machine()} cores, Python {platform.python_version()}, initial load {os.getloadavg()[0]:.1f}.",
-        "`python -m tests.bench` regenerates this page.\n",
+        "`python -m tests.bench` regenerates this page. Repeated runs can differ by a factor of two.\n",
         "## Predictions\n",
         "CPU seconds of `spn predict` on one core, with advice. Unless stated otherwise, the input is the",
         "example trace with 2, 4 and 8 workers at 1 Gbit/s. The last column is the share of this",

@@ -27,14 +27,15 @@ def timed(function, *arguments, **options):
 
 def firings(path, horizon, workers=None):
     """Million firings per second. The difference of two run lengths excludes the set-up."""
+    from spn.simulation import trajectory
+
     model = spn.load(path, params={"workers": int(workers)} if workers else {})
 
     def fastest(fraction):
-        options = {"horizon": float(horizon) * fraction, "replications": 2, "engine": "compiled"}
-        runs = [timed(spn.simulate, model, seed=1, **options) for _ in range(3)]
-        return runs[0][0].details["firings"], min(seconds for _, seconds in runs)
+        runs = [timed(trajectory, model, float(horizon) * fraction, seed=1) for _ in range(3)]
+        return runs[0][0].firings, min(seconds for _, seconds in runs)
 
-    (few, before), (many, after) = fastest(0.005), fastest(0.5)
+    (few, before), (many, after) = fastest(0.01), fastest(1)
     return [(many - few) / (after - before) / 1e6]
 
 
