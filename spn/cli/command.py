@@ -111,7 +111,7 @@ class Command:
 
     def run(self) -> int:
         """Execute the command and return its exit code."""
-        raise NotImplementedError
+        raise NotImplementedError  # each subcommand overrides this
 
     def time_limit(self) -> float | None:
         """Return the seconds after which the process may be ended by force."""
@@ -270,7 +270,7 @@ class AnalysisCommand(ModelCommand):
 
     def analyse(self, options: dict[str, Any]) -> int:
         """Compute and print the result. `options` are keywords for the Python API."""
-        raise NotImplementedError
+        raise NotImplementedError  # each subcommand overrides this
 
     def time_limit(self) -> float | None:
         return self.max_seconds

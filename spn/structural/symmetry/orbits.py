@@ -33,13 +33,13 @@ def canonical(net: Net, groups: Sequence[Group]) -> Callable[[Ints], Ints]:
     def canonicalise(markings: Ints) -> Ints:
         rows = markings.copy()
         if len(rows):
-            for at, step in columns:
-                blocks = rows[:, at]
+            for place_columns, step in columns:
+                blocks = rows[:, place_columns]
                 rank = _ranks(blocks)
                 order = (
                     _least_rotation(rank, step) if step else np.argsort(rank, axis=1, kind="stable")
                 )
-                rows[:, at] = np.take_along_axis(blocks, order[:, :, None], axis=1)
+                rows[:, place_columns] = np.take_along_axis(blocks, order[:, :, None], axis=1)
         return rows
 
     return canonicalise
@@ -52,7 +52,7 @@ def _ranks(blocks: Ints) -> Ints:
         key = np.zeros(blocks.shape[:2], dtype=np.int64)
         for k, m in enumerate(radices.tolist()):
             key = key * m + blocks[:, :, k]
-        return key  # positional numbers: in lexicographic order whatever the bases are
+        return key  # mixed-radix encoding preserves lexicographic order
     _, rank = np.unique(blocks.reshape(-1, blocks.shape[2]), axis=0, return_inverse=True)
     return np.asarray(rank, dtype=np.int64).reshape(blocks.shape[:2])
 
@@ -69,8 +69,8 @@ def _least_rotation(rank: Ints, step: int) -> Ints:
         rotated = rank[:, order]
         differs = rotated != least
         first = np.argmax(differs, axis=1)
-        at = np.arange(len(rank))
-        smaller = differs[at, first] & (rotated[at, first] < least[at, first])
+        rows = np.arange(len(rank))
+        smaller = differs[rows, first] & (rotated[rows, first] < least[rows, first])
         least[smaller] = rotated[smaller]
         best[smaller] = order
     return best
