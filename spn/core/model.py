@@ -14,25 +14,13 @@ from typing import Any
 from spn.core import budget
 from spn.core.display import NotebookDisplay
 from spn.core.distributions.deterministic import Deterministic
-from spn.core.distributions.last_arrivals import CellMean
-from spn.core.distributions.leaves import leaves
 from spn.core.errors import AnalysisError, Diagnostic, ModelError, Severity, make_error
 from spn.core.expr.dimensions import NUMBER, RATE, Dimension, base_unit
 from spn.core.expr.nodes import Exact, Node, Tokens, exact
 from spn.core.expr.text import name as quote
 from spn.core.formatting import join_names
-from spn.core.measure import (
-    Average,
-    Delay,
-    Expectation,
-    Horizon,
-    Measure,
-    Passage,
-    Throughput,
-    atoms,
-    check_measures,
-)
-from spn.core.net.model import INPUT, Net, cached_by_net, timed_transitions
+from spn.core.measure import Average, Expectation, Measure, Throughput, check_measures
+from spn.core.net.model import Net
 from spn.core.source import Source, Span
 
 RECORDED_STEPS = "recorded_steps"  # the parameter in which generated files state their sample size
@@ -422,41 +410,3 @@ def shadowing_notes(model: Model, options: Mapping[str, Any]) -> list[str]:
         for name, value in options.items()
         if value is not None and name in model.overridable
     ]
-
-
-def tabulation_notes(model: Model) -> list[str]:
-    """Return a note if measures evaluate the step function that replaces a continuous CDF."""
-    measures = [
-        m.name
-        for m in model.measures
-        if any(
-            isinstance(a, Horizon)
-            or (isinstance(a, Passage | Delay) and (a.within, a.quantile) != (None, None))
-            for a in atoms(m.body)
-        )
-    ]
-    racing = _racing_transitions(model.net)
-    for t in timed_transitions(model.net) if measures or racing else ():
-        # The outcome of a race depends on the CDF too, and so does every measure.
-        if affected := [m.name for m in model.measures] if t.name in racing else measures:
-            tables = (leaf.distribution.atoms() for leaf in leaves(t.distribution))
-            if any(table and isinstance(table[0][0], CellMean) for table in tables):
-                return [
-                    f"{', '.join(affected)}: the delay of {t.name} is tabulated (a maximum of "
-                    "staggered work), so probabilities may be off by a few percent, and more in the tails"
-                ]
-    return []
-
-
-@cached_by_net
-def _racing_transitions(net: Net) -> set[str]:
-    """Return the transitions that are reset, or whose clocks compete with others."""
-    racing = {name for t in net.transitions for name in t.resets}
-    consumers: dict[str, str] = {}
-    for t in timed_transitions(net):
-        if t.priority != 1:
-            racing.add(t.name)
-        for a in t.arcs:
-            if a.kind is INPUT and consumers.setdefault(a.place, t.name) != t.name:
-                racing.update((t.name, consumers[a.place]))
-    return racing

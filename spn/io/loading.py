@@ -7,14 +7,16 @@ import stat
 import sys
 import unicodedata
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import suppress
 from dataclasses import replace
 from fractions import Fraction
 from functools import cache, lru_cache, partial
 from pathlib import Path
 from typing import Any, TextIO
 
+import numpy as np
+
 from spn.core import resources
+from spn.core.distributions.base import Floats
 from spn.core.errors import (
     DataError,
     Diagnostic,
@@ -38,7 +40,7 @@ from spn.core.source import Source
 from spn.io import TARGETS, Format, as_bytes, format_of, target_of
 from spn.io.importer import Choice
 from spn.io.plain import ExportedModel, export_warning, omission_warnings
-from spn.lang.ast import Dist, File, Include, Param, Text
+from spn.lang.ast import Dist, File, Include, Param, Text, Traits
 from spn.lang.distributions import Fitted, Resolver
 from spn.lang.elaborate import elaborate
 from spn.lang.include import Reader, resolve_includes
@@ -65,13 +67,6 @@ __all__ = [
     "source",
     "unroll_model",
 ]
-
-STEP_NOT_USED = Diagnostic(
-    code="W0202",
-    severity=Severity.WARNING,
-    message="step does not set the last pass, whose times come from the table of operations",
-    help="use a model that does not set cv, variants or fine, such as that of a coarse prediction",
-)
 
 
 def _merge_overrides(
@@ -280,6 +275,12 @@ def overridable_names(path: str | os.PathLike[str] | Source, /) -> tuple[str, ..
     return names(resolve_includes(parse_text(_read(file)), Files(file.parent)))
 
 
+def list_traits(path: Path) -> frozenset[str]:
+    """Return the words of the ``traits`` statements in a model and in the files that it imports."""
+    file = resolve_includes(parse_text(_read(path)), Files(path.parent))
+    return frozenset(w.text for s in file.statements if isinstance(s, Traits) for w in s.words)
+
+
 def list_own_declarations(path: Path) -> dict[str, str]:
     """Return the text of each overridable declaration outside the bundled models, by name."""
     file = resolve_includes(parse_text(_read(path)), Files(path.parent))
@@ -322,7 +323,6 @@ def unroll_model(
     file = parse_text(source)
     settings = _apply_fallbacks(file, base, params or {})
     files = Files(base, overrides=settings)
-    _, settings = _elaborate(file, name, settings, files)
     return source, flat(file, name=name, given=settings, resolver=files, reader=files)
 
 
@@ -392,36 +392,6 @@ def _get_value(model: Model, name: str) -> Exact:
     return next((p.value for p in model.parameters if p.name == name), Fraction(0))
 
 
-def _elaborate(
-    file: File, name: str, settings: Mapping[str, Setting], files: Files
-) -> tuple[Model, Mapping[str, Setting]]:
-    """Build a model, and return it with the settings in effect.
-
-    In the mechanism library a table of operations takes precedence over `step`. If the user has set
-    `step`, the table's variation is switched off where possible, and W0202 is added otherwise.
-    """
-    model = elaborate(file, name=name, given=settings, resolver=files, reader=files)
-    if "duration" in settings or not _get_value(model, "fine") or _get_value(model, "correlated"):
-        return model, settings
-    sources = {
-        s.name.text: s.span.source
-        for s in resolve_includes(file, files).statements
-        if isinstance(s, Param | Dist)
-    }
-    if "step" not in sources or not any(map(resources.is_bundled, sources.values())):
-        return model, settings
-    if "step" in settings:
-        is_deliberate = False
-    elif resources.is_bundled(sources["step"]):
-        return model, settings
-    else:
-        is_deliberate = sources["step"] in (sources.get("fine"), sources.get("cv"))
-    if is_deliberate or {"fine", "cv"} & settings.keys() or _get_value(model, "variants") != 1:
-        return replace(model, warnings=(*model.warnings, STEP_NOT_USED)), settings
-    settings = {**settings, "fine": FileSetting("false"), "cv": FileSetting("0")}
-    return elaborate(file, name=name, given=settings, resolver=files, reader=files), settings
-
-
 def _build_model(
     file: File,
     name: str,
@@ -432,7 +402,7 @@ def _build_model(
     requested = settings
     settings = _apply_fallbacks(file, base, settings)
     files = Files(base, bootstrap_seed, settings)
-    model, effective = _elaborate(file, name, settings, files)
+    model = elaborate(file, name=name, given=settings, resolver=files, reader=files)
     model = replace(model, warnings=(*model.warnings, *_warn_not_applied(model, requested)))
     if "accumulation" in settings and (
         isinstance(step := settings.get("step"), FileSetting)
@@ -441,10 +411,9 @@ def _build_model(
     ):
         model = replace(model, warnings=(*model.warnings, UNKNOWN_PASSES))
     sizes = {n: getattr(value, "sample_size", 0) for n, value in settings.items()}
-    if "step" in settings:  # It takes the place of this parameter of a calibration.
+    if "step" in settings:  # It takes the place of the recorded steps.
         sizes.pop("spread", None)
-    replaces_table = "step" in settings and effective is not settings
-    if not replaces_table:
+    else:
         sizes[RECORDED_STEPS] = int(_get_value(model, RECORDED_STEPS))
     model = replace(model, fixed_fits=tuple(n for n in sizes if sizes[n]))
     model = flag_extrapolation(model, [*files.sample_sizes, *sizes.values()])
@@ -459,7 +428,7 @@ def _build_model(
         variant=partial(_variant, file, name, base, settings),
         overridable=names(resolve_includes(file, files)),
         resample=partial(_build_model, file, name, base, settings) if files.sample_sizes else None,
-        reader=partial(_parse_query, file, name, base, effective),
+        reader=partial(_parse_query, file, name, base, settings),
     )
 
 
@@ -472,25 +441,13 @@ def _list_redeclarations(
     ):
         return
     declared = [s for s in file.statements if isinstance(s, Param) and not s.derived]
-    # An export lists all recorded values before their sample size, and then switches `spread` off.
+    # An export lists all recorded values before their sample size.
     exported = next((k for k, s in enumerate(declared, 1) if s.name.text == RECORDED_STEPS), 0)
-    constants = _list_imported_constants(file, base) if declared[exported:] else set()
     for s in declared[exported:]:
-        is_exported = exported and s.name.text == "spread" and not _get_value(model, "spread")
-        if not is_exported and s.name.text not in {*settings, *constants}:
+        if s.name.text not in settings:
             without = replace(file, statements=tuple(x for x in file.statements if x is not s))
             build = partial(_build_model, without, model.name, base)
             yield Override(s.name.text, settings, build, model)
-
-
-def _list_imported_constants(file: File, base: Path) -> set[str]:
-    """Return the imported ``let`` names, which a file can turn into parameters of the same value."""
-    imports = (s for s in file.statements if isinstance(s, Include))
-    statements = tuple(s for s in imports if not s.file.value.endswith(".csv"))
-    with suppress(ModelError):
-        imported = resolve_includes(replace(file, statements=statements), Files(base))
-        return {s.name.text for s in imported.statements if isinstance(s, Param) and s.derived}
-    return set()
 
 
 def _parse_query(
@@ -612,16 +569,9 @@ def export(
 # --- reading --------------------------------------------------------------------------------------
 
 REPLACED = {
-    "async_ps_tcp": "async_server",
-    "async_ps_turns": "async_server sharing=turns",
-    "async_ps_workers": "async_server sharing=ideal unfold=true",
-    "async_replicas": "async_server sharing=ideal unfold=true",
-    "async_shards": "async_server sharing=ideal shards=2",
-    "ring_rounds": "all_reduce unfold=true",
-    "stale_sync_tcp": "ssp",
-    "sync_ps_tcp": "sync_server",
-    "sync_shards": "sync_server sharing=ideal shards=2",
-    "transmission_order": "async_server sharing=ideal layers=4 order=first_use",
+    "async_server": "async_ps sharing=tcp",
+    "stale_sync": "ssp",
+    "sync_server": "sync_ps sharing=tcp",
 }
 
 
@@ -721,7 +671,7 @@ def _read_stdin(stream: TextIO) -> bytes:
 
 
 def describe_replacement(path: Path) -> str:
-    """Say what replaces a model of version 0.1.0, or return "" for any other path."""
+    """Say what replaces a model of version 0.2.0, or return "" for any other path."""
     if path.parent.name != "sgd" or path.stem not in REPLACED:
         return ""
     name, *settings = REPLACED[path.stem].split()
@@ -873,6 +823,12 @@ class Files(Resolver, Reader):
             name: tuple(Fraction(v, 10**9) for v in values[rows].tolist())
             for name, values in columns.items()
         }
+
+    def examples(self, file: Text) -> Floats:
+        from spn.traces import read_rows
+
+        columns = read_rows(self._find(file), warn=self.warnings.append)
+        return np.column_stack(list(columns.values())) / 1e9
 
     def samples(self, file: Text, options: Mapping[str, str]) -> tuple[Exact, ...]:
         from spn.traces import read

@@ -256,15 +256,34 @@ class UnitsNone(Statement):
 
 @_node(kw_only=True)
 class Param(Statement):
-    """A ``param``, or a ``let`` if ``derived``, which the caller cannot override."""
+    """A ``param``, or a ``let`` if ``derived``, which the caller cannot override.
+
+    A ``let`` with ``formals`` is a function.
+    """
 
     name: Name
     index: Index = ()
+    formals: tuple[Formal, ...] = ()
     derived: bool = False
     type: Expr
     default: Expr | None = None
     low: Expr | None = None
     high: Expr | None = None
+
+
+@_node(kw_only=True)
+class Require(Statement):
+    """``require condition : "message"``."""
+
+    condition: Expr
+    message: Text
+
+
+@_node(kw_only=True)
+class Traits(Statement):
+    """``traits word, word``."""
+
+    words: tuple[Name, ...]
 
 
 @_node(kw_only=True)
@@ -463,6 +482,7 @@ class Join(Statement):
 
     transition: Name
     arcs: tuple[ArcItem, ...]
+    over: tuple[Name, ...] = ()
     clauses: tuple[Clause, ...]
 
 
@@ -513,6 +533,14 @@ def choices(type_: Expr) -> tuple[Name, ...]:
     return words if len(words) == len(items) else ()
 
 
+def number_choices(statement: Statement) -> Iterator[tuple[int, Name]]:
+    """Yield the words that the types of a parameter or function declare, with their numbers."""
+    if isinstance(statement, Param):
+        yield from enumerate(choices(statement.type))
+        for formal in statement.formals:
+            yield from enumerate(choices(formal.type))
+
+
 def list_shape(node: Expr) -> tuple[int, ...] | None:
     """Return the lengths of nested lists, or None if those of one level differ."""
     if not isinstance(node, ListOf):
@@ -548,6 +576,7 @@ def expressions(statement: Statement) -> Iterator[Expr]:  # noqa: PLR0912
     match statement:
         case Param(type=kind, default=default, low=low, high=high):
             roots = [*_index(statement.index), kind, default, low, high]
+            roots += [formal.default for formal in statement.formals]
         case Dist(distribution=distribution):
             roots = [*_index(statement.index), distribution]
         case Link(index=index, arguments=arguments):
@@ -567,14 +596,14 @@ def expressions(statement: Statement) -> Iterator[Expr]:  # noqa: PLR0912
                 *_of_clauses(clauses),
             ]
         case Join(transition=transition, arcs=arcs, clauses=clauses):
-            roots = [*_paths((transition,)), *_of_arcs(arcs), *_of_clauses(clauses)]
+            roots = [*_paths((transition, *statement.over)), *_of_arcs(arcs), *_of_clauses(clauses)]
         case Component(formals=formals):
             roots = [e for f in formals for e in (f.type, f.default)]
         case Use(index=index, arguments=arguments):
             roots = [*_index(index), *(a.value for a in arguments)]
         case For(range=each):
             roots = [each.low, each.high]
-        case If(test=test):
+        case If(test=test) | Require(condition=test):
             roots = [test]
         case Measure(unit=unit, body=body):
             roots = [*_index(statement.index), unit, body]

@@ -78,6 +78,8 @@ class Checker(QueryChecker):
             case ast.Param():
                 with self.indexed(statement.index):
                     self._param(statement)
+            case ast.Require(condition=condition):
+                self.condition(condition, Context("a requirement"))
             case ast.Dist(name=name, distribution=distribution):
                 where = Context(f"the distribution {quoted(name.text)}")
                 with self.indexed(statement.index):
@@ -306,6 +308,9 @@ class Checker(QueryChecker):
         )
         if clause.word == "resets":
             for target in clause.names:
+                if self.scope.names_instance(target):
+                    self.scope.use(Kind.INSTANCE, target, self.report, stars=True)
+                    continue
                 symbol = self.scope.find(Kind.TRANSITION, target, self.report, stars=True)
                 if symbol is not None and symbol.immediate:
                     message = f"{quoted(target.text)} is immediate: it has no clock to reset"

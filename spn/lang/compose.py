@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from spn.core.expr.dimensions import Dimension
 from spn.core.source import position
 from spn.lang import ast, joint
 from spn.lang.check import Checker, kind_of
 from spn.lang.distributions import check_distribution
-from spn.lang.infer import Context, describe_dimension
+from spn.lang.infer import Context, Type, describe_dimension
 from spn.lang.keywords import quoted
 from spn.lang.scope import (
     FORMALS,
@@ -21,10 +21,12 @@ from spn.lang.scope import (
     Kind,
     Module,
     Report,
+    Symbol,
 )
+from spn.lang.units import UNITS
 
 MAX_INSTANCES = 40  # nesting depth
-JOINABLE = ("when", "resets")
+JOINABLE = ("when", "resets", "speed")
 ARTICLES = {
     Kind.DIST: "a distribution",
     Kind.PLACE: "a place",
@@ -40,6 +42,10 @@ def kind_of_formal(formal: ast.Formal) -> Kind:
         if isinstance(formal.type, ast.Name)
         else Kind.PARAM
     )
+
+
+def _as_parameter(formal: ast.Formal) -> ast.Param:
+    return ast.Param(name=formal.name, type=formal.type, default=formal.default, span=formal.span)
 
 
 def _find_names(node: ast.Expr) -> set[str]:
@@ -66,6 +72,8 @@ class Composition(Checker):
         match statement:
             case ast.Component():
                 self._component(statement)
+            case ast.Param(formals=formals) if formals:
+                self._definition(statement)
             case ast.Use():
                 with self.indexed(statement.index):
                     self._use(statement)
@@ -135,6 +143,46 @@ class Composition(Checker):
             else resolved.dimension
         )
 
+    # --- functions
+
+    def _definition(self, function: ast.Param) -> None:
+        """Check a function, in which its arguments hide the names of the file."""
+        scope = replace(self.scope, values=dict(self.scope.values))
+        inner = Composition(scope, self.report, types=dict(self.types))
+        for formal in function.formals:
+            name = formal.name
+            if name.text in UNITS:
+                message = f"an argument cannot be called {name.text}, which is a unit"
+                self.report.error("E0203", message, name.span, help="choose another name")
+            inner.types.pop(name.text, None)
+            inner._param(_as_parameter(formal))
+            scope.values[name.text] = Symbol(Kind.INDEX, name, -1)
+        inner.types.pop(function.name.text, None)
+        inner._param(function)
+        self.types[function.name.text] = inner.types[function.name.text]
+
+    def _call(self, node: ast.Call, where: Context) -> Type | None:
+        function = self.scope.function(node)
+        if function is None:
+            return Checker._call(self, node, where)
+        if self.scope.value(node.function, self.report) is None:
+            return None
+        for formal, argument in arguments_of(node, function, self.report):
+            if argument is not None:
+                what = f"{quoted(formal.name.text)} of {quoted(function.name.text)}"
+                self._value(formal, argument.value, Context(what))
+        return self.types.get(function.name.text)
+
+    def _value(self, formal: ast.Formal, value: ast.Expr, where: Context) -> None:
+        type_ = kind_of(formal.type)
+        if type_ is None:
+            return
+        if type_.condition:
+            self.condition(value, where)
+        else:
+            self.quantity(value, type_.dimension, where)
+            self.check_choice(formal.name, type_, value)
+
     # --- components
 
     def _component(self, statement: ast.Component) -> None:
@@ -142,7 +190,12 @@ class Composition(Checker):
         if component is None or component.statement is not statement:
             return
         before = len(self.report.errors)
-        inner = Composition(component.scope, self.report, types=component.inherit(self.types))
+        inner = Composition(
+            component.scope,
+            self.report,
+            types=component.inherit(self.types),
+            works=component.inherit(self.works),
+        )
         for formal in statement.formals:
             inner._formal(formal)
         inner._block(statement.body, IN_COMPONENT)
@@ -152,7 +205,7 @@ class Composition(Checker):
         self.scope.used |= {
             (kind, name)
             for kind, name in component.scope.used
-            if kind is Kind.PARAM and name not in own
+            if kind in (Kind.PARAM, Kind.DIST) and name not in own
         }
 
     def _formal(self, formal: ast.Formal) -> None:
@@ -161,11 +214,7 @@ class Composition(Checker):
         where = Context(f"the default of {quoted(name)}")
         self.scope.statement = formal.span
         if kind is Kind.PARAM:
-            self._param(
-                ast.Param(
-                    name=formal.name, type=formal.type, default=formal.default, span=formal.span
-                )
-            )
+            self._param(_as_parameter(formal))
         elif formal.default is None:
             return
         elif kind is Kind.DIST:
@@ -183,7 +232,7 @@ class Composition(Checker):
         component = self._resolve_component(use)
         if component is None:
             return
-        arguments = arguments_of(use, component, self.report)
+        arguments = arguments_of(use, component.statement, self.report)
         for formal, argument in arguments:
             if argument is not None:
                 self._argument(use, formal, argument.value, component)
@@ -253,15 +302,8 @@ class Composition(Checker):
         elif kind is not Kind.PARAM:
             self._node(kind, value, where)
         else:
-            type_ = kind_of(formal.type)
-            if type_ is None:
-                return
-            if type_.condition:
-                self.condition(value, where)
-            else:
-                self.quantity(value, type_.dimension, where)
-                self.check_choice(formal.name, type_, value)
-            if type_.words and component.home.scope.values is not (
+            self._value(formal, value, where)
+            if ast.choices(formal.type) and component.home.scope.values is not (
                 self.scope.outer or self.scope.values
             ):
                 self._check_order_of_words(formal, value, component)
@@ -305,8 +347,8 @@ class Composition(Checker):
             if c not in clauses:
                 help = "write it in the transition itself"
                 message = (
-                    f"`{c.word}` cannot be added to a transition: `join` has arcs, `when` and "
-                    "`resets`"
+                    f"`{c.word}` cannot be added to a transition: `join` has arcs, `over`, `when`, "
+                    "`speed` and `resets`"
                 )
                 self.report.error("E0236", message, c.span, help=help)
         self._transition(
@@ -314,7 +356,7 @@ class Composition(Checker):
                 name=name,
                 arcs=join.arcs,
                 distribution=None,
-                over=(),
+                over=join.over,
                 clauses=clauses,
                 span=join.span,
             )
@@ -322,23 +364,25 @@ class Composition(Checker):
 
 
 def arguments_of(
-    use: ast.Use, component: Component, report: Report
+    use: ast.Use | ast.Call, callee: ast.Component | ast.Param, report: Report
 ) -> list[tuple[ast.Formal, ast.Argument | None]]:
-    """Pair each component parameter with its argument or None, reporting mismatches."""
-    formals = component.statement.formals
+    """Pair each parameter with its argument or None, reporting mismatches."""
+    formals = callee.formals
+    what = "component" if isinstance(callee, ast.Component) else "function"
+    caller = use.name if isinstance(use, ast.Use) else use.function
     named = {a.name.text: a for a in use.arguments if a.name is not None}
     positional = [a for a in use.arguments if a.name is None]
-    signature = f"it takes {signature_of(component)}"
+    signature = f"it takes {signature_of(callee)}"
     declared = {f.name.text for f in formals}
     for a in use.arguments:
         if a.weight is not None or a.given is not None:
-            report.error("E0232", "a component takes values and names", a.span, help=signature)
+            report.error("E0232", f"a {what} takes values and names", a.span, help=signature)
         elif a.name is not None and a.name.text not in declared:
             near = report.nearest(a.name.text, declared)
             help = f"did you mean {quoted(near)}?" if near else signature
             report.error(
                 "E0232",
-                f"component {quoted(component.name)} has no parameter {quoted(a.name.text)}",
+                f"{what} {quoted(callee.name.text)} has no parameter {quoted(a.name.text)}",
                 a.name.span,
                 help=help,
             )
@@ -360,7 +404,7 @@ def arguments_of(
         )
         report.error(
             "E0232",
-            f"component {quoted(component.name)} has {takes}",
+            f"{what} {quoted(callee.name.text)} has {takes}",
             a.span,
             help=signature if formals else "remove it",
         )
@@ -374,16 +418,14 @@ def arguments_of(
     ]
     if missing:
         names = ", ".join(quoted(f.name.text) for f in missing)
-        report.error(
-            "E0232", f"{quoted(use.name.text)} needs {names}", use.name.span, help=signature
-        )
+        report.error("E0232", f"{quoted(caller.text)} needs {names}", caller.span, help=signature)
     return list(zip(formals, arguments, strict=True))
 
 
-def signature_of(component: Component) -> str:
-    """Format the declared signature of a component."""
-    formals = [" ".join(f.span.text.split()) for f in component.statement.formals]
-    return f"{quoted(component.name)}({', '.join(formals)})"
+def signature_of(callee: ast.Component | ast.Param) -> str:
+    """Format the declared signature of a component or function."""
+    formals = [" ".join(f.span.text.split()) for f in callee.formals]
+    return f"{quoted(callee.name.text)}({', '.join(formals)})"
 
 
 # --- which component uses which -------------------------------------------------------------------

@@ -7,7 +7,6 @@ distributions (mix, shift, scale) and those read from files (fit, empirical) are
 from __future__ import annotations
 
 import itertools
-import math
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -15,7 +14,7 @@ from functools import lru_cache
 from typing import Protocol, TypeVar
 
 from spn.core.distributions import arithmetic
-from spn.core.distributions.base import ZERO, Distribution
+from spn.core.distributions.base import ZERO, Distribution, Floats
 from spn.core.distributions.factory import build_distribution
 from spn.core.distributions.families import (
     FAMILIES,
@@ -28,7 +27,7 @@ from spn.core.distributions.families import (
 from spn.core.distributions.family import Argument, Family, Form, Parameter, Role, Shape
 from spn.core.distributions.joint import Column, SharedDraw, columns_of
 from spn.core.distributions.joint import joint as joint_distributions
-from spn.core.distributions.last_arrivals import ROW_SUFFIX, last_arrivals
+from spn.core.distributions.phases import Phases, take_part
 from spn.core.errors import Diagnostic, Severity, SpnError, closest_match
 from spn.core.expr.dimensions import DATA, NUMBER, TIME, Dimension
 from spn.core.expr.nodes import Exact, Node, Number
@@ -53,6 +52,8 @@ _USAGE = {
     "scale": "a distribution and a value: scale(distribution, factor)",
     "maximum": "a distribution and a count: maximum(distribution, n)",
     "shared": "one distribution",
+    "part": "a distribution and two fractions: part(distribution, from, to)",
+    "phases": 'a distribution and a table of steps: phases(distribution, "steps.csv")',
 }
 
 NO_MARKINGS = (
@@ -87,6 +88,9 @@ class Resolver(Protocol):
     def rows(self, file: ast.Text, options: Mapping[str, str]) -> Mapping[str, tuple[Exact, ...]]:
         """Return each operation's duration in each recorded step, in seconds."""
 
+    def examples(self, file: ast.Text) -> Floats:
+        """Return the durations in a table, shape (steps, operations), for their proportions."""
+
 
 # --- before values --------------------------------------------------------------------------------
 
@@ -95,7 +99,7 @@ def is_distribution(node: ast.Expr, inference: Inference) -> bool:
     """Return whether an expression denotes a distribution rather than a quantity."""
     if isinstance(node, ast.Conditional):
         return is_distribution(node.then, inference) or is_distribution(node.otherwise, inference)
-    if isinstance(node, ast.Call):
+    if isinstance(node, ast.Call) and not inference.scope.function(node):
         return node.function.text in DISTRIBUTIONS or node.function.text not in (
             "abs",
             "floor",
@@ -227,18 +231,16 @@ def _check_composite(
     name = node.function.text
     arguments = node.arguments
     weighted = name in ("mix", "total")
-    count = 1 if name == "shared" else 2
+    count = {"shared": 1, "part": 3}.get(name, 2)
     if weighted:
         count = max(1, len(arguments))
-    if name == "maximum" and len(arguments) in (5, 6):  # work, n, start, draw, and fractions
-        count = len(arguments)
     if len(arguments) != count or any(
         a.name or a.given or bool(a.weight) != weighted for a in arguments
     ):
         inference.report.error("E0207", f"{name}(…) takes {_USAGE[name]}", node.span)
         return None
     inside = Context(f"a part of {name}" if weighted else f"the distribution in {name}(…)")
-    for a in arguments if weighted else arguments[:1] + arguments[2:4]:
+    for a in arguments if weighted else arguments[:1]:
         if a.weight is not None:
             what = "a probability of mix" if name == "mix" else "a count of total"
             inference.quantity(a.weight, NUMBER, Context(what))
@@ -248,8 +250,11 @@ def _check_composite(
     if name in ("scale", "maximum"):
         what = "the factor of scale(…)" if name == "scale" else "the count of maximum(…)"
         inference.quantity(arguments[1].value, NUMBER, Context(what))
-        for a in arguments[4:]:
-            inference.quantity(a.value, NUMBER, Context("a fraction of maximum(…)"))
+    if name == "part":
+        for a in arguments[1:]:
+            inference.quantity(a.value, NUMBER, Context("a fraction of part(…)"))
+    if name == "phases" and not isinstance(arguments[1].value, ast.Text):
+        inference.report.error("E0207", f"phases(…) takes {_USAGE[name]}", node.span)
     return expected
 
 
@@ -505,7 +510,7 @@ class Distributions:
     def count_use(self, distribution: Distribution) -> Distribution:
         """Make a transition's distribution one use of each shared draw, however often it names it."""
         columns = columns_of(distribution) if self.draws else ()
-        if not (rows := {c.row for c in columns if c.row.removesuffix(ROW_SUFFIX) in self.draws}):
+        if not (rows := {c.row for c in columns if c.row in self.draws}):
             return distribution
         self._uses.update(rows)
 
@@ -514,7 +519,7 @@ class Distributions:
                 case SharedDraw():
                     return replace(d, column=f"use{self._uses[d.row]}")
                 case Column() if d.row in rows:
-                    return replace(d, column=f"{d.column}_{self._uses[d.row]}")
+                    return d.of(d.row, f"use{self._uses[d.row]}")
                 case Mixture():
                     return Mixture(parts=tuple((p, rename(part)) for p, part in d.parts))
                 case Scaled() | Shifted():
@@ -629,27 +634,17 @@ class Distributions:
                     node, lambda: Shifted(distribution=distribution, by=by) if by else distribution
                 )
             case "scale":
-                distribution = self.build(arguments[0].value, what)
-                by = self._number(arguments[1].value, "the factor")
-                if by == 1:
-                    return distribution
-                # Scaling by 0 gives the constant 0, as in an all-reduce with one worker.
-                if by == 0:
-                    return Deterministic(value=ZERO)
-                key = id(distribution), by.as_integer_ratio()  # a fraction hashes slowly
-                if (scaled := self._scaled.get(key)) is None:
-                    scaled = self._scaled[key] = self._try_build(
-                        node, lambda: Scaled(distribution=distribution, by=by)
-                    )
-                return scaled
+                return self._scale(node, what)
             case "maximum":
                 part = self._independent(arguments[0].value, what)
                 n = self._count(arguments[1].value)
-                return (
-                    self._try_build(node, lambda: self._last_arrival(part, n, node, what))
-                    if arguments[2:]
-                    else self._try_build(node, lambda: arithmetic.maximum(part, n))
-                )
+                return self._try_build(node, lambda: arithmetic.maximum(part, n))
+            case "part":
+                whole = self.build(arguments[0].value, what)
+                start, end = (self._number(a.value, "a fraction of part(…)") for a in arguments[1:])
+                return self._try_build(node, lambda: take_part(whole, start, end))
+            case "phases":
+                return self._load_phases(node, what)
             case "total":
                 terms = tuple(
                     (self._count(a.weight), self._independent(a.value, what))
@@ -667,19 +662,20 @@ class Distributions:
                 return self._load_empirical(node)
         return self._of_family(node, FAMILIES[name], what)
 
-    def _last_arrival(self, work: Distribution, n: int, node: ast.Call, what: str) -> Distribution:
-        """Build ``maximum(work, n, start, draw, f[, g])``, a column in the row of a shared draw."""
-        start, name, *ends = (a.value for a in node.arguments[2:])
-        draw = self.build(name, what)
-        if not isinstance(draw, SharedDraw):
-            raise ValueError("the fourth argument of maximum must name a random shared(…) draw")
-        fractions = tuple(self._number(end, "a fraction of maximum(…)") for end in ends)
-        offset = self._independent(start, what)
-        values = last_arrivals(work, n, offset, fractions)
-        self._note_lost_tail(node, work, offset)
-        if len(set(values)) == 1:
-            return build_distribution(FAMILIES["det"], {"value": values[0]})
-        return Column(row=draw.row + ROW_SUFFIX, column=draw.column, values=values)
+    def _scale(self, node: ast.Call, what: str) -> Distribution:
+        distribution = self.build(node.arguments[0].value, what)
+        by = self._number(node.arguments[1].value, "the factor")
+        if by == 1:
+            return distribution
+        # Scaling by 0 gives the constant 0, as in an all-reduce with one worker.
+        if by == 0:
+            return Deterministic(value=ZERO)
+        key = id(distribution), by.as_integer_ratio()  # a fraction hashes slowly
+        if (scaled := self._scaled.get(key)) is None:
+            scaled = self._scaled[key] = self._try_build(
+                node, lambda: Scaled(distribution=distribution, by=by)
+            )
+        return scaled
 
     def _independent(self, node: ast.Expr, what: str) -> Distribution:
         """Build a distribution that must not be correlated with any other."""
@@ -706,20 +702,6 @@ class Distributions:
         distribution = self._try_build(node, lambda: _build_cached(family.name, **arguments))
         self._note_mean(node, distribution, arguments.get("mean"))
         return distribution
-
-    def _note_lost_tail(self, node: ast.Call, *parts: Distribution) -> None:
-        """Warn if tabulating `parts` hides an infinite variance from the solvers."""
-        self.warnings += [
-            Diagnostic(
-                code="W0404",
-                message=f"{part.describe()} has an infinite variance, but this form of maximum(…) "
-                "cuts off its tail: waiting times and confidence intervals may be far too small",
-                span=node.span,
-                severity=Severity.WARNING,
-            )
-            for part in parts
-            if math.isinf(part.variance())
-        ]
 
     def _note_mean(
         self, node: ast.Call, distribution: Distribution, requested: Argument | None
@@ -769,6 +751,13 @@ class Distributions:
         fit = self._read(node, lambda: self.resolver.fit(file, options))
         self.fits.append(fit.description)
         return fit.distribution
+
+    def _load_phases(self, node: ast.Call, what: str) -> Distribution:
+        total = self._independent(node.arguments[0].value, what)
+        file = node.arguments[1].value
+        assert isinstance(file, ast.Text)
+        examples = self._read(node, lambda: self.resolver.examples(file))
+        return self._try_build(node, lambda: Phases(total=total, examples=examples))
 
     def _load_empirical(self, node: ast.Call) -> Distribution:
         file, options = file_arguments(node)

@@ -53,7 +53,7 @@ from spn.core.net.model import (
 from spn.core.resources import is_bundled
 from spn.core.source import Span
 from spn.lang import ast, parameters
-from spn.lang.check import Checker, display_unit, kind_of
+from spn.lang.check import display_unit, kind_of
 from spn.lang.compose import Composition, kind_of_formal, sort_components
 from spn.lang.distributions import Distributions, Resolver
 from spn.lang.expand import Expander, ModelTooLargeError
@@ -63,8 +63,7 @@ from spn.lang.keywords import TRANSFER_ONLY, quoted
 from spn.lang.libraries import Libraries, transitive_imports
 from spn.lang.lower import EvaluationError, Values, constant, limit_precision, lower_and_fold
 from spn.lang.overrides import Setting, Settings, apply
-from spn.lang.parameters import Declared
-from spn.lang.scope import Kind, Module, Report, Scope, declare
+from spn.lang.scope import Kind, Module, Report, Scope
 from spn.lang.studies import SweepEvaluator, check_query
 from spn.structural.lint import SourceHints, lint_net
 
@@ -132,38 +131,6 @@ def flat(
     return work.expanded, work.model(name)
 
 
-def declarations(file: ast.File) -> tuple[Declared, ...]:
-    """Return a file's parameters with defaults and ranges, ignoring other statements."""
-    report = Report()
-    scope = declare(file, report)
-    assert scope.file is not None
-    checker = Checker(scope, report)
-    values = Values()
-    declared = []
-    expansion = Expander(values, report)
-    for p in file.statements:
-        if isinstance(p, ast.Param) and checker.statement(p):
-            try:
-                dimension = checker.dimension((kind_of(p.type) or Type()).dimension)
-                d = parameters.evaluate_declaration(
-                    expansion.param(p, scope.file), values, report, dimension
-                )
-            except (EvaluationError, ModelTooLargeError):
-                continue
-            declared.append(d)
-            if d.default is not None:
-                values.numbers[d.name] = d.default
-    own = [s.span for s in file.statements if isinstance(s, ast.Param)]
-    errors = [
-        e
-        for e in report.errors
-        if e.span is None or any(p.start <= e.span.start < p.end for p in own)
-    ]
-    if errors:
-        raise ModelError(*errors)
-    return tuple(declared)
-
-
 class _Elaboration:
     """The state of one elaboration, with values in base units."""
 
@@ -200,6 +167,13 @@ class _Elaboration:
             self.library(library)
         valid = self.check(self.checker, self.home)
         for p in self.file.statements:
+            if isinstance(p, ast.Require) and id(p) in valid:
+                try:
+                    self.expansion.require(p, self.home)
+                except (EvaluationError, ModelTooLargeError):
+                    raise ModelError(
+                        *self.report.errors
+                    ) from None  # later errors would follow from it
             if isinstance(p, ast.Param):
                 self.home.numbers[p.name.text] = None
                 if id(p) in valid:
@@ -230,9 +204,11 @@ class _Elaboration:
     def check(self, checker: Composition, home: Module) -> set[int]:
         """Check a file and return the ids of its valid statements."""
         components = [c.statement for c in sort_components(home, self.report)]
-        others = [s for s in home.file.statements if not isinstance(s, ast.Param | ast.Component)]
-        params = [s for s in home.file.statements if isinstance(s, ast.Param)]
-        return {id(s) for s in [*params, *components, *others] if checker.statement(s)}
+        statements = home.file.statements
+        params = [s for s in statements if isinstance(s, ast.Param)]
+        dists = [s for s in statements if isinstance(s, ast.Dist)]
+        others = [s for s in statements if not isinstance(s, ast.Param | ast.Dist | ast.Component)]
+        return {id(s) for s in [*params, *dists, *components, *others] if checker.statement(s)}
 
     def library(self, home: Module) -> None:
         """Check the parameters and components of an import, using its default values."""
@@ -330,6 +306,8 @@ class _Elaboration:
             d, p, self.given.get(d.name), self.report, self.scope.unitless
         )
         self.values.numbers[d.name] = parameter.value
+        if d.kind == "count":
+            self.values.counts.add(d.name)
         self.parameters.append(parameter)
 
     def link(self, statement: ast.Link) -> None:
@@ -777,9 +755,7 @@ def warnings(file: ast.File, scope: Scope, net: Net) -> Iterator[Diagnostic]:
         isinstance(s, ast.Dist) and s.distribution.span.source is not s.span.source
         for s in file.statements
     )
-    words = {
-        w.text for s in file.statements if isinstance(s, ast.Param) for w in ast.choices(s.type)
-    }
+    words = {word.text for s in file.statements for _, word in ast.number_choices(s)}
     values = (Kind.PARAM, scope.values), (Kind.DIST, scope.values)
     for kind, space in (*values, (Kind.LINK, scope.links)):
         own_source = file.source if kind is Kind.LINK or not replaced else None
@@ -839,6 +815,8 @@ def _unused_parts(file: ast.File, scope: Scope) -> Iterator[Diagnostic]:
         *(c.scope.used_components for c in scope.components.values())
     )
     for component in scope.components.values():
+        if component.statement.span.source is not file.source:
+            continue
         if used and component.name not in used:
             yield _warning(
                 "W0202",

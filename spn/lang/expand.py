@@ -8,6 +8,7 @@ checked before a range is expanded.
 from __future__ import annotations
 
 import math
+import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, fields, is_dataclass, replace
@@ -18,7 +19,7 @@ from typing import Any, cast
 from spn.core import budget
 from spn.core.expr.dimensions import NUMBER, Dimension
 from spn.core.expr.nodes import BinaryOp, Exact
-from spn.core.net.model import OUTPUT, Instance, Member, Replicas
+from spn.core.net.model import FLUSH, OUTPUT, Instance, Member, Replicas
 from spn.core.source import Span, position
 from spn.lang import ast, joint
 from spn.lang.check import kind_of
@@ -124,6 +125,7 @@ class Expander:
     declared: dict[tuple[Kind, str], bool] = field(default_factory=dict)
     families: dict[tuple[Kind, str], Array] = field(default_factory=dict)
     instances: list[Instance] = field(default_factory=list)  # at the top level
+    own_places: dict[str, list[ast.Place]] = field(default_factory=dict)  # by prefix
     pending_joins: list[tuple[ast.Join, Frame]] = field(default_factory=list)
     joins: dict[str, list[Deferred]] = field(default_factory=dict)
     # The frames of the names that must exist, for each place in the text.
@@ -172,6 +174,9 @@ class Expander:
         if p.default is None:
             self.report.error("E0411", f"{quoted(p.name.text)} needs a value", p.name.span)
             raise EvaluationError
+        if p.formals:
+            home.calls[p.name.text] = {}
+            return
         checked = set()
         # After one error, further invalid constants are usually its consequences.
         report = Report() if p.derived and self.report.errors else self.report
@@ -181,11 +186,52 @@ class Expander:
             low = self._number(p.low, frame, name.text) if p.low else None
             high = self._number(p.high, frame, name.text) if p.high else None
             if (key := (value.as_integer_ratio(), low, high)) not in checked:
-                check_value(
-                    value, p, (low, high), report, node.span, f"{float(value):g}", self.values
-                )
+                check_value(value, p, (low, high), report, node.span, f"{float(value):g}")
                 checked.add(key)
             self.values.constants[name.text] = value, dimension
+
+    def require(self, statement: ast.Require, home: Module) -> None:
+        """Report a requirement that fails, with the values of the counts that it names."""
+        if self._holds(statement.condition, Frame(scope=home.scope)):
+            return
+        message = f"invalid configuration: {statement.message.value}"
+        numbers = self.values.numbers
+        named = [name for name in re.findall(r"\w+", message) if name in numbers]
+        if counts := [f"{name} = {numbers[name]}" for name in named if name in self.values.counts]:
+            message += f", got {', '.join(counts)}"
+        self.report.error("E0401", message, statement.condition.span, label="checked here")
+        raise EvaluationError
+
+    def _apply(self, function: ast.Param, call: ast.Call, caller: Frame) -> ast.Value:
+        """Evaluate a call of a function, whose arguments are constants."""
+        home = caller.scope.file
+        name = function.name.text
+        assert home is not None and function.default is not None
+        if name not in home.calls:  # its definition has an error
+            raise EvaluationError
+        inner = Frame(scope=home.scope)
+        if caller.prefix:
+            inner = Frame(scope=home.scope, prefix=".", numbers=home.numbers)
+        for formal, argument in arguments_of(call, function, self.report):
+            node = argument.value if argument else formal.default
+            assert node is not None
+            what = f"{quoted(formal.name.text)} of {quoted(name)}"
+            value = self._typed(formal.type, node, caller if argument else inner, what)
+            inner = inner.at(
+                {formal.name.text: cast("int", Fraction(value) if value % 1 else int(value))}
+            )
+        results = home.calls[name]
+        key = tuple(inner.variables.values())
+        if key not in results:
+            results[key] = self._typed(function.type, function.default, inner, quoted(name))
+        return ast.Value(results[key], _dimension_of(function.type, inner), call.span)
+
+    def _typed(self, type_: ast.Expr, node: ast.Expr, frame: Frame, what: str) -> Exact:
+        value = self._number(node, frame, what)
+        if problem := type_problem(value, "".join(type_.span.text.split())):
+            self.report.error("E0401", f"{what} = {float(value):g} is {problem}", node.span)
+            raise EvaluationError
+        return value
 
     def _definitions(
         self, s: ast.Param | ast.Dist, node: ast.Expr, frame: Frame
@@ -264,7 +310,14 @@ class Expander:
                 for place, inner in self._frames(index, frame, 1):
                     name = self._qualify(s.name, frame, place)
                     self._put(Deferred(replace(s, name=name, index=()), inner), inner)
-            case ast.Component() | ast.Import() | ast.Param() | ast.UnitsNone():
+            case (
+                ast.Component()
+                | ast.Import()
+                | ast.Param()
+                | ast.Require()
+                | ast.Traits()
+                | ast.UnitsNone()
+            ):
                 return
             case _:
                 self._put(Deferred(s, frame), frame)
@@ -280,6 +333,7 @@ class Expander:
                 flat = ast.Place(
                     name=name, initial=initial, capacity=capacity, order=item.order, span=item.span
                 )
+                self.own_places.setdefault(frame.prefix, []).append(flat)
                 self._put(ast.Places(items=(flat,), span=s.span, doc=s.doc), inner)
 
     def _qualify(self, name: ast.Name, frame: Frame, index: Index = ()) -> ast.Name:
@@ -374,7 +428,7 @@ class Expander:
         component = frame.scope.component(use)
         if component is None or component.broken:
             raise EvaluationError
-        bindings = arguments_of(use, component, self.report)
+        bindings = arguments_of(use, component.statement, self.report)
         line = position(use.span.source, use.span.start).line
         family = None
         size = self._min_size(component) if use.index else 1
@@ -432,14 +486,7 @@ class Expander:
         self, formal: ast.Formal, node: ast.Expr, where: Frame, inner: Frame
     ) -> tuple[Exact, Dimension]:
         what = f"{quoted(formal.name.text)} of {quoted(inner.prefix.rstrip('.'))}"
-        value = self._number(node, where, what)
-        type_ = kind_of(formal.type)
-        problem = type_problem(value, "".join(formal.type.span.text.split()))
-        if problem:
-            text = f"{float(value):g}"
-            self.report.error("E0401", f"{what} = {text} is {problem}", node.span)
-            raise EvaluationError
-        return value, type_.dimension if type_ is not None and not inner.scope.unitless else NUMBER
+        return self._typed(formal.type, node, where, what), _dimension_of(formal.type, inner)
 
     def _distribution(self, node: ast.Expr, where: Frame, name: str, formal: ast.Formal) -> str:
         """Return the flat name of a distribution argument.
@@ -592,6 +639,10 @@ class Expander:
 
     def _refs(self, kind: Kind, name: ast.Name, frame: Frame) -> list[ast.Name]:
         """Resolve a name or path to flat names; only ``*`` can give several."""
+        if kind is Kind.DIST and name.path and not frame.scope.home_of(name.path[0].text):
+            (element,) = self._step(kind, name.path[0], frame, "")
+            self._require(kind, ast.Name(element, name.span), frame)
+            return [ast.Name(element, name.span)]
         if not name.path:
             return [self._plain(kind, name, frame)]
         if len(name.path) == 1 and not frame.prefix:
@@ -629,6 +680,9 @@ class Expander:
         return names
 
     def _plain(self, kind: Kind, name: ast.Name, frame: Frame) -> ast.Name:
+        if kind is Kind.DIST and not frame.scope.home_of(name.text):
+            self._require(kind, name, frame)
+            return name
         argument = frame.given.get((kind, name.text)) if frame.prefix else None
         flat = (
             name if not frame.prefix else ast.Name(argument or frame.prefix + name.text, name.span)
@@ -652,7 +706,7 @@ class Expander:
             return [step.text + format_index(cast("Index", tuple(pattern)))]
         family = self.families.get((kind, before + step.text))
         matches = family.select(pattern) if family else []
-        if family and not (matches or family.has_gaps):
+        if self.complete and family and not (matches or family.has_gaps):
             indices = ", ".join("*" if i is None else str(i) for i in pattern)
             message = f"no {kind} matches {before}{step.text}[{indices}]"
             help = f"{quoted(family.name)} has {_describe_indices(family)}"
@@ -726,6 +780,8 @@ class Expander:
                 return self.expr(node.then if self._holds(test, frame) else node.otherwise, frame)
             case ast.Reduction():
                 return self._reduction(node, frame)
+            case ast.Call() if defined := frame.scope.function(node):
+                return self._apply(defined, node, frame)
             case ast.Call(function=function, arguments=arguments):
                 kinds = TARGETS.get(function.text, ())
                 expanded = tuple(self._argument(a, frame, kinds) for a in arguments)
@@ -910,7 +966,8 @@ class Expander:
         return expanded
 
     def _transition(self, s: ast.Transition, name: ast.Name, frame: Frame) -> ast.Transition:
-        arcs = self._arcs(s.arcs, frame)
+        arcs = self._arcs(s.arcs, frame) + self._reset_instances(s.clauses, frame)
+        over = [n for link in s.over for n in self._refs(Kind.LINK, link, frame)]
         clauses = self._clauses(s.clauses, frame)
         for later in self.joins.get(name.text, ()):
             join = later.statement
@@ -918,13 +975,15 @@ class Expander:
             note = self.report.instance
             self.report.instance = later.frame
             arcs += self._arcs(join.arcs, later.frame)
+            arcs += self._reset_instances(join.clauses, later.frame)
+            over += [n for link in join.over for n in self._refs(Kind.LINK, link, later.frame)]
+            self._check_join(join, s)
             if join.clauses:
                 clauses = _merge_clauses(clauses, self._clauses(join.clauses, later.frame))
             self.report.instance = note
-        if name.text in self.joins:
+        if name.text in self.joins or s.clauses:
             arcs.sort(key=lambda a: a.kind is OUTPUT)  # inputs first, as they are written
         distribution = None if s.distribution is None else self._shared_expr(s.distribution, frame)
-        over = s.over and tuple(n for link in s.over for n in self._refs(Kind.LINK, link, frame))
         if s.over and not over:
             help = "declare the link for all parameter values, or use `if` to give a delay instead"
             message = f"{quoted(name.text)} is a transfer, but `over` matches no link"
@@ -936,9 +995,29 @@ class Expander:
             name=name,
             arcs=tuple(arcs),
             distribution=distribution,
-            over=over,
-            clauses=tuple(clauses),
+            over=tuple(over),
+            clauses=tuple(c for c in clauses if c.names or c.word != "resets"),
         )
+
+    def _check_join(self, join: ast.Join, transition: ast.Transition) -> None:
+        name = quoted(transition.name.text)
+        if join.over and not transition.over:
+            self.report.error("E0236", f"{name} is no transfer, so it cannot use a link", join.span)
+        elif transition.distribution is None and any(c.word == "speed" for c in join.clauses):
+            self.report.error("E0236", f"{name} is immediate, so it has no speed", join.span)
+
+    def _reset_instances(self, clauses: Iterable[ast.Clause], frame: Frame) -> list[ast.ArcItem]:
+        """Return arcs that restore the initial marking of the instances named after ``resets``."""
+        arcs = []
+        names = (name for c in clauses if c.word == "resets" for name in c.names)
+        for name in filter(frame.scope.names_instance, names):
+            for instance in self._refs(Kind.INSTANCE, name, frame):
+                for place in self.own_places.get(f"{instance.text}.", ()):
+                    arc = ast.ArcItem(kind=FLUSH, factors=(), place=place.name, span=name.span)
+                    arcs.append(arc)
+                    if place.initial and constant(place.initial, self.values, self.report, ""):
+                        arcs.append(replace(arc, kind=OUTPUT, factors=(place.initial,)))
+        return arcs
 
     def _arcs(self, arcs: Iterable[ast.ArcItem], frame: Frame) -> list[ast.ArcItem]:
         flat: list[ast.ArcItem] = []
@@ -953,7 +1032,10 @@ class Expander:
 
     def _clause(self, c: ast.Clause, frame: Frame) -> ast.Clause:
         if c.word == "resets":
-            names = tuple(n for name in c.names for n in self._refs(Kind.TRANSITION, name, frame))
+            transitions = (name for name in c.names if not frame.scope.names_instance(name))
+            names = tuple(
+                n for name in transitions for n in self._refs(Kind.TRANSITION, name, frame)
+            )
             for n in names:
                 if n is not c.names[0]:
                     self._require(Kind.TRANSITION, n, frame, clock=True)
@@ -964,6 +1046,11 @@ class Expander:
 
 class ModelTooLargeError(Exception):
     """The expanded model exceeds a size limit. The error is already reported."""
+
+
+def _dimension_of(type_: ast.Expr, frame: Frame) -> Dimension:
+    kind = kind_of(type_)
+    return NUMBER if kind is None or frame.scope.unitless else kind.dimension
 
 
 def _compare_shape(rows: ast.ListOf, shape: tuple[int, ...], indices: Sequence[Index]) -> str:
@@ -993,16 +1080,15 @@ def _describe_indices(family: Array) -> str:
 
 
 def _merge_clauses(clauses: list[ast.Clause], more: Iterable[ast.Clause]) -> list[ast.Clause]:
-    """Merge the clauses of a ``join``, conjoining guards and concatenating resets."""
+    """Merge the clauses of a ``join``, so that all its guards, speeds and resets apply."""
     merged = {c.word: c for c in clauses}
     for c in more:
         own = merged.get(c.word)
         if own is None:
             merged[c.word] = c
         elif own.value is not None and c.value is not None:
-            merged[c.word] = replace(
-                own, value=ast.Binary(BinaryOp.AND, own.value, c.value, own.value.span)
-            )
+            op = BinaryOp.MUL if c.word == "speed" else BinaryOp.AND
+            merged[c.word] = replace(own, value=ast.Binary(op, own.value, c.value, own.value.span))
         else:
             merged[c.word] = replace(own, names=own.names + c.names)
     return list(merged.values())

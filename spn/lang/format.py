@@ -76,7 +76,11 @@ def _row(item: Statement | Remark, indent: str) -> _Row:
     flat = None if item.lead else _flat(item)
     cells = [] if item.lead else _cells(item)
     group = "transition" if item.keyword in TRANSITIONS else item.keyword
-    array = item.keyword in ("let", "param", "dist") and bool(cells) and cells[0][1].endswith("]")
+    array = (
+        item.keyword in ("let", "param", "dist")
+        and bool(cells)
+        and cells[0][1].endswith(("]", ")"))
+    )
     if array:  # Their long heads would push the values of scalars far to the right.
         group += "[]"
     if flat is None or len(indent + flat) > WIDTH:

@@ -22,6 +22,7 @@ from spn.lang.parse import parse, parse_constant
 
 LABEL_COLUMN = "name"  # describes a row for the reader and sets nothing
 MAX_IMPORTS = 200  # files
+_REDECLARABLE = (ast.Param, ast.Dist, ast.Measure, ast.Property)
 
 
 class Reader(Protocol):
@@ -89,7 +90,8 @@ class _Includes:
         positions: dict[tuple[type, str], int] = {}
         for statement in statements:
             at = len(merged)
-            if isinstance(statement, ast.Param | ast.Dist | ast.Measure | ast.Property):
+            is_constant = isinstance(statement, ast.Param) and statement.derived
+            if isinstance(statement, _REDECLARABLE) and not is_constant:
                 at = positions.setdefault((type(statement), statement.name.text), at)
             if at < len(merged) and self._replaces(statement, merged[at]):
                 merged[at] = _inherit(statement, merged[at])
@@ -227,8 +229,7 @@ def _declare_choices(statements: list[ast.Statement]) -> Iterator[ast.Statement]
     """Declare the words of a type such as ``[ideal, tcp]`` as the constants 0, 1, and so on."""
     declared: set[tuple[int, str]] = set()
     for statement in statements:
-        words = ast.choices(statement.type) if isinstance(statement, ast.Param) else ()
-        for number, word in enumerate(words):
+        for number, word in ast.number_choices(statement):
             if (number, word.text) not in declared:
                 declared.add((number, word.text))
                 yield ast.Param(

@@ -241,6 +241,10 @@ class Inference:
         symbol = self.scope.value(name, self.report)
         if symbol is None:
             return None
+        if symbol.function:
+            message = f"{quoted(name.text)} is a function"
+            self.report.error("E0204", message, name.span, help="give its arguments in parentheses")
+            return None
         if symbol.kind is Kind.DIST:
             self.report.error(
                 "E0204",
@@ -282,7 +286,9 @@ class Inference:
             self.quantity(r.low, NUMBER, where)
             self.quantity(r.high, NUMBER, where)
             taken = self.scope.values.get(name)
-            if taken is not None and self.scope.home_of(name):
+            # A library's indices must not restrict the names in the files that import it.
+            is_own = taken is not None and taken.name.span.source is r.span.source
+            if taken is not None and is_own and self.scope.home_of(name):
                 message = (
                     f"index {quoted(name)} has the name of "
                     f"a{'n' if taken.kind is Kind.INDEX else ''} {taken.kind}"

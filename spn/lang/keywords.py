@@ -9,6 +9,8 @@ PLAIN = frozenset(
     {
         "param",
         "let",
+        "require",
+        "traits",
         "dist",
         "link",
         "place",
@@ -67,7 +69,18 @@ PLAIN_CLAIMS = ("live", "bounded", "deadlock_free", "reversible")
 CLAIMS = ("always", "invariant", *PLAIN_CLAIMS, "home", "leads")
 REDUCTIONS = ("sum", "min", "max", "all", "any")  # over an index
 # Distributions with a grammar of their own.
-COMBINATORS = ("mix", "shift", "scale", "total", "maximum", "shared", "fit", "joint")
+COMBINATORS = (
+    "mix",
+    "shift",
+    "scale",
+    "total",
+    "maximum",
+    "shared",
+    "part",
+    "phases",
+    "fit",
+    "joint",
+)
 
 
 # w[2].idle

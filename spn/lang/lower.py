@@ -51,6 +51,7 @@ class Values:
     """The values of parameters and the bodies of measures, by name."""
 
     numbers: dict[str, Exact] = field(default_factory=dict)
+    counts: set[str] = field(default_factory=set)  # the parameters of type count
     # `let` constants and elements of array parameters, which expansion substitutes.
     constants: dict[str, tuple[Exact, Dimension] | None] = field(default_factory=dict)
     bodies: dict[str, Node] = field(default_factory=dict)

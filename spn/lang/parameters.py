@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from dataclasses import dataclass, field
 from fractions import Fraction
 from numbers import Integral, Real
@@ -178,13 +177,8 @@ def check_value(
     report: Report,
     span: Span | None,
     text: str = "",
-    values: Values | None = None,
 ) -> None:
-    """Check a value's type and range, or report an error and raise EvaluationError.
-
-    The comment of a ``let`` states a requirement. It becomes the message, with the ``values`` of
-    the parameters that it names.
-    """
+    """Check a value's type and range, or report an error and raise EvaluationError."""
     value_text = text or (span.text if span is not None else "")
     problem = type_problem(value, _kind(p))
     (low, high) = limits
@@ -193,18 +187,6 @@ def check_value(
         problem = f"outside its range {p.low.span.text}..{p.high.span.text}"
         if _kind(p) == "count" and {type(p.low), type(p.high)} != {ast.Number}:
             problem += f", here {low}..{high}"
-    if problem and p.derived and p.doc:
-        numbers = values.numbers if values else {}
-        given = ", ".join(
-            f"{name} = {numbers[name]}"
-            for name in re.findall(r"`(\w+)`", p.doc)
-            if name in numbers and numbers[name] % 1 == 0
-        )
-        message = f"invalid configuration: {' '.join(p.doc.split()).removesuffix('.')}"
-        report.error(
-            "E0401", message + (f", got {given}" if given else ""), span, label="checked here"
-        )
-        raise EvaluationError
     if problem:
         report.error(
             "E0401",

@@ -321,6 +321,21 @@ class _Builder(lark.Transformer[Token, Any]):
             doc=self._doc(keyword),
         )
 
+    def function(self, parts: list[Part]) -> ast.Param:
+        keyword, name, formals, *rest = parts
+        return replace(self.param([keyword, name, *rest]), formals=formals)
+
+    def require(self, parts: list[Part]) -> ast.Require:
+        keyword, condition, string = parts
+        message = ast.Text(str(string)[1:-1], self._span([string]))
+        return ast.Require(
+            condition=condition, message=message, span=self._span(parts), doc=self._doc(keyword)
+        )
+
+    def traits(self, parts: list[Part]) -> ast.Traits:
+        words = tuple(map(self._name, parts[1:]))
+        return ast.Traits(words=words, span=self._span(parts), doc=self._doc(parts[0]))
+
     def default(self, parts: list[Part]) -> tuple[str, ast.Expr]:
         return "default", parts[0]
 
@@ -563,10 +578,16 @@ class _Builder(lark.Transformer[Token, Any]):
     def join(self, parts: list[Part]) -> ast.Join:
         keyword, name, inputs, outputs, *clauses = parts
         arcs = inputs + outputs
-        last = max(self._end(p) for p in (name, *arcs, *clauses))
+        over = clauses.pop(0) if clauses and isinstance(clauses[0], tuple) else ()
+        last = max(self._end(p) for p in (name, *arcs, *over, *clauses))
         span = Span(self.source, self._start(keyword), last)
         return ast.Join(
-            transition=name, arcs=arcs, clauses=tuple(clauses), span=span, doc=self._doc(keyword)
+            transition=name,
+            arcs=arcs,
+            over=over,
+            clauses=tuple(clauses),
+            span=span,
+            doc=self._doc(keyword),
         )
 
     def immediate(self, parts: list[Part]) -> ast.Transition:

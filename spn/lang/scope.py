@@ -12,12 +12,13 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import TypeVar
 
+from spn.core.distributions.families import FAMILIES
 from spn.core.errors import Diagnostic, closest_match
 from spn.core.expr.dimensions import Dimension
 from spn.core.expr.nodes import Exact
 from spn.core.source import Span
 from spn.lang import ast
-from spn.lang.keywords import quoted
+from spn.lang.keywords import COMBINATORS, FUNCTIONS, MEASURES, quoted
 from spn.lang.units import UNITS, is_unit
 
 
@@ -93,6 +94,7 @@ class Symbol:
     branches: tuple[tuple[int, int], ...] = ()  # the enclosing `if` branches
     use: ast.Use | None = None  # of an instance
     order: int = -1
+    function: ast.Param | None = None
 
 
 @dataclass(slots=True)
@@ -126,6 +128,8 @@ class Module:
     scope: Scope
     libraries: Mapping[str, Module] = field(default_factory=dict)
     numbers: dict[str, tuple[Exact, Dimension] | None] = field(default_factory=dict)
+    # The results of each valid function, by its arguments.
+    calls: dict[str, dict[tuple[int, ...], Exact]] = field(default_factory=dict)
 
 
 @dataclass(slots=True)
@@ -149,12 +153,14 @@ class Scope:
     unitless: bool = False
     used: set[tuple[Kind, str]] = field(default_factory=set)
     statement: Span | None = None  # the one being read
+    in_constant: bool = False  # whether it is evaluated with the parameters, before all others
     orders: dict[int, int] = field(default_factory=dict)  # id of a top-level statement -> number
     order: int = -1  # number of the top-level statement being read
 
     def enter(self, statement: ast.Statement) -> None:
         """Make a statement the one being read."""
         self.statement = statement.span
+        self.in_constant = isinstance(statement, ast.Param | ast.Require)
         self.order = self.orders.get(id(statement), self.order)
 
     def space(self, kind: Kind) -> dict[str, Symbol]:
@@ -198,10 +204,15 @@ class Scope:
         symbol = self.values.get(name.path[0].text) if len(name.path) == 1 else None
         return symbol is not None and symbol.rank > 0
 
+    def function(self, call: ast.Call) -> ast.Param | None:
+        """Return the ``let`` that a call refers to, or None for a built-in function."""
+        symbol = self.values.get(call.function.text)
+        return None if symbol is None else symbol.function
+
     def home_of(self, name: str) -> bool:
         """Return whether a value is declared in this scope rather than inherited."""
         symbol = self.values[name]
-        return not (self.outer and symbol.kind is Kind.PARAM and self.outer.get(name) is symbol)
+        return self.outer.get(name) is not symbol
 
     def component(self, use: ast.Use) -> Component | None:
         """Return the component that a ``use`` refers to, or None."""
@@ -226,6 +237,10 @@ class Scope:
             scope = inner.scope
         return steps[-1].text in scope.space(kind)
 
+    def names_instance(self, name: ast.Name) -> bool:
+        """Return whether a name after ``resets`` is that of an instance, not of a transition."""
+        return self.leads_to(Kind.INSTANCE, name) and not self.leads_to(Kind.TRANSITION, name)
+
     def value(self, name: ast.Name, report: Report) -> Symbol | None:
         """Look up a parameter, distribution or measure, which must be declared before use."""
         step = name.path[0] if name.path else ast.Step(name.text, (), name.span)
@@ -239,6 +254,11 @@ class Scope:
             return None
         if symbol.kind is Kind.PARAM and symbol.rank and symbol.order == self.order:
             return symbol  # an element may depend on earlier elements of its array
+        if symbol.kind is Kind.PARAM and symbol.order > self.order:
+            # Imports and redeclarations move statements, but parameters get their values first.
+            is_written_below = _is_above(name, symbol.name)
+            if not (self.in_constant or is_written_below):
+                return symbol
         # An override has its own source text, so use the position of the statement it replaces.
         inside = self.statement is None or name.span.source is self.statement.source
         at = name.span.start if inside or self.statement is None else self.statement.start
@@ -253,14 +273,18 @@ class Scope:
         return symbol
 
     def _where_to_declare(self, name: ast.Name, symbol: Symbol) -> str:
-        declared = symbol.name.span
-        is_above = declared.source is name.span.source and declared.start < name.span.start
-        if is_above and symbol.order > self.order:  # only a redeclaration moves a statement up
+        if (
+            _is_above(symbol.name, name) and symbol.order > self.order
+        ):  # only a redeclaration moves a statement up
             return (
                 "declare it above the import: a redeclaration takes the position of the imported "
                 "declaration that it replaces"
             )
         return "declare it above"
+
+
+def _is_above(first: ast.Name, second: ast.Name) -> bool:
+    return first.span.source is second.span.source and first.span.start < second.span.start
 
 
 def _find_path(
@@ -437,6 +461,7 @@ def _declare_component(component: Component, file: Scope, report: Report) -> Non
     statement = component.statement
     inner.outer = file.values
     inner.within = True
+    inner.file = component.home
     inner.order = file.orders[id(statement)]
     inner.unitless = file.unitless
     inner.libraries = file.libraries
@@ -452,7 +477,7 @@ def _declare_component(component: Component, file: Scope, report: Report) -> Non
     )
     _check_link_names(inner, report)
     for name, symbol in file.values.items():
-        if symbol.kind is Kind.PARAM:
+        if symbol.kind in (Kind.PARAM, Kind.DIST):
             inner.values.setdefault(name, symbol)
 
 
@@ -499,6 +524,7 @@ def _declare_all(
 def _declare_one(statement: ast.Statement, scope: Scope, block: Block, report: Report) -> None:
     immediate = isinstance(statement, ast.Transition) and statement.distribution is None
     used = statement if isinstance(statement, ast.Use) else None
+    function = statement if isinstance(statement, ast.Param) and statement.formals else None
     for kind, name, index in _declarations(statement):
         missing = [
             i
@@ -519,7 +545,15 @@ def _declare_one(statement: ast.Statement, scope: Scope, block: Block, report: R
                 help=f"an array is written {example}",
             )
         symbol = Symbol(
-            kind, name, statement.span.end, immediate, len(index), block.branches, used, scope.order
+            kind,
+            name,
+            statement.span.end,
+            immediate,
+            len(index),
+            block.branches,
+            used,
+            scope.order,
+            function,
         )
         _add(scope, symbol, report)
 
@@ -595,6 +629,9 @@ def _add(scope: Scope, symbol: Symbol, report: Report) -> None:
             name.span,
             help="choose another name; places, transitions and links may be called so",
         )
+    if symbol.function and name.text in (*FUNCTIONS, *MEASURES, *COMBINATORS, *FAMILIES):
+        message = f"{name.text} is a built-in function"
+        report.error("E0203", message, name.span, help="choose another name")
     space = scope.space(symbol.kind)
     earlier = space.setdefault(name.text, symbol)
     if earlier is not symbol and not _exclusive(earlier, symbol):

@@ -153,6 +153,8 @@ class _Spacing:
             text in ("=", "in", ",") and self.region == "type" and (token.kind == "mark" or keyword)
         ):
             self.region = "head" if text == "," else "value"
+        elif text == ":" and self.keyword == "let":  # after an argument with a default
+            self.region = "head"
 
     def _advance(self, token: Piece, keyword: bool) -> None:
         text = token.text
@@ -202,7 +204,7 @@ class _Spacing:
             case "*":
                 return self._tight_product()
             case ":":
-                return self.depth > 0 and self.keyword != "component"
+                return self.depth > 0 and self.keyword not in ("component", "let")
             case "/":
                 return self._tight_quotient(at)
         return False

@@ -240,6 +240,8 @@ def _param(p: ast.Param) -> str:
         else f" in {_operand(p.low, _SUM)}..{_operand(p.high, _SUM)}"
     )
     head = f"{'let' if p.derived else 'param'} {write(p.name)}{_index(p.index)}"
+    if p.formals:
+        head += f"({_list(p.formals)})"
     return f"{head} : {_operand(p.type, _PRODUCT)}{default}{bounds}"
 
 
@@ -291,6 +293,12 @@ def _clause(c: ast.Clause) -> str:
     if c.names:
         return f"{c.word} {_list(c.names)}"
     return f"{c.word} {'inf' if c.value is None else write(c.value)}"
+
+
+def _join(join: ast.Join) -> str:
+    over = f" over {_list(join.over)}" if join.over else ""
+    clauses = "".join(f" {write(c)}" for c in join.clauses)
+    return f"join {write(join.transition)} : {_arcs(join.arcs)}{over}{clauses}"
 
 
 def _transition(t: ast.Transition) -> str:
@@ -405,6 +413,8 @@ RULES: dict[type, Rule] = {
     ast.FromTo: _from_to,
     ast.UnitsNone: lambda s: "units none",
     ast.Param: _param,
+    ast.Require: lambda s: f"require {write(s.condition)} : {write(s.message)}",
+    ast.Traits: lambda s: f"traits {_list(s.words)}",
     ast.Dist: lambda s: f"dist {write(s.name)}{_index(s.index)} = {write(s.distribution)}",
     ast.Link: lambda s: f"link {write(s.name)}{_index(s.index)}({_list(s.arguments)})",
     ast.Place: _place,
@@ -425,8 +435,6 @@ RULES: dict[type, Rule] = {
     ast.Import: lambda s: f"import {write(s.file)} as {write(s.name)}",
     ast.For: lambda s: f"for {write(s.range)} {_block(s.body)}",
     ast.If: _if,
-    ast.Join: lambda s: (
-        f"join {write(s.transition)} : {_arcs(s.arcs)}" + "".join(f" {write(c)}" for c in s.clauses)
-    ),
+    ast.Join: _join,
     ast.File: _file,
 }

@@ -14,7 +14,7 @@ from spn.core.errors import AnalysisError, SpnError, closest_match, make_error
 from spn.core.formatting import join_names
 from spn.core.keywords import strict_keywords
 from spn.core.measure import Delay, Quantile, Reward, Sojourn, atoms
-from spn.core.model import Model, check_overrides, shadowing_notes, tabulation_notes, validate_model
+from spn.core.model import Model, check_overrides, shadowing_notes, validate_model
 from spn.core.provenance import digest, provenance
 from spn.core.result import Result, with_missing
 from spn.simulation.checkpoint import Identity, identity, open_checkpoint, read_seed
@@ -227,7 +227,6 @@ def simulate(  # noqa: PLR0913
         result = replace(result, provenance=replace(result.provenance, digest=digest(model)))
     notes = (
         *option_notes,
-        *tabulation_notes(model),
         *(backend.notes if backend is not None else ()),
         *(store.notes(done=result.converged) if store is not None else ()),
     )

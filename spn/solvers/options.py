@@ -9,12 +9,11 @@ from typing import Any
 
 from spn.core.errors import AnalysisError, make_error
 from spn.core.measure import Horizon, Passage, measure_rewards
-from spn.core.model import Model, shadowing_notes, tabulation_notes
+from spn.core.model import Model, shadowing_notes
 from spn.core.result import Result
 from spn.solvers.base import unused_option_note
 from spn.solvers.ctmc.solver import CTMCSolver
 from spn.solvers.methods import CHAIN_OPTIONS, METHODS
-from spn.solvers.simulation import Simulation
 
 # These prescribe how to compute or report. The others are targets and limits, which any method can meet.
 _PRESCRIPTIVE = (
@@ -99,6 +98,4 @@ def with_notes(result: Result, model: Model, options: Mapping[str, Any]) -> Resu
             unused.append("tolerance")
     notes = [unused_option_note(name, result.method) for name in unused]
     notes += shadowing_notes(model, options)
-    if result.method != Simulation.name:  # the simulator adds them itself
-        notes += tabulation_notes(model)
     return replace(result, notes=tuple(dict.fromkeys((*result.notes, *notes)))) if notes else result

@@ -25,8 +25,6 @@ from spn.core.distributions.arithmetic import is_truncated
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.families import Uniform
 from spn.core.distributions.histogram import atom_values
-from spn.core.distributions.joint import Column
-from spn.core.distributions.last_arrivals import ROW_SUFFIX
 from spn.core.distributions.leaves import leaves
 from spn.core.distributions.triangular import Triangular
 from spn.core.errors import AnalysisError
@@ -115,7 +113,7 @@ def _check_fairness(
     net: Net, properties: dict[int, Property], limits: Limits, checker: GraphChecker | None
 ) -> Iterator[tuple[int, Verdict]]:
     """Carry liveness over from the untimed net if the delays cannot starve a transition."""
-    if checker is None or any(_is_tabulated(t.distribution) for t in timed_transitions(net)):
+    if checker is None or any(is_truncated(t.distribution) for t in timed_transitions(net)):
         return
     for i, p in properties.items():
         if (
@@ -180,7 +178,7 @@ def _delay_range(t: Timed) -> tuple[tuple[float | Fraction, int], ...] | None:
     """
     scale = constant(fold(t.scale))
     speed = constant(fold(t.speed))
-    if t.transfer or not scale or not speed or _is_tabulated(t.distribution):
+    if t.transfer or not scale or not speed or is_truncated(t.distribution):
         return None
     ends: list[tuple[float | Fraction, int]] = []
     for leaf in leaves(t.distribution):
@@ -209,18 +207,12 @@ def _find_support(distribution: Distribution) -> list[float | Fraction]:
     return [y if float(y) == x else exact(x) for x, y in zip(ends, simple, strict=True)]
 
 
-def _is_tabulated(distribution: Distribution) -> bool:
-    """Return whether a delay can take values that its table lacks, so that this proves nothing."""
-    columns = (x.distribution for x in leaves(distribution) if isinstance(x.distribution, Column))
-    return is_truncated(distribution) or any(ROW_SUFFIX in column.row for column in columns)
-
-
 def _check_schedule(
     net: Net, properties: dict[int, Property], limits: Limits, _: GraphChecker | None
 ) -> Iterator[tuple[int, Verdict]]:
     """Decide properties on the graph of markings and remaining delays."""
     delays = {t.distribution for t in timed_transitions(net)}
-    if any(d.atoms() is None or _is_tabulated(d) for d in delays):
+    if any(d.atoms() is None or is_truncated(d) for d in delays):
         return
     if correlated_rows(net) or find_distinct_tokens(net):
         return

@@ -7,7 +7,9 @@ from spn.lang.units import UNITS
 from spn.lang.write import decimal
 
 STATEMENTS = {
-    "let": "a derived constant: `let half : count = n div 2`",
+    "let": "a derived constant or function: `let half(n : count) : count = n div 2`",
+    "require": 'a condition on parameters: `require n mod 2 == 0 : "n must be even"`',
+    "traits": "words that describe the model to other tools: `traits synchronous`",
     "param": "a constant that the caller may change: `param n : count = 4 in 1..64`",
     "dist": "a distribution under a name: `dist step = exp(mean = 3 ms)`",
     "link": "a network link shared by transfers: `link up(capacity = 10 Gbit/s)`",

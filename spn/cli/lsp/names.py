@@ -106,7 +106,10 @@ class Region:
 
 
 def _visible_in_components(symbol: Symbol) -> bool:
-    return symbol.kind == "parameter" or symbol.space in (Space.COMPONENT, Space.LIBRARY)
+    return symbol.kind in ("parameter", "distribution") or symbol.space in (
+        Space.COMPONENT,
+        Space.LIBRARY,
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -173,7 +176,7 @@ class _Reader:
             match s:
                 case ast.Param(name=name):
                     self.add("parameter", Space.VALUE, name, s, region, s.doc)
-                    for word in ast.choices(s.type):
+                    for _, word in ast.number_choices(s):
                         self.add("parameter", Space.VALUE, word, s, region, s.doc)
                 case ast.Include() if included := self.importer(s):
                     region.names = included.region.names | region.names
@@ -252,6 +255,7 @@ class _Reader:
             case ast.Join(transition=transition):
                 self.name(transition, (Space.TRANSITION,), region)
                 self.arcs(s, region)
+                self.each(s.over, (Space.LINK,), region)
             case ast.Use():
                 self.use(s, region)
             case ast.Sweep(axes=axes):
@@ -263,6 +267,12 @@ class _Reader:
                 for setting in where:
                     self.name(setting.name, (Space.VALUE,), region)
                     self.expression(setting.value, region)
+            case ast.Param(formals=formals) if formals:
+                inner = Region(of=region.of, parent=region)
+                for formal in formals:
+                    self.expressions((formal.default,), inner)
+                    self.add("component parameter", Space.VALUE, formal.name, formal, inner)
+                self.expressions((s.default,), inner)
             case ast.Param():
                 self.expressions((s.default, s.low, s.high), self.index_region(s.index, region))
             case ast.Dist(distribution=body) | ast.Measure(body=body):
@@ -280,7 +290,7 @@ class _Reader:
         for clause in s.clauses:
             self.expressions((clause.value,), region)
             if clause.word == "resets":
-                self.each(clause.names, (Space.TRANSITION,), region)
+                self.each(clause.names, (Space.TRANSITION, Space.INSTANCE), region)
 
     def use(self, s: ast.Use, region: Region) -> None:
         component, _ = self.component(s, region, note=True)
@@ -418,6 +428,9 @@ class _Reader:
             case ast.Reduction(body=body, ranges=ranges):
                 self.expression(body, self.index_region(ranges, region))
             case ast.Call(function=function, arguments=arguments):
+                symbol = region.find(Space.VALUE, function.text)
+                if symbol and isinstance(symbol.node, ast.Param) and symbol.node.formals:
+                    self.name(function, (Space.VALUE,), region)
                 self.arguments(
                     arguments, region, tuple(_SPACES[k] for k in TARGETS.get(function.text, ()))
                 )

@@ -14,7 +14,6 @@ import numpy as np
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.family import cumulative
 from spn.core.distributions.joint import Column
-from spn.core.distributions.last_arrivals import CellMean
 from spn.core.distributions.leaves import Leaf, leaves
 from spn.core.expr.evaluate import UndefinedError, evaluate, fold
 from spn.core.expr.nodes import ONE, Exact, Node, Number, constant, exact, places_of, walk
@@ -387,8 +386,6 @@ def _denominator(
 def _leaf_denominator(
     leaf: Leaf, factor: Exact, cache: dict[tuple[int, Exact, Exact, Exact], int | None]
 ) -> int | None:
-    if (atoms := leaf.distribution.atoms()) and isinstance(atoms[0][0], CellMean):
-        return None
     key = (
         (id(leaf.distribution.marginal), leaf.scale, leaf.shift, factor)
         if isinstance(leaf.distribution, Column)

@@ -73,7 +73,7 @@ class Column(Distribution):
 
     def of(self, row: str, column: str = "") -> Column:
         """Return the same values bound to another cursor, optionally under another name."""
-        return _rebind(self, row, column or self.column)
+        return make_column(row, column or self.column, self.values, self.marginal)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -154,18 +154,11 @@ def joint(row: str, columns: Mapping[str, Sequence[Exact]]) -> dict[str, Column]
     }
 
 
-def _rebind(column: Column, row: str, name: str) -> Column:
-    """Copy a column for another cursor, sharing the large value arrays."""
-    copy = object.__new__(Column)
-    assign(
-        copy,
-        row=row,
-        column=name,
-        values=column.values,
-        marginal=column.marginal,
-        sample_size=column.sample_size,
-    )
-    return copy
+def make_column(row: str, name: str, values: tuple[Exact, ...], marginal: Distribution) -> Column:
+    """Return a column whose marginal distribution is already known, without copying either."""
+    column = object.__new__(Column)
+    assign(column, row=row, column=name, values=values, marginal=marginal, sample_size=0)
+    return column
 
 
 def _quote(name: str) -> str:

@@ -49,6 +49,8 @@ _RESERVED: Final = frozenset(
     | {
         "property",
         "sweep",
+        "require",
+        "traits",
         "units",
         "flush",
         "join",

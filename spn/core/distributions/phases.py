@@ -1,0 +1,160 @@
+"""A duration that consists of consecutive phases, and the time taken by a part of it.
+
+A slow training step is not equally slow in all layers: a stall of the input falls into the first.
+:class:`Phases` keeps this by dividing each draw like a recorded step that was about as slow.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from fractions import Fraction
+from functools import cached_property, lru_cache
+from typing import ClassVar
+
+import numpy as np
+
+from spn.core.distributions.base import ZERO, Distribution, Floats, Style
+from spn.core.distributions.families import Deterministic, Scaled
+from spn.core.distributions.family import assign
+from spn.core.distributions.histogram import Histogram
+from spn.core.distributions.joint import Column, SharedDraw, make_column
+from spn.core.distributions.random import Source
+from spn.core.expr.nodes import Exact
+
+QUANTILES = 4096  # of the total, which the table of parts has as its rows
+FITTING_ROUNDS = 20
+
+
+@dataclass(frozen=True, kw_only=True, eq=False)
+class Phases(Distribution):
+    """The distribution ``total``, with examples of how its draws are divided.
+
+    Parameters
+    ----------
+    total : Distribution
+        The sum of all phases. On its own, this object is that distribution.
+    examples : ndarray, shape (steps, phases)
+        Recorded durations, of which only the proportions and the order of the sums matter. With 10
+        steps, the slowest tenth of the draws is divided like the slowest step.
+    """
+
+    total: Distribution
+    examples: Floats
+    family: ClassVar[str] = "phases"
+    __eq__ = object.__eq__
+    __hash__ = object.__hash__
+
+    def __post_init__(self) -> None:
+        if (self.examples < 0).any() or not (self.examples.sum(axis=1) > 0).all():
+            raise ValueError("every step of phases needs durations that add up to more than 0")
+        assign(self, sample_size=self.total.sample_size)
+
+    @cached_property
+    def elapsed(self) -> Floats:
+        """The time at the start and at the end of each phase, shape (phases + 1, QUANTILES)."""
+        levels = (np.arange(QUANTILES) + 0.5) / QUANTILES
+        totals = np.array(self.total.quantile(levels), dtype=np.float64)
+        # The last row stands for the whole tail, so it gets what the mean still lacks.
+        totals[-1] += max(0.0, QUANTILES * self.total.mean() - totals.sum())
+        ranked = self.examples[np.argsort(self.examples.sum(axis=1))]
+        example = (levels * len(ranked)).astype(np.intp)
+        shares = _fit_shares(ranked, np.bincount(example, totals, len(ranked)))
+        ends = np.cumsum(shares, axis=1)[example].T * totals
+        return np.vstack([np.zeros(QUANTILES), ends])
+
+    @cached_property
+    def _progress(self) -> Floats:
+        means = np.append(0.0, np.cumsum(self.examples.mean(axis=0)))
+        return np.asarray(means / means[-1])
+
+    def time_until(self, fraction: float) -> Floats:
+        """Return when this fraction of the mean work is done, shape (QUANTILES,)."""
+        last = len(self._progress) - 1
+        position = float(np.interp(fraction, self._progress, np.arange(last + 1)))
+        phase = min(int(position), last - 1)
+        start, end = self.elapsed[phase : phase + 2]
+        return np.asarray(start + (position - phase) * (end - start))
+
+    def components(self) -> tuple[tuple[float, Exact, Exact, Distribution], ...]:
+        return ((1.0, Fraction(1), ZERO, self.total),)
+
+    def mean(self) -> float:
+        return self.total.mean()
+
+    def variance(self) -> float:
+        return self.total.variance()
+
+    def cdf(self, x: Floats | float) -> Floats:
+        return self.total.cdf(x)
+
+    def survival(self, x: Floats | float) -> Floats:
+        return self.total.survival(x)
+
+    def quantile(self, p: Floats | float) -> Floats:
+        return self.total.quantile(p)
+
+    def draw(self, rng: Source) -> float:
+        return self.total.draw(rng)
+
+    def atoms(self) -> tuple[tuple[Exact, float], ...] | None:
+        return self.total.atoms()
+
+    def spelling(self, style: Style) -> str:
+        return self.total.spelling(style)
+
+
+def _fit_shares(examples: Floats, weights: Floats) -> Floats:
+    """Return each example's shares by phase, adjusted so that the phases keep their proportions.
+
+    `weights` is the time that is divided like each example. The method is iterative proportional
+    fitting (Deming and Stephan 1940, doi:10.1214/aoms/1177731829).
+    """
+    wanted = examples.sum(axis=0)
+    shares: Floats = examples / examples.sum(axis=1, keepdims=True)
+    for _ in range(FITTING_ROUNDS):
+        actual = weights @ shares
+        shares *= np.divide(wanted, actual, out=np.ones_like(wanted), where=actual > 0)
+        shares /= shares.sum(axis=1, keepdims=True)
+    return shares
+
+
+def take_part(distribution: Distribution, start: Exact, end: Exact) -> Distribution:
+    """Return the time for the work between two fractions of a draw.
+
+    This is ``end - start`` times the draw, unless the distribution has phases. Parts of a shared
+    draw remain correlated.
+    """
+    if not 0 <= start <= end <= 1:
+        got = f"{float(start):g} and {float(end):g}"
+        raise ValueError(f"part needs two fractions that increase from 0 to 1, got {got}")
+    if start == end:
+        return Deterministic(value=ZERO)
+    inner = distribution.marginal if isinstance(distribution, SharedDraw) else distribution
+    factor: Exact = Fraction(1)
+    while isinstance(inner, Scaled):
+        factor *= inner.by
+        inner = inner.distribution
+    if not isinstance(inner, Phases):
+        return _scale(distribution, end - start)
+    column = _tabulate_part(inner, float(start), float(end))
+    if isinstance(distribution, SharedDraw):
+        return _scale(column.of(distribution.row, distribution.column), factor)
+    return _scale(column.marginal, factor)
+
+
+def _scale(distribution: Distribution, factor: Exact) -> Distribution:
+    if factor == 1:
+        return distribution
+    if isinstance(distribution, Deterministic):
+        return Deterministic(value=distribution.value * factor)
+    return Scaled(distribution=distribution, by=factor)
+
+
+@lru_cache(maxsize=512)
+def _tabulate_part(phases: Phases, start: float, end: float) -> Column:
+    values = np.maximum(phases.time_until(end) - phases.time_until(start), 0.0)
+    # The rows stand for ranges of quantiles, so the marginal is continuous and cannot tie.
+    ordered = np.pad(np.sort(values), 1, mode="edge")
+    edges = (ordered[1:] + ordered[:-1]) / 2
+    marginal = Histogram(edges=edges, masses=np.full(QUANTILES, 1 / QUANTILES))
+    return make_column("", "", tuple(values.tolist()), marginal)
