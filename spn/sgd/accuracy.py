@@ -15,8 +15,8 @@ from spn.core.model import Parameter
 from spn.io.loading import list_own_declarations
 from spn.sgd.configuration import NEGLIGIBLE, Configuration, follows_schedule, has_barrier
 from spn.sgd.inputs import Inputs
-from spn.sgd.job import PIPELINES, Job
 from spn.sgd.prediction import Assumption, format_quantity, format_time
+from spn.sgd.profile import PIPELINES, Profile
 from spn.sgd.stragglers import (
     check_barrier,
     check_subset,
@@ -50,7 +50,7 @@ _NEUTRAL = {
 }  # fmt: skip
 
 
-def sampling_error(job: Job, attribute: str) -> float:
+def sampling_error(job: Profile, attribute: str) -> float:
     """Return the relative half-width of a 90 % interval for the mean of a step attribute."""
     period = job.schedule.period if job.schedule and attribute == "duration" else 1
     steps = min(map(len, job.runs))
@@ -67,7 +67,7 @@ def sampling_error(job: Job, attribute: str) -> float:
     return float(quantile * times.std(ddof=1) / math.sqrt(size) / times.mean())
 
 
-def barrier_error(job: Job, workers: int, efficiency: float) -> float:
+def barrier_error(job: Profile, workers: int, efficiency: float) -> float:
     """Return the sampling error of the wait for the slowest worker.
 
     It is the half-width of a 90 % interval, relative to a step with the given efficiency.
@@ -86,7 +86,7 @@ def barrier_error(job: Job, workers: int, efficiency: float) -> float:
     return float(quantile * error / (maximum - 1) * min(1 - efficiency, wait * efficiency))
 
 
-def pause_error(job: Job, workers: int, efficiency: float) -> float:
+def pause_error(job: Profile, workers: int, efficiency: float) -> float:
     """Return the sampling error of the time in shared pauses, scaled as in :func:`barrier_error`.
 
     A pause is one observation of their frequency, however many ranks have recorded it.
@@ -101,7 +101,7 @@ def pause_error(job: Job, workers: int, efficiency: float) -> float:
 
 
 def relative_half_width(
-    job: Job | None,
+    job: Profile | None,
     efficiency: float,
     doublings: float,
     observed_error: float,
@@ -133,7 +133,7 @@ def relative_half_width(
     return math.hypot(Z * math.hypot(*errors), sampling)
 
 
-def hidden_host_time(job: Job, step_time: float, busy: float) -> float:
+def hidden_host_time(job: Profile, step_time: float, busy: float) -> float:
     """Return the largest gain in log throughput if the host works during added communication.
 
     The models keep the gaps in which the device waited for the host. A host that never waits for
@@ -243,7 +243,7 @@ def _describe_defaults(configurations: Sequence[Configuration]) -> dict[str, str
 
 
 def _structural_assumptions(
-    inputs: Inputs, job: Job, configurations: Sequence[Configuration]
+    inputs: Inputs, job: Profile, configurations: Sequence[Configuration]
 ) -> Iterator[Assumption]:
     if job.schedule and any("collectives" in c.tables for c in configurations):
         n, overhead = len(job.schedule.patterns), job.overheads.sum() / job.schedule.period
@@ -287,7 +287,7 @@ def _structural_assumptions(
             )
 
 
-def _check_variation(job: Job, largest: Sequence[Configuration]) -> Iterator[str]:
+def _check_variation(job: Profile, largest: Sequence[Configuration]) -> Iterator[str]:
     """Yield warnings about variation between steps that the models represent only roughly."""
     correlation = warn_correlation(job)
     yield from correlation

@@ -19,8 +19,8 @@ from spn.lang.concrete_syntax import nodes
 from spn.lang.parse import parse
 from spn.sgd.configuration import NEGLIGIBLE
 from spn.sgd.inputs import Files, Inputs, read_inputs
-from spn.sgd.job import PIPELINES, Job, reduces_every_pass
 from spn.sgd.prediction import format_time
+from spn.sgd.profile import PIPELINES, Profile, reduces_every_pass
 from spn.sgd.stragglers import check_barrier, removes_variation, separate_phase, warn_correlation
 from spn.sgd.variation import sums_keep_maxima
 from spn.sgd.workload import build_workload, has_other_traffic, other_communication
@@ -102,7 +102,7 @@ class Calibration:
             )
         return warnings + defaults[: len(missing)]
 
-    def _check_summary(self, job: Job) -> Iterator[str]:
+    def _check_summary(self, job: Profile) -> Iterator[str]:
         """Yield warnings about unusual jobs that the parameters misrepresent."""
         if job.settings["accumulation"] > 1 and job.schedule and reduces_every_pass(job.schedule):
             yield "models reduce once per step, unlike the traced job: use spn predict"
@@ -260,7 +260,7 @@ def calibrate(traces: Files, **options: Any) -> Calibration:
     return Calibration(parameters, distributions, inputs)
 
 
-def _list_times(job: Job) -> tuple[Floats, Floats]:
+def _list_times(job: Profile) -> tuple[Floats, Floats]:
     """Return the seconds of the steps, and of independent passes with their mean and variance."""
     times = np.array([s.local - s.update + other_communication(s, job) for s in job.steps])
     times, passes = separate_phase(times, job.steps), job.settings["accumulation"]

@@ -24,7 +24,7 @@ from spn.experiments.runner import Point
 from spn.io.loading import Setting, find, list_own_declarations, load, overridable_names, parse
 from spn.lang.format import format_source
 from spn.sgd.inputs import Inputs, evaluate
-from spn.sgd.job import DEFAULT_BUCKET, Job, reduces_every_pass, select_typical
+from spn.sgd.profile import DEFAULT_BUCKET, Profile, reduces_every_pass, select_typical
 from spn.sgd.stragglers import MAX_LASTING, fit_run_length
 from spn.sgd.variation import Variation, fit_variation
 from spn.sgd.workload import Table, Workload, build_workload, follow_schedule, has_dependent_passes
@@ -451,7 +451,7 @@ def follows_schedule(inputs: Inputs, mechanism: str) -> bool:
     )
 
 
-def _update_share(inputs: Inputs, job: Job, mechanism: str, workers: int) -> float:
+def _update_share(inputs: Inputs, job: Profile, mechanism: str, workers: int) -> float:
     """Return the parameters that a worker updates, relative to a traced worker."""
     shards = {
         "zero1": workers,
@@ -461,7 +461,7 @@ def _update_share(inputs: Inputs, job: Job, mechanism: str, workers: int) -> flo
 
 
 def _rescale_cycle(
-    job: Job, cycle: Workload, params: Mapping[str, Setting], update_share: float
+    job: Profile, cycle: Workload, params: Mapping[str, Setting], update_share: float
 ) -> dict[str, Setting]:
     """Convert given times of a pass and an update to that of a whole recorded cycle."""
     names = {"compute", "update"} & set(params)
@@ -479,7 +479,7 @@ def _rescale_cycle(
 
 
 def _choose_resolution(
-    job: Job, declared: frozenset[str], workers: int, values: Mapping[str, Setting]
+    job: Profile, declared: frozenset[str], workers: int, values: Mapping[str, Setting]
 ) -> tuple[int, float | None]:
     """Return how many layers a model needs (0 for none), and the relative size of its buckets."""
     size = max(1.0, evaluate(values["size"], "size", "bytes"))
@@ -525,7 +525,7 @@ def has_barrier(mechanism: str) -> bool:
 
 
 def _count_steps_per_exchange(
-    job: Job, file: Path, declared: frozenset[str], values: Mapping[str, Setting]
+    job: Profile, file: Path, declared: frozenset[str], values: Mapping[str, Setting]
 ) -> float:
     """Return the work between two exchanges, in recorded steps."""
     steps = 1.0
@@ -540,7 +540,7 @@ def _count_steps_per_exchange(
 
 
 def _describe_runs(
-    job: Job, declared: frozenset[str], given: Container[str], steps: float
+    job: Profile, declared: frozenset[str], given: Container[str], steps: float
 ) -> dict[str, Setting]:
     """Return a run length if independent passes would misstate the time of this many steps."""
     if "run_length" not in declared or "prefetch" in declared or "run_length" in given:
@@ -578,7 +578,7 @@ def _describe_operations(workload: Workload, size: float) -> dict[str, Table]:
     return tables | ({"collectives": workload.collectives} if workload.collectives else {})
 
 
-def _describe_buckets(job: Job, writes: Floats, bucket: float) -> dict[str, Setting]:
+def _describe_buckets(job: Profile, writes: Floats, bucket: float) -> dict[str, Setting]:
     """Keep the latency of the buckets that merging layers has removed; `bucket` is relative."""
 
     def count_buckets(sizes: Floats) -> int:
@@ -605,7 +605,7 @@ def _describe_workers(slowdown: Floats, workers: int) -> Table:
     return {"members": [str(n) for n, _ in kinds], "slowdown": [f"{s:.4f}" for _, s in kinds]}
 
 
-def as_traced(inputs: Inputs, job: Job) -> Inputs:
+def as_traced(inputs: Inputs, job: Profile) -> Inputs:
     """Drop the user's changes, but keep the given values that the trace does not determine."""
     missing = {"size"} if job.size is None else set()
     if job.link is None:

@@ -29,8 +29,8 @@ from spn.sgd.configuration import (
     parameter_names,
 )
 from spn.sgd.inputs import Inputs
-from spn.sgd.job import PIPELINES
 from spn.sgd.prediction import Breakdown, Change, format_quantity
+from spn.sgd.profile import PIPELINES
 from spn.sgd.stragglers import removes_variation
 from spn.sgd.workload import has_other_traffic
 from spn.simulation.timeline import record_activities, step_transitions

@@ -12,8 +12,8 @@ import numpy as np
 
 from spn.core.errors import DataError, make_error
 from spn.io.loading import Setting, parse
-from spn.sgd.job import Job, detect_job
 from spn.sgd.network import Link, read_benchmark
+from spn.sgd.profile import Profile, detect_job
 from spn.sgd.recording import Recording, apply_recording, read_recording
 from spn.simulation.options import require
 from spn.traces import Trace, read
@@ -28,7 +28,7 @@ class Inputs:
     """A traced job, if any, with measured networks and given parameter values."""
 
     trace: Trace | None = None
-    job: Job | None = None
+    job: Profile | None = None
     benchmarks: tuple[Link, ...] = ()
     params: Mapping[str, Setting] = field(default_factory=dict)
     coarse: bool = False

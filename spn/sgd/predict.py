@@ -57,9 +57,9 @@ from spn.sgd.diagnosis import (
     try_parameters,
 )
 from spn.sgd.inputs import Files, Inputs, read_inputs
-from spn.sgd.job import SERVER_MECHANISMS, Job
 from spn.sgd.measured import NOISE, Run, fit_parameters, read_runs
 from spn.sgd.prediction import Prediction, Replay, format_quantity, format_rate, format_time
+from spn.sgd.profile import SERVER_MECHANISMS, Profile
 from spn.simulation.options import require
 from spn.solvers import Simulation
 
@@ -215,7 +215,7 @@ def _require_step_time(mechanisms: Sequence[str], given: set[str]) -> None:
 
 
 def _resolve_mechanisms(
-    mechanism: str | os.PathLike[str] | Sequence[str] | None, job: Job | None
+    mechanism: str | os.PathLike[str] | Sequence[str] | None, job: Profile | None
 ) -> list[str]:
     if mechanism is None:
         return [job.mechanism if job else "all-reduce"]

@@ -13,8 +13,8 @@ from spn.core.result import value_to_json
 from spn.core.result_table import ResultTable
 from spn.core.table import Align, Column, Table
 from spn.sgd.configuration import Configuration
-from spn.sgd.job import Job
 from spn.sgd.measured import Run
+from spn.sgd.profile import Profile
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,13 +120,13 @@ class Prediction(ResultTable):
         Measured runs and their predicted throughputs.
     focus, replayed : Configuration
         The models of the first mechanism with the most workers, and of the replay.
-    job : Job or None
+    job : Profile or None
         What the trace shows.
     """
 
     focus: Configuration
     replayed: Configuration | None = None
-    job: Job | None = None
+    job: Profile | None = None
     replay: Replay | None = None
     assumptions: tuple[Assumption, ...] = ()
     breakdowns: tuple[Breakdown, ...] = ()

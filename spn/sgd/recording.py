@@ -12,7 +12,7 @@ import numpy as np
 from spn.core.errors import DataError, make_error
 from spn.core.expr.dimensions import DATA, TIME
 from spn.core.formatting import count, quantity
-from spn.sgd.job import Job
+from spn.sgd.profile import Profile
 from spn.sgd.schedule import find_schedule
 from spn.sgd.timeline import NS, Step
 from spn.traces import Layer, Trace
@@ -94,7 +94,7 @@ def read_recording(traces: Sequence[Path]) -> Recording:
     return Recording(step_time=float(steps.mean()), source=source, sizes=sizes)
 
 
-def apply_recording(job: Job, trace: Trace, recording: Recording) -> tuple[Job, Recording]:
+def apply_recording(job: Profile, trace: Trace, recording: Recording) -> tuple[Profile, Recording]:
     """Return the job as it runs without the profiler, and the recording with its profiled time."""
     job = replace(job, size=job.size or recording.sizes.get("trainable_bytes"))
     if trace.is_table():
@@ -111,7 +111,7 @@ def apply_recording(job: Job, trace: Trace, recording: Recording) -> tuple[Job, 
     return _remove_overhead(job, recording.step_time), recording_with_profile
 
 
-def _remove_overhead(job: Job, step_time: float) -> Job:
+def _remove_overhead(job: Profile, step_time: float) -> Profile:
     """Scale the local work so that steps take `step_time`. The network stays as measured."""
     blocked = float(np.mean([step.duration - step.local for step in job.steps]))
     ratio = step_time / job.step_time
@@ -144,7 +144,7 @@ def _scale_step(step: Step, factor: float, wait_factor: float) -> Step:
     )
 
 
-def _warn_overhead(job: Job, trace: Trace) -> Iterator[str]:
+def _warn_overhead(job: Profile, trace: Trace) -> Iterator[str]:
     starts = trace.start_ns[(trace.part == 0) & (trace.layer == Layer.HOST) & trace.timed()]
     if trace.origin.format != "Kineto" or len(starts) < 2:
         return

@@ -13,7 +13,7 @@ from functools import lru_cache
 import numpy as np
 
 from spn.core.distributions.base import Floats, largest_supported_group
-from spn.sgd.job import PIPELINES, Job, find_extra_work
+from spn.sgd.profile import PIPELINES, Profile, find_extra_work
 from spn.sgd.timeline import NS, Step
 from spn.sgd.variation import (
     MAXIMA_MISFIT,
@@ -105,7 +105,7 @@ def _index_workers(steps: Sequence[Step]) -> Ints:
 
 
 @lru_cache(maxsize=4)
-def _separate_job(job: Job, has_barrier: bool = False) -> tuple[Floats, Floats]:
+def _separate_job(job: Profile, has_barrier: bool = False) -> tuple[Floats, Floats]:
     local = np.array([step.local for step in job.steps])
     return separate_workers(local, job.steps, has_barrier=has_barrier)
 
@@ -123,7 +123,7 @@ def _find_shared_pauses(totals: Floats, workers: Ints, numbers: Ints) -> Flags:
 
 
 @lru_cache(maxsize=1)
-def list_pause_times(job: Job) -> Floats:
+def list_pause_times(job: Profile) -> Floats:
     """Return the sorted seconds of the steps in shared pauses, varying as they do between workers."""
     times, workers = np.array([step.local for step in job.steps]), _index_workers(job.steps)
     numbers = np.array([step.number for step in job.steps])
@@ -247,7 +247,7 @@ def _pooling_error(
 
 
 def check_barrier(
-    job: Job, workers: int, period: int = 1, has_barrier: bool = True
+    job: Profile, workers: int, period: int = 1, has_barrier: bool = True
 ) -> Iterator[str]:
     """Yield warnings if the model misstates the wait of `workers` after every `period` steps."""
     index = _index_workers(job.steps)
@@ -283,7 +283,7 @@ def check_barrier(
     yield from _check_independence(job.steps, own * slowdown[index], period, slowest)
 
 
-def check_subset(job: Job, workers: int) -> Iterator[str]:
+def check_subset(job: Profile, workers: int) -> Iterator[str]:
     """Warn if it matters which of the traced ranks a smaller job consists of."""
     if workers >= len(job.runs) or job.mechanism in PIPELINES:
         return
@@ -347,7 +347,7 @@ def _check_independence(
         )
 
 
-def removes_variation(job: Job) -> bool:
+def removes_variation(job: Profile) -> bool:
     """Return whether the models lack slow steps that all workers share, and so their percentiles."""
     recorded, (own, slowdown) = [step.local for step in job.steps], _separate_job(job)
     modelled = own * slowdown[_index_workers(job.steps)]
@@ -355,18 +355,18 @@ def removes_variation(job: Job) -> bool:
     return not np.allclose(percentiles[0], percentiles[1], rtol=MAX_SHARED, atol=0)
 
 
-def _list_own_times(job: Job) -> Floats:
+def _list_own_times(job: Profile) -> Floats:
     """Return the step times of all workers in turn, without the variation that they share."""
     return _separate_job(job)[0][np.argsort(_index_workers(job.steps), kind="stable")]
 
 
-def has_confounded_variation(job: Job) -> bool:
+def has_confounded_variation(job: Profile) -> bool:
     """Return whether both the workers' own variation and the one that they share are large."""
     own = _list_own_times(job)
     return bool(own.std() > 2 * MAX_SHARED * own.mean() and removes_variation(job))
 
 
-def warn_correlation(job: Job) -> list[str]:
+def warn_correlation(job: Profile) -> list[str]:
     """Warn if the workers' slow steps come in runs, since most models draw them independently."""
     # One test of all workers keeps the false-alarm probability independent of their number.
     times = _list_own_times(job)
@@ -385,7 +385,7 @@ def warn_correlation(job: Job) -> list[str]:
     ]
 
 
-def fit_run_length(job: Job, period: int) -> float:
+def fit_run_length(job: Profile, period: int) -> float:
     """Return the length of runs of equal steps that gives `period` steps their recorded variance.
 
     It is 1 unless the steps are clearly correlated.

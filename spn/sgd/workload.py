@@ -10,7 +10,7 @@ from functools import lru_cache
 import numpy as np
 
 from spn.core.distributions.base import Floats
-from spn.sgd.job import PIPELINES, SERVER_MECHANISMS, Job, select_training, select_typical
+from spn.sgd.profile import PIPELINES, SERVER_MECHANISMS, Profile, select_training, select_typical
 from spn.sgd.schedule import is_gradient, rebucket
 from spn.sgd.stragglers import find_update_excess, separate_phase, separate_workers
 from spn.sgd.timeline import NS, Step, Transfer
@@ -64,7 +64,7 @@ class Workload:
 
 
 def build_workload(
-    job: Job,
+    job: Profile,
     max_layers: int,
     bucket: float | None = None,
     *,
@@ -75,7 +75,7 @@ def build_workload(
 
     Parameters
     ----------
-    job : Job
+    job : Profile
         The traced job.
     max_layers : int
         Neighbouring layers are merged down to this number.
@@ -138,7 +138,7 @@ def build_workload(
     )
 
 
-def _detect_order(job: Job) -> dict[str, str]:
+def _detect_order(job: Profile) -> dict[str, str]:
     """Return whether a server's worker overlaps transfers, and in which order it pulls."""
     used = [t.finished for t in job.steps[0].transfers if t.pattern is Collective.RECV]
     if job.mechanism not in SERVER_MECHANISMS:
@@ -154,18 +154,18 @@ def _shares(values: Floats) -> Floats:
     return values / values.sum() if values.sum() > 0 else np.full(len(values), 1 / len(values))
 
 
-def _update_time(step: Step, job: Job) -> float:
+def _update_time(step: Step, job: Profile) -> float:
     if job.mechanism in PIPELINES:  # all that a stage does once per step
         return float(step.local - step.gradient_times.max(initial=0.0))
     return step.update
 
 
-def other_communication(step: Step, job: Job) -> float:
+def other_communication(step: Step, job: Profile) -> float:
     """Return the seconds blocked by collectives that any mechanism needs, such as all-to-all."""
     return min(sum(t.blocked for t in _other_transfers(step, job)), step.duration - step.local)
 
 
-def has_other_traffic(job: Job) -> bool:
+def has_other_traffic(job: Profile) -> bool:
     """Return whether those collectives load the network noticeably beside the gradients."""
     sizes = [[t.size for t in _other_transfers(step, job)] for step in job.steps]
     if all(size >= 0 for row in sizes for size in row):
@@ -175,7 +175,7 @@ def has_other_traffic(job: Job) -> bool:
     return bool(blocked > OTHER_TRAFFIC * job.step_time)
 
 
-def _other_transfers(step: Step, job: Job) -> list[Transfer]:
+def _other_transfers(step: Step, job: Profile) -> list[Transfer]:
     if job.schedule is None or job.workers == 1:
         return []
     sharded = job.mechanism in ("zero1", "fsdp")
@@ -183,7 +183,7 @@ def _other_transfers(step: Step, job: Job) -> list[Transfer]:
     return [t for t in step.transfers if not is_gradient(t, step) and t.pattern not in replaced]
 
 
-def _measure_layers(steps: Sequence[Step], job: Job) -> tuple[Floats, Floats]:
+def _measure_layers(steps: Sequence[Step], job: Profile) -> tuple[Floats, Floats]:
     """Return each pass's forward time and backward time by layer, and the bytes of each layer."""
     gradients = [_gradients(step) for step in steps]
     candidates = select_typical(steps)
@@ -240,7 +240,7 @@ def _vary_passes(times: Floats, steps: int) -> Floats:
 
 
 @lru_cache(maxsize=2)
-def has_dependent_passes(job: Job) -> bool:
+def has_dependent_passes(job: Profile) -> bool:
     """Return whether sums of independent passes would miss the expected maxima of the steps."""
     steps = select_training(job.steps)
     if job.settings["accumulation"] == 1 or job.mechanism in PIPELINES or len(steps) < 2:
@@ -302,7 +302,7 @@ def _cut(events: Floats, lengths: Floats, limit: int) -> tuple[Floats, Ints]:
     return np.diff(np.sort(marks[:, cuts], axis=1)), nearest
 
 
-def _from_messages(job: Job, limit: int, has_barrier: bool) -> Workload:
+def _from_messages(job: Profile, limit: int, has_barrier: bool) -> Workload:
     """Cut the steps of a server's worker where it uses a received tensor or sends one."""
     messages = [sorted(step.transfers, key=lambda t: (t.pattern, t.name)) for step in job.steps]
     ((names, _),) = Counter(tuple(t.name for t in row) for row in messages).most_common(1)
@@ -353,7 +353,7 @@ def _rescale_updates(times: Floats, cycles: Sequence[Sequence[Step]], factor: fl
 
 
 def follow_schedule(
-    job: Job, size: float, bucket: float | None = None, update_share: float = 1.0
+    job: Profile, size: float, bucket: float | None = None, update_share: float = 1.0
 ) -> Workload:
     """Describe a job as it ran, in cycles of steps cut where collectives start or are awaited.
 

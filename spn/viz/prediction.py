@@ -12,8 +12,8 @@ import numpy as np
 
 from spn.core.formatting import count
 from spn.sgd.configuration import Configuration, parameter_names
-from spn.sgd.job import Job
 from spn.sgd.prediction import Prediction
+from spn.sgd.profile import Profile
 from spn.simulation.timeline import record_activities, write_timeline
 from spn.traces.intervals import union
 from spn.viz.chart import Axis, Chart, Series
@@ -80,7 +80,7 @@ def format_report(prediction: Prediction, command: str) -> str:
     )
 
 
-def _timelines(prediction: Prediction, job: Job, replayed: Configuration) -> Iterator[Chart]:
+def _timelines(prediction: Prediction, job: Profile, replayed: Configuration) -> Iterator[Chart]:
     steps = max(SHOWN_STEPS, job.schedule.period if job.schedule else 1)
     horizon = min(steps, len(job.runs[0])) * job.step_time
     seed = prediction.seed or 0
@@ -93,7 +93,7 @@ def _timelines(prediction: Prediction, job: Job, replayed: Configuration) -> Ite
     yield _span_chart(title, _simulate_lanes(focus, horizon, seed), horizon)
 
 
-def _measure_lanes(job: Job, steps: int, phases: Collection[str]) -> Lanes:
+def _measure_lanes(job: Profile, steps: int, phases: Collection[str]) -> Lanes:
     """Return the recorded spans, with local work divided into the phases that the model has."""
     lanes: Lanes = defaultdict(list)
     for run in job.runs:

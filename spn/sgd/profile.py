@@ -46,7 +46,7 @@ PIPELINES = ("gpipe", "1f1b")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
-class Job:
+class Profile:
     """What the traces of one training job show.
 
     Attributes
@@ -112,7 +112,7 @@ class Job:
 
 def detect_job(
     trace: Trace, mark: str | None = None, warmup: int | None = None, size: float | None = None
-) -> Job:
+) -> Profile:
     """Analyse the traces of one job.
 
     Parameters
@@ -128,7 +128,7 @@ def detect_job(
 
     Returns
     -------
-    Job
+    Profile
 
     Raises
     ------
@@ -152,7 +152,7 @@ def detect_job(
     steps = [s for s in steps if s.worker in learners] or steps  # drops the rank of a server
     typical = select_typical(steps)[0]
     sizes = merge_gradients(step.gradient_sizes for step in steps)
-    job = Job(
+    job = Profile(
         steps=steps,
         workers=_world_size(trace, steps),
         size=float(sizes[sizes > 0].sum()) or None,
@@ -377,7 +377,7 @@ def _check_same_columns(trace: Trace) -> None:
         raise make_error(DataError, "E0840", message, help=help)
 
 
-def _check_one_model(trace: Trace, job: Job) -> None:
+def _check_one_model(trace: Trace, job: Profile) -> None:
     """Reject a folder in which a later run of another model has left its traces."""
     gradients, sizes = trace.named(GRADIENT), dict[int, set[int]]()
     for part in np.unique(trace.part[gradients]).tolist() if job.mechanism not in PIPELINES else ():
@@ -427,7 +427,7 @@ def _check_regularity(steps: Sequence[Step], passes: float) -> Iterator[str]:
         )
 
 
-def _check_hidden_behaviour(trace: Trace, job: Job) -> Iterator[str]:
+def _check_hidden_behaviour(trace: Trace, job: Profile) -> Iterator[str]:
     """Yield warnings about exchanges and overlap that a larger job has, but the trace cannot show."""
     passes = job.settings["accumulation"]
     if passes > 1 and trace.matching(r"^Optimizer\.step#(LBFGS|\w*SAM)").any():
@@ -450,7 +450,7 @@ def _check_hidden_behaviour(trace: Trace, job: Job) -> Iterator[str]:
         )
 
 
-def _check_slow_steps(job: Job, has_timeline: bool) -> list[str]:
+def _check_slow_steps(job: Profile, has_timeline: bool) -> list[str]:
     """Say whether all workers are assumed to take the slow steps together."""
     warnings = []
     durations, periods = np.array([s.duration for s in job.steps]), list[int]()
@@ -481,7 +481,7 @@ def _check_slow_steps(job: Job, has_timeline: bool) -> list[str]:
     return warnings
 
 
-def _check_recording(trace: Trace, job: Job, has_timeline: bool) -> list[str]:
+def _check_recording(trace: Trace, job: Profile, has_timeline: bool) -> list[str]:
     warnings = trace.warnings()
     warnings += _check_slow_steps(job, has_timeline)
     timed = {
@@ -557,7 +557,7 @@ def _check_recording(trace: Trace, job: Job, has_timeline: bool) -> list[str]:
 # --- collectives
 
 
-def _detect_collectives(job: Job, trace: Trace, given_size: float | None) -> Job:
+def _detect_collectives(job: Profile, trace: Trace, given_size: float | None) -> Profile:
     schedule = find_schedule(job.steps, job.workers)
     if not schedule.patterns:
         return job
@@ -664,7 +664,7 @@ def _name_collective_mechanism(schedule: Schedule) -> str:
 # --- point-to-point messages
 
 
-def _detect_pipeline(job: Job) -> Job:
+def _detect_pipeline(job: Profile) -> Profile:
     runs = [select_typical(run) for run in job.runs]
     orders = [tuple(t.pattern for t in run[0].transfers) for run in runs]
     warnings = []
@@ -705,7 +705,7 @@ def _measure_stage_link(steps: list[Step]) -> Link | None:
     return Link(bandwidth=weighted_rate(sizes, seconds, 0.9), source="messages between stages")
 
 
-def _detect_server(job: Job, trace: Trace, given_size: float | None) -> Job:
+def _detect_server(job: Profile, trace: Trace, given_size: float | None) -> Profile:
     if len({t.pattern for step in job.steps for t in step.transfers}) < 2:
         message = f"{trace.origin.path} shows messages in one direction only"
         help = "record both the worker's receives and its sends, or the worker and the server"
@@ -750,7 +750,7 @@ def _receives(step: Step) -> list[Transfer]:
     return [t for t in step.transfers if t.pattern is Collective.RECV]
 
 
-def _rate_while_receiving(job: Job, size: float) -> float:
+def _rate_while_receiving(job: Profile, size: float) -> float:
     """Return the rate of the server's link, which concurrent pulls share."""
     starts, ends, sizes = np.transpose(
         [
@@ -782,7 +782,7 @@ def _rate_while_blocked(step: Step) -> float | None:
     return None
 
 
-def _add_server_updates(job: Job, trace: Trace, rate: float, size: float) -> list[Step]:
+def _add_server_updates(job: Profile, trace: Trace, rate: float, size: float) -> list[Step]:
     """Infer the server's time for each step, unless it was recorded."""
     if any(step.server_update for step in job.steps):
         return job.steps
