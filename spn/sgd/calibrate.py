@@ -21,8 +21,7 @@ from spn.sgd.configuration import NEGLIGIBLE
 from spn.sgd.inputs import Files, Inputs, read_inputs
 from spn.sgd.prediction import format_time
 from spn.sgd.profile import PIPELINES, Profile, reduces_every_pass
-from spn.sgd.stragglers import check_barrier, removes_variation, separate_phase, warn_correlation
-from spn.sgd.variation import sums_keep_maxima
+from spn.sgd.variation import list_loader_waits, separate_workers
 from spn.sgd.workload import build_workload, has_other_traffic, other_communication
 from spn.traces.fitting import Fit, fit
 from spn.traces.fitting.clean import equal
@@ -91,7 +90,7 @@ class Calibration:
         missing = [name for name in ("compute", "size", "bandwidth") if name not in known]
         defaults = [f"not measured, so models keep their defaults: {', '.join(missing)}"]
         job, link = self.inputs.job, self.inputs.links().get("")
-        warnings = [*job.warnings, *warn_correlation(job), *self._check_summary(job)] if job else []
+        warnings = [*job.warnings, *self._check_summary(job)] if job else []
         warnings += [
             warning for benchmark in self.inputs.benchmarks for warning in benchmark.warnings
         ]
@@ -106,21 +105,12 @@ class Calibration:
         """Yield warnings about unusual jobs that the parameters misrepresent."""
         if job.settings["accumulation"] > 1 and job.schedule and reduces_every_pass(job.schedule):
             yield "models reduce once per step, unlike the traced job: use spn predict"
-        (steps, passes), count = _list_times(job), int(job.settings["accumulation"])
-        if min(count, len(steps)) > 1 and not sums_keep_maxima(passes, count, steps):
-            yield "independent passes do not add up to the slowest recorded steps: use spn predict"
         if len(job.runs) > 1:
-            yield from check_barrier(job, len(job.runs), has_barrier=False)
-            if removes_variation(job):
-                yield (
-                    "the extra time of periodic steps, and of those that are slow on all ranks, is "
-                    "spread over all steps: percentiles of the step time do not show them"
-                )
             slowest = max(build_workload(job, 1, has_barrier=False).slowdown) - 1
             if slowest > MAX_RANK_DIFFERENCE:
                 yield (
-                    f"one rank is {slowest:.0%} slower than the average, but models take lasting "
-                    "differences between ranks as independent variation: use spn predict"
+                    f"one rank is {slowest:.0%} slower than the average, but models omit lasting "
+ "differences between ranks: use spn predict"
                 )
 
     def remarks(self) -> list[str]:
@@ -236,10 +226,8 @@ def calibrate(traces: Files, **options: Any) -> Calibration:
                 "the ranks of a pipeline differ, so one set of parameters cannot describe them"
             )
             raise make_error(DataError, "E0840", message, help="use spn predict")
-        times, passes = _list_times(job)[1], job.settings["accumulation"]
-        updates = separate_phase(
-            np.array([s.update + s.server_update for s in job.steps]), job.steps
-        )
+        times, updates = _list_times(job)
+        passes = job.settings["accumulation"]
         distributions = {"step": _fit(times)} | ({"apply": _fit(updates)} if updates.any() else {})
         host = float(np.mean([step.idle for step in job.steps])) / passes
         parameters = {"compute": times.mean() - host} | ({"host": host} if host else {})
@@ -261,11 +249,17 @@ def calibrate(traces: Files, **options: Any) -> Calibration:
 
 
 def _list_times(job: Profile) -> tuple[Floats, Floats]:
-    """Return the seconds of the steps, and of independent passes with their mean and variance."""
-    times = np.array([s.local - s.update + other_communication(s, job) for s in job.steps])
-    times, passes = separate_phase(times, job.steps), job.settings["accumulation"]
+    """Return the seconds of independent passes, and those of the updates."""
+    phases = [
+        (s.local - s.update + other_communication(s, job), s.update + s.server_update)
+        for s in job.steps
+    ]
+    alone = replace(job, logged_workers=0)  # Parameters describe a log as it is.
+    times, updates = separate_workers(alone, np.array(phases), job.steps, has_barrier=False).times.T
+    times += list_loader_waits(job, job.steps).mean()  # Coarse models have no loader.
+    passes = job.settings["accumulation"]
     varied = np.maximum(times.mean() + (times - times.mean()) * np.sqrt(passes), RESOLUTION)
-    return times, varied * times.mean() / varied.mean() / passes if passes > 1 else times
+    return varied * times.mean() / varied.mean() / passes, updates
 
 
 def _fit(seconds: Floats) -> Fit:

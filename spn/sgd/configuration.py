@@ -25,8 +25,7 @@ from spn.io.loading import Setting, find, list_own_declarations, load, overridab
 from spn.lang.format import format_source
 from spn.sgd.inputs import Inputs, evaluate
 from spn.sgd.profile import DEFAULT_BUCKET, Profile, reduces_every_pass, select_typical
-from spn.sgd.stragglers import MAX_LASTING, fit_run_length
-from spn.sgd.variation import Variation, fit_variation
+from spn.sgd.variants import Variation, fit_variation
 from spn.sgd.workload import Table, Workload, build_workload, follow_schedule, has_dependent_passes
 
 MAX_LAYERS = 32
@@ -330,12 +329,12 @@ def configure(
             inputs = inputs.with_params(_rescale_cycle(job, workload, inputs.params, share))
         else:
             period = _count_steps_per_exchange(job, file, declared, values | dict(inputs.params))
-            values |= _describe_runs(job, declared, inputs.params, period)
+            values["run_length"] = max(1, period * job.settings["accumulation"])
             workload = _build_workload(
                 job,
                 max(1, layers),
                 bucket,
-                equal_passes="run_length" in values,
+                length=period,
                 has_barrier=period < 2 and has_barrier(mechanism),
             )
             workload = replace(workload, updates=workload.updates * share)
@@ -345,7 +344,7 @@ def configure(
             values |= {
                 "fine": True,
                 "operations": len(workload.names),
-                "variants": len(workload.times.frequency),
+                "variants": len(fit_variation(workload.times).frequency),
             }
             tables = _describe_operations(workload, size)
             if not {"prefetch", "stages"} & declared and not mechanism.endswith(".spn"):
@@ -408,7 +407,7 @@ def _list_omissions(
 ) -> Iterator[str]:
     """Describe the measured `values` that matter for any mechanism, but that a model lacks."""
     job = inputs.job
-    if slowest > 1 + MAX_LASTING and "kinds" not in declared:
+    if slowest > 1 + 2 * NEGLIGIBLE and "kinds" not in declared:
         yield f"a rank that is {slowest - 1:.0%} slower than the average"
     is_relevant = {
         "update": job
@@ -469,12 +468,12 @@ def _rescale_cycle(
         return {}
     recorded = _build_workload(job, 1)
     means = {
-        "compute": recorded.times.total()[0],
+        "compute": recorded.times.sum(axis=1).mean(),
         "update": update_share * float(recorded.updates.mean()),
     }
     counts = {"compute": job.settings["accumulation"], "update": 1}
     change = sum(counts[n] * (evaluate(params[n], n, "time") - means[n]) for n in names)
-    seconds = cycle.times.total()[0] + change * float(cycle.settings["steps_per_cycle"])
+    seconds = cycle.times.sum(axis=1).mean() + change * float(cycle.settings["steps_per_cycle"])
     return {"compute": max(seconds, 1e-9), "update": 0}
 
 
@@ -503,7 +502,7 @@ def _describe_step(
     workload: Workload, passes: float, declared: frozenset[str]
 ) -> dict[str, Setting]:
     """Return the distributions of a pass and an update, in terms of their means if possible."""
-    times = workload.times.combine(np.full((1, len(workload.names)), passes))
+    times = fit_variation(workload.times).combine(np.full((1, len(workload.names)), passes))
     (mean, deviation), update = times.total(), float(workload.updates.mean())
     compute = "compute" if "compute" in declared else f"{mean:.7g} s"
     update_mean = "update" if "update" in declared else f"{update:.7g} s"
@@ -539,16 +538,6 @@ def _count_steps_per_exchange(
     return steps
 
 
-def _describe_runs(
-    job: Profile, declared: frozenset[str], given: Container[str], steps: float
-) -> dict[str, Setting]:
-    """Return a run length if independent passes would misstate the time of this many steps."""
-    if "run_length" not in declared or "prefetch" in declared or "run_length" in given:
-        return {}
-    passes = job.settings["accumulation"]
-    length = fit_run_length(job, int(steps))
-    is_needed = length > 1 or (steps >= 1 and has_dependent_passes(job))
-    return {"run_length": passes * length} if is_needed else {}
 
 
 def _format_variants(times: Variation, mean_text: str) -> str:
@@ -563,7 +552,7 @@ def _format_variants(times: Variation, mean_text: str) -> str:
 
 
 def _describe_operations(workload: Workload, size: float) -> dict[str, Table]:
-    times, operations = workload.times, {"name": workload.names}
+    times, operations = fit_variation(workload.times), {"name": workload.names}
     cv = np.sqrt(times.variance) / np.maximum(times.mean, 1e-9)
     for v in range(len(times.frequency)):
         index = f"[{v + 1}]" if len(times.frequency) > 1 else ""

@@ -25,7 +25,7 @@ from spn.sgd.timeline import (
     measure_steps,
     merge_gradients,
 )
-from spn.sgd.variation import MIN_LEVEL_RATIO, find_level_change, is_smoothed, spread_periodic_steps
+from spn.sgd.slow_steps import MIN_LEVEL_RATIO, find_level_change, is_smoothed, spread_periodic_steps
 from spn.traces import steps as find_steps
 from spn.traces.classify import GRADIENT
 from spn.traces.fitting import durations
@@ -39,7 +39,6 @@ from spn.traces.table_steps import Run, TableSteps, read_table_steps
 DEFAULT_BUCKET = 25 * 2**20  # bytes, as in DistributedDataParallel
 MIN_WAIT = 1e-3  # seconds; shorter pauses separate any two operators of a Python program
 MAX_UNMARKED = 0.05  # time between steps that may be lost, relative to the time within them
-MAX_USUAL_OPERATORS = 1.02  # relative to the step with the fewest
 MIN_ALIGNMENT = 3.5  # standard errors by which an offset must raise the correlation of two ranks
 SERVER_MECHANISMS = ("async-ps", "sync-ps", "ssp")
 PIPELINES = ("gpipe", "1f1b")
@@ -217,21 +216,6 @@ def _count_logged_workers(trace: Trace) -> int:
     return max(counts) if trace.is_table() else 0
 
 
-def find_extra_work(steps: Sequence[Step]) -> tuple[Flags, bool]:
-    """Return the steps with additional operators, and whether they are scheduled, as logging is.
-
-    Scheduled steps are fairly evenly spaced, and the same on all ranks that have any. Others depend
-    on a worker's data.
-    """
-    counts, numbers, workers = np.array([(s.operators, s.number, s.worker) for s in steps]).T
-    extra = counts > MAX_USUAL_OPERATORS * counts.min()
-    if not 0 < extra.mean() <= 0.5:
-        return np.zeros_like(extra), False
-    gaps, takes_part = np.diff(np.unique(numbers[extra])), np.isin(workers, workers[extra])
-    is_leader_or_all = takes_part.all() or (workers[extra] == workers.min()).all()
-    # The gaps between independent steps have a standard deviation near their mean.
-    is_even = gaps.std() < gaps.mean() / 2 if len(gaps) > 1 else is_leader_or_all
-    return extra, bool(is_even and (extra == takes_part & np.isin(numbers, numbers[extra])).all())
 
 
 def _check_level(times: Ints, numbers: Ints) -> list[str]:
@@ -435,12 +419,6 @@ def _check_hidden_behaviour(trace: Trace, job: Profile) -> Iterator[str]:
             f"the optimizer evaluates its closure {passes} times, which is modelled as accumulation "
             "with one exchange, although DistributedDataParallel would exchange each time"
         )
-    loading = trace.duration_ns[trace.matching(PREFETCH)].sum() * NS / len(job.steps)
-    if (waiting := min(loading, np.mean([s.idle for s in job.steps]))) > job.step_time / 10:
-        yield (
-            f"steps wait {waiting * 1e3:,.1f} ms for the data loader, which is modelled as work: "
-            "its processes also prefetch during communication, so larger jobs can be much faster"
-        )
     compiled = trace.duration_ns[trace.named("CompiledFunctionBackward")].sum()
     backward = trace.duration_ns[trace.matching("^autograd::engine")].sum()
     if 2 * compiled > backward and not job.steps[0].transfers:
@@ -450,40 +428,10 @@ def _check_hidden_behaviour(trace: Trace, job: Profile) -> Iterator[str]:
         )
 
 
-def _check_slow_steps(job: Profile, has_timeline: bool) -> list[str]:
-    """Say whether all workers are assumed to take the slow steps together."""
-    warnings = []
-    durations, periods = np.array([s.duration for s in job.steps]), list[int]()
-    if len(job.runs) == 1:  # Several ranks show which steps they share.
-        durations, periods = spread_periodic_steps(
-            durations, np.array([s.number for s in job.steps])
-        )
-    if periods:
-        warnings.append(
-            f"slow steps recur every {join_names(list(map(str, periods)))} steps, as checkpoints do: "
-            "all workers are assumed to take them together, and their extra time is spread over "
-            "all steps"
-        )
-    extra, is_scheduled = find_extra_work(job.steps)
-    is_slow = extra.any() and durations[extra].mean() > MIN_LEVEL_RATIO * durations[~extra].mean()
-    if is_slow and len(job.runs) == 1:
-        warnings.append(
-            f"{extra.sum()} of {len(extra)} steps are slow and run additional operators: workers are "
-            f"assumed to take such steps {'together' if is_scheduled else 'independently'}, which "
-            "traces of several ranks would show"
-        )
-    if not has_timeline:
-        assumption = (
-            "; they count as independent stragglers, which understates the throughput if all "
-            "workers take them together"
-        ) * (len(job.runs) == 1)
-        warnings += [warning + assumption for warning in outlier_warnings(durations)]
-    return warnings
 
 
 def _check_recording(trace: Trace, job: Profile, has_timeline: bool) -> list[str]:
     warnings = trace.warnings()
-    warnings += _check_slow_steps(job, has_timeline)
     timed = {
         *np.unique(trace.part[trace.timed()]).tolist(),
         *trace.mark_part[trace.mark_duration_ns > 0].tolist(),

@@ -30,7 +30,8 @@ MAX_BURST_GAP_NS = 100_000  # between transfers that keep a link busy
 MIN_FORWARD_OPERATORS = 0.25  # per gradient; most parameters have an operator of their own
 MAX_LAG_CHANGE = 0.05  # of a step; see _Worker.windows
 POINT_TO_POINT = (Collective.SEND, Collective.RECV)
-PREFETCH = "_MultiProcessingDataLoaderIter.__next__"
+# The host waits for PyTorch's loader processes, or DALI is preparing a batch.
+PREFETCH = r"_MultiProcessingDataLoaderIter.__next__|\[DALI\]\[Executor\] RunCPU"
 _BACKWARD = r"^autograd::engine|Backward\d*$|^backward$"
 
 
@@ -69,6 +70,11 @@ class Step:
     idle : float
         Part of ``local``, outside the optimizer, in which the device waited for the host, or
         without a device the host for a prefetching data loader.
+    loading : float
+        Part of ``local`` in which all work waited for a prefetching data loader.
+    work, background : float
+        Time in which the device's main stream was busy, and in which only others were, such as
+        those that copy and decode the next batch. Both are 0 without a device.
     on_device : bool
         Whether the work ran on an accelerator.
     optimizer : tuple of float
@@ -97,6 +103,9 @@ class Step:
     duration: float
     local: float
     idle: float = 0.0
+    loading: float = 0.0
+    work: float = 0.0
+    background: float = 0.0
     on_device: bool = False
     optimizer: tuple[float, float]
     operators: int = 0
@@ -206,7 +215,7 @@ class _Worker:
         self.gradients = np.flatnonzero(self.host & trace.named(GRADIENT))
         self.updates = np.flatnonzero(self.host & (trace.kind == Kind.UPDATE))
         self.server_updates = np.flatnonzero(servers & (trace.kind == Kind.UPDATE))
-        self.loader_calls = np.flatnonzero(self.host & trace.matching(PREFETCH))
+        self.main_stream = self._find_main_stream()
         self.remote = servers
         self.transfer_uses = trace.dependencies[np.isin(trace.dependencies[:, 1], self.transfers)]
         self.backward = self._union(self.host & trace.matching(_BACKWARD))
@@ -215,6 +224,7 @@ class _Worker:
         self.optimizer_calls = calls[~covers(self.backward, self.start[calls])]
         self.between_passes = self._times_between_passes()
         self.blocked, self.waited = self._find_blocking()
+        self.starved = self._find_starvation()
 
     def _union(self, records: Flags | Ints) -> Intervals:
         return union(self.start[records], self.end[records])
@@ -394,6 +404,8 @@ class _Worker:
         zero, stop = self.reach(np.array([begin, end]))
         waits = clip(self.blocked, zero, stop)
         busy = clip(self.busy, zero, stop)
+        work = clip(self.main_stream, zero, stop).length() * NS
+        loading = clip(self.starved, zero, stop).length() * NS
 
         def local(times: Ints) -> Floats:
             times = np.clip(times, zero, stop)
@@ -426,7 +438,8 @@ class _Worker:
             start=(zero - self.origin) * NS,
             duration=(stop - zero) * NS,
             local=float(local(stop)),
-            idle=max(idle, 0.0) if self.on_device else self._loading_time(begin, end),
+            idle=max(idle, 0.0) if self.on_device else loading,
+ loading=loading, work=work, background=busy.length() * NS - work if self.on_device else 0.0,
             on_device=self.on_device,
             optimizer=tuple(local(optimizer).tolist()),
             operators=len(self._within(self.work, begin, end)),
@@ -445,8 +458,19 @@ class _Worker:
             blocked=tuple(map(tuple, blocked[blocked[:, 0] < blocked[:, 1]].tolist())),
         )
 
-    def _loading_time(self, begin: int, end: int) -> float:
-        return self._union(self._within(self.loader_calls, begin, end)).length() * NS
+    def _find_main_stream(self) -> Intervals:
+        """Return when the device's busiest stream was working."""
+        streams = self.trace.thread[self.work]
+        busiest = np.bincount(streams, self.trace.duration_ns[self.work], minlength=1).argmax()
+        return self._union(self.work[(streams == busiest) & self.on_device])
+
+    def _find_starvation(self) -> Intervals:
+        """Return when all work waited for the data loader."""
+        waits = without(self._union(self.host & self.trace.matching(PREFETCH)), self.blocked)
+        if self.on_device:
+            waits = without(waits, self.busy)
+        is_long = waits.end - waits.start > MIN_SILENCE_NS
+        return Intervals(waits.start[is_long], waits.end[is_long])
 
     def _optimizer_window(self, updates: Ints, stop: int) -> Ints:
         if not len(updates):

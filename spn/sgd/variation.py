@@ -1,317 +1,268 @@
-"""A compact model of how operation times vary and correlate.
+"""Separation of the variation between recorded steps by its cause.
 
-A barrier waits for the slowest of many workers, so resampling the few steps of a typical trace
-would underestimate it. Instead, each step is one of a few *variants*, and within a variant the
-operations have independent gamma distributions (a latent class model). The fit preserves the mean
-and variance of each operation and the variance of the whole step. Variants carry the correlation,
-and also the shape of the distribution, such as occasional stalls of a data loader. Their number
-grows until the model has the expected maxima of the recorded steps.
+The workers of a model draw their steps independently, and a barrier waits for the slowest. That is
+right for device work, such as batches of unequal length. Waits for the data loader become a producer
+in the net instead, and time that all workers lose together is spread evenly over the steps.
+See docs/theory/prediction.md.
 """
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-from functools import lru_cache
-from itertools import combinations
+from collections.abc import Sequence
+from typing import NamedTuple
 
 import numpy as np
-from numpy.typing import NDArray
 from scipy import special
 
-from spn.core.distributions.base import Floats, largest_supported_group
-from spn.core.distributions.factory import distribution
-from spn.core.distributions.mixture import Mixture
-from spn.core.distributions.order_statistics import expected_maximum
-from spn.traces.fitting.maxima import estimate_maximum, find_mismatch
-from spn.traces.records import Ints
+from spn.core.distributions.base import Floats
+from spn.sgd.profile import Profile
+from spn.sgd.slow_steps import find_extra_work, find_periodic_steps, find_slow_steps
+from spn.sgd.timeline import NS, Step
+from spn.traces.fitting.independence import independence
+from spn.traces.records import Flags, Ints
 
-USUAL_VARIANTS, MAX_VARIANTS = 3, 8
-MIN_TESTED_STEPS = 32  # of a variant whose own maxima are compared with its gamma distribution
 SIGNIFICANCE = 0.01  # of each test that adds structure to the model
-# Operations often compensate each other, because a host catches up while its device is blocked.
-COMPENSATION = 0.1  # significance of the test for this
-MAX_MISFIT = 0.01  # of the mean step
-MAXIMA_MISFIT = 0.02  # relative error of an expected maximum that justifies another variant
-# A change of level must be significant, large, and explain a part of the variance. The last
-# condition keeps the mild serial correlation of most long runs from counting as one.
-LEVEL_SIGNIFICANCE, MIN_LEVEL_RATIO, MIN_EXPLAINED, MIN_LEVEL_STEPS = 1e-3, 1.1, 0.2, 3
-# Periodic slow steps must be significant, recur three times, and hardly ever be left out.
-PERIOD_SIGNIFICANCE, MIN_PERIODS, MIN_REGULARITY = 0.02, 3, 0.8
-MAX_PERIOD_CANDIDATES = 40  # slow steps whose distances are tried as periods
-MAX_PATTERNS = 16  # combinations of a period and a remainder
-MIN_SMOOTHED_STEPS = 15  # of which independent ones seem smoothed with a probability below 1e-3
-RARE_STEPS = 0.15  # share of all steps
-STRAGGLER_LAG = 5  # median lags behind the fastest worker, at which a worker's weight is halved
-RESAMPLES = 200  # of a recording, for the standard error of its maxima
-
-Mask = NDArray[np.bool_]
+MIN_LOADER_WAIT = 0.05  # of a step; even a batch that is ready takes some time to fetch
+STRAGGLER_LAG = 5  # median lags behind the fastest rank
+SAMPLES = 512  # least rows of a table of steps
+FEW_STEPS = 20  # too few to estimate the variance of a step to better than a third
+TAIL_STEPS = 5  # slowest steps, whose distances give the scale of the tail
+MIN_WINDOWS = 8  # disjoint runs of steps from which their distribution is estimated
 
 
-@dataclass(frozen=True, slots=True)
-class Variation:
-    """Probabilities of shape (variants,), and moments in seconds of shape (operations,
-    variants).
+class Separated(NamedTuple):
+    """Seconds of an average worker, shape (steps, operations), and each traced worker's factor."""
+
+    times: Floats
+    slowdown: Floats
+
+
+def find_loader_period(job: Profile) -> float:
+    """Return the seconds in which the data loader produces a step's data, or 0 if it keeps up.
+
+    After a step has waited, the loader's buffer is empty. Between two such steps, it has therefore
+    produced exactly what was consumed. A single wait, as at the start of an epoch, shows no rate.
     """
-
-    frequency: Floats
-    mean: Floats
-    variance: Floats
-
-    def combine(self, weights: Floats) -> Variation:
-        """Split or merge operations; ``weights[i, k]`` is the share of old k in new i.
-
-        Parts of a gamma distribution with the same scale add up to the whole again.
-        """
-        return Variation(self.frequency, weights @ self.mean, weights @ self.variance)
-
-    def total(self) -> tuple[float, float]:
-        """Return the mean and standard deviation of the sum of all operations."""
-        means = self.mean.sum(axis=0)
-        mean = float(self.frequency @ means)
-        return mean, float(
-            np.sqrt(self.frequency @ (self.variance.sum(axis=0) + (means - mean) ** 2))
-        )
+    run = max(job.runs, key=lambda steps: sum(step.loading for step in steps))
+    waits = np.array([step.loading for step in run])
+    durations = np.array([step.duration for step in run])
+    starved = np.flatnonzero(waits > waits.mean() / 2)
+    if len(starved) < 2 or waits.sum() < MIN_LOADER_WAIT * durations.sum():
+        return 0.0
+    if max(starved[0], len(run) - 1 - starved[-1]) > np.diff(starved).max():
+        return float(durations.mean())  # It was slow for only a part of the recording.
+    return float(durations[starved[0] + 1 : starved[-1] + 1].mean())
 
 
-def fit_variation(times: Floats) -> Variation:
-    """Fit the model to durations in seconds of shape (steps, operations)."""
-    n, totals, mean = len(times), times.sum(axis=1), times.mean(axis=0)[:, None]
-    variance = times.var(axis=0, ddof=min(1, n - 1))[:, None]
-    if n < 2 or totals.std() < 1e-7 * totals.mean():
-        return Variation(np.ones(1), mean, 0 * variance)
-    # With few steps, the sum of the variances is the better estimate, unless the data reject it.
-    ratio = totals.var(ddof=1) / variance.sum()
-    below = special.chdtr(n - 1, (n - 1) * ratio)
-    if below < 1 - SIGNIFICANCE and _gamma_fits(totals) and _keeps_maxima(totals, np.zeros(n, int)):
-        return Variation(np.ones(1), mean, variance * (ratio if below < COMPENSATION else 1.0))
-    labels = _cluster(totals, min(USUAL_VARIANTS, max(2, n // 4)))
-    for _ in range(USUAL_VARIANTS, min(MAX_VARIANTS, n // 4)):
-        if (label := _choose_split(totals, labels)) is None:
-            break
-        labels = _split(totals, labels, label)
-    groups = [times[labels == label] for label in np.unique(labels)]
-    frequency = np.array([len(group) / n for group in groups])
-    shifts = np.array([group.mean(axis=0) for group in groups]).T - mean
-    within = np.array([group.var(axis=0) for group in groups]).T
-    # Independent draws lose the correlation within a variant, so match the variance of its total.
-    own = np.array([group.sum(axis=1).var() for group in groups])
-    within *= own / np.maximum(within.sum(axis=0), 1e-300)
-    return Variation(frequency, mean + shifts, within * n / (n - 1))
+def list_loader_waits(job: Profile, steps: Sequence[Step]) -> Floats:
+    """Return the seconds of each step that the net's data loader stands for."""
+    if find_loader_period(job):
+        return np.array([step.loading for step in steps])
+    return np.zeros(len(steps))
 
 
-def _choose_split(totals: Floats, labels: Ints) -> int | None:
-    """Return the label of the variant to split, or None if the variants suffice.
+def find_host_stalls(job: Profile, steps: Sequence[Step]) -> Floats:
+    """Return the seconds of each step in which the device was idle for unusually long."""
+    if len(job.runs) > 1:
+        return np.zeros(len(steps))  # The ranks show whether they stall together.
+    idle = np.array([step.local - step.work - step.background for step in steps])
+    if not steps[0].work:
+        idle = np.array([step.loading for step in steps])
+    waits = list_loader_waits(job, steps)
+    excess = idle - waits - np.median(idle - waits)
+    usual = np.median([step.local for step in steps] - waits)
+    return np.where(find_slow_steps(usual + excess), excess, 0.0).clip(0)
 
-    A few stalls make the maxima of a sample so uncertain that they excuse any misfit of the usual
-    steps. Large variants are therefore tested alone, and split if that changes the maxima.
+
+def find_scheduled_steps(totals: Floats, steps: Sequence[Step]) -> Flags:
+    """Return the steps with work that the program schedules, such as logging or a checkpoint."""
+    numbers, index = np.unique([step.number for step in steps], return_inverse=True)
+    scheduled = find_periodic_steps(_group_maxima(totals, index), numbers)
+    scheduled |= np.isin(numbers, find_extra_work(steps))
+    fastest = -_group_maxima(-totals, index)
+    if _groups_differ(totals, index):
+        scheduled |= find_slow_steps(fastest) & (np.bincount(index) > 1)
+    return np.asarray(scheduled[index] & ~scheduled.all())
+
+
+def separate_workers(
+    job: Profile, times: Floats, steps: Sequence[Step], *, has_barrier: bool = True
+) -> Separated:
+    """Keep only the variation that is independent between workers.
+
+    Parameters
+    ----------
+    job : Profile
+        The traced job.
+    times : ndarray, shape (steps, operations)
+        Seconds of local time.
+    steps : sequence of Step
+        The step of each row.
+    has_barrier : bool, default True
+        Whether workers wait for each other in every step. Scheduled work of one then delays all.
+
+    Returns
+    -------
+    Separated
+        The mean of the times is unchanged, except for waits for the data loader.
     """
-    groups = {int(label): totals[labels == label] for label in np.unique(labels)}
-    for label, group in reversed(groups.items()):
-        if len(group) < MIN_TESTED_STEPS or _keeps_maxima(group, np.zeros(len(group), int)):
-            continue
-        before, after = (
-            _compute_maxima(_mix_gammas(totals, x), len(totals))
-            for x in (labels, _split(totals, labels, label))
-        )
-        if not np.allclose(before, after, rtol=MAXIMA_MISFIT, atol=0):
-            return label
-    slowest = max(groups)  # the variant that decides the maxima
-    return slowest if np.ptp(groups[slowest]) and not _keeps_maxima(totals, labels) else None
+    waits = list_loader_waits(job, steps)
+    times = add_to_operation(times, int(np.argmax(times.mean(axis=0) >= waits.mean())), -waits)
+    means = times.mean(axis=0)
+    if job.logged_workers > 1:  # Each logged step is already that of the slowest worker.
+        return Separated(np.tile(means, (len(times), 1)), np.ones(1))
+    background = np.array([step.background for step in steps])
+    times = _spread_evenly(times, find_host_stalls(job, steps) + background)
+    totals = times.sum(axis=1)
+    numbers = np.array([step.number for step in steps])
+    workers = np.array([step.worker for step in steps])
+    usual = ~find_scheduled_steps(totals, steps)
+    own, slowdown = _separate_ranks(times[usual], workers[usual], numbers[usual], has_barrier)
+    extra = totals.mean() - totals[usual].mean()
+    if has_barrier:
+        extra = _group_maxima(totals, numbers).mean()
+        extra -= _group_maxima(totals[usual], numbers[usual]).mean()
+    slowdown = (slowdown * own.sum(axis=1).mean() + extra) / max(totals.mean(), NS)
+    return Separated(_restore_means(own, means), slowdown.round(6))
 
 
-def _split(totals: Floats, labels: Ints, label: int) -> Ints:
-    """Return labels in which one variant is divided in two, still in the order of their times."""
-    refined = labels + (labels > label)
-    refined[labels == label] += _cluster(totals[labels == label], 2)
-    return np.asarray(refined)
+def _separate_ranks(times: Floats, workers: Ints, numbers: Ints, has_barrier: bool) -> Separated:
+    """Divide the times by each rank's lasting slowdown, and remove what a step's ranks share."""
+    labels, rank = np.unique(workers, return_inverse=True)
+    index = np.unique(numbers, return_inverse=True)[1]
+    totals = times.sum(axis=1).clip(NS)
+    relative = totals / _group_means(totals, index)[index]
+    slowdown = np.ones(len(labels))
+    if _groups_differ(relative, rank):
+        slowdown = _group_means(totals, rank)
+        if has_barrier:  # A rank's stalls must stay stalls, instead of slowing all of its steps.
+            slowdown = np.array([np.median(relative[rank == k]) for k in range(len(labels))])
+        slowdown /= slowdown.mean()
+    own = times / slowdown[rank, None]
+    if _groups_differ(own.sum(axis=1), index):
+        own = _remove_shared(own, index)
+    return Separated(own, slowdown)
 
 
-@lru_cache(maxsize=16 * MAX_VARIANTS)
-def _compute_maxima(mixture: Mixture, n: int) -> tuple[float, ...]:
-    """Return the expected maxima of 2, 8, 32, … draws, as far as `n` steps support them."""
-    sizes = (2**i for i in range(1, largest_supported_group(n).bit_length(), 2))
-    return tuple(expected_maximum([(mixture, k)])[0] for k in sizes)
+def _remove_shared(times: Floats, index: Ints) -> Floats:
+    """Keep the differences between the ranks of each step, and their mean wait for the slowest."""
+    totals = times.sum(axis=1)
+    slowest = _group_maxima(totals, index)
+    wait = np.mean(slowest - _group_means(totals, index))
+    lags = totals + _group_maxima(-totals, index)[index]
+    usual_lag = np.median(np.sort(lags)[len(slowest) :])  # Each step has one lag of zero.
+    # A straggler in the mean of its step would lose a part of its delay.
+    is_usual = lags <= STRAGGLER_LAG * usual_lag
+    shared = np.column_stack([_group_means(x[is_usual], index[is_usual]) for x in times.T])
+    own = times - shared[index]
+    independent = expected_wait(own.sum(axis=1), len(totals) / len(slowest))
+    return _restore_means(own * wait / max(independent, NS), times.mean(axis=0))
 
 
-def _gamma_fits(totals: Floats) -> bool:
-    """Compare the quantiles with those of a gamma distribution of the same mean and variance."""
-    n, scale = len(totals), totals.var() / totals.mean()
-    expected = scale * special.gammaincinv(totals.mean() / scale, (np.arange(n) + 0.5) / n)
-    misfit = np.abs(np.sort(totals) - expected).mean()
-    return bool(misfit < max(MAX_MISFIT * totals.mean(), 1.5 * totals.std() / np.sqrt(n)))
+def _spread_evenly(times: Floats, seconds: Floats) -> Floats:
+    """Move `seconds` of each step from its unusually long operations to all steps."""
+    excess = times - times.min(axis=0) + NS
+    shares = excess / excess.sum(axis=1, keepdims=True)
+    return _restore_means(times - shares * (seconds - seconds.min())[:, None], times.mean(axis=0))
 
 
-def _keeps_maxima(totals: Floats, labels: Ints) -> bool:
-    """Return whether one gamma distribution per label gives the expected maxima of step times."""
-    return _agrees(_mix_gammas(totals, labels), totals.tobytes())
+def add_to_operation(times: Floats, operation: int, seconds: Floats) -> Floats:
+    """Lengthen one operation of each step. If it would become negative, the others shrink."""
+    changed = times.copy()
+    changed[:, operation] += seconds
+    return _clip_rows(changed)
 
 
-def _mix_gammas(totals: Floats, labels: Ints) -> Mixture:
-    parts = []
-    for group in (totals[labels == label] for label in np.unique(labels)):
-        cv = round(group.std() / (group.mean() or 1.0), 6)  # 0 for equal times, despite rounding
-        parts.append((len(group) / len(totals), distribution("gamma", mean=group.mean(), cv=cv)))
-    return Mixture(parts=tuple(parts))
+def _clip_rows(times: Floats) -> Floats:
+    positive = times.clip(0)
+    factors = times.sum(axis=1).clip(0) / positive.sum(axis=1).clip(NS)
+    return np.asarray(positive * factors[:, None])
 
 
-@lru_cache(maxsize=16 * MAX_VARIANTS)  # Every configuration of a prediction fits the same steps.
-def _agrees(mixture: Mixture, totals: bytes) -> bool:
-    return find_mismatch(mixture, np.frombuffer(totals), MAXIMA_MISFIT) is None
+def _restore_means(times: Floats, means: Floats) -> Floats:
+    """Shift each operation to its mean, keeping all times non-negative."""
+    shifted = _clip_rows(times + means - times.mean(axis=0))
+    return np.asarray(shifted * means / shifted.mean(axis=0).clip(NS))
 
 
-def _cluster(values: Floats, count: int) -> Ints:
-    """Label values by one-dimensional k-means."""
-    centres = np.linspace(values.min(), values.max(), count)
-    for _ in range(20):
-        labels = np.searchsorted((centres[1:] + centres[:-1]) / 2, values)
-        centres = np.array([values[labels == label].mean() for label in np.unique(labels)])
-    return labels
+def _group_means(values: Floats, index: Ints) -> Floats:
+    return np.asarray(np.bincount(index, values) / np.bincount(index))
 
 
-def find_level_change(times: Floats) -> int:
-    """Return the index at which the last level of positive `times`, shape (steps,), begins, or 0.
+def _group_maxima(values: Floats, groups: Ints) -> Floats:
+    labels, index = np.unique(groups, return_inverse=True)
+    maxima = np.full(len(labels), -np.inf)
+    np.maximum.at(maxima, index, values)
+    return maxima
 
-    This is binary segmentation (Scott and Knott, Biometrics 30 (1974) 507) of the logarithms, with
-    an F test that is Bonferroni-corrected for the choice of the split.
+
+def _groups_differ(values: Floats, index: Ints) -> bool:
+    """Compare the means of groups by a one-way analysis of variance."""
+    means = _group_means(values, index)[index]
+    between = index.max()
+    within = len(values) - between - 1
+    if not (between and within) or means.std() <= 1e-4 * values.mean():
+        return False
+    statistic = means.var() / between / max((values - means).var() / within, 1e-300)
+    return bool(special.fdtrc(between, within, statistic) < SIGNIFICANCE)
+
+
+def expected_wait(seconds: Floats, workers: float) -> float:
+    """Return by how much the largest of `workers` draws from a sample exceeds its mean."""
+    below = np.linspace(0, 1, len(seconds) + 1) ** workers
+    return float(np.sort(seconds) @ np.diff(below) - seconds.mean())
+
+
+def sample_steps(times: Floats, length: float = 1.0) -> Floats:
+    """Build the table from which a model's workers draw their steps.
+
+    Parameters
+    ----------
+    times : ndarray, shape (steps, operations)
+        Recorded seconds, in their order.
+    length : float, default 1
+        Recorded steps for which a draw stands. With 4, a row is the mean of four steps. With 0.25,
+        it varies like one of a step's four passes.
+
+    Returns
+    -------
+    ndarray, shape (rows, operations)
+        Equally likely rows with the recorded means.
     """
+    means = times.mean(axis=0)
+    totals = times.sum(axis=1)
+    if totals.std() <= 1e-4 * totals.mean():
+        return np.asarray(means[None])
+    window = 1
+    test = independence(totals)
+    if test and test.doubtful:  # Slow steps come in runs, which must stay together.
+        window = max(1, min(int(length), len(times) // MIN_WINDOWS))
+        times = np.lib.stride_tricks.sliding_window_view(times, window, axis=0).mean(axis=2)
+    rows = _extend_sample(times)
+    draws = int(np.clip(length // window, 1, SAMPLES))
+    rng = np.random.default_rng(0)
+    mixed = sum((rng.permutation(rows) for _ in range(draws - 1)), rows)
+    deviation = rows.sum(axis=1).std() * np.sqrt(window / length * len(times) / (len(times) - 1))
+    return _restore_means(mixed * deviation / max(mixed.sum(axis=1).std(), NS), means)
+
+
+def _extend_sample(times: Floats) -> Floats:
+    """Repeat the recorded steps, and add the slower ones that many workers would meet."""
     n = len(times)
-    if n < 2 * MIN_LEVEL_STEPS or times.min() <= 0 or times.max() < MIN_LEVEL_RATIO * times.min():
-        return 0
-    x, k = np.log(times) - np.log(times).mean(), np.arange(MIN_LEVEL_STEPS, n - MIN_LEVEL_STEPS + 1)
-    shares = np.cumsum(x)[k - 1] ** 2 * n / (k * (n - k)) / (x @ x)
-    split, explained = int(k[shares.argmax()]), min(shares.max(), 1.0)
-    p_value = len(k) * special.betainc(n / 2 - 1, 0.5, 1 - explained)
-    low, high = sorted(map(np.median, np.split(times, [split])))
-    if p_value > LEVEL_SIGNIFICANCE or explained < MIN_EXPLAINED or high < MIN_LEVEL_RATIO * low:
-        return 0
-    return split + find_level_change(times[split:])
-
-
-def is_smoothed(times: Floats) -> bool:
-    """Return whether the later half of `times` has a correlation above 0.75 between neighbours."""
-    later = times[len(times) // 2 :]
-    return len(later) >= MIN_SMOOTHED_STEPS and bool(np.mean(np.diff(later) ** 2) < later.var() / 2)
-
-
-def find_slow_steps(rows: Floats) -> Mask:
-    """Return which steps are four or five standard deviations above the mean of the fast ones."""
-    totals = rows.reshape(len(rows), -1).sum(axis=1)
-    low, fast, high, median = np.quantile(totals, [0.05, 0.1, 0.15, 0.5])
-    # The second limit also holds if most steps are slow.
-    limit = min(median + 6 * np.median(abs(totals - median)), fast + 10 * (high - low))
-    return np.asarray(totals > max(limit, MIN_LEVEL_RATIO * fast))
-
-
-def _find_period(slow: Mask, numbers: Ints) -> tuple[int, int]:
-    """Return the period and the first number of the most regular slow steps, or zeros.
-
-    Nearly all steps with the same remainder of their number must be slow, and that must be unlikely
-    for any period and remainder if the slow steps were placed at random.
-    """
-    best, n, starts = (PERIOD_SIGNIFICANCE, 0, 0), len(slow), set(numbers[slow].tolist())
-    for first, second in combinations(numbers[slow][:MAX_PERIOD_CANDIDATES].tolist(), 2):
-        if first == second or starts.isdisjoint((2 * second - first, 3 * second - 2 * first)):
-            continue  # This test is much faster for long logs.
-        members = (numbers - first) % (second - first) == 0
-        size, hits = members.sum(), slow[members].sum()
-        if hits >= max(MIN_PERIODS, MIN_REGULARITY * size):
-            # There are about n^2 / (2 size^2) progressions of that size.
-            p_value = special.bdtrc(hits - 1, size, slow.mean()) * max(1, (n / size) ** 2 / 2)
-            best = min(best, (p_value, second - first, first))
-    return best[1:]
-
-
-def spread_steps(rows: Floats, extra: Mask, usual: Mask) -> Floats:
-    """Spread the time by which the `extra` steps exceed the `usual` ones over all steps.
-
-    `rows` holds seconds, shape (steps,) or (steps, operations), and its mean is preserved. Steps
-    that are slow on all workers make nobody wait. If they are rare, as checkpoints are, their
-    variation is taken to be common to all workers too.
-    """
-    donors, levelled = rows[usual], rows.copy()
-    if extra.mean() < RARE_STEPS:
-        levelled[extra] = donors[np.linspace(0, len(donors) - 1, extra.sum()).astype(int)]
-    else:
-        levelled[extra] += np.median(donors, axis=0) - np.median(rows[extra], axis=0)
-    return restore_means(levelled, rows.mean(axis=0))
-
-
-def restore_means(rows: Floats, means: Floats) -> Floats:
-    """Shift each column to its mean in `means`, keeping all values non-negative."""
-    shifted = np.maximum(rows + means - rows.mean(axis=0), 0.0)
-    return np.asarray(shifted * means / np.maximum(shifted.mean(axis=0), 1e-300))
-
-
-def remove_shared(rows: Floats, numbers: Ints) -> Floats:
-    """Return times, shape (steps, operations), without the variation that equal `numbers` share.
-
-    The result has the same means, and the variance between the workers of a step. The shared part
-    is a mean that discounts stragglers, which would otherwise lose a part of their delay.
-    """
-    totals = rows.sum(axis=1)
-    _, index, counts = np.unique(numbers, return_inverse=True, return_counts=True)
-
-    def average(values: Floats, weights: Floats) -> Floats:
-        return np.asarray(np.bincount(index, values * weights) / np.bincount(index, weights))[index]
-
-    fastest, ones = np.full(len(counts), np.inf), np.ones(len(rows))
-    np.minimum.at(fastest, index, totals)
-    lags = totals - fastest[index]
-    if lags.max() <= 1e-9 * totals.mean():  # Rounding errors cannot be rescaled.
-        return restore_means(0 * rows, rows.mean(axis=0))
-    # Lags grow with a shared factor, such as the size of a batch, but not with a shared pause.
-    level = np.log(np.maximum(fastest[index], 1e-9))
-    centred = level - np.average(level, weights=lags)  # Long lags decide the wait.
-    exponent = special.xlogy(lags * centred, lags).sum() / max(lags @ centred**2, 1e-300)
-    factor = np.exp(np.clip(exponent, 0, 1) * level)
-    factor /= factor.mean()
-    lags /= factor
-    # One worker of each step has no lag by definition.
-    usual = max(np.median(np.sort(lags)[len(counts) :]), 1e-12)
-    weights = 1 / (1 + (lags / (STRAGGLER_LAG * usual)) ** 2)
-    own = np.column_stack([(x - average(x, weights)) / factor for x in rows.T])
-    variance = np.sum((lags - average(lags, ones)) ** 2) / (len(rows) - len(counts))
-    paired = own[counts[index] > 1]
-    own[counts[index] == 1] = np.resize(paired, ((counts == 1).sum(), rows.shape[1]))
-    return restore_means(own * np.sqrt(variance / own.sum(axis=1).var()), rows.mean(axis=0))
-
-
-def sums_keep_maxima(passes: Floats, count: int, steps: Floats) -> bool:
-    """Return whether sums of `count` independent `passes` have the expected maxima of `steps`."""
-    rng, largest = np.random.default_rng(0), max(2, largest_supported_group(len(steps)))
-    sums = np.sort([rng.choice(passes, (len(steps), count)).sum(axis=1) for _ in range(RESAMPLES)])
-    for k in (2**i for i in range(1, largest.bit_length())):
-        recorded, *waits = (estimate_maximum(x, k)[0] - x.mean() for x in (np.sort(steps), *sums))
-        if abs(recorded - np.mean(waits)) > max(MAXIMA_MISFIT * steps.mean(), np.std(waits)):
-            return False
-    return True
-
-
-def spread_periodic_steps(rows: Floats, numbers: Ints) -> tuple[Floats, list[int]]:
-    """Apply :func:`spread_steps` to all periodic slow steps, and also return their periods."""
-    periods, rest = set(), np.ones(len(numbers), dtype=bool)  # Patterns may overlap.
-    for _ in range(MAX_PATTERNS):
-        slow = find_slow_steps(rows)
-        period, first = _find_period(slow[rest], numbers[rest])
-        if not period:
-            break
-        extra = slow & ((numbers - first) % period == 0)
-        rows = spread_steps(rows, extra, ~slow)
-        rest &= ~extra | find_slow_steps(rows)
-        periods.add(period)
-    return rows, sorted(periods)
-
-
-def group_effects(totals: Floats, groups: Ints) -> Floats:
-    """Return each value's group mean over the grand mean, or ones if the groups do not differ.
-
-    The groups are compared by a one-way analysis of variance.
-    """
-    _, index, counts = np.unique(groups, return_inverse=True, return_counts=True)
-    means = (np.bincount(index, totals) / counts)[index]
-    between, within = len(counts) - 1, len(totals) - len(counts)
-    if between and within and means.std() > 1e-4 * totals.mean():
-        statistic = means.var() / between / max((totals - means).var() / within, 1e-300)
-        if special.fdtrc(between, within, statistic) < SIGNIFICANCE:
-            return np.asarray(means / totals.mean())
-    return np.ones(len(totals))
+    copies = -(-SAMPLES // n)
+    times = times[np.argsort(times.sum(axis=1))]
+    totals = times.sum(axis=1)
+    rows = times.repeat(copies, axis=0)
+    variances = times.var(axis=0)
+    if n < FEW_STEPS and variances.max() < 0.9 * variances.sum():
+        # Independent operations can be recombined, which tells more than the few totals.
+        level = special.chdtr(n - 1, (n - 1) * totals.var() / variances.sum())
+        if 0.05 < level < 0.95:
+            return np.random.default_rng(0).permuted(rows, axis=0)
+    # In an exponential tail, i times the gap below the ith largest value estimates the scale
+    # (Renyi 1953, doi:10.1007/BF02127580). The median ignores the gap below a few stalls.
+    gaps = np.diff(totals)[::-1][:TAIL_STEPS]
+    scale = min(np.median(gaps * np.arange(1, len(gaps) + 1)), totals.std())
+    tail = -scale * np.log((np.arange(copies) + 0.5) / copies)
+    rows[-copies:] *= 1 + (tail - tail.mean())[:, None] / totals[-1]
+    return rows

@@ -12,15 +12,8 @@ import numpy as np
 from spn.core.distributions.base import Floats
 from spn.sgd.profile import PIPELINES, SERVER_MECHANISMS, Profile, select_training, select_typical
 from spn.sgd.schedule import is_gradient, rebucket
-from spn.sgd.stragglers import find_update_excess, separate_phase, separate_workers
 from spn.sgd.timeline import NS, Step, Transfer
-from spn.sgd.variation import (
-    Variation,
-    fit_variation,
-    group_effects,
-    restore_means,
-    sums_keep_maxima,
-)
+from spn.sgd.variation import add_to_operation, sample_steps, separate_workers
 from spn.traces.records import Collective, Ints
 
 MAX_CUTS = 100  # operations of a workload that follows a recorded schedule
@@ -39,8 +32,8 @@ class Workload:
     ----------
     names : list of str
         Labels for the exported table.
-    times : Variation
-        Durations.
+    times : ndarray, shape (samples, operations)
+        Seconds in equally likely passes.
     reads, writes : ndarray, shape (operations,)
         Relative sizes of the parameters that each operation needs and the gradients it completes.
     updates : ndarray, shape (steps,)
@@ -54,7 +47,7 @@ class Workload:
     """
 
     names: list[str]
-    times: Variation
+    times: Floats
     reads: Floats
     writes: Floats
     updates: Floats
@@ -68,7 +61,7 @@ def build_workload(
     max_layers: int,
     bucket: float | None = None,
     *,
-    equal_passes: bool = False,
+    length: float = 1.0,
     has_barrier: bool = True,
 ) -> Workload:
     """Describe a job's computation for the mechanisms of the library.
@@ -81,8 +74,8 @@ def build_workload(
         Neighbouring layers are merged down to this number.
     bucket : float, optional
         Bucket size as a fraction of all gradients. Merging keeps the bucket boundaries if it can.
-    equal_passes : bool, default False
-        Describe the mean pass of a step, instead of passes that are drawn independently.
+    length : float, default 1
+        Recorded steps that one draw stands for, such as the period of local SGD.
     has_barrier : bool, default True
         Whether the workers wait for each other in every step.
 
@@ -96,23 +89,13 @@ def build_workload(
     pipeline = job.mechanism in PIPELINES
     stages = job.runs if pipeline else [select_training(job.steps)]
     measured = [_measure_layers(steps, job) for steps in stages]
-    rows = min(len(times) for times, _ in measured)
-    parts, slowdown = [times for times, _ in measured], np.ones(1)
-    count = min(map(len, stages))
-    updates = np.sum(
-        [[_update_time(s, job) + s.server_update for s in run[:count]] for run in stages], axis=0
-    )
-    if not pipeline:
-        # The model's workers differ only in their passes, which a slow optimizer delays.
-        excess = find_update_excess(np.array([s.update for s in stages[0]]), stages[0])
-        parts[0][:, 0] += excess.repeat(rows // count) * count / rows
-        updates -= excess
-        parts[0], slowdown = separate_workers(parts[0], stages[0], has_barrier=has_barrier)
-        if equal_passes:
-            parts[0] = parts[0].reshape(len(stages[0]), -1, parts[0].shape[1]).mean(axis=1)
-    times = np.hstack(
-        [_vary_passes(x, len(run))[:rows] for x, run in zip(parts, stages, strict=True)]
-    )
+    if pipeline:
+        rows = min(len(times) for times, _ in measured)
+        times = sample_steps(np.hstack([times[:rows] for times, _ in measured]))
+        updates = np.array([sum(np.mean([_update_time(s, job) for s in run]) for run in stages)])
+        slowdown = np.ones(1)
+    else:
+        times, updates, slowdown = _sample_passes(job, measured[0][0], length, has_barrier)
     # Each stage has a column for its forward pass and one for the backward pass of each layer. The
     # forward pass is divided among the layers in proportion to their backward times.
     unit, mean = np.eye(times.shape[1]), times.mean(axis=0)
@@ -129,13 +112,30 @@ def build_workload(
     layers = range(1, len(sizes) + 1)
     return Workload(
         names=[f"forward {i}" for i in layers] + [f"backward {i}" for i in reversed(layers)],
-        times=fit_variation(times).combine(weights),
+        times=times @ weights.T,
         reads=np.append(sizes, 0 * sizes),
         writes=np.append(0 * sizes, sizes[::-1]),
-        updates=separate_phase(updates, stages[0][:count]),
+        updates=updates,
         slowdown=slowdown,
         settings={"layers": len(layers), **_detect_order(job)},
     )
+
+
+def _sample_passes(
+    job: Profile, passes: Floats, length: float, has_barrier: bool
+) -> tuple[Floats, Floats, Floats]:
+    """Return the `times`, `updates` and `slowdown` of a workload, given its recorded passes."""
+    steps = select_training(job.steps)
+    count = len(passes) // len(steps)
+    updates = np.array([step.update for step in steps])
+    times = np.column_stack([passes.reshape(len(steps), count, -1).sum(axis=1), updates])
+    times, slowdown = separate_workers(job, times, steps, has_barrier=has_barrier)
+    # A slow optimizer delays the next forward pass, which takes over its variation.
+    update = times[:, -1].mean()
+    times = add_to_operation(times[:, :-1], 0, times[:, -1] - update)
+    slowdown = 1 + (slowdown - 1) * (1 + update / max(times.sum(axis=1).mean(), NS))
+    server_updates = np.array([step.server_update for step in steps])
+    return sample_steps(times, length) / count, update + server_updates, slowdown.clip(0.001)
 
 
 def _detect_order(job: Profile) -> dict[str, str]:
@@ -213,43 +213,8 @@ def _measure_layers(steps: Sequence[Step], job: Profile) -> tuple[Floats, Floats
     return np.hstack([times[:, :1], by_layer]), np.add.reduceat(sizes, starts)[::-1]
 
 
-def _vary_passes(times: Floats, steps: int) -> Floats:
-    """Widen the times of passes, shape (passes, operations), so that independent ones add up to the
-    variance of a step.
-
-    The forward time is already a mean over the passes of a step. The others are replaced by theirs
-    if the passes of a step are correlated.
-    """
-    passes = len(times) // steps
-    if passes == 1:
-        return times
-    is_correlated = np.ptp(group_effects(times[:, 1:].sum(axis=1), np.arange(len(times)) // passes))
-    widened, columns = times.copy(), slice(None if is_correlated else 1)
-    means = times[:, columns].reshape(steps, passes, -1).mean(axis=1).repeat(passes, axis=0)
-    widened[:, columns] = restore_means(means * np.sqrt(passes), means.mean(axis=0))
-    backward = times[:, 1:].sum(axis=1) - times[:, 1:].sum(axis=1).mean()
-    of_step = backward.reshape(steps, passes).mean(axis=1).repeat(passes)
-    if not is_correlated and of_step.any():
-        # The part of the forward time that follows the backward time does so in each pass.
-        forward = times[:, 0].mean()
-        slope = (times[:, 0] - forward) @ of_step / (of_step @ of_step)
-        slope = np.clip(slope, 0, times[:, 0].sum() / times[:, 1:].sum())
-        rest = (times[:, 0] - slope * of_step) * np.sqrt(passes)
-        widened[:, 0] = restore_means(rest + slope * backward, forward)
-    return widened
 
 
-@lru_cache(maxsize=2)
-def has_dependent_passes(job: Profile) -> bool:
-    """Return whether sums of independent passes would miss the expected maxima of the steps."""
-    steps = select_training(job.steps)
-    if job.settings["accumulation"] == 1 or job.mechanism in PIPELINES or len(steps) < 2:
-        return False
-    times = separate_workers(_measure_layers(steps, job)[0], steps)[0]
-    passes = _vary_passes(times, len(steps)).sum(axis=1)
-    return not sums_keep_maxima(
-        passes, len(passes) // len(steps), times.reshape(len(steps), -1).sum(axis=1)
-    )
 
 
 def _gradients(step: Step) -> tuple[Floats, Floats]:
@@ -322,14 +287,14 @@ def _from_messages(job: Profile, limit: int, has_barrier: bool) -> Workload:
     events[:, pulled] -= events[:, pulled].min(axis=1, keepdims=True)
     events[:, ~pulled] += (lengths - events[:, ~pulled].max(axis=1, initial=0.0))[:, None]
     times, cuts = _cut(events, lengths, limit)
-    times, slowdown = separate_workers(times, steps, has_barrier=has_barrier)
+    times, slowdown = separate_workers(job, times, steps, has_barrier=has_barrier)
     count = times.shape[1]
     arrivals = {
         tuple(np.argsort([t.end for t in row if t.pattern is Collective.RECV])) for row in messages
     }
     return Workload(
         names=[f"operation {k + 1}" for k in range(count)],
-        times=fit_variation(times),
+        times=sample_steps(times),
         reads=np.bincount(np.minimum(cuts, count - 1), sizes * pulled, count).astype(float),
         writes=np.bincount(np.maximum(cuts - 1, 0), sizes * ~pulled, count).astype(float)
         if not pulled.all()
@@ -368,7 +333,7 @@ def follow_schedule(
     marks = np.column_stack([schedule.issued, schedule.awaited, lengths])
     marks = _rescale_updates(marks, schedule.cycles, update_share)
     times, cuts = _cut(marks[:, :-1], marks[:, -1], MAX_CUTS)
-    times, slowdown = separate_workers(times, [cycle[0] for cycle in schedule.cycles])
+    times, slowdown = separate_workers(job, times, [cycle[0] for cycle in schedule.cycles])
     after, awaited = cuts.reshape(2, -1)
     after = np.maximum.accumulate(after)
     reduced = schedule.payloads * schedule.is_gradient
@@ -411,7 +376,7 @@ def follow_schedule(
     count = times.shape[1]
     return Workload(
         names=[f"operation {k + 1}" for k in range(count)],
-        times=fit_variation(times),
+        times=sample_steps(times),
         reads=np.zeros(count),
         writes=np.zeros(count),
         updates=np.zeros(1),

@@ -15,7 +15,7 @@ from spn.core.errors import DataError
 from spn.sgd.calibrate import read_settings
 from spn.sgd.measured import read_runs
 from spn.sgd.network import read_benchmark
-from spn.sgd.variation import spread_periodic_steps
+from spn.sgd.slow_steps import find_periodic_steps
 from tests.sgd.synthetic import ELEMENTS, step_time, write_job
 from tests.sgd.test_stragglers import write_trace
 
@@ -361,7 +361,7 @@ def test_random_slow_steps_are_seldom_taken_for_periodic():
         rng.lognormal(0, 0.05, 200) + (rng.random(200) < share)
         for share in [0.02, 0.1, 0.5, 0.8] * 50
     )
-    assert sum(bool(spread_periodic_steps(times, numbers)[1]) for times in samples) <= 13
+    assert sum(find_periodic_steps(times, numbers).any() for times in samples) <= 13
 
 
 def test_clock_of_every_tenth_step_hides_the_variation(tmp_path):

@@ -5,7 +5,7 @@ import pytest
 
 import spn
 from spn.sgd.profile import detect_job
-from spn.sgd.variation import find_level_change
+from spn.sgd.slow_steps import find_level_change
 from spn.traces.summary import summary
 from tests.sgd.test_predict import inputs_of, predict
 

@@ -16,7 +16,7 @@ import pytest
 
 import spn
 from spn.sgd.profile import detect_job
-from spn.sgd.variation import is_smoothed
+from spn.sgd.slow_steps import is_smoothed
 from spn.traces.fitting import fit_file
 from spn.traces.statistics import is_running_total
 from spn.traces.summary import summary
