@@ -25,7 +25,7 @@ from spn.sgd.timeline import (
     measure_steps,
     merge_gradients,
 )
-from spn.sgd.variation import MIN_LEVEL_RATIO, find_level_change, is_smoothed, spread_periodic_steps
+from spn.sgd.slow_steps import MIN_LEVEL_RATIO, find_level_change, is_smoothed, spread_periodic_steps
 from spn.traces import steps as find_steps
 from spn.traces.classify import GRADIENT
 from spn.traces.fitting import durations
@@ -39,14 +39,13 @@ from spn.traces.table_steps import Run, TableSteps, read_table_steps
 DEFAULT_BUCKET = 25 * 2**20  # bytes, as in DistributedDataParallel
 MIN_WAIT = 1e-3  # seconds; shorter pauses separate any two operators of a Python program
 MAX_UNMARKED = 0.05  # time between steps that may be lost, relative to the time within them
-MAX_USUAL_OPERATORS = 1.02  # relative to the step with the fewest
 MIN_ALIGNMENT = 3.5  # standard errors by which an offset must raise the correlation of two ranks
 SERVER_MECHANISMS = ("async-ps", "sync-ps", "ssp")
 PIPELINES = ("gpipe", "1f1b")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
-class Job:
+class Profile:
     """What the traces of one training job show.
 
     Attributes
@@ -112,7 +111,7 @@ class Job:
 
 def detect_job(
     trace: Trace, mark: str | None = None, warmup: int | None = None, size: float | None = None
-) -> Job:
+) -> Profile:
     """Analyse the traces of one job.
 
     Parameters
@@ -128,7 +127,7 @@ def detect_job(
 
     Returns
     -------
-    Job
+    Profile
 
     Raises
     ------
@@ -152,7 +151,7 @@ def detect_job(
     steps = [s for s in steps if s.worker in learners] or steps  # drops the rank of a server
     typical = select_typical(steps)[0]
     sizes = merge_gradients(step.gradient_sizes for step in steps)
-    job = Job(
+    job = Profile(
         steps=steps,
         workers=_world_size(trace, steps),
         size=float(sizes[sizes > 0].sum()) or None,
@@ -217,21 +216,6 @@ def _count_logged_workers(trace: Trace) -> int:
     return max(counts) if trace.is_table() else 0
 
 
-def find_extra_work(steps: Sequence[Step]) -> tuple[Flags, bool]:
-    """Return the steps with additional operators, and whether they are scheduled, as logging is.
-
-    Scheduled steps are fairly evenly spaced, and the same on all ranks that have any. Others depend
-    on a worker's data.
-    """
-    counts, numbers, workers = np.array([(s.operators, s.number, s.worker) for s in steps]).T
-    extra = counts > MAX_USUAL_OPERATORS * counts.min()
-    if not 0 < extra.mean() <= 0.5:
-        return np.zeros_like(extra), False
-    gaps, takes_part = np.diff(np.unique(numbers[extra])), np.isin(workers, workers[extra])
-    is_leader_or_all = takes_part.all() or (workers[extra] == workers.min()).all()
-    # The gaps between independent steps have a standard deviation near their mean.
-    is_even = gaps.std() < gaps.mean() / 2 if len(gaps) > 1 else is_leader_or_all
-    return extra, bool(is_even and (extra == takes_part & np.isin(numbers, numbers[extra])).all())
 
 
 def _check_level(times: Ints, numbers: Ints) -> list[str]:
@@ -377,7 +361,7 @@ def _check_same_columns(trace: Trace) -> None:
         raise make_error(DataError, "E0840", message, help=help)
 
 
-def _check_one_model(trace: Trace, job: Job) -> None:
+def _check_one_model(trace: Trace, job: Profile) -> None:
     """Reject a folder in which a later run of another model has left its traces."""
     gradients, sizes = trace.named(GRADIENT), dict[int, set[int]]()
     for part in np.unique(trace.part[gradients]).tolist() if job.mechanism not in PIPELINES else ():
@@ -427,19 +411,13 @@ def _check_regularity(steps: Sequence[Step], passes: float) -> Iterator[str]:
         )
 
 
-def _check_hidden_behaviour(trace: Trace, job: Job) -> Iterator[str]:
+def _check_hidden_behaviour(trace: Trace, job: Profile) -> Iterator[str]:
     """Yield warnings about exchanges and overlap that a larger job has, but the trace cannot show."""
     passes = job.settings["accumulation"]
     if passes > 1 and trace.matching(r"^Optimizer\.step#(LBFGS|\w*SAM)").any():
         yield (
             f"the optimizer evaluates its closure {passes} times, which is modelled as accumulation "
             "with one exchange, although DistributedDataParallel would exchange each time"
-        )
-    loading = trace.duration_ns[trace.matching(PREFETCH)].sum() * NS / len(job.steps)
-    if (waiting := min(loading, np.mean([s.idle for s in job.steps]))) > job.step_time / 10:
-        yield (
-            f"steps wait {waiting * 1e3:,.1f} ms for the data loader, which is modelled as work: "
-            "its processes also prefetch during communication, so larger jobs can be much faster"
         )
     compiled = trace.duration_ns[trace.named("CompiledFunctionBackward")].sum()
     backward = trace.duration_ns[trace.matching("^autograd::engine")].sum()
@@ -450,40 +428,10 @@ def _check_hidden_behaviour(trace: Trace, job: Job) -> Iterator[str]:
         )
 
 
-def _check_slow_steps(job: Job, has_timeline: bool) -> list[str]:
-    """Say whether all workers are assumed to take the slow steps together."""
-    warnings = []
-    durations, periods = np.array([s.duration for s in job.steps]), list[int]()
-    if len(job.runs) == 1:  # Several ranks show which steps they share.
-        durations, periods = spread_periodic_steps(
-            durations, np.array([s.number for s in job.steps])
-        )
-    if periods:
-        warnings.append(
-            f"slow steps recur every {join_names(list(map(str, periods)))} steps, as checkpoints do: "
-            "all workers are assumed to take them together, and their extra time is spread over "
-            "all steps"
-        )
-    extra, is_scheduled = find_extra_work(job.steps)
-    is_slow = extra.any() and durations[extra].mean() > MIN_LEVEL_RATIO * durations[~extra].mean()
-    if is_slow and len(job.runs) == 1:
-        warnings.append(
-            f"{extra.sum()} of {len(extra)} steps are slow and run additional operators: workers are "
-            f"assumed to take such steps {'together' if is_scheduled else 'independently'}, which "
-            "traces of several ranks would show"
-        )
-    if not has_timeline:
-        assumption = (
-            "; they count as independent stragglers, which understates the throughput if all "
-            "workers take them together"
-        ) * (len(job.runs) == 1)
-        warnings += [warning + assumption for warning in outlier_warnings(durations)]
-    return warnings
 
 
-def _check_recording(trace: Trace, job: Job, has_timeline: bool) -> list[str]:
+def _check_recording(trace: Trace, job: Profile, has_timeline: bool) -> list[str]:
     warnings = trace.warnings()
-    warnings += _check_slow_steps(job, has_timeline)
     timed = {
         *np.unique(trace.part[trace.timed()]).tolist(),
         *trace.mark_part[trace.mark_duration_ns > 0].tolist(),
@@ -557,7 +505,7 @@ def _check_recording(trace: Trace, job: Job, has_timeline: bool) -> list[str]:
 # --- collectives
 
 
-def _detect_collectives(job: Job, trace: Trace, given_size: float | None) -> Job:
+def _detect_collectives(job: Profile, trace: Trace, given_size: float | None) -> Profile:
     schedule = find_schedule(job.steps, job.workers)
     if not schedule.patterns:
         return job
@@ -664,7 +612,7 @@ def _name_collective_mechanism(schedule: Schedule) -> str:
 # --- point-to-point messages
 
 
-def _detect_pipeline(job: Job) -> Job:
+def _detect_pipeline(job: Profile) -> Profile:
     runs = [select_typical(run) for run in job.runs]
     orders = [tuple(t.pattern for t in run[0].transfers) for run in runs]
     warnings = []
@@ -705,7 +653,7 @@ def _measure_stage_link(steps: list[Step]) -> Link | None:
     return Link(bandwidth=weighted_rate(sizes, seconds, 0.9), source="messages between stages")
 
 
-def _detect_server(job: Job, trace: Trace, given_size: float | None) -> Job:
+def _detect_server(job: Profile, trace: Trace, given_size: float | None) -> Profile:
     if len({t.pattern for step in job.steps for t in step.transfers}) < 2:
         message = f"{trace.origin.path} shows messages in one direction only"
         help = "record both the worker's receives and its sends, or the worker and the server"
@@ -750,7 +698,7 @@ def _receives(step: Step) -> list[Transfer]:
     return [t for t in step.transfers if t.pattern is Collective.RECV]
 
 
-def _rate_while_receiving(job: Job, size: float) -> float:
+def _rate_while_receiving(job: Profile, size: float) -> float:
     """Return the rate of the server's link, which concurrent pulls share."""
     starts, ends, sizes = np.transpose(
         [
@@ -782,7 +730,7 @@ def _rate_while_blocked(step: Step) -> float | None:
     return None
 
 
-def _add_server_updates(job: Job, trace: Trace, rate: float, size: float) -> list[Step]:
+def _add_server_updates(job: Profile, trace: Trace, rate: float, size: float) -> list[Step]:
     """Infer the server's time for each step, unless it was recorded."""
     if any(step.server_update for step in job.steps):
         return job.steps
