@@ -332,7 +332,7 @@ def find_caveats(
     yield from (f"{a.name} has no effect: {a.note}" for a in given if a.note == ONE_LAYER)
     yield from (
         f"{c.mechanism} has no parameter for {' or '.join(c.omissions)}, so it does not describe "
-        "the recorded job: use a model built on library/workers.spn and library/network.spn"
+        "the recorded job: use a model built on library/worker.spn and library/network.spn"
         for c in largest
         if c.omissions
     )

@@ -4,16 +4,20 @@ from __future__ import annotations
 
 import math
 import os
-from collections.abc import Container, Iterator, Mapping
+from collections.abc import Container, Hashable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from functools import cache, lru_cache, partial
+from functools import lru_cache, partial
 from pathlib import Path
 
 import numpy as np
 
 from spn.core.distributions.base import Distribution, Floats
-from spn.core.errors import ModelError, make_error, suggest
+from spn.core.distributions.factory import distribution as make_distribution
+from spn.core.distributions.families import Deterministic, Mixture, Scaled
+from spn.core.distributions.phases import Phases
+from spn.core.errors import ModelError, make_error
+from spn.core.expr.nodes import exact
 from spn.core.files import write
 from spn.core.formatting import quantity
 from spn.core.model import FileSetting, Model, declare_sample_size
@@ -21,19 +25,20 @@ from spn.core.net.model import timed_transitions
 from spn.core.resources import folder
 from spn.core.source import Source
 from spn.experiments.runner import Point
-from spn.io.loading import Setting, find, list_own_declarations, load, overridable_names, parse
+from spn.io.loading import Setting, load, overridable_names, parse
 from spn.lang.format import format_source
 from spn.sgd.inputs import Inputs, evaluate
+from spn.sgd.mechanism import Mechanism, Trait, find_mechanism
 from spn.sgd.profile import DEFAULT_BUCKET, Profile, reduces_every_pass, select_typical
-from spn.sgd.variants import Variation, fit_variation
-from spn.sgd.workload import Table, Workload, build_workload, follow_schedule, has_dependent_passes
+from spn.sgd.variants import fit_variation
+from spn.sgd.workload import Table, Workload, build_workload, follow_schedule
 
 MAX_LAYERS = 32
 MAX_CACHED_WORKERS = 64
 MAX_PIPELINE_LAYERS = 128
 COARSE_LAYERS = 12
-# Layers, and layers times workers, in a net that has places for every worker.
-MAX_NAMED_LAYERS, MAX_NAMED_SIZE = 10, 256
+MAX_SERVER_LAYERS = 8
+MAX_SERVER_SIZE = 512  # layers times workers, since a server's net has places for each pair
 OVERLAP_PER_LAYER = 0.02  # of a step
 SIMILAR_WORKERS = 1.25  # ratio of step times within which averaging is accurate to about 1 %
 DEFAULT_BANDWIDTH = 1.25e9  # bytes/s, as in the library
@@ -41,19 +46,12 @@ NEGLIGIBLE = 0.01  # of a step's time or bytes
 # Parameters that change a step itself, so that its recorded schedule no longer applies.
 _STEP_PARAMETERS = frozenset({"accumulation", "apply", "run_length"})
 # Parameters of the workload in which mechanisms can differ without running another job.
-_MECHANISM_CHOICES = frozenset({"batch", "compression", "unfold"})
+_MECHANISM_CHOICES = frozenset({"batch", "compression"})
 LINK_LOADS = ("network", "downlink")  # measures of the library that are proportional to steps
 _COMMENTS = {"run_length": "  // predict again for another period or accumulation"}
+_MEANS = {"step": "compute", "apply": "update"}  # the parameter that is each distribution's mean
+_COLUMN_UNITS = {"time": "s", "duration": "s", "overhead": "s", "bytes": "B"}  # by last word
 _TRACED = "sgd/traced.spn"
-_FILES = {"async-ps": "async_server", "sync-ps": "sync_server"}
-_SYNONYMS = {
-    "ddp": "all-reduce",
-    "allreduce": "all-reduce",
-    "ring": "all-reduce",
-    "stale-sync": "ssp",
-    "zero-1": "zero1",
-}
-_SYNONYMS |= {stem.replace("_", "-"): name for name, stem in _FILES.items()}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
@@ -72,19 +70,16 @@ class Configuration:
     @property
     def params(self) -> dict[str, Setting]:
         """All overrides for :func:`spn.load`."""
-        arrays: dict[str, list[list[str]]] = {}
-        for table in self.tables.values():
-            for title, cells in table.items():
-                arrays.setdefault(title.partition("[")[0], []).append(cells)
-        arrays.pop("name", None)
-        return {
-            n: f"[{', '.join(np.ravel(c, order='F'))}]" for n, c in arrays.items()
-        } | self.values
+        arrays = {name: cells for table in self.tables.values() for name, cells in table.items()}
+        return {**{name: _as_setting(cells) for name, cells in arrays.items()}, **self.values}
 
     @property
     def replaced_names(self) -> set[str]:
         """The names whose declared values do not apply."""
-        return {*self.params, *["spread"] * ("step" in self.values)}
+        names = set(self.params)
+        if "step" in names:
+            names.add("spread")
+        return names
 
     def load(self) -> Model:
         """Build the model."""
@@ -101,18 +96,22 @@ class Configuration:
 
     def outline(self) -> Configuration:
         """Return the mechanism with a net small enough to draw."""
-        small = {"workers": min(2, self.workers), "layers": 1, "microbatches": 2, "unfairness": 0}
+        small = {
+            "workers": min(2, self.workers),
+            "layers": 1,
+            "microbatches": 2,
+        }
         values: dict[str, Setting] = {
             n: self.values[n]
             for n in ("compute", "update", "size", "bandwidth", "step", "apply")
             if n in self.values
         }
-        declared = parameter_names(self.mechanism)
+        declared = find_mechanism(self.mechanism).parameters
         values |= {name: value for name, value in small.items() if name in declared}
         return replace(
             self,
             workers=small["workers"],
-            file=mechanism_file(self.mechanism),
+            file=find_mechanism(self.mechanism).file,
             values=values,
             tables={},
         )
@@ -128,8 +127,6 @@ class Configuration:
             "",
         ]
         others = dict(self.values)
-        if any(o.name == "layers" and not o.has_effect for o in model.overrides) and self.tables:
-            del others["layers"]
         for p in model.parameters:
             if others.pop(p.name, None) is not None:
                 text = p.word or (
@@ -139,32 +136,69 @@ class Configuration:
         sizes = [self.recorded_steps, *(getattr(v, "sample_size", 0) for v in others.values())]
         if any(sizes):
             lines.append(declare_sample_size(min(filter(None, sizes))))
-        if "operations" in self.tables and "step" not in list_own_declarations(self.file):
-            others.pop("step", None)  # The library derives it from the table of operations.
-            if "spread" not in self.values:
-                lines.append("param spread : number = 0  // the table gives the variation")
         tables = dict(self.tables)
+        files = {}
         for name, value in others.items():
-            text = value.literal("s") if isinstance(value, Distribution) else str(value)
-            if text.startswith("["):
-                tables[name] = {name: text.strip("[]").split(",")}
+            if isinstance(value, Distribution):
+                examples = path.with_suffix(f".{name}s.csv")
+                lines.append(
+                    f"dist {name} = {self._format_distribution(name, value, examples.name)}"
+                )
+                if phases := _find_phases(value):
+                    files[examples] = _format_examples(phases)
+            elif str(value).startswith("["):
+                tables[name] = {name: str(value).strip("[]").split(",")}
             else:
-                lines.append(f"dist {name} = {text}")
-        files = {
-            path.with_suffix(f".{name}.csv"): _format_csv(table) for name, table in tables.items()
-        }
-        lines += ["", *(f'import "{file.name}"' for file in files)]
+                lines.append(f"dist {name} = {value}")
+        lines.append("")
+        for name, table in tables.items():
+            file = path.with_suffix(f".{name}.csv")
+            files[file] = _format_csv(table)
+            lines.append(f'import "{file.name}"')
         files[path] = format_source(Source(path.name, "\n".join(lines)))
         for file, text in files.items():
             write(text.encode(), file)
         return list(files)
+
+    def _format_distribution(self, name: str, distribution: Distribution, examples: str) -> str:
+        """Write a distribution so that it follows the parameter for its mean."""
+        parameter = _MEANS.get(name)
+        if parameter not in self.values:
+            return distribution.literal("s")
+        if not distribution.variance():
+            return f"det({parameter})"
+        if isinstance(distribution, Scaled):
+            distribution = distribution.distribution
+        text = distribution.literal("s")
+        if isinstance(distribution, Phases):
+            text = f'phases({text}, "{examples}")'
+        return f"scale({text}, {parameter} / {distribution.mean():.7g} s)"
+
+
+def _as_setting(cells: Sequence[float] | Sequence[str]) -> Setting:
+    if isinstance(cells[0], str):
+        return f"[{', '.join(map(str, cells))}]"
+    return tuple(map(float, cells))
+
+
+def _find_phases(distribution: Distribution) -> Phases | None:
+    inner = distribution.distribution if isinstance(distribution, Scaled) else distribution
+    return inner if isinstance(inner, Phases) else None
+
+
+def _format_examples(phases: Phases) -> str:
+    columns = enumerate(1e3 * phases.examples.T, start=1)
+    return _format_csv({f"part{k}_ms": [f"{x:.4f}" for x in column] for k, column in columns})
 
 
 def _load_model(file: Path, /, **params: Setting) -> Model:
     """Build a model. A prediction needs the same one several times, so small ones are kept."""
     # Text in quotes names a data file, which may change like a user's model.
     is_plain = all(
-        type(x) in (bool, int, float, str) and '"' not in str(x) for x in params.values()
+        isinstance(x, Hashable)
+        and not (isinstance(x, str) and '"' in x)
+        and not isinstance(x, FileSetting)
+        for x in params.values()
     )
     is_small = int(str(params.get("workers", 1))) <= MAX_CACHED_WORKERS
     if is_plain and is_small and file.is_relative_to(folder("models")):
@@ -198,7 +232,7 @@ def align_means(inputs: Inputs, mechanism: str, workers: int) -> Inputs:
 
 def find_own_means(inputs: Inputs, mechanism: str, workers: int) -> dict[str, float]:
     """Return ``compute`` and ``update`` in seconds if a user's model does not follow its own."""
-    own = () if inputs.job else tuple(list_own_declarations(mechanism_file(mechanism)))
+    own = () if inputs.job else tuple(find_mechanism(mechanism).own_declarations)
     # Such a distribution was aligned for only one number of workers.
     own += tuple(name for name, value in inputs.params.items() if "workers" in str(value))
     return {p: d.mean() for _, p, d in _find_misaligned(inputs, mechanism, workers, own)}
@@ -208,8 +242,8 @@ def _find_misaligned(
     inputs: Inputs, mechanism: str, workers: int, names: Container[str]
 ) -> Iterator[tuple[str, str, Distribution]]:
     """Yield each named distribution that differs from the parameter that stands for its mean."""
-    for name, parameter in (("step", "compute"), ("apply", "update")):
-        if name not in names or not {name, parameter} <= parameter_names(mechanism):
+    for name, parameter in _MEANS.items():
+        if name not in names or not {name, parameter} <= find_mechanism(mechanism).parameters:
             continue
         coarse = configure(replace(inputs, coarse=True), mechanism, workers)
         probe = f'import "{coarse.file.resolve().as_posix()}"\ntimed `<probe>` : -> ~ {name}'
@@ -223,12 +257,12 @@ def _find_misaligned(
 
 def find_unequal_inputs(inputs: Inputs, pair: tuple[str, str], workers: int) -> list[str]:
     """Return the values of the workload and the network that users' files set differently."""
-    declarations = [list_own_declarations(mechanism_file(m)) for m in pair]
+    declarations = [find_mechanism(m).own_declarations for m in pair]
     if pair[0] == pair[1] or not any(declarations):
         return []
-    library = (folder("models") / "library" / file for file in ("workers.spn", "network.spn"))
+    library = (folder("models") / "library" / file for file in ("worker.spn", "network.spn"))
     names = {name for file in library for name in overridable_names(file)} - _MECHANISM_CHOICES
-    names &= parameter_names(pair[0]) & parameter_names(pair[1])
+    names &= find_mechanism(pair[0]).parameters & find_mechanism(pair[1]).parameters
     first, second = (configure(inputs, mechanism, workers) for mechanism in pair)
     names &= {*declarations[0], *declarations[1]} - (first.replaced_names & second.replaced_names)
     # Distributions and arrays are compared by their text.
@@ -251,51 +285,13 @@ def keep_throughput(model: Model) -> Model:
 
 
 def _format_csv(table: Table) -> str:
-    columns = [[title, *cells] for title, cells in table.items()]
+    columns = []
+    for title, cells in table.items():
+        unit = _COLUMN_UNITS.get(title.rpartition("_")[2], "")
+        texts = (x if isinstance(x, str) else f"{x:.8g} {unit}".rstrip() for x in cells)
+        columns.append([title, *texts])
     padded = [[cell.rjust(max(map(len, column))) for cell in column] for column in columns]
     return "".join(", ".join(row) + "\n" for row in zip(*padded, strict=True))
-
-
-def canonical_name(mechanism: str) -> str:
-    """Return the standard spelling of a mechanism's name; a file name is unchanged."""
-    name = mechanism.strip().lower().replace("_", "-")
-    return mechanism if name.endswith(".spn") else _SYNONYMS.get(name, name)
-
-
-@cache
-def list_mechanisms() -> tuple[str, ...]:
-    """Return the names of the mechanisms in the library."""
-    files = (folder("models") / "sgd").glob("*.spn")
-    return tuple(sorted({canonical_name(file.stem) for file in files} - {"traced"}))
-
-
-def mechanism_file(mechanism: str) -> Path:
-    """Return the model file of a library mechanism or of the user's own."""
-    if mechanism.endswith(".spn"):
-        return find(mechanism)
-    shipped = folder("models") / "sgd"
-    if mechanism not in (names := list_mechanisms()):
-        notes = [f"give a .spn file or one of {', '.join(names)}"]
-        raise make_error(
-            ModelError,
-            "E0201",
-            f"there is no mechanism {mechanism}",
-            help=suggest(mechanism, names),
-            notes=notes,
-        )
-    return shipped / f"{_FILES.get(mechanism, mechanism.replace('-', '_'))}.spn"
-
-
-def parameter_names(mechanism: str) -> frozenset[str]:
-    """Return the names that can be set in a mechanism's model."""
-    if mechanism.endswith(".spn"):  # A user's file may change between two calls.
-        return frozenset(overridable_names(mechanism_file(mechanism)))
-    return _list_bundled_parameters(mechanism)
-
-
-@cache
-def _list_bundled_parameters(mechanism: str) -> frozenset[str]:
-    return frozenset(overridable_names(mechanism_file(mechanism)))
 
 
 def configure(
@@ -306,76 +302,50 @@ def configure(
     Unless the result has to be `editable`, layers that share a bucket are merged to save time.
     """
     inputs = replace(inputs, coarse=inputs.coarse or "layers" in inputs.params)
-    job, traced = inputs.job, follows_schedule(inputs, mechanism)
-    file, declared = (
-        mechanism_file(_TRACED if traced else mechanism),
-        parameter_names(_TRACED if traced else mechanism),
-    )
-    values = _choose_defaults(inputs, file)
+    job = inputs.job
+    is_traced = follows_schedule(inputs, mechanism)
+    model = find_mechanism(_TRACED if is_traced else mechanism)
+    values = _choose_defaults(inputs, model)
     tables: dict[str, Table] = {}
-    period, slowest = job.schedule.period if job and job.schedule else 1.0, 1.0
+    period = 1.0
+    slowest = 1.0
     if job is not None:
         size = job.size or evaluate(inputs.params.get("size", 1), "size", "bytes")
         values |= {"size": size, **job.settings}
-        layers, bucket = _choose_resolution(job, declared, workers, values | dict(inputs.params))
-        if bucket and mechanism in ("all-reduce", "zero1") and not (editable or inputs.coarse):
-            layers = min(layers, int(1 / bucket) + 2)
-        share = _update_share(inputs, job, mechanism, workers)
-        if traced:
-            if "update" in inputs.params and (recorded := _build_workload(job, 1).updates.mean()):
-                share = evaluate(inputs.params["update"], "update", "time") / float(recorded)
-            new_bucket = bucket if "bucket" in inputs.params else None
-            workload = _follow_schedule(job, size, new_bucket, share)
-            inputs = inputs.with_params(_rescale_cycle(job, workload, inputs.params, share))
+        share = _update_share(inputs, job, find_mechanism(mechanism), workers)
+        if is_traced:
+            workload, inputs = _follow_recording(inputs, job, size, share)
+            period = float(workload.settings["steps_per_cycle"])
+            tables = _describe_schedule(workload)
+            values |= {**workload.settings, "operations": len(workload.names)}
         else:
-            period = _count_steps_per_exchange(job, file, declared, values | dict(inputs.params))
+            chosen = values | dict(inputs.params)
+            period = _count_steps_per_exchange(job, model, chosen)
+            layers, bucket = _choose_resolution(job, model, workers, chosen)
+            if bucket and not (editable or inputs.coarse):
+                layers = min(layers, int(1 / bucket) + 2)
+            has_barrier = period < 2 and Trait.BARRIER in model.traits
+            workload = _build_workload(job, layers, bucket, length=period, has_barrier=has_barrier)
+            values |= workload.settings
             values["run_length"] = max(1, period * job.settings["accumulation"])
-            workload = _build_workload(
-                job,
-                max(1, layers),
-                bucket,
-                length=period,
-                has_barrier=period < 2 and has_barrier(mechanism),
-            )
-            workload = replace(workload, updates=workload.updates * share)
-        passes = 1 if "accumulation" in declared else job.settings["accumulation"]
-        values |= _describe_step(workload, passes, declared) | workload.settings
-        if layers and "fine" in declared and not inputs.coarse:
-            values |= {
-                "fine": True,
-                "operations": len(workload.names),
-                "variants": len(fit_variation(workload.times).frequency),
-            }
-            tables = _describe_operations(workload, size)
-            if not {"prefetch", "stages"} & declared and not mechanism.endswith(".spn"):
-                values.pop("layers", None)  # the table replaces it
-        else:
-            most = COARSE_LAYERS if layers >= MAX_LAYERS else 1
-            values["layers"] = min(most, max(1, int(np.count_nonzero(workload.writes))))
-        if bucket is not None and "calls_per_bucket" in declared and "layers" not in inputs.params:
-            writes = workload.writes if tables else np.ones(int(str(values["layers"])))
-            values |= _describe_buckets(job, writes, bucket)
-        slowest = float(workload.slowdown.max()) if workers > 1 else 1.0
-        if (
-            (workload.slowdown != 1).any()
-            and "kinds" in declared
-            and not {"slowest", "kinds"} & set(inputs.params)
-        ):
-            tables["workers"] = _describe_workers(workload.slowdown, workers)
-            values["kinds"] = len(tables["workers"]["members"])
-    if _is_measured_ring(inputs, declared) and workers > inputs.per_node > 1:
+            tables, settings = _describe_layers(inputs, model, workload, size, bucket)
+            values |= settings
+        values |= _describe_step(inputs, model, workload, share, has_phases=bool(tables))
+        if workers > 1 and (workload.slowdown != 1).any():
+            slowest = float(workload.slowdown.max())
+            if "slowdown" in model.parameters and not {"slowest", "slowdown"} & set(inputs.params):
+                tables["workers"] = {"slowdown": _assign_slowdowns(workload.slowdown, workers)}
+    if _is_measured_ring(inputs, model) and workers > inputs.per_node > 1:
         inputs = inputs.with_params({"per_node": 1})  # its rate includes the links within nodes
     if "spread" in inputs.params:
         values.pop("step", None)
-    omissions = tuple(_list_omissions(inputs, values, slowest, declared))
-    values = {"workers": workers} | {
-        n: v for n, v in (values | dict(inputs.params)).items() if n in declared
-    }
+    omissions = tuple(_list_omissions(inputs, values, slowest, model.parameters))
+    values |= inputs.params
     return Configuration(
         mechanism=mechanism,
         workers=workers,
-        file=file,
-        values=values,
+        file=model.file,
+        values={"workers": workers} | {n: v for n, v in values.items() if n in model.parameters},
         tables=tables,
         recorded_steps=len(job.steps) if job else 0,
         period=max(1, int(period)),
@@ -383,22 +353,40 @@ def configure(
     )
 
 
-def _choose_defaults(inputs: Inputs, file: Path) -> dict[str, Setting]:
-    """Return the measured network and, without a trace, an optimizer that takes no time."""
+def _follow_recording(
+    inputs: Inputs, job: Profile, size: float, update_share: float
+) -> tuple[Workload, Inputs]:
+    """Return the recorded cycle, and the inputs with any given times converted to that cycle."""
+    given = inputs.params
+    if "update" in given and (recorded := _build_workload(job, 1).updates.mean()):
+        update_share = evaluate(given["update"], "update", "time") / float(recorded)
+    bucket = None
+    if "bucket" in given:
+        all_gradients = evaluate(given.get("size", size), "size", "bytes")
+        bucket = evaluate(given["bucket"], "bucket", "bytes") / all_gradients
+    workload = _follow_schedule(job, size, bucket, update_share)
+    return workload, inputs.with_params(_rescale_cycle(job, workload, given, update_share))
+
+
+def _choose_defaults(inputs: Inputs, mechanism: Mechanism) -> dict[str, Setting]:
+    """Return the measured network, and replacements for the library's textbook defaults."""
     values: dict[str, Setting] = {name: value for name, (value, _) in inputs.network().items()}
+    defaults = {}
+    if Trait.SERVER in mechanism.traits:
+        defaults["sharing"] = "tcp"
     if inputs.job is None:
-        # The library's random optimizer time is an example, which must not enter a prediction.
-        optimizer = {"update": "0 s", "apply": "det(update)"}
-        own = list_own_declarations(file)
-        values |= {name: value for name, value in optimizer.items() if name not in own}
-    return values
+        defaults |= {"update": "0 s", "apply": "det(update)"}
+    return values | {n: v for n, v in defaults.items() if n not in mechanism.own_declarations}
 
 
-def _is_measured_ring(inputs: Inputs, declared: frozenset[str]) -> bool:
+def _is_measured_ring(inputs: Inputs, mechanism: Mechanism) -> bool:
     """Return whether the bandwidth is that of a ring over all devices, and the model has one too."""
     link = inputs.links().get("")
-    has_blocks = "stages" in declared or "shards" in declared & inputs.params.keys()
-    is_flat = "algorithm" in declared and not has_blocks
+    has_blocks = (
+        Trait.PIPELINE in mechanism.traits
+        or "shards" in mechanism.parameters & inputs.params.keys()
+    )
+    is_flat = Trait.COLLECTIVES in mechanism.traits and not has_blocks
     return bool(is_flat and link and link.of_ring and "bandwidth" not in inputs.params)
 
 
@@ -407,7 +395,7 @@ def _list_omissions(
 ) -> Iterator[str]:
     """Describe the measured `values` that matter for any mechanism, but that a model lacks."""
     job = inputs.job
-    if slowest > 1 + 2 * NEGLIGIBLE and "kinds" not in declared:
+    if slowest > 1 + 2 * NEGLIGIBLE and "slowdown" not in declared:
         yield f"a rank that is {slowest - 1:.0%} slower than the average"
     is_relevant = {
         "update": job
@@ -436,7 +424,9 @@ def follows_schedule(inputs: Inputs, mechanism: str) -> bool:
     has_size = job.size or "size" in inputs.params
     if has_size and not schedule.payloads[schedule.is_gradient].any():
         return False  # The recorded collectives would never send the gradients.
-    unsupported = parameter_names(mechanism) - parameter_names(_TRACED) | _STEP_PARAMETERS
+    unsupported = (
+        find_mechanism(mechanism).parameters - find_mechanism(_TRACED).parameters | _STEP_PARAMETERS
+    )
     tensors = {len(cycle[0].gradient_sizes) for cycle in schedule.cycles}
     if schedule.buckets.any() and len(tensors) == 1 and 0 not in tensors and not repeated:
         unsupported -= {"bucket"}
@@ -450,13 +440,15 @@ def follows_schedule(inputs: Inputs, mechanism: str) -> bool:
     )
 
 
-def _update_share(inputs: Inputs, job: Profile, mechanism: str, workers: int) -> float:
+def _update_share(inputs: Inputs, job: Profile, mechanism: Mechanism, workers: int) -> float:
     """Return the parameters that a worker updates, relative to a traced worker."""
-    shards = {
-        "zero1": workers,
-        "fsdp": evaluate(inputs.params.get("shards", workers), "shards", "count"),
-    }
-    return (job.workers if job.mechanism in shards else 1) / max(1, shards.get(mechanism, 1))
+    was_sharded = Trait.SHARDED_OPTIMIZER in find_mechanism(job.mechanism).traits
+    traced_shards = job.workers if was_sharded else 1
+    if Trait.SHARDED_OPTIMIZER not in mechanism.traits:
+        return traced_shards
+    if "shards" in mechanism.parameters & inputs.params.keys():
+        return traced_shards / max(1, evaluate(inputs.params["shards"], "shards", "count"))
+    return traced_shards / workers
 
 
 def _rescale_cycle(
@@ -478,93 +470,135 @@ def _rescale_cycle(
 
 
 def _choose_resolution(
-    job: Profile, declared: frozenset[str], workers: int, values: Mapping[str, Setting]
+    job: Profile, mechanism: Mechanism, workers: int, values: Mapping[str, Setting]
 ) -> tuple[int, float | None]:
-    """Return how many layers a model needs (0 for none), and the relative size of its buckets."""
+    """Return the most layers that a model should have, and the relative size of its buckets."""
+    traits = mechanism.traits
     size = max(1.0, evaluate(values["size"], "size", "bytes"))
-    if "microbatches" in declared:
+    if Trait.PIPELINE in traits:
         return MAX_PIPELINE_LAYERS, None
-    if "period" in declared:
-        return 1, None
-    if "algorithm" in declared:
+    if Trait.BUCKETS in traits:
         return MAX_LAYERS, evaluate(values.get("bucket", DEFAULT_BUCKET), "bucket", "bytes") / size
-    layers = min(MAX_NAMED_LAYERS, MAX_NAMED_SIZE // workers)
-    if "sharing" in declared:
-        # Layers let computation and transfers overlap, which saves at most the shorter of the two.
-        rate = evaluate(values.get("bandwidth", DEFAULT_BANDWIDTH), "bandwidth", "bytes/s")
-        rate *= evaluate(values.get("shards", 1), "shards", "count")
-        times = job.steps[0].local, 2 * workers * size / max(rate, 1.0)
-        layers = min(layers, int(min(times) / sum(times) / OVERLAP_PER_LAYER))
-    return layers if layers > 1 else 0, None
+    if Trait.COLLECTIVES in traits and Trait.LOCAL_STEPS not in traits:
+        return MAX_LAYERS, None
+    if Trait.SERVER not in traits and mechanism.is_bundled:
+        return 1, None  # Nothing waits for a single layer.
+    if workers * MAX_SERVER_LAYERS <= MAX_SERVER_SIZE:
+        return MAX_SERVER_LAYERS, None
+    # Layers let computation and transfers overlap, which saves at most the shorter of the two.
+    rate = evaluate(values.get("bandwidth", DEFAULT_BANDWIDTH), "bandwidth", "bytes/s")
+    rate *= evaluate(values.get("shards", 1), "shards", "count")
+    times = job.steps[0].local, 2 * workers * size / max(rate, 1.0)
+    useful = int(min(times) / sum(times) / OVERLAP_PER_LAYER)
+    return max(1, min(useful, MAX_SERVER_SIZE // workers)), None
 
 
 def _describe_step(
-    workload: Workload, passes: float, declared: frozenset[str]
+    inputs: Inputs, mechanism: Mechanism, workload: Workload, update_share: float, has_phases: bool
 ) -> dict[str, Setting]:
-    """Return the distributions of a pass and an update, in terms of their means if possible."""
-    times = fit_variation(workload.times).combine(np.full((1, len(workload.names)), passes))
-    (mean, deviation), update = times.total(), float(workload.updates.mean())
-    compute = "compute" if "compute" in declared else f"{mean:.7g} s"
-    update_mean = "update" if "update" in declared else f"{update:.7g} s"
-    apply = f"gamma(mean = {update_mean}, cv = {workload.updates.std() / (update or 1):.3f})"
-    if workload.updates.std() > NEGLIGIBLE * mean:  # Only then can its shape decide a barrier.
-        apply = _format_variants(fit_variation(workload.updates[:, None]), update_mean)
+    """Return the distributions of a pass and an update, rescaled to any given means."""
+    assert inputs.job is not None
+    step, apply = _fit_distributions(workload)
+    passes = 1 if "accumulation" in mechanism.parameters else inputs.job.settings["accumulation"]
     values: dict[str, Setting] = {
-        "compute": float(f"{mean:.6g}"),
-        "update": float(f"{update:.4g}"),
-        "step": _format_variants(times, compute),
-        "apply": apply,
+        "compute": float(f"{passes * step.mean():.6g}"),
+        "update": float(f"{update_share * apply.mean():.4g}"),
     }
-    return values if "step" in declared else values | {"spread": deviation / mean}
+    if "step" not in mechanism.parameters:
+        values["spread"] = step.cv()
+    if isinstance(step, Phases) and not has_phases:
+        step = step.total
+    for name, distribution in (("step", step), ("apply", apply)):
+        parameter = _MEANS[name]
+        mean = evaluate(inputs.params.get(parameter, values[parameter]), parameter, "time")
+        if mean > 0 and distribution.variance() > 0:
+            values[name] = Scaled(distribution=distribution, by=mean / distribution.mean())
+        else:
+            values[name] = Deterministic(value=exact(max(mean, 0.0)))
+    return values
 
 
-def has_barrier(mechanism: str) -> bool:
-    """Return whether all workers wait for the slowest in each exchange, as far as is known."""
-    return mechanism in ("sync-ps", "checkpoint") or "algorithm" in parameter_names(mechanism)
+@lru_cache(maxsize=16)
+def _fit_distributions(workload: Workload) -> tuple[Distribution, Distribution]:
+    """Return the distributions of a pass, with its phases, and of an update."""
+    totals = workload.times.sum(axis=1)
+    step = _fit_mixture(totals)
+    if step.variance():
+        step = Phases(total=step, examples=workload.times[totals > 0].clip(0))
+    return step, _fit_mixture(workload.updates)
+
+
+def _fit_mixture(seconds: Floats) -> Distribution:
+    variants = fit_variation(seconds[:, None])
+    parts = []
+    for mean, variance in zip(variants.mean[0].clip(0), variants.variance[0], strict=True):
+        cv = round(math.sqrt(variance) / (mean or 1), 5)
+        parts.append(make_distribution("gamma", mean=float(f"{mean:.6g}"), cv=cv))
+    if len(parts) == 1:
+        return parts[0]
+    return Mixture(parts=tuple(zip(variants.frequency.tolist(), parts, strict=True)))
+
+
+def _describe_schedule(workload: Workload) -> dict[str, Table]:
+    durations = _round(workload.times.mean(axis=0))
+    return {"operations": {"duration": durations}, "collectives": workload.collectives}
+
+
+def _describe_layers(
+    inputs: Inputs, mechanism: Mechanism, workload: Workload, size: float, bucket: float | None
+) -> tuple[dict[str, Table], dict[str, Setting]]:
+    """Return the table of layers, unless the prediction is coarse, and the values that go with it."""
+    assert inputs.job is not None
+    layers = len(workload.names) // 2
+    writes = workload.writes[layers:]
+    tables: dict[str, Table] = {}
+    if inputs.coarse:
+        most = COARSE_LAYERS if Trait.COLLECTIVES in mechanism.traits else 1
+        layers = min(most, max(1, int(np.count_nonzero(writes))))
+        writes = np.ones(layers)
+    elif "forward_time" in mechanism.parameters:
+        times = workload.times.mean(axis=0)
+        reads = workload.reads[:layers]
+        tables["layers"] = {
+            "forward_time": _round(times[:layers]),
+            "backward_time": _round(times[layers:][::-1]),
+            "parameter_bytes": _round(size * reads / reads.sum()),
+            "gradient_bytes": _round(size * writes[::-1] / writes.sum()),
+        }
+    values: dict[str, Setting] = {"layers": layers}
+    if bucket is not None and "layers" not in inputs.params:
+        values |= _describe_buckets(inputs.job, writes, bucket)
+    return tables, values
+
+
+def _round(values: Floats) -> list[float]:
+    return [float(f"{max(value, 0.0):.8g}") for value in values.tolist()]
+
+
+def _assign_slowdowns(traced: Floats, workers: int) -> list[float]:
+    """Group similar workers in the traced proportions. The slowest stays apart, for barriers."""
+    ordered = np.sort(traced)
+    levels = np.log(ordered / ordered[0]) // math.log(SIMILAR_WORKERS)
+    starts = np.union1d(np.flatnonzero(np.diff(levels)) + 1, [len(ordered) - 1])
+    faster = np.clip(np.round(starts * workers / len(ordered)), 1, workers - 1).astype(int)
+    means = [round(group.mean(), 4) for group in np.split(ordered, starts)]
+    return _round(np.repeat(means, np.diff([0, *faster, workers])))
 
 
 def _count_steps_per_exchange(
-    job: Profile, file: Path, declared: frozenset[str], values: Mapping[str, Setting]
+    job: Profile, mechanism: Mechanism, values: Mapping[str, Setting]
 ) -> float:
     """Return the work between two exchanges, in recorded steps."""
     steps = 1.0
-    if "accumulation" in declared and "prefetch" not in declared:
+    if "accumulation" in mechanism.parameters and Trait.SHARDED_PARAMETERS not in mechanism.traits:
         steps = (
             evaluate(values["accumulation"], "accumulation", "count") / job.settings["accumulation"]
         )
-    if "period" in declared and file.is_relative_to(folder("models")):
-        period = values.get("period") or {p.name: p.text for p in load(file).parameters}["period"]
+    if Trait.LOCAL_STEPS in mechanism.traits and "period" in mechanism.parameters:
+        defaults = {p.name: float(p.value) for p in _load_model(mechanism.file).parameters}
+        period = values.get("period", defaults["period"])
         steps *= evaluate(period, "period", "count")
     return steps
-
-
-
-
-def _format_variants(times: Variation, mean_text: str) -> str:
-    """Write the variants of one operation as a distribution whose mean is `mean_text`."""
-    mean, deviation = times.total()
-    parts = [
-        f"{p:.12g}: gamma(mean = {m / mean:.6g} * {mean_text}, cv = {np.sqrt(v) / (m or 1):.3g})"
-        for p, m, v in zip(times.frequency, times.mean[0].clip(0), times.variance[0], strict=True)
-    ]
-    single = f"gamma(mean = {mean_text}, cv = {deviation / mean:.3g})"
-    return single if len(parts) == 1 else f"mix({', '.join(parts)})"
-
-
-def _describe_operations(workload: Workload, size: float) -> dict[str, Table]:
-    times, operations = fit_variation(workload.times), {"name": workload.names}
-    cv = np.sqrt(times.variance) / np.maximum(times.mean, 1e-9)
-    for v in range(len(times.frequency)):
-        index = f"[{v + 1}]" if len(times.frequency) > 1 else ""
-        operations[f"duration{index}"] = [f"{max(t, 0.0) * 1e3:.4f} ms" for t in times.mean[:, v]]
-        operations[f"cv{index}"] = [f"{c:.3f}" for c in cv[:, v]]
-    for title, amounts in (("reads", workload.reads), ("writes", workload.writes)):
-        if amounts.any():
-            operations[title] = [f"{b:.8g} B" for b in amounts / amounts.sum() * size]
-    tables = {"operations": operations}
-    if len(times.frequency) > 1:
-        tables["variants"] = {"frequency": [f"{p:.6g}" for p in times.frequency]}
-    return tables | ({"collectives": workload.collectives} if workload.collectives else {})
 
 
 def _describe_buckets(job: Profile, writes: Floats, bucket: float) -> dict[str, Setting]:
@@ -581,17 +615,6 @@ def _describe_buckets(job: Profile, writes: Floats, bucket: float) -> dict[str, 
     tensors = np.maximum(select_typical(job.steps)[0].gradient_sizes, 0.0)
     ratio = count_buckets(tensors) / count_buckets(writes)
     return {"calls_per_bucket": round(ratio, 4)} if ratio > 1 else {}
-
-
-def _describe_workers(slowdown: Floats, workers: int) -> Table:
-    """Group similar workers in the traced proportions. The slowest stays apart, for barriers."""
-    ordered = np.sort(slowdown)
-    levels = np.log(ordered / ordered[0]) // math.log(SIMILAR_WORKERS)
-    starts = np.union1d(np.flatnonzero(np.diff(levels)) + 1, [len(ordered) - 1])
-    faster = np.clip(np.round(starts * workers / len(ordered)), 1, workers - 1).astype(int)
-    groups = zip(np.diff([0, *faster, workers]), np.split(ordered, starts), strict=True)
-    kinds = [(n, group.mean()) for n, group in groups if n] if workers > 1 else [(1, 1.0)]
-    return {"members": [str(n) for n, _ in kinds], "slowdown": [f"{s:.4f}" for _, s in kinds]}
 
 
 def as_traced(inputs: Inputs, job: Profile) -> Inputs:

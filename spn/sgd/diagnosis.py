@@ -26,12 +26,11 @@ from spn.sgd.configuration import (
     configure,
     find_own_means,
     find_unequal_inputs,
-    parameter_names,
 )
 from spn.sgd.inputs import Inputs
+from spn.sgd.mechanism import Trait, find_mechanism
 from spn.sgd.prediction import Breakdown, Change, format_quantity
 from spn.sgd.profile import PIPELINES
-from spn.sgd.stragglers import removes_variation
 from spn.sgd.workload import has_other_traffic
 from spn.simulation.timeline import record_activities, step_transitions
 
@@ -70,14 +69,11 @@ def break_down(
     """Split the step of each (mechanism, workers, result) by comparison with an instant network."""
     instant, sampled = [], []
     for mechanism, workers, _ in cases:
-        # A server's workers interact within a step only through transfers, and their step times
-        # can be observed only if they can be told apart.
-        has_server = "sharing" in parameter_names(mechanism)
+        # A server's workers interact within a step only through transfers.
+        has_server = Trait.SERVER in find_mechanism(mechanism).traits
         simplified = replace(inputs, coarse=inputs.coarse or has_server)
         instant.append(configure(simplified.with_params(INSTANT), mechanism, workers))
-        unfolded = inputs.with_params({"unfold": True}) if has_server else inputs
-        too_many = has_server and workers > MAX_UNFOLDED
-        sampled.append(None if too_many else configure(unfolded, mechanism, workers))
+        sampled.append(None if workers > MAX_UNFOLDED else configure(inputs, mechanism, workers))
     apply = context.executor.map if isinstance(context.executor, LocalPool) else map
     means = [result["step_time"] for *_, result in cases]
     sample = partial(_sample_in_time, seed=context.seed or 0, seconds=budget.remaining() / 2)
@@ -97,7 +93,7 @@ def _split_step(
     times: Floats,
     solve: Solve,
 ) -> Breakdown:
-    job, step_time, declared = inputs.job, result["step_time"], parameter_names(mechanism)
+    job, step_time, declared = inputs.job, result["step_time"], find_mechanism(mechanism).parameters
     local = step_time * result["efficiency"]
     means = find_own_means(inputs, mechanism, workers)
 
@@ -134,8 +130,6 @@ def _split_step(
         update = (parameter_values(result) | means)["update"]
         if mechanism != "sync-ps" and workers * update > coordinated / 2:
             names["waiting"] = "server update"
-    if job and removes_variation(job):
-        times = times[:0]  # The model has spread the slow steps over all others.
     return Breakdown(
         mechanism=mechanism,
         workers=workers,
@@ -162,18 +156,14 @@ def sample_step_times(configuration: Configuration, mean: float, seed: int) -> F
     if any(p.name in ("period", "steps_per_cycle") and p.value != 1 for p in model.parameters):
         return np.zeros(0)
     counted = step_transitions(model, "steps")
-    # The first index of a transition such as begin[g, v] is its group of workers.
-    groups: dict[str, list[int]] = {}
-    for i, transition in enumerate(model.net.transitions):
-        if transition.name in counted:
-            groups.setdefault(transition.name.split(",")[0], []).append(i)
+    groups = [i for i, t in enumerate(model.net.transitions) if t.name in counted]
     horizon = mean * max(SAMPLED_STEPS / max(1, len(groups)), 250)
     fired, _, ends = record_activities(model, horizon, seed, MAX_SAMPLE_FIRINGS)
     tokens = {place.name: place.initial for place in model.net.places}
     samples = [np.zeros(0)]
-    for members in groups.values():
-        size = max(1, tokens[model.net.transitions[members[0]].arcs[0].place])
-        times = np.diff(ends[np.isin(fired, members)][size - 1 :: size])
+    for index in groups:
+        size = max(1, tokens[model.net.transitions[index].arcs[0].place])
+        times = np.diff(ends[fired == index][size - 1 :: size])
         samples.append(times[len(times) // 10 :])
     pooled = np.concatenate(samples)
     # A user's model may count steps in a way that these intervals do not represent.
@@ -227,8 +217,8 @@ def try_mechanisms(
     comparable = {}
     for other in dict.fromkeys([*known, "all-reduce", "local-sgd"]):
         # A pipeline's step covers one batch in all, not one per worker.
-        same_steps = ("stages" in parameter_names(other)) == (
-            "stages" in parameter_names(mechanism)
+        same_steps = (Trait.PIPELINE in find_mechanism(other).traits) == (
+            Trait.PIPELINE in find_mechanism(mechanism).traits
         )
         if other == mechanism or not same_steps:
             continue

@@ -13,7 +13,7 @@ import numpy as np
 
 from spn.core.distributions.base import Floats
 from spn.core.errors import DataError, SpnError, closest_match, make_error
-from spn.sgd.configuration import canonical_name
+from spn.sgd.mechanism import canonical_name
 from spn.traces.files import open_sources
 from spn.traces.labels import UNITS
 from spn.traces.readers.csv_rows import numbered_rows

@@ -38,7 +38,7 @@ class Link:
 def collective_cost(pattern: str, workers: int) -> tuple[float, int]:
     """Return the bytes per link for each byte of payload, and the messages in sequence.
 
-    This inverts the cost of a ring in ``models/library/collectives.spn``.
+    This inverts the cost of a ring in ``models/library/collective.spn``.
     """
     hops, depth = workers - 1, math.ceil(math.log2(workers))
     return {

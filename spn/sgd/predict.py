@@ -31,7 +31,7 @@ from spn.core.model import (
 from spn.core.result import Estimate, Result
 from spn.core.result_table import ResultTable, Row
 from spn.experiments.runner import Context, run
-from spn.io.loading import Setting, list_own_declarations
+from spn.io.loading import Setting
 from spn.sgd import accuracy
 from spn.sgd.configuration import (
     DEFAULT_BANDWIDTH,
@@ -39,14 +39,10 @@ from spn.sgd.configuration import (
     Configuration,
     align_means,
     as_traced,
-    canonical_name,
     configure,
     find_own_means,
     find_unequal_inputs,
     keep_throughput,
-    list_mechanisms,
-    mechanism_file,
-    parameter_names,
 )
 from spn.sgd.diagnosis import (
     break_down,
@@ -58,6 +54,7 @@ from spn.sgd.diagnosis import (
 )
 from spn.sgd.inputs import Files, Inputs, read_inputs
 from spn.sgd.measured import NOISE, Run, fit_parameters, read_runs
+from spn.sgd.mechanism import Trait, canonical_name, find_mechanism, list_mechanisms
 from spn.sgd.prediction import Prediction, Replay, format_quantity, format_rate, format_time
 from spn.sgd.profile import SERVER_MECHANISMS, Profile
 from spn.simulation.options import require
@@ -208,8 +205,8 @@ def predict(  # noqa: PLR0913
 def _require_step_time(mechanisms: Sequence[str], given: set[str]) -> None:
     """Reject a prediction that would rest on the example time of a library model."""
     for mechanism in mechanisms:
-        names = parameter_names(mechanism) & {"compute", "step", "step_time"}
-        if names and not names & {*given, *list_own_declarations(mechanism_file(mechanism))}:
+        names = find_mechanism(mechanism).parameters & {"compute", "step", "step_time"}
+        if names and not names & {*given, *find_mechanism(mechanism).own_declarations}:
             help = f"give a trace or a log, or the time on one device, as in -p {min(names)}=300ms"
             raise make_error(DataError, "E0840", "the time of a step is unknown", help=help)
 
@@ -244,7 +241,7 @@ class _Predictor:
     simulated: dict[tuple[str, int], Result] = field(default_factory=dict)
 
     def declared(self) -> set[str]:
-        return {name for m in self.mechanisms for name in parameter_names(m)}
+        return {name for m in self.mechanisms for name in find_mechanism(m).parameters}
 
     def check_parameters(self, params: Mapping[str, Setting]) -> None:
         declared, job = self.declared(), self.inputs.job
@@ -252,10 +249,10 @@ class _Predictor:
             if name not in declared:
                 message = f"{name} is not a parameter of {' or '.join(self.mechanisms)}"
                 help = suggest(name, declared)
-                if owners := [m for m in list_mechanisms() if name in parameter_names(m)]:
+                if owners := [m for m in list_mechanisms() if name in find_mechanism(m).parameters]:
                     help = f"it belongs to other mechanisms, such as {join_names(owners[:3])}"
                 raise make_error(ModelError, "E0212", message, help=help)
-            if lacking := [m for m in self.mechanisms if name not in parameter_names(m)]:
+            if lacking := [m for m in self.mechanisms if name not in find_mechanism(m).parameters]:
                 self.warnings.append(
                     f"there is no parameter {name} in {', '.join(lacking)}, so it affects only the "
                     "other mechanisms"
@@ -273,12 +270,12 @@ class _Predictor:
                 message = f"{name} has no effect with one worker per node"
                 raise make_error(ModelError, "E0212", message, help="add -p per_node=N")
         for mechanism in self.mechanisms if self.inputs.job else ():
-            if not {"compute", "step"} & parameter_names(mechanism):
+            if not {"compute", "step"} & find_mechanism(mechanism).parameters:
                 message = (
                     f"{mechanism} has no parameter compute or step, so it cannot use the trace"
                 )
-                raise make_error(ModelError, "E0212", message, help='import "library/workers.spn"')
-            if "step" not in (names := parameter_names(mechanism)):
+                raise make_error(ModelError, "E0212", message, help='import "library/worker.spn"')
+            if "step" not in (names := find_mechanism(mechanism).parameters):
                 self.warnings.append(
                     f"{mechanism} gets only the mean{' and the cv' * ('spread' in names)} of the "
                     "traced steps, but the cost of a barrier depends on their distribution: declare "
@@ -341,7 +338,11 @@ class _Predictor:
                 with suppress(ModelError):  # The table reports an invalid configuration.
                     is_given = name in params and not isinstance(params[name], FileSetting)
                     # A size also scales the recorded collectives, before any model is built.
-                    if is_given and name in parameter_names(m) and not (job and name == "size"):
+                    if (
+                        is_given
+                        and name in find_mechanism(m).parameters
+                        and not (job and name == "size")
+                    ):
                         yield Override(name, params, partial(build, m, n), build(m, n, params))
 
         families = dict.fromkeys(family(m) for m, *_ in cases)
@@ -357,7 +358,7 @@ class _Predictor:
     def warn_replaced(self, workers: int) -> None:
         """Warn about the declarations in a user's model that measurements take the place of."""
         for mechanism in self.mechanisms:
-            if own := list_own_declarations(mechanism_file(mechanism)):
+            if own := find_mechanism(mechanism).own_declarations:
                 measured = configure(self.inputs, mechanism, workers).replaced_names
                 measured -= {"workers", *self.inputs.params}
                 if "step" in self.inputs.params:
@@ -410,7 +411,7 @@ class _Predictor:
             job
             and job.size is None
             and not has_size
-            and not all("stages" in parameter_names(m) for m in self.mechanisms)
+            and not all(Trait.PIPELINE in find_mechanism(m).traits for m in self.mechanisms)
         ):
             changed = self.mechanisms != [job.mechanism] or (traced > 1 and self.inputs.params)
             if changed or (workers is not None and set(counts) - {1, traced}) or self.runs:
@@ -495,7 +496,7 @@ class _Predictor:
     def undetermined(self) -> list[str]:
         """Return the main parameters that neither the trace nor the user has set."""
         job, names = self.inputs.job, ["bandwidth"]
-        used = {name for r in self.runs for name in parameter_names(r.mechanism)}
+        used = {name for r in self.runs for name in find_mechanism(r.mechanism).parameters}
         if (
             "algorithm" not in used
             and "stages" not in used
@@ -670,7 +671,7 @@ class _Predictor:
                 if (
                     focus.workers == 1
                     or not last[focus.mechanism][1].converged
-                    or "fine" not in parameter_names(focus.mechanism)
+                    or not find_mechanism(focus.mechanism).traits
                     or (job and job.size is None and "size" not in self.inputs.params)
                 ):
                     return prediction
@@ -678,7 +679,7 @@ class _Predictor:
                 if (
                     job
                     and "bucket" in job.settings
-                    and "bucket" in parameter_names(focus.mechanism)
+                    and Trait.BUCKETS in find_mechanism(focus.mechanism).traits
                 ):
                     values.setdefault("bucket", job.settings["bucket"])
                 known = {m: r for (m, n), r in self.simulated.items() if n == focus.workers}

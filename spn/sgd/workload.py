@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from functools import lru_cache
 
 import numpy as np
 
@@ -21,7 +20,9 @@ MIN_OPERATION = 2e-3  # of a step
 OTHER_TRAFFIC = 0.1  # of the gradients' bytes or, without sizes, of the step
 SLOW_LINK = 125e6  # bytes/s; traffic that is small even for this link never matters
 MIN_LAYER = 0.15  # of the mean time between gradients; closer ones, such as a bias, share a layer
-Table = dict[str, list[str]]  # columns of cells in the model language
+Table = dict[
+    str, Sequence[float] | Sequence[str]
+]  # columns in base units, or in the model language
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
@@ -213,10 +214,6 @@ def _measure_layers(steps: Sequence[Step], job: Profile) -> tuple[Floats, Floats
     return np.hstack([times[:, :1], by_layer]), np.add.reduceat(sizes, starts)[::-1]
 
 
-
-
-
-
 def _gradients(step: Step) -> tuple[Floats, Floats]:
     """Return completion times of shape (passes, tensors) and relative sizes, as far as recorded."""
     buckets = [t for t in step.transfers if is_gradient(t, step) and t.size > 0]
@@ -292,13 +289,20 @@ def _from_messages(job: Profile, limit: int, has_barrier: bool) -> Workload:
     arrivals = {
         tuple(np.argsort([t.end for t in row if t.pattern is Collective.RECV])) for row in messages
     }
+    reads = np.bincount(np.minimum(cuts, count - 1), sizes * pulled, count)
+    writes = np.bincount(np.maximum(cuts - 1, 0), sizes * ~pulled, count)
+    # The forward pass ends with the last use of parameters. Empty operations fill the shorter pass.
+    forward = int(np.flatnonzero(reads).max(initial=0)) + 1
+    layers = max(forward, count - forward)
+    gap = [forward] * (2 * layers - count)
+    reads = np.insert(reads, gap, 0)
+    writes = np.insert(writes, gap, 0)
+    writes[layers] += writes[:layers].sum()
     return Workload(
-        names=[f"operation {k + 1}" for k in range(count)],
-        times=sample_steps(times),
-        reads=np.bincount(np.minimum(cuts, count - 1), sizes * pulled, count).astype(float),
-        writes=np.bincount(np.maximum(cuts - 1, 0), sizes * ~pulled, count).astype(float)
-        if not pulled.all()
-        else np.eye(count)[-1],
+        names=[f"operation {k + 1}" for k in range(2 * layers)],
+        times=np.insert(sample_steps(times), gap, 0, axis=1),
+        reads=reads.astype(float) if reads.any() else np.eye(2 * layers)[0],
+        writes=writes.astype(float) if writes.any() else np.eye(2 * layers)[-1],
         updates=np.array([step.server_update for step in steps]),
         slowdown=slowdown,
         settings={"order": "random"} if len(arrivals) > 2 else {},

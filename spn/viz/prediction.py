@@ -11,7 +11,8 @@ from itertools import pairwise
 import numpy as np
 
 from spn.core.formatting import count
-from spn.sgd.configuration import Configuration, parameter_names
+from spn.sgd.configuration import Configuration
+from spn.sgd.mechanism import Trait, find_mechanism
 from spn.sgd.prediction import Prediction
 from spn.sgd.profile import Profile
 from spn.simulation.timeline import record_activities, write_timeline
@@ -23,7 +24,7 @@ from spn.viz.plot import table_charts
 SHOWN_STEPS = 3
 Lanes = dict[str, list[list[float]]]  # starts and ends in seconds
 _LANES = ("compute", "forward", "backward", "optimizer", "communication")
-_TRANSFERS = ("collective", "pull", "push", "send")  # transitions of the library
+_TRANSFERS = ("run", "send", "arrive", "all_reduce", "average", "pull", "push")
 
 
 def save_timeline(prediction: Prediction, path: str | os.PathLike[str]) -> None:
@@ -113,19 +114,19 @@ def _measure_lanes(job: Profile, steps: int, phases: Collection[str]) -> Lanes:
 
 def _simulate_lanes(configuration: Configuration, horizon: float, seed: int) -> Lanes:
     model = configuration.load()
-    operations = ["forward", *configuration.tables.get("operations", {}).get("name", [])]
-    staged = "stages" in parameter_names(configuration.mechanism)
-    by_layer = operations[-1].startswith("backward") and not staged
+    staged = Trait.PIPELINE in find_mechanism(configuration.mechanism).traits
+    by_layer = "layers" in configuration.tables and not staged
     lanes: Lanes = defaultdict(list)
     for fired, start, end in zip(*record_activities(model, 2 * horizon, seed, 10**6), strict=True):
-        name = model.net.transitions[fired].name
+        # The last part of worker[1].forward[2] is forward.
+        name = model.net.transitions[fired].name.rpartition(".")[2].partition("[")[0]
         lane = "compute"
-        if name.startswith(_TRANSFERS):
+        if name in _TRANSFERS:
             lane = "communication"
-        elif name.startswith("optimize"):
+        elif name == "optimize":
             lane = "optimizer"
-        elif name.startswith("run[") and by_layer:
-            lane = operations[int(name.split(",")[1])].split()[0]
+        elif name in ("forward", "backward") and by_layer:
+            lane = name
         if end > start:
             lanes[lane].append([start, end])
     return lanes
