@@ -9,7 +9,16 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal
 from typer import Argument
 
 from spn.cli.codes import exit_code
-from spn.cli.command import MaxSeconds, Precision, Seed, StepTime, TraceCommand, Warmup, option
+from spn.cli.command import (
+    MaxSeconds,
+    Precision,
+    Seed,
+    StepTime,
+    TraceCommand,
+    Verbose,
+    Warmup,
+    option,
+)
 from spn.cli.inputs import parse_assignments, parse_values
 from spn.cli.terminal import echo, print_blocks, print_json, print_note, status
 from spn.core import budget
@@ -80,6 +89,7 @@ class Predict(TraceCommand):
     seed: Seed = None
     precision: Precision = None
     max_seconds: MaxSeconds = None
+    verbose: Verbose = False
 
     def time_limit(self) -> float | None:
         return self.max_seconds
@@ -103,12 +113,13 @@ class Predict(TraceCommand):
         shown: list[str | Table] = []
 
         def print_table(prediction: Prediction) -> None:
-            shown.extend(prediction.leading_blocks())
+            shown.extend(prediction.leading_blocks(self.verbose))
             print_blocks(shown)
             echo("")
 
         with budget.limit(self.max_seconds), status.stage("modelling the job"):
             from spn.sgd.predict import predict  # The import counts towards the time limit.
+            from spn.sgd.prediction import MAX_WARNINGS
 
             prediction = predict(
                 self.files or (),
@@ -119,10 +130,10 @@ class Predict(TraceCommand):
             )
         if self.json:
             print_json(data := prediction.to_dict())
-            for warning in data["warnings"]:
+            for warning in data["warnings"][:MAX_WARNINGS]:
                 print_note(f"warning: {warning}")
         else:
-            print_blocks(block for block in prediction.blocks() if block not in shown)
+            print_blocks(block for block in prediction.blocks(self.verbose) if block not in shown)
         status.finishing = True
         for path in self.output or ():
             for file in _save(prediction, path, self.command_line(prediction.seed)):

@@ -110,7 +110,7 @@ class Calibration:
             if slowest > MAX_RANK_DIFFERENCE:
                 yield (
                     f"one rank is {slowest:.0%} slower than the average, but models omit lasting "
- "differences between ranks: use spn predict"
+                    "differences between ranks: use spn predict"
                 )
 
     def remarks(self) -> list[str]:

@@ -26,7 +26,7 @@ from spn.lang.format import format_source
 from spn.sgd.inputs import Inputs, evaluate
 from spn.sgd.profile import DEFAULT_BUCKET, Profile, reduces_every_pass, select_typical
 from spn.sgd.variants import Variation, fit_variation
-from spn.sgd.workload import Table, Workload, build_workload, follow_schedule, has_dependent_passes
+from spn.sgd.workload import Table, Workload, build_workload, follow_schedule
 
 MAX_LAYERS = 32
 MAX_CACHED_WORKERS = 64
@@ -536,8 +536,6 @@ def _count_steps_per_exchange(
         period = values.get("period") or {p.name: p.text for p in load(file).parameters}["period"]
         steps *= evaluate(period, "period", "count")
     return steps
-
-
 
 
 def _format_variants(times: Variation, mean_text: str) -> str:

@@ -20,6 +20,7 @@ from spn.experiments.paired import significant_difference
 from spn.experiments.pool import LocalPool
 from spn.experiments.runner import Context
 from spn.io.loading import Setting
+from spn.sgd.accuracy import list_own_times
 from spn.sgd.configuration import (
     COARSE_LAYERS,
     Configuration,
@@ -30,8 +31,7 @@ from spn.sgd.configuration import (
 )
 from spn.sgd.inputs import Inputs
 from spn.sgd.prediction import Breakdown, Change, format_quantity
-from spn.sgd.profile import PIPELINES
-from spn.sgd.stragglers import removes_variation
+from spn.sgd.profile import PIPELINES, Profile
 from spn.sgd.workload import has_other_traffic
 from spn.simulation.timeline import record_activities, step_transitions
 
@@ -134,7 +134,7 @@ def _split_step(
         update = (parameter_values(result) | means)["update"]
         if mechanism != "sync-ps" and workers * update > coordinated / 2:
             names["waiting"] = "server update"
-    if job and removes_variation(job):
+    if job and _has_shared_variation(job):
         times = times[:0]  # The model has spread the slow steps over all others.
     return Breakdown(
         mechanism=mechanism,
@@ -144,6 +144,14 @@ def _split_step(
         parts=parts,
         bottleneck=names.get(bottleneck, bottleneck),
     )
+
+
+def _has_shared_variation(job: Profile) -> bool:
+    recorded = np.hstack(
+        [[s.local for s in run] / np.mean([s.local for s in run]) for run in job.runs]
+    )
+    own = list_own_times(job)
+    return bool(np.quantile(recorded, 0.99) > 1.05 * np.quantile(own / own.mean(), 0.99))
 
 
 def _sample_in_time(

@@ -33,6 +33,7 @@ from spn.core.result_table import ResultTable, Row
 from spn.experiments.runner import Context, run
 from spn.io.loading import Setting, list_own_declarations
 from spn.sgd import accuracy
+from spn.sgd.assumptions import list_assumptions
 from spn.sgd.configuration import (
     DEFAULT_BANDWIDTH,
     LINK_LOADS,
@@ -57,6 +58,7 @@ from spn.sgd.diagnosis import (
     try_parameters,
 )
 from spn.sgd.inputs import Files, Inputs, read_inputs
+from spn.sgd.limits import find_caveats
 from spn.sgd.measured import NOISE, Run, fit_parameters, read_runs
 from spn.sgd.prediction import Prediction, Replay, format_quantity, format_rate, format_time
 from spn.sgd.profile import SERVER_MECHANISMS, Profile
@@ -594,7 +596,12 @@ class _Predictor:
         with budget.suspended():  # The finished points must not be lost.
             rows = tuple(
                 _add_interval(
-                    row, self.inputs, observed, error, self.ambiguity.get(_key(row), np.zeros(2))
+                    row,
+                    self.inputs,
+                    configurations[_key(row)],
+                    observed,
+                    error,
+                    self.ambiguity.get(_key(row), np.zeros(2)),
                 )
                 for row in table.rows
             )
@@ -615,18 +622,19 @@ class _Predictor:
         means = find_own_means(self.inputs, focus.mechanism, focus.workers)
         parameters |= {name: replace(parameters[name], value=mean) for name, mean in means.items()}
         assumptions = tuple(
-            accuracy.list_assumptions(
-                self.inputs.with_params(means), largest, parameters, self.fitted
-            )
+            list_assumptions(self.inputs.with_params(means), largest, parameters, self.fitted)
         )
-        smallest = min(_key(row)[1] for row in rows)
+        outcomes = {
+            c: _summarise_result(self.inputs, c, self.simulated[c.mechanism, c.workers])
+            for c in largest
+        }
         return Prediction(
             rows=rows,
             measure="steps",
             summary=tuple(_summarise(row) for row in last.values()),
             notes=(
                 *self.warnings,
-                *accuracy.find_caveats(self.inputs, assumptions, largest, smallest),
+                *find_caveats(self.inputs, assumptions, outcomes),
                 *table.notes,
             ),
             seed=table.seed,
@@ -724,7 +732,31 @@ def _key(row: Row) -> tuple[str, int]:
     return str(row.coordinates["mechanism"]), int(row.coordinates["workers"])
 
 
-def _add_interval(row: Row, inputs: Inputs, observed: int, error: float, ambiguity: Floats) -> Row:
+def _summarise_result(
+    inputs: Inputs, configuration: Configuration, result: Result
+) -> accuracy.Outcome:
+    mechanism = configuration.mechanism
+    workers = configuration.workers
+    values = parameter_values(result) | find_own_means(inputs, mechanism, workers)
+    step_time = workers / result["steps"]
+    return accuracy.Outcome(
+        step_time=step_time,
+        efficiency=min(float(np.nan_to_num(local_time(values))) / step_time, 1.0),
+        load=next((result[name] for name in LINK_LOADS if name in result.measures), 0.0),
+        synchronised=1 if mechanism == "async-ps" else workers // int(values.get("stages", 1)),
+        period=configuration.period,
+        is_contended="downlink" in result.measures and mechanism != "sync-ps" and workers > 1,
+    )
+
+
+def _add_interval(
+    row: Row,
+    inputs: Inputs,
+    configuration: Configuration,
+    observed: int,
+    error: float,
+    ambiguity: Floats,
+) -> Row:
     """Replace the simulation's confidence interval by a prediction interval."""
     if row.result is None:
         return row
@@ -736,23 +768,14 @@ def _add_interval(row: Row, inputs: Inputs, observed: int, error: float, ambigui
             row.coordinates,
             error=make_error(ModelError, "E0404", "the model completes no steps", help=help),
         )
-    job, values = inputs.job, parameter_values(row.result) | find_own_means(inputs, *_key(row))
-    efficiency = min(local_time(values) * value / workers, 1.0)
-    contended = row.measures.get("downlink") if _key(row)[0] != "sync-ps" and workers > 1 else None
-    width = accuracy.relative_half_width(
-        job,
-        efficiency,
-        max(0.0, math.log2(workers / observed)),
-        error,
-        contended.value if contended else 0.0,
-        1 if _key(row)[0] == "async-ps" else workers,
+    outcome = _summarise_result(inputs, configuration, row.result)
+    efficiency = outcome.efficiency or math.nan
+    noise = math.hypot(accuracy.Z * error, (simulated.half_width or 0.0) / value)
+    doublings = max(0.0, math.log2(workers / observed))
+    ends = accuracy.bound_step_time(
+        inputs.job, outcome, doublings, np.hypot(noise, ambiguity[::-1])
     )
-    below, above = np.hypot(math.hypot(width, (simulated.half_width or 0.0) / value), ambiguity)
-    load = next((row.measures[name] for name in LINK_LOADS if name in row.measures), None)
-    if job:
-        busy = max(efficiency, load.value if load else 0.0)
-        above = math.hypot(above, accuracy.hidden_host_time(job, workers / value, busy))
-    low, high = value * math.exp(-below), value * math.exp(above)
+    high, low = (workers / seconds for seconds in ends)
 
     def estimate(centre: float, ends: tuple[float, float], unit: str) -> Estimate:
         return Estimate(
@@ -771,8 +794,8 @@ def _add_interval(row: Row, inputs: Inputs, observed: int, error: float, ambigui
         ),
         "efficiency": Estimate(value=efficiency, kind="approximate", method="predict"),
     }
-    if load:
-        measures["link_load"] = Estimate(value=load.value, kind="approximate", method="predict")
+    if outcome.load:
+        measures["link_load"] = Estimate(value=outcome.load, kind="approximate", method="predict")
     notes = tuple(  # the others concern the simulator
         n for n in row.result.notes if n.startswith("warning[") or not row.result.converged
     )

@@ -5,16 +5,21 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator
 from dataclasses import asdict, dataclass
-from typing import Any, Literal
+from typing import Any, Literal, get_args
 
 from spn.core.expr.dimensions import BANDWIDTH, Dimension
 from spn.core.formatting import count, number, quantity
 from spn.core.result import value_to_json
 from spn.core.result_table import ResultTable
 from spn.core.table import Align, Column, Table
+from spn.sgd.caveat import Caveat, rank_caveats
 from spn.sgd.configuration import Configuration
 from spn.sgd.measured import Run
 from spn.sgd.profile import Profile
+
+MAX_WARNINGS = 3
+MIN_SHOWN_EFFECT = 0.02  # two runs of a job differ by as much
+Origin = Literal["measured", "given", "fitted", "assumed"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,7 +29,7 @@ class Assumption:
     name: str
     value: float | str
     text: str
-    origin: Literal["measured", "given", "fitted", "assumed"]
+    origin: Origin
     note: str = ""
 
 
@@ -87,6 +92,11 @@ class Breakdown:
     p99: float
     parts: dict[str, float]
     bottleneck: str
+
+    def __str__(self) -> str:
+        parts = ", ".join(f"{name} {format_time(seconds)}" for name, seconds in self.parts.items())
+        setup = f"{self.mechanism} with {count(self.workers, 'worker')}"
+        return f"A step of {setup}: {parts}. Bottleneck: {self.bottleneck}."
 
 
 @dataclass(frozen=True, slots=True)
@@ -163,21 +173,37 @@ class Prediction(ResultTable):
         )
         return Table((Column("mechanism"), *(Column(t, Align.RIGHT) for t in titles)), tuple(rows))
 
-    def leading_blocks(self) -> Iterator[str | Table]:
+    @property
+    def caveats(self) -> list[Caveat]:
+        """All warnings, the one with the largest estimated effect first."""
+        return rank_caveats(self.warnings())
+
+    def _warning_lines(self, verbose: bool) -> Iterator[str]:
+        caveats = self.caveats
+        shown = [c for c in caveats if c.weight >= MIN_SHOWN_EFFECT][:MAX_WARNINGS]
+        for caveat in caveats:
+            # A point that is missing or did not converge is never passed over.
+            is_failure = caveat.startswith(("failed", "interrupted", "NOT CONVERGED"))
+            if verbose or is_failure or caveat in shown:
+                yield caveat.headline()
+
+    def leading_blocks(self, verbose: bool = False) -> Iterator[str | Table]:
         """Yield the summary, the checks and caveats, and the table."""
         yield from self.summary
         if self.job and self.job.source:
             yield f"Read {self.job.source}"
         if self.replay:
             yield str(self.replay)
-        yield from (w if w.startswith("warning[") else f"warning: {w}" for w in self.warnings())
+        yield from self._warning_lines(verbose)
         yield self.to_table()
 
     def blocks(self, verbose: bool = False) -> Iterator[str | Table]:
         """Yield the leading blocks, the explanation and the inputs."""
-        yield from self.leading_blocks()
-        if self.breakdowns:
+        yield from self.leading_blocks(verbose)
+        if verbose and self.breakdowns:
             yield self._breakdown_table()
+        else:
+            yield from map(str, self.breakdowns)
         if self.changes:
             yield Table(
                 (Column("change"), Column("throughput", Align.RIGHT), Column("cost")),
@@ -185,11 +211,22 @@ class Prediction(ResultTable):
                 f"Best changes to {self.focus.mechanism} with "
                 f"{count(self.focus.workers, 'worker')}",
             )
-        rows = tuple((a.name, a.text, a.origin, a.note) for a in self.assumptions)
-        yield Table(tuple(map(Column, ("input", "value", "origin", "note"))), rows)
+        yield from self._input_blocks(verbose)
         staged = any(a.name == "microbatches" for a in self.assumptions)
         remark = "; the stages of a pipeline share one batch" if staged else ""
         yield f"Steps are summed over all workers{remark}. Seed {self.seed}."
+
+    def _input_blocks(self, verbose: bool) -> Iterator[str | Table]:
+        if verbose:
+            rows = tuple((a.name, a.text, a.origin, a.note) for a in self.assumptions)
+            yield Table(tuple(map(Column, ("input", "value", "origin", "note"))), rows)
+            return
+        for origin in get_args(Origin):
+            if values := [f"{a.name} {a.text}" for a in self.assumptions if a.origin == origin]:
+                yield f"{origin.capitalize()}: {', '.join(values)}."
+        hidden = len(self.caveats) - len(list(self._warning_lines(verbose)))
+        more = f" and shows {count(hidden, 'more warning')}" if hidden else ""
+        yield f"--verbose explains these inputs{more}."
 
     def _breakdown_table(self) -> Table:
         parts = dict.fromkeys(name for b in self.breakdowns for name in b.parts)
@@ -220,10 +257,14 @@ class Prediction(ResultTable):
         }
         doubts = [str(self.replay)] if self.replay and not self.replay.ok else []
         data = ResultTable.to_dict(self)
+        del data["notes"]
         extra = {
             "rows": rows,
             "replay": replay,
-            "warnings": doubts + data.pop("notes"),
+            "warnings": doubts + list(map(str, self.caveats)),
+            "diagnostics": [
+                {"code": c.code, "message": str(c), "effect": c.effect} for c in self.caveats
+            ],
             "measured": [
                 asdict(r) | {"params": dict(r.params), "predicted": p} for r, p in self.runs
             ],

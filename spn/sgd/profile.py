@@ -16,23 +16,14 @@ from spn.core.errors import DataError, make_error
 from spn.core.formatting import count, join_names
 from spn.sgd.network import Link, weighted_rate
 from spn.sgd.schedule import Schedule, estimate_costs, find_schedule, is_gradient
-from spn.sgd.timeline import (
-    NS,
-    POINT_TO_POINT,
-    PREFETCH,
-    Step,
-    Transfer,
-    measure_steps,
-    merge_gradients,
-)
-from spn.sgd.slow_steps import MIN_LEVEL_RATIO, find_level_change, is_smoothed, spread_periodic_steps
+from spn.sgd.slow_steps import find_level_change, is_smoothed
+from spn.sgd.timeline import NS, POINT_TO_POINT, Step, Transfer, measure_steps, merge_gradients
 from spn.traces import steps as find_steps
 from spn.traces.classify import GRADIENT
 from spn.traces.fitting import durations
-from spn.traces.fitting.clean import outlier_warnings
 from spn.traces.intervals import union
 from spn.traces.readers.table_roles import GROUP_RATIO
-from spn.traces.records import OVERLAPPING_MARKS, WARMUP_STEP, Collective, Flags, Ints, Kind, Trace
+from spn.traces.records import OVERLAPPING_MARKS, WARMUP_STEP, Collective, Ints, Kind, Trace
 from spn.traces.steps import PERIODIC, members
 from spn.traces.table_steps import Run, TableSteps, read_table_steps
 
@@ -214,8 +205,6 @@ def _count_logged_workers(trace: Trace) -> int:
     """Return the workers that a log or table mentions, or 0 for other traces."""
     counts = [len(np.unique(trace.rank)), *(part.about.get("workers", 1) for part in trace.parts)]
     return max(counts) if trace.is_table() else 0
-
-
 
 
 def _check_level(times: Ints, numbers: Ints) -> list[str]:
@@ -426,8 +415,6 @@ def _check_hidden_behaviour(trace: Trace, job: Profile) -> Iterator[str]:
             "torch.compile delivers the gradients of a graph together, so communication can hardly "
             "overlap: record the model in DistributedDataParallel, which splits the graph"
         )
-
-
 
 
 def _check_recording(trace: Trace, job: Profile, has_timeline: bool) -> list[str]:

@@ -22,6 +22,7 @@ MAX_PATTERNS = 16  # combinations of a period and a remainder
 MIN_SMOOTHED_STEPS = 15  # of which independent ones seem smoothed with a probability below 1e-3
 MAX_USUAL_OPERATORS = 1.02  # relative to the step with the fewest
 
+
 def find_level_change(times: Floats) -> int:
     """Return the index at which the last level of positive `times`, shape (steps,), begins, or 0.
 
@@ -40,10 +41,12 @@ def find_level_change(times: Floats) -> int:
         return 0
     return split + find_level_change(times[split:])
 
+
 def is_smoothed(times: Floats) -> bool:
     """Return whether the later half of `times` has a correlation above 0.75 between neighbours."""
     later = times[len(times) // 2 :]
     return len(later) >= MIN_SMOOTHED_STEPS and bool(np.mean(np.diff(later) ** 2) < later.var() / 2)
+
 
 def find_slow_steps(totals: Floats) -> Flags:
     """Return which steps are four or five standard deviations above the mean of the fast ones."""
@@ -51,6 +54,7 @@ def find_slow_steps(totals: Floats) -> Flags:
     # The second limit also holds if most steps are slow.
     limit = min(median + 6 * np.median(abs(totals - median)), fast + 10 * (high - low))
     return np.asarray(totals > max(limit, MIN_LEVEL_RATIO * fast))
+
 
 def _find_period(slow: Flags, numbers: Ints) -> tuple[int, int]:
     """Return the period and the first number of the most regular slow steps, or zeros.
@@ -69,6 +73,7 @@ def _find_period(slow: Flags, numbers: Ints) -> tuple[int, int]:
             p_value = special.bdtrc(hits - 1, size, slow.mean()) * max(1, (n / size) ** 2 / 2)
             best = min(best, (p_value, second - first, first))
     return best[1:]
+
 
 def find_periodic_steps(times: Floats, numbers: Ints) -> Flags:
     """Return the slow steps that recur at fixed intervals of their `numbers`, as checkpoints do."""

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from functools import lru_cache
-from itertools import combinations
 
 import numpy as np
 from numpy.typing import NDArray
@@ -22,7 +21,7 @@ from spn.core.distributions.base import Floats, largest_supported_group
 from spn.core.distributions.factory import distribution
 from spn.core.distributions.mixture import Mixture
 from spn.core.distributions.order_statistics import expected_maximum
-from spn.traces.fitting.maxima import estimate_maximum, find_mismatch
+from spn.traces.fitting.maxima import find_mismatch
 from spn.traces.records import Ints
 
 USUAL_VARIANTS, MAX_VARIANTS = 3, 8
@@ -158,23 +157,3 @@ def _cluster(values: Floats, count: int) -> Ints:
         labels = np.searchsorted((centres[1:] + centres[:-1]) / 2, values)
         centres = np.array([values[labels == label].mean() for label in np.unique(labels)])
     return labels
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-

@@ -37,8 +37,16 @@ class Separated(NamedTuple):
     slowdown: Floats
 
 
-def find_loader_period(job: Profile) -> float:
-    """Return the seconds in which the data loader produces a step's data, or 0 if it keeps up.
+class Loader(NamedTuple):
+    """A data loader that steps wait for."""
+
+    period: float  # seconds in which it produces the data of one step
+    error: float  # relative standard error of the period
+    is_steady: bool  # whether steps waited throughout the recording
+
+
+def find_loader(job: Profile) -> Loader | None:
+    """Estimate the rate of the data loader, unless it keeps up.
 
     After a step has waited, the loader's buffer is empty. Between two such steps, it has therefore
     produced exactly what was consumed. A single wait, as at the start of an epoch, shows no rate.
@@ -48,15 +56,19 @@ def find_loader_period(job: Profile) -> float:
     durations = np.array([step.duration for step in run])
     starved = np.flatnonzero(waits > waits.mean() / 2)
     if len(starved) < 2 or waits.sum() < MIN_LOADER_WAIT * durations.sum():
-        return 0.0
-    if max(starved[0], len(run) - 1 - starved[-1]) > np.diff(starved).max():
-        return float(durations.mean())  # It was slow for only a part of the recording.
-    return float(durations[starved[0] + 1 : starved[-1] + 1].mean())
+        return None
+    batches = np.diff(starved)
+    if max(starved[0], len(run) - 1 - starved[-1]) > batches.max():
+        return Loader(float(durations.mean()), 0.0, is_steady=False)
+    seconds = np.diff(np.cumsum(durations)[starved])
+    period = float(seconds.sum() / batches.sum())
+    error = float(np.linalg.norm(seconds - period * batches) / seconds.sum())
+    return Loader(period, error, is_steady=True)
 
 
 def list_loader_waits(job: Profile, steps: Sequence[Step]) -> Floats:
     """Return the seconds of each step that the net's data loader stands for."""
-    if find_loader_period(job):
+    if find_loader(job):
         return np.array([step.loading for step in steps])
     return np.zeros(len(steps))
 

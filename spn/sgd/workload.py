@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from functools import lru_cache
 
 import numpy as np
 
@@ -211,10 +210,6 @@ def _measure_layers(steps: Sequence[Step], job: Profile) -> tuple[Floats, Floats
     starts = np.flatnonzero(np.append(True, gaps[1:] > MIN_LAYER * gaps.mean()))
     by_layer = np.add.reduceat(times[:, 1:], starts, axis=1)[:, ::-1]
     return np.hstack([times[:, :1], by_layer]), np.add.reduceat(sizes, starts)[::-1]
-
-
-
-
 
 
 def _gradients(step: Step) -> tuple[Floats, Floats]:

@@ -76,6 +76,7 @@ def format_report(prediction: Prediction, command: str) -> str:
             title="Throughput prediction",
             charts=[scaling_chart(prediction)],
             sections=sections,
+            verbose=True,
         )
     )
 

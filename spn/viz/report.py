@@ -29,6 +29,7 @@ def build_report(
     title: str = "",
     charts: Sequence[Chart] | None = None,
     sections: Sequence[Section] = (),
+    verbose: bool = False,
 ) -> Document:
     """Assemble the results, further `sections`, the models, and how to reproduce it all.
 
@@ -37,7 +38,7 @@ def build_report(
     table = result if isinstance(result, ResultTable) else ResultTable(rows=(Row({}, result),))
     if charts is None:
         charts = table_charts(table) if table.varying else ()
-    content = [_to_block(block) for block in result.blocks()]
+    content = [_to_block(block) for block in result.blocks(verbose)]
     content[len(table.summary) : len(table.summary)] = charts
     return Document(
         title or join_names([m.name for m in models] or ["Results"]),

@@ -323,7 +323,8 @@ def test_periodic_slow_steps_are_common_to_all_workers(tmp_path, positions):
         tmp_path / "a.csv", workers=32, params={"size": 1}, seed=1, n_jobs=1, precision=0.03
     )
     periodic = positions[0] == 49
-    assert ("recur every 50 steps" in " ".join(table.notes)) == periodic
+    assert ("W0806" in str(table)) != periodic
+    assert table.rows[0].measures["step_time"].low < 0.3 + 2.07 * 0.01 + 3 * 0.02
     expected = 0.3 + 2.07 * 0.01 + 3 * (0.02 if periodic else 1 - 0.98**32)
     assert sum(table.breakdowns[0].parts.values()) == pytest.approx(expected, rel=0.05)
     assert np.isnan(table.breakdowns[0].median) == periodic

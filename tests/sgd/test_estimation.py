@@ -8,7 +8,7 @@ import pytest
 import spn
 from spn.sgd.measured import fit_parameters, read_runs
 from spn.sgd.network import read_benchmark
-from spn.sgd.variation import fit_variation
+from spn.sgd.variation import expected_wait, sample_steps
 
 ROOT = Path(__file__).parents[2]
 IPERF = "[ ID] Interval  Transfer  Bitrate\n[  5] 0.00-10.00 sec  1.1 GBytes  {} receiver\n"
@@ -72,36 +72,14 @@ def test_nccl_tests_layouts(tmp_path, old, new):
     assert (link.bandwidth, link.delay) == pytest.approx((3e9, 2e-5), rel=0.01)
 
 
-def test_correlated_operations_keep_the_variance_of_the_step():
-    times = np.outer(np.random.default_rng(1).lognormal(0, 0.3, 200), np.arange(1.0, 21))
-    totals = times.sum(axis=1)
-    assert fit_variation(times).total() == pytest.approx((totals.mean(), totals.std()), rel=0.01)
-
-
-@pytest.mark.parametrize(
-    "shape",
-    [lambda x: np.minimum(x, 1.6), lambda x: np.minimum(x, 1.1), lambda x: np.log(x) % 1 + 0.5],
-    ids=["capped", "mostly capped", "uniform"],
-)
-def test_variants_keep_the_expected_maximum_of_bounded_steps(shape):
-    """Both means have a standard error below 0.3 %; three variants were 5 to 12 % too slow."""
-    rng = np.random.default_rng(1)
-    steps = shape(rng.lognormal(0, 0.5, 1000))
-    fit = fit_variation(steps[:, None])
-    variant = rng.choice(len(fit.frequency), (500, 200), p=fit.frequency)
-    mean, variance = fit.mean[0, variant], np.maximum(fit.variance[0, variant], 1e-18)
-    slowest = rng.gamma(mean**2 / variance, variance / mean).max(axis=1).mean()
-    assert slowest == pytest.approx(rng.choice(steps, (500, 200)).max(axis=1).mean(), rel=0.025)
-
-
-def test_stalls_do_not_hide_two_usual_step_times():
-    """The slowest of 8 takes 0.3 s unless one stalls, which a gamma of all usual steps would exceed."""
-    steps = np.repeat([0.1, 0.3, 2.0], [200, 796, 4]) * np.random.default_rng(0).normal(
-        1, 1e-3, 1000
-    )
-    fit = fit_variation(steps[:, None])
-    assert fit.frequency == pytest.approx([0.2, 0.796, 0.004])
-    assert fit.mean[0] == pytest.approx([0.1, 0.3, 2.0], rel=0.002)
+@pytest.mark.parametrize("family", ["normal", "exponential", "uniform"])
+def test_ten_steps_give_the_wait_for_the_slowest_of_64(family):
+    """Plain resampling gives 0.65, 0.52 and 0.84 of the wait. The standard error is below 0.03."""
+    draw = getattr(np.random.default_rng(1), family)
+    population = draw(size=(5000, 64))
+    tables = [sample_steps(10 + draw(size=(10, 1))) for _ in range(400)]
+    wait = np.mean([expected_wait(table[:, 0], 64) for table in tables])
+    assert 0.7 < wait / (population.max(axis=1).mean() - population.mean()) < 1.5
 
 
 def test_calibration_agrees_with_prediction():

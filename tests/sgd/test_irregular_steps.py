@@ -74,17 +74,6 @@ def test_barrier_waits_for_steps_with_more_work(tmp_path, varies):
     assert 8 / prediction["steps"][0] == pytest.approx(slowest, rel=0.05)
 
 
-@pytest.mark.parametrize("take_turns", [True, False])
-def test_ranks_that_take_turns_being_slow(tmp_path, take_turns):
-    """Independent ranks give a false alarm with a probability below 1 / 200."""
-    slow = np.arange(100)[:, None] % 4 == np.arange(4)
-    slow = slow if take_turns else np.random.default_rng(1).permuted(slow, axis=0)
-    rows = (f"{step},{rank},{0.2 + 0.2 * x:.1f}" for (step, rank), x in np.ndenumerate(slow))
-    (tmp_path / "ranks.csv").write_text("\n".join(["step,rank,compute_s", *rows]))
-    warnings = spn.calibrate(tmp_path / "ranks.csv").warnings
-    assert any("take turns" in warning for warning in warnings) == take_turns
-
-
 @pytest.mark.parametrize("detail", ["fine", "coarse"])
 def test_every_bucket_pays_the_latency(tmp_path, detail):
     """Each of 100 buckets takes 14 hops of 1 ms, so the link is busy from the first gradient on."""

@@ -305,7 +305,7 @@ def test_slow_steps_that_come_in_runs(table: str, run_length: int) -> None:
     rng = np.random.default_rng(1)
     times = rng.gamma(10, 0.02, 400).repeat(run_length)[:400] * rng.gamma(30, 1 / 30, 400)
     np.savetxt(table, times, header="step_time_s", comments="")
-    prediction = spn.predict(table, mechanism="local-sgd", workers=4, params=JOB, **QUICK)
+    prediction = spn.predict(table, mechanism="gossip", workers=4, params=JOB, **QUICK)
     assert ("come in runs" in " ".join(prediction.notes)) == (run_length > 1)
 
 

@@ -112,11 +112,13 @@ def test_slow_worker_beside_shared_pauses(tmp_path: Path):
 
 
 @pytest.mark.parametrize("per_node", [1, 4])
-def test_stalls_of_whole_nodes_are_reported(tmp_path: Path, per_node: int):
+def test_stalls_of_whole_nodes_keep_their_recorded_cost(tmp_path: Path, per_node: int):
     stalls = choose(0.08, STEPS, 8 // per_node).repeat(per_node, axis=1)
     path = write_table(tmp_path, np.random.default_rng(0).normal(1 + 2 * stalls, 0.02))
-    notes = " ".join(spn.predict(path, workers=8, params={"size": 1}, **QUICK).notes)
-    assert ("stragglers are independent" in notes) == (per_node > 1)
+    prediction = spn.predict(path, workers=8, params={"size": 1}, **QUICK)
+    assert prediction["step_time"][0] == pytest.approx(
+        1.02 + 2 * stalls.max(axis=1).mean(), rel=0.05
+    )
 
 
 def test_layered_step_with_two_narrow_modes():
@@ -142,13 +144,6 @@ def write_unreliable_rank(folder: Path) -> Path:
 def test_one_unreliable_rank(tmp_path: Path, mechanism: str, expected: float):
     path = write_unreliable_rank(tmp_path)
     assert predict_step_time(path, mechanism=mechanism) == pytest.approx(expected, rel=0.04)
-
-
-def test_unreliable_rank_in_local_sgd_is_reported(tmp_path: Path):
-    path, params = write_unreliable_rank(tmp_path), {"size": 1, "period": 8}
-    text = str(spn.predict(path, workers=WORKERS, mechanism="local-sgd", params=params, **QUICK))
-    assert "vary more than others" in text
-    assert "come in runs" not in text
 
 
 @pytest.mark.parametrize("is_periodic", [False, True])
@@ -200,7 +195,9 @@ def test_slow_optimizer_of_one_rank(tmp_path: Path):
 def test_copies_of_an_unreliable_rank_are_reported(tmp_path: Path):
     """One such rank gives 1.6 s per step, and eight give 3.5 s."""
     path = write_unreliable_rank(tmp_path)
-    assert "54% less" in str(spn.predict(path, workers=WORKERS, params={"size": 1}, **QUICK))
+    assert "one in 4 workers" in str(
+        spn.predict(path, workers=WORKERS, params={"size": 1}, **QUICK)
+    )
 
 
 @pytest.mark.parametrize("is_offset", [False, True])
@@ -215,16 +212,6 @@ def test_ranks_that_start_with_different_step_numbers(tmp_path: Path, is_offset:
     (path := tmp_path / "t.csv").write_text("\n".join(["step,rank,compute_s", *rows]))
     assert predict_step_time(path) == pytest.approx(shared.mean(), rel=0.02)
     assert ("offset from" in str(spn.calibrate(path))) == is_offset
-
-
-def test_few_pauses_of_unequal_length_are_reported(tmp_path: Path):
-    rng = np.random.default_rng(0)
-    times = rng.normal(1, 0.002, (STEPS, 4)) + choose(0.05, STEPS, 1) * rng.exponential(
-        9, (STEPS, 4)
-    )
-    path = write_table(tmp_path, times)
-    notes = spn.predict(path, workers=WORKERS, params={"size": 1}, **QUICK).notes
-    assert any("extrapolated from 40 durations" in note for note in notes)
 
 
 @pytest.mark.parametrize("workers", [1, 4])

@@ -1,0 +1,190 @@
+"""The inputs of a prediction, and where each comes from."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+
+import numpy as np
+
+from spn.core.formatting import count
+from spn.core.model import Parameter
+from spn.io.loading import list_own_declarations
+from spn.sgd.configuration import NEGLIGIBLE, Configuration
+from spn.sgd.inputs import Inputs
+from spn.sgd.prediction import Assumption, Origin, format_quantity, format_time
+from spn.sgd.profile import Profile
+from spn.sgd.variation import list_loader_waits
+from spn.sgd.workload import other_communication
+
+ONE_LAYER = "the step is one layer; set -p layers=N to overlap it"
+_LISTED = (
+    "compute", "update", "size", "bandwidth", "delay", "bucket", "bound", "period", "prefetch",
+    "microbatches", "activation", "algorithm", "sharing", "order", "overlap", "backups", "needed",
+    "neighbours", "chunks", "deferred", "lifetime", "saving", "downtime", "loading", "interval",
+)  # fmt: skip
+# These are listed unless they have the value at which they have no effect.
+_NEUTRAL = {
+    "accumulation": 1, "compression": 1, "slowest": 1, "per_node": 1,
+    "unfairness": 0, "interference": 0, "slow_every": 0,
+}  # fmt: skip
+
+
+def list_assumptions(
+    inputs: Inputs,
+    configurations: Sequence[Configuration],
+    parameters: Mapping[str, Parameter],
+    fitted: Mapping[str, str],
+) -> Iterator[Assumption]:
+    """Yield the inputs of the models with their origins. ``fitted`` maps names to remarks."""
+    job = inputs.job
+    origins = _find_origins(inputs, configurations)
+    origins |= {name: ("fitted", note) for name, note in fitted.items()}
+    noted = [name for name, (_, note) in origins.items() if note]
+    listed = {}
+    for name in dict.fromkeys([*_LISTED, *_list_unusual(parameters), *noted, *inputs.params]):
+        if name in parameters:
+            p = parameters[name]
+            value = inputs.per_node if name == "per_node" and name in inputs.params else p.value
+            text = p.word or format_quantity(float(value), p.dimension)
+            origin, note = origins.get(name, ("assumed", ""))
+            listed[name] = Assumption(name, p.word or float(value), text, origin, note)
+        elif name in inputs.params:
+            text = str(inputs.params[name])
+            listed[name] = Assumption(name, text, text, "given")
+    if _is_one_layer(job, configurations, parameters):
+        _remove_overlap(listed)
+    if job:
+        # A log of several workers is fitted as a run of the first mechanism.
+        is_fitted_log = job.logged_workers > 1 and "compute" in fitted
+        yield _describe_mechanism(
+            job, configurations[0].mechanism if is_fitted_log else job.mechanism
+        )
+        _restore_traced_values(job, configurations, listed)
+    yield from listed.values()
+    if job:
+        yield from _structural_assumptions(inputs, job, configurations)
+    for name, value, text, note in inputs.recording.list_facts():
+        is_given = name == "unprofiled step" and not inputs.recording.source
+        yield Assumption(name, value, text, "given" if is_given else "measured", note)
+
+
+def _find_origins(
+    inputs: Inputs, configurations: Sequence[Configuration]
+) -> dict[str, tuple[Origin, str]]:
+    """Return the origin of each parameter that is not simply a default, and a note."""
+    job = inputs.job
+    origins: dict[str, tuple[Origin, str]] = {}
+    if job:
+        detected = set(job.settings).union(*(c.values for c in configurations))
+        origins |= dict.fromkeys(detected, ("measured", ""))
+        origins["compute"] = "measured", "per pass, with host gaps"
+        if job.logged_workers:
+            origins["compute"] = "measured", "the whole step, assumed to contain no communication"
+    else:
+        origins["update"] = "assumed", "the optimizer; give it unless compute includes it"
+        origins["layers"] = "assumed", "of equal time and size"
+        if any("step" not in {*c.values, *list_own_declarations(c.file)} for c in configurations):
+            origins["spread"] = "assumed", "coefficient of variation of compute"
+    origins |= {name: ("measured", source) for name, (_, source) in inputs.network().items()}
+    for name in inputs.params:
+        origins[name] = "given", "taken as the payload rate" if name == "bandwidth" else ""
+    return origins
+
+
+def _is_one_layer(
+    job: Profile | None,
+    configurations: Sequence[Configuration],
+    parameters: Mapping[str, Parameter],
+) -> bool:
+    if (job and job.has_layers) or any(c.mechanism == "gossip" for c in configurations):
+        return False  # Gossip overlaps whole steps.
+    return "layers" in parameters and parameters["layers"].value == 1
+
+
+def _remove_overlap(listed: dict[str, Assumption]) -> None:
+    """Say that the settings for overlap cannot act on a single layer."""
+    for name in sorted(listed.keys() & {"bucket", "overlap", "prefetch"}):
+        entry = listed[name]
+        if entry.origin not in ("given", "fitted"):
+            del listed[name]
+            listed.setdefault(
+                "overlap", Assumption("overlap", "false", "false", "assumed", ONE_LAYER)
+            )
+        elif name != "bucket" and entry.value not in (0, "false"):
+            listed[name] = replace(entry, note=ONE_LAYER)
+
+
+def _describe_mechanism(job: Profile, mechanism: str) -> Assumption:
+    origin: Origin = "measured" if job.schedule or job.workers > 1 else "assumed"
+    note = f"of the trace, with {count(job.logged_workers or job.workers, 'worker')}"
+    return Assumption("mechanism", mechanism, mechanism, origin, note)
+
+
+def _restore_traced_values(
+    job: Profile, configurations: Sequence[Configuration], listed: dict[str, Assumption]
+) -> None:
+    """Replace the values that a model holds in place of the traced ones."""
+    measured = {name for name, entry in listed.items() if entry.origin == "measured"}
+    mechanisms = {job.mechanism, *(c.mechanism for c in configurations)}
+    if "update" in measured and mechanisms & {"zero1", "fsdp"}:
+        traced = float(np.mean([step.update + step.server_update for step in job.steps]))
+        note = "on a traced worker; sharding divides it"
+        listed["update"] = Assumption("update", traced, format_time(traced), "measured", note)
+    if "size" in measured and job.size is None:
+        listed["size"] = Assumption("size", "unknown", "unknown", "assumed", "not recorded")
+
+
+def _list_unusual(parameters: Mapping[str, Parameter]) -> list[str]:
+    """Return the parameters of the optional features that are in use."""
+    names = [n for n in _NEUTRAL if n in parameters and parameters[n].value != _NEUTRAL[n]]
+    if "per_node" in names:
+        names.append("local_bandwidth")
+    if "slow_every" in names:
+        names += ["slow_for", "slow_factor"]
+    return names
+
+
+def _structural_assumptions(
+    inputs: Inputs, job: Profile, configurations: Sequence[Configuration]
+) -> Iterator[Assumption]:
+    if job.schedule and any("collectives" in c.tables for c in configurations):
+        n, overhead = len(job.schedule.patterns), job.overheads.sum() / job.schedule.period
+        yield Assumption(
+            "collectives", n, str(n), "measured", f"{job.mechanism} keeps their recorded order"
+        )
+        yield Assumption(
+            "overhead",
+            overhead,
+            format_time(overhead),
+            "measured",
+            "of collectives beyond transfer time; kept constant",
+        )
+    other = float(np.mean([other_communication(step, job) for step in job.steps]))
+    if other > NEGLIGIBLE * job.step_time and any(
+        "collectives" not in c.tables for c in configurations
+    ):
+        yield Assumption(
+            "other collectives",
+            other,
+            format_time(other),
+            "measured",
+            "counted in compute; kept constant",
+        )
+    idle = float(np.mean([step.idle for step in job.steps] - list_loader_waits(job, job.steps)))
+    if idle > 5 * NEGLIGIBLE * job.step_time:
+        note = "counted in compute; not overlapped with added waiting"
+        yield Assumption("host gaps", idle, format_time(idle), "measured", note)
+    if job.steps[0].gradient_times.size and not (job.steps[0].gradient_sizes > 0).any():
+        yield Assumption(
+            "tensor sizes", "equal", "equal", "assumed", "record with record_shapes=True"
+        )
+    for c in configurations:
+        if "fine" not in c.values and not inputs.coarse:
+            yield Assumption(
+                "detail",
+                "coarse",
+                "coarse",
+                "assumed",
+                f"for {c.mechanism} with {c.workers} workers",
+            )

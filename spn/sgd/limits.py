@@ -1,0 +1,149 @@
+"""Warnings about what a prediction cannot check, each with its estimated effect."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+
+import numpy as np
+
+from spn.core.distributions.base import SAMPLES_PER_MEMBER, largest_supported_group
+from spn.core.formatting import count
+from spn.sgd.accuracy import Outcome, bound_stalls, list_own_times, recording_error
+from spn.sgd.assumptions import ONE_LAYER
+from spn.sgd.caveat import Caveat
+from spn.sgd.configuration import Configuration, follows_schedule
+from spn.sgd.inputs import Inputs
+from spn.sgd.prediction import Assumption, format_time
+from spn.sgd.profile import PIPELINES, Profile
+from spn.sgd.variation import find_loader
+from spn.sgd.workload import build_workload, has_other_traffic, other_communication
+from spn.traces.fitting.independence import independence
+
+MIN_EFFECT = 0.05  # of a step, for a finding to be reported at all
+
+
+def find_caveats(
+    inputs: Inputs, assumptions: Sequence[Assumption], outcomes: Mapping[Configuration, Outcome]
+) -> Iterator[str]:
+    """Yield the warnings, given the outcome of each mechanism with the most workers."""
+    job = inputs.job
+    assumed = {a.name: a.text for a in assumptions if a.origin == "assumed"}
+    for a in assumptions:
+        if a.origin == "given" and a.note == ONE_LAYER:
+            yield Caveat(f"{a.name} has no effect: {a.note}", "W0202")
+    if job is None and "size" in assumed:
+        yield Caveat("without a trace, the model's default is used for size", "W0802")
+    if job and "activation" in assumed:
+        message = f"activations between stages are taken to be {assumed['activation']}"
+        yield Caveat(f"{message}: set -p activation=SIZE", "W0802")
+    workers = max(configuration.workers for configuration in outcomes)
+    exposed = max(1 - outcome.efficiency for outcome in outcomes.values())
+    yield from _check_network(inputs, assumed, workers, exposed)
+    for configuration, outcome in outcomes.items():
+        yield from _check_mechanism(inputs, configuration, outcome)
+    if job:
+        yield from (w if isinstance(w, Caveat) else Caveat(w, "W0801") for w in job.warnings)
+        outcome = max(outcomes.values(), key=lambda x: (x.synchronised, -x.period))
+        yield from _check_stalls(job, outcome)
+        if job.mechanism not in PIPELINES:
+            yield from _check_ranks(job, outcome)
+
+
+def _check_network(
+    inputs: Inputs, assumed: Mapping[str, str], workers: int, exposed: float
+) -> Iterator[Caveat]:
+    if "bandwidth" in assumed and "size" not in assumed and workers > 1:
+        message = (
+            "the network was not measured, and the intervals hold only if it has "
+            f"{assumed['bandwidth']}: give --bandwidth, or add the output of nccl-tests or iperf3"
+        )
+        yield Caveat(message, "W0803", exposed)
+    links = inputs.links()
+    for benchmark in inputs.benchmarks:
+        if benchmark in links.values():
+            yield from (Caveat(message, "W0803") for message in benchmark.warnings)
+        else:
+            yield Caveat(
+                f"{benchmark.source} is within one machine and is not used: give -p per_node=N"
+            )
+    traced = inputs.job.workers if inputs.job else 1
+    if inputs.may_be_local() and "bandwidth" not in inputs.params and workers > traced:
+        message = (
+            "added workers get links as fast as the measured ones; if those were within one "
+            "machine, give -p per_node=N and the --bandwidth between machines"
+        )
+        yield Caveat(message, "W0803")
+
+
+def _check_mechanism(
+    inputs: Inputs, configuration: Configuration, outcome: Outcome
+) -> Iterator[Caveat]:
+    job = inputs.job
+    name = configuration.mechanism
+    if configuration.omissions:
+        message = (
+            f"{name} has no parameter for {' or '.join(configuration.omissions)}, so it does not "
+            "describe the recorded job: use a model that is built on the library"
+        )
+        yield Caveat(message, "W0804")
+    if job is None or follows_schedule(inputs, name):
+        return
+    if follows_schedule(Inputs(job=job), name):
+        message = f"these settings replace the recorded collectives by the library's {name}"
+        yield Caveat(f"{message}, which the replay does not check", "W0804", 1 - outcome.efficiency)
+    if has_other_traffic(job):
+        message = (
+            f"the job also has large collectives that are not gradients: for {name} they keep their "
+            "recorded waiting time and do not load the network"
+        )
+        blocked = np.mean([other_communication(step, job) for step in job.steps])
+        yield Caveat(message, "W0804", float(blocked) / outcome.step_time or None)
+    times = list_own_times(job)
+    test = independence(times) if name in ("ssp", "gossip") else None
+    if test and test.doubtful and times.std() > MIN_EFFECT * times.mean():
+        message = f"slow steps come in runs, which {name} absorbs less well than the model assumes"
+        yield Caveat(message, "W0804", times.std() / outcome.step_time)
+
+
+def _check_stalls(job: Profile, outcome: Outcome) -> Iterator[Caveat]:
+    if loader := find_loader(job):
+        message = (
+            f"steps wait for the data loader, which needs {format_time(loader.period)} per step; "
+            "each added worker is assumed to get an equally fast one"
+        )
+        waits = float(np.mean([step.loading for step in job.steps]))
+        yield Caveat(message, "W0805", waits / max(job.step_time, outcome.step_time))
+    shortest, longest = bound_stalls(job, outcome)
+    effect = max(longest - outcome.step_time, outcome.step_time - shortest) / outcome.step_time
+    if effect > MIN_EFFECT:
+        message = (
+            "one worker cannot show whether its slow steps coincide on all workers, so the "
+            f"interval spans {format_time(shortest)} to {format_time(longest)}: trace two ranks"
+        )
+        yield Caveat(message, "W0806", effect)
+
+
+def _check_ranks(job: Profile, outcome: Outcome) -> Iterator[Caveat]:
+    workers = outcome.synchronised
+    if workers > max(job.workers, largest_supported_group(len(job.steps))):
+        message = (
+            f"the slowest of {workers:,} workers is extrapolated from {count(len(job.steps), 'step')}, "
+            f"which can miss rare slow ones: record {SAMPLES_PER_MEMBER * workers:,} steps"
+        )
+        yield Caveat(message, "W0403", recording_error(job, outcome))
+    if 1 < len(job.runs) != workers:
+        excess = build_workload(job, 1, has_barrier=False).slowdown.max() - 1
+        if excess > MIN_EFFECT:
+            message = (
+                f"one traced rank is {excess:.0%} slower than their average, and one in "
+                f"{len(job.runs)} workers is assumed to be like it"
+            )
+            yield Caveat(message, "W0807", excess * outcome.efficiency)
+    # Waiting in a collective is taken either for its overhead or for a lower bandwidth.
+    blocked = float(np.mean([step.duration - step.local for step in job.steps])) / job.step_time
+    if job.schedule and len(job.runs) < job.workers and blocked > MIN_EFFECT:
+        message = (
+            f"with {len(job.runs)} of {job.workers} ranks traced, waiting for peers cannot be "
+            "told from transfer time: give the traces of all ranks"
+        )
+        yield Caveat(message, "W0803", blocked)
