@@ -43,7 +43,9 @@ _COLLECTIVE_KERNEL = re.compile(
     r"|all_?reduce|all_?gather(?!_copy)|reduce_?scatter(?!_copy)|all_?to_?all|cross_device_reduce",
     re.IGNORECASE,
 )
-_COLLECTIVE_RANGE = re.compile(r"^(gloo|nccl|rccl|mpi|ucc|xccl|hccl):|^c10d::|^record_param_comms$")
+_COLLECTIVE_RANGE = re.compile(
+    r"^(gloo|nccl|rccl|mpi|ucc|xccl|hccl):|^c10d::|^record_param_comms$|^nccl(Send|Recv|Reduce)$"
+)
 _WAIT = re.compile(r"wait|barrier|synchronize|idle|^negotiate", re.IGNORECASE)
 _UPDATE = re.compile(
     r"^\W*(t_|time[_/])?(optimi[sz]er|opt(im)?([ _.](step|time|duration))*$|update|apply)"

@@ -15,6 +15,7 @@ _COLUMNS = (
     "layer",
     "collective",
     "group",
+    "communicator",
     "rank",
     "start_ns",
     "duration_ns",

@@ -149,7 +149,21 @@ def _list_folder(folder: Path) -> list[Path]:
     # JAX and TensorFlow name each run by its time, and write it in several formats.
     folder = max(folder.glob("plugins/profile/*/"), default=folder)
     files = sorted(folder.glob("*.xplane.pb")) or sorted(folder.glob("[!.]*"))
+    exported = {file.stem for file in files if file.suffix == ".sqlite"}
+    files = [file for file in files if file.suffix == ".sqlite" or file.stem not in exported]
+    if not any(".pt.trace.json" in file.name for file in files):
+        files += _find_nested_traces(folder)
     return [file for file in files if file.is_file()] or [folder]
+
+
+def _find_nested_traces(folder: Path) -> list[Path]:
+    """Return the traces in a folder for each rank, or in the latest of Lightning's versions."""
+    versions = [*folder.glob("version_*/"), *folder.glob("lightning_logs/version_*/")]
+    versions = [version for version in versions if any(version.rglob("*.pt.trace.json*"))]
+    if versions:
+        latest = max(versions, key=lambda version: (len(version.name), version.name))
+        return sorted(latest.rglob("*.pt.trace.json*"))
+    return sorted(folder.glob("*/*trace.json*"))
 
 
 def open_sources(path: str | Path) -> Iterator[Source]:

@@ -100,7 +100,11 @@ class Problem:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Origin:
-    """Provenance of a trace. ``events`` counts all entries, including discarded ones."""
+    """Provenance of a trace. ``events`` counts all entries, including discarded ones.
+
+    ``about`` has the file's metadata. Every format gives the world size and the process groups as
+    ``distributedInfo``, as PyTorch does, and the stage and replica of each rank as ``positions``.
+    """
 
     path: str
     format: str
@@ -127,6 +131,8 @@ class Trace(Tabular):
         Values of :class:`Kind`, :class:`Layer` and :class:`Collective`.
     rank, step, bytes, group : ndarray, shape (n,)
         Rank, index of the step mark, message size and process group size; -1 if unknown.
+    communicator : ndarray, shape (n,)
+        Number of a collective's process group within its file; -1 if unknown.
     start_ns : ndarray, shape (n,)
         Nanoseconds since the trace's epoch, or :data:`NO_TIME`.
     duration_ns : ndarray, shape (n,)
@@ -158,6 +164,7 @@ class Trace(Tabular):
     layer: Ints
     collective: Ints
     group: Ints
+    communicator: Ints
     rank: Ints
     step: Ints
     start_ns: Ints

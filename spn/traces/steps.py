@@ -34,6 +34,8 @@ MIN_STEPS = 5  # steps needed before any is dropped for missing transfers
 MIN_AGREEMENT = 0.8  # fraction of steps that must transfer the same number of bytes
 # An initial step is warm-up if it exceeds this multiple of the median of later steps.
 WARMUP_RATIO = 2.0
+MISSING_KERNELS = "step that lacks kernels, left out"
+MAX_LOST_KERNELS = 0.05  # of those that a step launches
 MIN_LAST_STEP = 0.9  # of the shortest other step, if no mark ends it
 
 
@@ -199,6 +201,11 @@ def steps(trace: Trace, mark: str | None = None, warmup: int | None = None) -> S
         if simulated and warmup is None
         else _select_complete(boundaries, ranks, warmup)
     )
+    lacking = keep & _lacks_kernels(trace, boundaries)
+    if 0 < lacking.sum() < keep.sum():
+        keep &= ~lacking
+        example = f"step {boundaries.number[lacking][0]}"
+        problems += (Problem(what=MISSING_KERNELS, count=int(lacking.sum()), example=example),)
     on_device = bool((trace.layer == Layer.DEVICE).any())
     at = np.flatnonzero(keep)
     views = _views(trace, boundaries.step_of, len(boundaries.number))
@@ -583,6 +590,18 @@ def _select_complete(
             )
         )
     return keep, tuple(problems)
+
+
+def _lacks_kernels(trace: Trace, boundaries: _Boundaries) -> Flags:
+    """Return the steps whose kernels were launched, but lost or cut off by the profiler."""
+    launches = trace.matching("^(cuda|cu|hip).*Launch") & (boundaries.step_of >= 0)
+    lost = launches.copy()
+    lost[trace.dependencies[:, 1]] = False
+    count = len(boundaries.number)
+    launched = np.bincount(boundaries.step_of[launches], minlength=count)
+    share = np.bincount(boundaries.step_of[lost], minlength=count) / np.maximum(launched, 1)
+    # Every step loses the kernels that are too short for the profiler's clock.
+    return np.asarray(share > share[launched > 0].min(initial=1.0) + MAX_LOST_KERNELS)
 
 
 def _is_usual(duration: int, others: Ints) -> bool:

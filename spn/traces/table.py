@@ -46,6 +46,8 @@ class Table:
     types: dict[str, str] = field(default_factory=dict)
     # operation -> entries with a duration of 0
     zeros: defaultdict[str, list[int]] = field(default_factory=lambda: defaultdict(list))
+    # entry -> name of a collective's process group
+    communicators: dict[int, str] = field(default_factory=dict)
     problems: Counter[str] = field(default_factory=Counter)
     examples: dict[str, str] = field(default_factory=dict)
 
@@ -132,6 +134,10 @@ class Columns:
     group: Ints
     key: Ints
     entry: Ints
+
+    def select(self, rows: Ints) -> Columns:
+        """Return the given rows, in their order."""
+        return Columns(*(getattr(self, name)[rows] for name in _ROW))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -225,6 +231,7 @@ def finish(  # noqa: PLR0913
         layer=by_label(table, 2)[columns.label],
         collective=by_label(table, 3)[columns.label],
         group=columns.group,
+        communicator=_number_communicators(table, columns),
         rank=np.full(n, rank, dtype=np.int32) if isinstance(rank, int) else rank.astype(np.int32),
         step=step_of(columns.start_ns, marks) if step is None else step,
         start_ns=columns.start_ns,
@@ -242,6 +249,14 @@ def finish(  # noqa: PLR0913
         origin=origin,
         parts=(origin,),
     )
+
+
+def _number_communicators(table: Table, columns: Columns) -> Ints:
+    numbers = np.full(len(columns.entry), -1, dtype=np.int16)
+    known = np.isin(columns.entry, list(table.communicators))
+    names = [table.communicators[entry] for entry in columns.entry[known].tolist()]
+    numbers[known] = np.unique(names, return_inverse=True)[1]
+    return numbers
 
 
 def _drop_unused_names(operation: Ints, names: tuple[str, ...]) -> tuple[Ints, tuple[str, ...]]:

@@ -13,8 +13,9 @@ from __future__ import annotations
 import math
 import re
 from array import array
+from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field, fields, replace
+from dataclasses import dataclass, field, replace
 from itertools import pairwise
 from typing import Any, Final
 
@@ -23,7 +24,8 @@ import numpy as np
 from spn.traces import classify
 from spn.traces.classify import CALLS, DEVICE_COPIES, MAX_INTEGER, STEP_MARK, TIMELINE
 from spn.traces.flows import count_partial_overlaps, dependencies_of_flows
-from spn.traces.intervals import union
+from spn.traces.intervals import covers, union
+from spn.traces.ranks import find_ranks
 from spn.traces.records import (
     INCOMPLETE,
     INPUT_GRADIENTS,
@@ -84,6 +86,13 @@ _LAYERS: Final = {
     },
     "CheckpointFunction": None,
 }
+# The position of the weight among the inputs of the operators that hold most parameters.
+_WEIGHTS: Final = {
+    "aten::linear": 1,
+    "aten::addmm": 2,
+    "aten::convolution": 1,
+    "aten::embedding": 0,
+}
 _BACKWARD: Final = re.compile(r"^autograd::engine|ddp\.reducer::")
 _FLOWS: Final = {"s": 0, "t": 1, "f": 2}
 _ASYNC: Final = {"b": 1, "S": 1, "e": -1, "F": -1}
@@ -119,6 +128,7 @@ class Events:
     gradient_shapes: dict[int, str] = field(default_factory=dict)
     activation_shapes: set[str] = field(default_factory=set)
     weight_shapes: set[str] = field(default_factory=set)
+    weights: dict[int, tuple[str, int]] = field(default_factory=dict)  # entry -> shape, bytes
     entry: int = -1
     events: int = 0
     coarsest: float = 0.0  # latest start with a fractional part, in microseconds
@@ -197,10 +207,7 @@ class Events:
                 self._count_index(arguments)
         elif action == _LAYER:
             self._count_index(arguments)
-            shapes = _shapes(arguments)
-            count = _LAYERS[event["name"]]
-            self.activation_shapes.update(shapes[:count])
-            self.weight_shapes.update(() if count is None else shapes[count:])
+            self._add_layer(event["name"], arguments)
         elif action == _NODE:
             label, size = self._node(event, arguments, label)
         else:
@@ -226,7 +233,23 @@ class Events:
                 if pattern := classify.collective(str(arguments.get("Collective name", ""))):
                     name = str(event.get("name"))
                     label = self.table.label(name, Kind.COMMUNICATION, Layer.DEVICE, pattern)
+            if "Process Group Name" in arguments:
+                self.table.communicators[self.entry] = str(arguments["Process Group Name"])
         self.table.add(label, thread, start_ns, duration_ns, size, group, key, self.entry)
+
+    def _add_layer(self, name: str, arguments: Mapping[str, Any]) -> None:
+        """Note the shapes of an operator's activations and weights."""
+        shapes = _shapes(arguments)
+        if name in _LAYERS:
+            count = _LAYERS[name]
+            self.activation_shapes.update(shapes[:count])
+            self.weight_shapes.update(() if count is None else shapes[count:])
+        index = _WEIGHTS.get(name, len(shapes))
+        if index < len(shapes) and isinstance(arguments.get("Input type"), list):
+            weight = {
+                key: arguments[key][index : index + 1] for key in ("Input Dims", "Input type")
+            }
+            self.weights[self.entry] = shapes[index], classify.size(weight)
 
     def _node(self, event: Event, arguments: Mapping[str, Any], label: int) -> tuple[int, int]:
         """Label a TensorFlow operation, whose name and inputs are in the arguments."""
@@ -279,7 +302,7 @@ class Events:
             return label, _CALL
         if layer is Layer.RANGE or kind is Kind.COMMUNICATION or name == classify.GRADIENT:
             return label, _SIZED
-        if name in _LAYERS:
+        if name in _LAYERS or name in _WEIGHTS:
             return label, _LAYER
         return label, _INDEX if lower in ("cpu_op", "operator", "cpu_instant_event") else _PLAIN
 
@@ -515,6 +538,30 @@ def _clear_activation_gradients(events: Events, columns: Columns) -> None:
     columns.bytes[inputs] = 0
 
 
+def _weigh_frozen_parameters(events: Events, columns: Columns) -> float:
+    """Estimate the bytes of the weights that get no gradient, relative to those that do."""
+    end = columns.start_ns + columns.duration_ns
+    names = [label[0] for label in events.table.labels]
+    backward = np.array([bool(_BACKWARD.search(name)) for name in names], dtype=bool)[columns.label]
+    uses = np.flatnonzero(np.isin(columns.entry, list(events.weights)))
+    # Autocast nests an operator in itself, and checkpoints repeat it in the backward pass.
+    uses = uses[np.diff(np.maximum.accumulate(end[uses]), prepend=0) > 0]
+    uses = uses[~covers(union(columns.start_ns[backward], end[backward]), columns.start_ns[uses])]
+    # The maximum over the operators counts an embedding once if the output layer shares it.
+    counts = Counter[tuple[str, int]]()
+    for label in np.unique(columns.label[uses]):
+        entries = columns.entry[uses[columns.label[uses] == label]]
+        counts |= Counter(events.weights[entry] for entry in entries.tolist())
+    gradients = Counter(events.gradient_shapes.values())
+    is_trained = [shape in gradients for shape, _ in counts]
+    trained = columns.bytes[np.isin(columns.entry, list(events.gradient_shapes))].sum()
+    # If all shapes are trained, further uses are of shared weights. If none is, they are flattened.
+    if all(is_trained) or not any(is_trained) or trained <= 0:
+        return 0.0
+    frozen = sum(size * max(0, n - gradients[shape]) for (shape, size), n in counts.items())
+    return float(frozen / trained)
+
+
 def _trim_closures(table: Table, columns: Columns) -> Columns:
     """Start each ``optimizer.step(closure)`` after the backward pass and exchange that it contains."""
     names = [label[0] for label in table.labels]
@@ -542,8 +589,7 @@ def _trim_closures(table: Table, columns: Columns) -> Columns:
     order = np.argsort(start, kind="stable")
     if len(calls) > 1 and calls[-2] == closures[-1] and start[is_gradient].max() < end[calls[-2]]:
         order = order[order != calls[-1]]
-    columns = replace(columns, duration_ns=end - start)
-    return Columns(*(getattr(columns, column.name)[order] for column in fields(columns)))
+    return replace(columns, duration_ns=end - start).select(order)
 
 
 def trace(events: Events, about: Mapping[str, Any], path: str, sha256: str) -> Trace:
@@ -560,24 +606,50 @@ def trace(events: Events, about: Mapping[str, Any], path: str, sha256: str) -> T
     pairs = np.array(events.launches, dtype=np.int64).reshape(-1, 2)
     events.launches = array("q")
     launched, launches = launches_of(columns, layer, pairs[pairs[:, 0] >= 0], table)
-    _describe_collectives(columns, table, layer, launches)
+    describe_collectives(columns, table, layer, launches)
     marks = marks_of(
         [(start, number, duration) for (start, number), duration in events.marks.items()]
     )
     step = step_of(launched, marks)
+    rank = np.full(len(step), _rank(about), dtype=np.int32)
+    metadata = dict(about)
+    if format_ == "Chrome trace":
+        rank, positions = find_ranks(table, columns)
+        metadata |= {"positions": positions} if positions else {}
+    if ratio := _weigh_frozen_parameters(events, columns):
+        metadata["frozen_ratio"] = ratio
     if format_ == "TensorFlow timeline" and not events.marks:
         marks = _tensorflow_marks(table, columns)
         step = step_of(launched, marks)
     elif not events.marks and events.step_numbers:
         marks, step = _marks_from_arguments(
-            np.array(events.step_numbers, dtype=np.int64).reshape(-1, 2), columns
+            np.array(events.step_numbers, dtype=np.int64).reshape(-1, 2), columns, rank
         )
     kind = np.array([label[1] for label in table.labels], dtype=np.int8)[columns.label]
     kind = _update_kernels(kind, layer, columns, launched)
     _check_integrity(events)
-    nested = np.array([not thread.startswith(ASYNC) for _, thread in table.threads] or [True])[
-        columns.thread
-    ] & (layer != Layer.DEVICE)
+    _check_nesting(table, columns, layer)
+    flows = dependencies_of_flows(np.array(events.flows, dtype=np.int64).reshape(-1, 5), columns)
+    inputs = _input_dependencies(events, columns)
+    ranks = sorted(int(sign[5:]) for sign in events.signatures if sign.startswith("rank "))
+    metadata |= {"ranks_seen": ranks} if ranks else {}
+    return finish(
+        table,
+        columns,
+        Origin(path=path, format=format_, events=events.events, sha256=sha256, about=metadata),
+        rank=rank,
+        step=step,
+        marks=marks,
+        kind=kind,
+        dependencies=np.unique(np.concatenate([launches, flows, inputs]), axis=0),
+    )
+
+
+def _check_nesting(table: Table, columns: Columns, layer: Ints) -> None:
+    is_sequential = np.array(
+        [not thread.startswith(ASYNC) for _, thread in table.threads] or [True]
+    )
+    nested = is_sequential[columns.thread] & (layer != Layer.DEVICE)
     crossing = count_partial_overlaps(
         columns.thread, nested, columns.start_ns, columns.duration_ns, NESTING_SLACK_NS
     )
@@ -585,20 +657,6 @@ def trace(events: Events, about: Mapping[str, Any], path: str, sha256: str) -> T
         table.problem(
             "overlap on one thread without nesting", "unions are used, never sums", crossing
         )
-    flows = dependencies_of_flows(np.array(events.flows, dtype=np.int64).reshape(-1, 5), columns)
-    inputs = _input_dependencies(events, columns)
-    ranks = sorted(int(sign[5:]) for sign in events.signatures if sign.startswith("rank "))
-    metadata = {**about, "ranks_seen": ranks} if ranks else about
-    return finish(
-        table,
-        columns,
-        Origin(path=path, format=format_, events=events.events, sha256=sha256, about=metadata),
-        rank=_rank(about),
-        step=step,
-        marks=marks,
-        kind=kind,
-        dependencies=np.unique(np.concatenate([launches, flows, inputs]), axis=0),
-    )
 
 
 def _detect_profiler(events: Events, about: Mapping[str, Any]) -> str:
@@ -678,7 +736,7 @@ def _lookup(queries: Ints, keys: Ints) -> tuple[Ints, Ints]:
     return matched, order[at[matched]]
 
 
-def _describe_collectives(columns: Columns, table: Table, layer: Ints, launches: Ints) -> None:
+def describe_collectives(columns: Columns, table: Table, layer: Ints, launches: Ints) -> None:
     """Copy pattern, size and group from host ranges to the collective kernels they launch.
 
     Before PyTorch 2.3 only the range (``nccl:all_reduce``) records these, and a kernel named
@@ -707,14 +765,20 @@ def _describe_collectives(columns: Columns, table: Table, layer: Ints, launches:
                 Collective.SEND,
                 Collective.RECV,
             )
+            # So are the calls between ncclGroupStart and ncclGroupEnd.
+            batched |= (
+                pattern[kernel] == pattern[source] and columns.entry[source] in table.communicators
+            )
             if columns.start_ns[call] < end[source] or batched:
                 columns.bytes[kernel] = columns.bytes[source]
                 columns.group[kernel] = max(columns.group[kernel], columns.group[source])
+                if group := table.communicators.get(int(columns.entry[source])):
+                    table.communicators[int(columns.entry[kernel])] = group
                 name, kind, level = labels[columns.label[kernel]][:3]
                 columns.label[kernel] = table.label(name, kind, level, Collective(pattern[source]))
 
 
-def _marks_from_arguments(step_numbers: Ints, columns: Columns) -> tuple[Marks, Ints]:
+def _marks_from_arguments(step_numbers: Ints, columns: Columns, rank: Ints) -> tuple[Marks, Ints]:
     """Derive step marks and record membership from (entry, step number) pairs.
 
     A step extends from the first start to the last end of its records.
@@ -726,7 +790,9 @@ def _marks_from_arguments(step_numbers: Ints, columns: Columns) -> tuple[Marks, 
     for thread in np.unique(threads).tolist():  # Numbers may start again in each epoch.
         rows = np.flatnonzero(threads == thread)
         epochs[rows] = np.cumsum(np.diff(own[rows], prepend=own[rows[0]]) < -_OVERLAPPING_STEPS)
-    keys, place = np.unique(np.column_stack([epochs, own]), axis=0, return_inverse=True)
+    keys, place = np.unique(
+        np.column_stack([epochs, own, rank[matched]]), axis=0, return_inverse=True
+    )
     numbers = keys[:, 1]
     place = place.reshape(-1)
     step = np.full(len(columns.entry), -1, dtype=np.int32)

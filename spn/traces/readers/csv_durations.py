@@ -14,6 +14,7 @@ import numpy as np
 from spn.core.errors import DataError, make_error
 from spn.traces.classify import by_name, collective
 from spn.traces.files import UTF16, Source
+from spn.traces.ranks import Position
 from spn.traces.readers.csv_rows import Report, Row, detect_delimiter, is_number, numbered_rows
 from spn.traces.readers.table_columns import (
     MAX_TIME_NS,
@@ -120,6 +121,7 @@ def build_trace(
     columns = (layout.rank, layout.step, layout.bytes, layout.group)
     labels: dict[str, int] = {}
     hosts: dict[str, int] = {}  # ranks that have names
+    positions: dict[int, Position] = {}
     entry = -1
     remaining = iter(rows)
     numbered_line = 0
@@ -135,10 +137,13 @@ def build_trace(
         rank, step, size, group = (
             -1 if c is None else parse_integer(get_cell(row, c)) for c in columns
         )
-        if rank < 0 and not is_number(host := get_cell(row, layout.rank) or "0"):
+        position = {axis: parse_integer(get_cell(row, c)) for axis, c in layout.position.items()}
+        if rank < 0 and not is_number(host := get_cell(row, layout.rank) or str(position or 0)):
             rank = hosts.setdefault(host, len(hosts))
         elif rank >= 0:
             numbered_line = numbered_line or line
+        if position:
+            positions[rank] = position
         if hosts and numbered_line:
             message = f"the ranks in {path} mix names ({min(hosts)!r}) and numbers"
             notes = [f"line {numbered_line} has a number"]
@@ -160,7 +165,7 @@ def build_trace(
             entry,
         )
         ranks_and_steps.extend((rank, step))
-    about = {"workers": layout.workers, "matched": layout.source}
+    about = {"workers": layout.workers, "matched": layout.source, "positions": positions}
     origin = Origin(path=path, format=format_, events=entry + 1, sha256=digest(), about=about)
     return with_ranks_and_steps(
         table, np.array(ranks_and_steps, dtype=np.int64).reshape(-1, 2), origin
@@ -282,6 +287,7 @@ def with_ranks_and_steps(table: Table, ranks_and_steps: Ints, origin: Origin) ->
     duration is unknown.
     """
     columns = table.columns()
+    columns = _chain_steps(columns, ranks_and_steps[columns.key, 1])
     per_record = ranks_and_steps[columns.key]
     visits = _count_visits(per_record, columns)
     keys = np.column_stack([per_record[:, 0], visits, per_record[:, 1]])
@@ -302,6 +308,19 @@ def with_ranks_and_steps(table: Table, ranks_and_steps: Ints, origin: Origin) ->
     )
     rank = np.minimum(per_record[:, 0], 2**31 - 1)
     return finish(table, columns, origin, rank=rank, step=place[step].astype(np.int32), marks=marks)
+
+
+def _chain_steps(columns: Columns, numbers: Ints) -> Columns:
+    """Put the steps one after another, if times count from the start of each step."""
+    _, first, step = np.unique(numbers, return_index=True, return_inverse=True)
+    if not 1 < len(first) < len(numbers) or columns.start_ns[0] == NO_TIME:
+        return columns
+    if np.ptp(columns.start_ns[first]) > columns.duration_ns.mean() / 2:
+        return columns
+    lengths = np.zeros(len(first), dtype=np.int64)
+    np.maximum.at(lengths, step, columns.start_ns - columns.start_ns[0] + columns.duration_ns)
+    columns.start_ns += (np.cumsum(lengths) - lengths)[step]
+    return columns.select(np.argsort(columns.start_ns, kind="stable"))
 
 
 def _count_visits(ranks_and_steps: Ints, columns: Columns) -> Ints:

@@ -9,6 +9,7 @@ https://github.com/facebookresearch/param (et_replay).
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
@@ -43,6 +44,7 @@ _PATTERNS = {
     5: Collective.BROADCAST, 6: Collective.ALL_TO_ALL, 7: Collective.REDUCE_SCATTER, 8: Collective.REDUCE_SCATTER, 9: Collective.BARRIER,
 }  # fmt: skip
 _MAX_INTEGER = 2**62
+_GROUP = re.compile(r'"pg_name": "([^"]*)"(?:, "pg_desc": "([^"]*)")?[^}]*"group_size": (\d{1,9})')
 _SCHEMA = Schema(
     GlobalMetadata=["bytes version = 1", "repeated bytes attr = 2"],
     Node=[
@@ -53,6 +55,7 @@ _SCHEMA = Schema(
         "repeated uint64 data_deps = 5",
         "uint64 start_time_micros = 6",
         "uint64 duration_micros = 7",
+        "bytes inputs = 8",
         "repeated Attribute attr = 10",
     ],
     Attribute=[
@@ -86,6 +89,7 @@ class Graph:
     ids: set[int] = field(default_factory=set)
     nodes: int = 0
     rank: int = -1
+    groups: dict[str, dict[str, Any]] = field(default_factory=dict)  # by name, as in pg_config
 
     def trace(self, source: Source, format_: str, about: Mapping[str, Any]) -> Trace:
         """Build the trace, reporting dependencies on missing nodes as problems."""
@@ -94,6 +98,10 @@ class Graph:
         missing = {b for _, b in self.dependencies if b not in self.ids}
         if missing:
             self.table.problem("dependency on a missing node", f"node {min(missing)}", len(missing))
+        if self.groups:
+            world = max(group["pg_size"] for group in self.groups.values())
+            info = {"world_size": world, "pg_config": list(self.groups.values())}
+            about = {**about, "distributedInfo": info}
         columns = self.table.columns()
         origin = Origin(
             path=source.path, format=format_, events=self.nodes, sha256=source.sha256, about=about
@@ -285,6 +293,7 @@ class Node:
     dependencies: list[int] = field(default_factory=list)
     start_us: int = 0
     duration_us: float = 0
+    inputs: str = ""  # only of the node that lists the process groups
     attributes: dict[str, Any] = field(default_factory=dict)
 
 
@@ -300,6 +309,10 @@ def _add_chakra(graph: Graph, node: Node) -> None:
     kind = _KINDS.get(node.type, Kind.OTHER)
     pattern = _chakra_pattern(node, kind)
     size = node.attributes.get("comm_size")
+    for name, description, members in _GROUP.findall(node.inputs):
+        graph.groups[name] = {"pg_desc": description, "pg_size": int(members)}
+    if group := str(node.attributes.get("pg_name", "")):
+        graph.table.communicators[graph.nodes - 1] = group
     duration = node.duration_us
     if duration < 0:
         graph.table.problem("negative duration", node.name)
@@ -315,7 +328,7 @@ def _add_chakra(graph: Graph, node: Node) -> None:
         node.start_us * 1000 if 0 < node.start_us < 2**52 else NO_TIME,
         round(duration * 1000) if 0 < duration < 2.0**52 else -1,
         size if isinstance(size, int) and 0 <= size < _MAX_INTEGER else -1,
-        -1,
+        graph.groups.get(group, {}).get("pg_size", -1),
         node.id,
         graph.nodes - 1,
     )
@@ -459,5 +472,6 @@ def _from_protobuf(node: Any) -> Node:
         dependencies=[*node.ctrl_deps, *node.data_deps],
         start_us=node.start_time_micros,
         duration_us=node.duration_micros,
+        inputs=decode_text(node.inputs) if b"process_group:init" in node.name else "",
         attributes=attributes,
     )

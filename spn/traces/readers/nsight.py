@@ -1,6 +1,7 @@
 """Reader for Nsight Systems databases written by ``nsys export --type sqlite``.
 
 Reads kernels, graphs, memory copies and fills, CUDA runtime calls, synchronisations and NVTX ranges.
+The environment gives the world size and the rank, and the ranges of NCCL give message sizes.
 Times are in nanoseconds. Columns missing from a schema version are treated as unknown.
 See the SQLite schema in https://docs.nvidia.com/nsight-systems/UserGuide/.
 """
@@ -8,11 +9,15 @@ See the SQLite schema in https://docs.nvidia.com/nsight-systems/UserGuide/.
 from __future__ import annotations
 
 import re
+import shlex
+import shutil
 import sqlite3
+import subprocess
 from collections.abc import Iterator, Mapping
 from contextlib import closing
 from dataclasses import dataclass, field
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any
 from urllib.parse import quote
 
@@ -21,7 +26,7 @@ import numpy as np
 from spn.core.errors import DataError, make_error
 from spn.traces import classify
 from spn.traces.files import SQLITE, Source, digest_of
-from spn.traces.readers.chrome import launches_of
+from spn.traces.readers.chrome import describe_collectives, launches_of
 from spn.traces.records import OPAQUE_GRAPH, Collective, Kind, Origin, Trace
 from spn.traces.table import Marks, Table, by_label, finish, marks_of, step_of
 
@@ -41,16 +46,23 @@ _CATEGORIES = {
 }
 _STEP = re.compile(r"(?:iteration|iter|step)[\s_#:]*(\d{1,18})$", re.IGNORECASE)
 _MAX_TIME = 2**61  # nanoseconds
+_REPORT = b"NVIDIA Tegra Profiler Report"  # starts .nsys-rep and .qdrep files
+_LAUNCHERS = (  # variables of the world size and the rank
+    ("WORLD_SIZE", "RANK"),
+    ("OMPI_COMM_WORLD_SIZE", "OMPI_COMM_WORLD_RANK"),
+    ("PMI_SIZE", "PMI_RANK"),
+    ("SLURM_NTASKS", "SLURM_PROCID"),
+)
 _DIRECTIONS = {1: "HtoD", 2: "DtoH", 8: "DtoD", 10: "PtoP"}
 
 
 def recognises(head: bytes) -> bool:
-    """Return whether a file starts with the SQLite signature."""
-    return head.startswith(SQLITE)
+    """Return whether a file starts like a database or a report."""
+    return head.startswith((SQLITE, _REPORT))
 
 
 def read(source: Source, options: Mapping[str, str]) -> list[Trace]:
-    """Read a database, with one trace for each process that uses a GPU.
+    """Read a database or a report, with one trace for each process that uses a GPU.
 
     Raises DataError (E0802) if it is damaged, compressed or unrelated.
     """
@@ -61,24 +73,64 @@ def read(source: Source, options: Mapping[str, str]) -> list[Trace]:
             f"{source.path} is a packed SQLite database",
             help="unpack it first: it is read in place",
         )
-    address = f"file:{quote(str(Path(source.uncompressed_path).resolve()))}?mode=ro"
+    file = source.uncompressed_path
+    digest = digest_of(file).hexdigest()
+    with TemporaryDirectory() as folder:
+        if source.head.startswith(_REPORT):
+            file = _export(file, Path(folder, "export.sqlite"))
+        processes, world, rank = _read_database(file, source.path)
+    # A launcher such as torchrun starts several processes for each task of the scheduler.
+    if len(processes) > 1:
+        rank = max(rank, 0) * len(processes)
+        world = max(world, 1) * len(processes) if world != len(processes) else world
+    about = {"distributedInfo": {"world_size": world}} if world else {}
+    return [p.build(source.path, digest, about, rank + i) for i, p in enumerate(processes)]
+
+
+def _export(report: Path, database: Path) -> Path:
+    """Convert a report, whose format is not public, with NVIDIA's program."""
+    command = ["nsys", "export", "--type", "sqlite", "--include-json", "true"]
+    reason = "nsys is not installed"
+    if shutil.which("nsys"):
+        arguments = [*command, "--output", str(database), str(report.resolve())]
+        run = subprocess.run(arguments, capture_output=True, text=True, check=False)
+        if run.returncode == 0 and database.exists():
+            return database
+        reason = f"nsys cannot export it: {' '.join(run.stderr.split())[-200:]}"
+    help = f"where it was recorded, run `{shlex.join([*command, str(report)])}` and give the .sqlite file"
+    raise make_error(
+        DataError, "E0802", f"{report} is a report of Nsight Systems, and {reason}", help=help
+    )
+
+
+def _read_database(file: Path, path: str) -> tuple[list[_Process], int, int]:
+    """Return the processes, the world size (0 if unknown) and the first rank (-1 if unknown)."""
+    address = f"file:{quote(str(file.resolve()))}?mode=ro"
     try:
         with closing(sqlite3.connect(address, uri=True)) as connection:
-            processes = _read_processes(connection, source.path)
+            query = "SELECT name FROM sqlite_master WHERE type = 'table'"
+            present = {name for (name,) in connection.execute(query)}
+            return _read_processes(connection, present, path), *_read_launcher(connection, present)
     except sqlite3.Error as error:
         raise make_error(
             DataError,
             "E0802",
-            f"{source.path} is a damaged SQLite database: {error}",
+            f"{path} is a damaged SQLite database: {error}",
             help="export it again",
         ) from None
-    digest = digest_of(source.uncompressed_path).hexdigest()
-    return [process.build(source.path, digest) for process in processes]
 
 
-def _read_processes(connection: sqlite3.Connection, path: str) -> list[_Process]:
-    query = "SELECT name FROM sqlite_master WHERE type = 'table'"
-    present = {name for (name,) in connection.execute(query)}
+def _read_launcher(connection: sqlite3.Connection, present: set[str]) -> tuple[int, int]:
+    tables = sorted(present & {"TARGET_INFO_SYSTEM_ENV", "META_DATA_CAPTURE"})
+    text = ";".join(str(row.get("value")) for name in tables for row in _select(connection, name))
+    variables = dict(re.findall(r'\b(\w+)="?(\d{1,9})\b', text))
+    for world, rank in _LAUNCHERS:
+        if world in variables:
+            return int(variables[world]), int(variables.get(rank, -1))
+    return 0, -1
+
+
+def _read_processes(connection: sqlite3.Connection, present: set[str], path: str) -> list[_Process]:
     if not present & _CATEGORIES.keys():
         listed = ", ".join(sorted(present)[:6])
         message = f"{path} is a database, but not of Nsight Systems (its tables: {listed})"
@@ -91,6 +143,7 @@ def _read_processes(connection: sqlite3.Connection, path: str) -> list[_Process]
     for name in (t for t in _CATEGORIES if t in present):
         for row in _select(connection, name):
             pid = _process_id(row)
+            row["jsonText"] = row.get("jsonText") or names.get(row.get("jsonTextId"))
             # Correlation IDs are unique only within a process, and helpers launch no kernels.
             if pid not in processes and min(pid, *processes) >= 0:
                 row["correlationId"] = None
@@ -140,6 +193,10 @@ class _Process:
             )
         if table_name == _CALL and key >= 0:
             self.launches.append((key, row["start"]))
+        if row["jsonText"] and text.startswith("nccl"):
+            payload = dict(re.findall(r'"([^"]+)": ?(\d{1,20})', str(row["jsonText"])))
+            size = int(payload.get("Message size [bytes]", "-1")[:18])
+            self.table.communicators[entry] = payload.get("NCCL communicator ID", "")
         label = _label(self.table, table_name, text)
         thread = self.table.thread(*_node_and_thread(table_name, row))
         self.table.add(label, thread, row["start"], row["end"] - row["start"], size, -1, key, entry)
@@ -160,7 +217,7 @@ class _Process:
             phases.add(phase)
         return marks_of(marks)
 
-    def build(self, path: str, digest: str) -> Trace:
+    def build(self, path: str, digest: str, about: Mapping[str, Any], rank: int) -> Trace:
         table = self.table
         marks = self._find_marks()
         if not table.labels:
@@ -169,9 +226,14 @@ class _Process:
         pairs = np.array(self.launches, dtype=np.int64).reshape(-1, 2)
         layer = by_label(table, 2)[columns.label]
         launched, dependencies = launches_of(columns, layer, pairs, table)
-        origin = Origin(path=path, format="Nsight Systems", events=self.events, sha256=digest)
+        describe_collectives(columns, table, layer, dependencies)
+        origin = Origin(
+            path=path, format="Nsight Systems", events=self.events, sha256=digest, about=about
+        )
         step = step_of(launched, marks)
-        return finish(table, columns, origin, step=step, marks=marks, dependencies=dependencies)
+        return finish(
+            table, columns, origin, rank=rank, step=step, marks=marks, dependencies=dependencies
+        )
 
 
 def _select(connection: sqlite3.Connection, table: str) -> Iterator[dict[str, Any]]:

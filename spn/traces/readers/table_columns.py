@@ -56,6 +56,7 @@ class Layout:
     step: Column | None
     bytes: Column | None
     device: Column | None = None
+    position: dict[str, Column] = field(default_factory=dict)  # of a rank, by axis
     source: str = ""  # the columns that are read, for display
     workers: int = 1  # of the run that the table describes
 

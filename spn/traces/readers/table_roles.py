@@ -15,6 +15,7 @@ import numpy as np
 
 from spn.core.errors import DataError, make_error
 from spn.traces.labels import Role, is_step_time, parse_label, rank_counter, split_words
+from spn.traces.ranks import AXES
 from spn.traces.readers.csv_rows import OPERATION_COLUMNS, Report, is_number
 from spn.traces.readers.table_columns import (
     RATE,
@@ -118,6 +119,12 @@ def find_roles(
         if c is not duration and _START.match(c.base) and any(map(is_number, cells[c]))  # not dates
     )
     counters = [c for c in header if c is not duration and is_counter(c, cells[c])]
+    position = {
+        axis: c
+        for axis, words in AXES.items()
+        for c in header
+        if re.fullmatch(words, c.text.lower()) and all(map(str.isdecimal, cells[c]))
+    }
     return Layout(
         duration=duration,
         scale=scale,
@@ -129,6 +136,7 @@ def find_roles(
         step=max(counters, key=lambda c: rank_counter(c.text), default=None),
         bytes=next(sizes, None),
         device=find_named("device"),
+        position=position,
     )
 
 
