@@ -40,3 +40,4 @@ from .viz.plot import plot as plot
 
 __version__: str
 from .sgd.predict import predict as predict
+from .sgd.reading.read import read_profile as read_profile

@@ -8,7 +8,7 @@ from typing import Annotated
 from typer import Argument
 
 from spn.cli.codes import Code
-from spn.cli.command import StepTime, Strict, TraceCommand, Warmup, option
+from spn.cli.command import StepTime, Strict, TraceCommand, TracedLayout, Warmup, option
 from spn.cli.inputs import trace_path
 from spn.cli.terminal import echo, print_json, print_note
 from spn.core.files import write
@@ -28,6 +28,7 @@ class Calibrate(TraceCommand):
         Argument(metavar="TRACE...", help="A folder or traces; also nccl-tests or iperf3 output."),
     ]
     warmup: Warmup = None
+    layout: TracedLayout = None
     step_time: StepTime = None
     strict: Strict = False
     output: Annotated[
@@ -36,14 +37,14 @@ class Calibrate(TraceCommand):
 
     def run(self) -> int:
         from spn.sgd.calibrate import calibrate
-        from spn.traces import sound
+        from spn.traces.readers.registry import reject_problems
 
         files = [trace_path(name) for name in self.files]
         calibration = calibrate(
-            files, **self.reader_options(), **self.values("mark", "warmup", "step_time")
+            files, **self.reader_options(), **self.values("mark", "warmup", "layout", "step_time")
         )
-        if self.strict and calibration.inputs.trace:
-            sound(calibration.inputs.trace)
+        if self.strict and (job := calibration.inputs.job):
+            reject_problems(job.path, job.problems)
         if self.output:
             write(f"{calibration}\n".encode(), self.output)
             print_note(f"wrote {self.output}; use it with `spn solve MODEL --params {self.output}`")

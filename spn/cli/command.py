@@ -98,6 +98,10 @@ StepTime = Annotated[
     float | None,
     option("Time of a step without the profiler, such as 76ms.", "T", parser=parse_duration),
 ]
+TracedLayout = Annotated[
+    str | None,
+    option("Parallelism of the traced job, such as tensor=2,pipeline=4,data=8.", "DEGREES"),
+]
 Strict = Annotated[bool, flag("--strict", "Reject a trace that has invalid records.")]
 
 

@@ -15,6 +15,7 @@ from spn.cli.command import (
     Seed,
     StepTime,
     TraceCommand,
+    TracedLayout,
     Verbose,
     Warmup,
     option,
@@ -85,6 +86,7 @@ class Predict(TraceCommand):
         ),
     ] = None
     warmup: Warmup = None
+    layout: TracedLayout = None
     step_time: StepTime = None
     seed: Seed = None
     precision: Precision = None
@@ -104,6 +106,7 @@ class Predict(TraceCommand):
             "measured",
             "mark",
             "warmup",
+            "layout",
             "step_time",
             "seed",
             "precision",

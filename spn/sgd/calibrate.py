@@ -18,9 +18,10 @@ from spn.lang import ast
 from spn.lang.concrete_syntax import nodes
 from spn.lang.parse import parse
 from spn.sgd.configuration import NEGLIGIBLE
-from spn.sgd.inputs import Files, Inputs, read_inputs
+from spn.sgd.inputs import Inputs, read_inputs
 from spn.sgd.prediction import format_time
 from spn.sgd.profile import PIPELINES, Profile, reduces_every_pass
+from spn.sgd.reading.read import Files
 from spn.sgd.variation import list_loader_waits, separate_workers
 from spn.sgd.workload import build_workload, has_other_traffic, other_communication
 from spn.traces.fitting import Fit, fit
@@ -142,17 +143,17 @@ class Calibration:
         ]
 
     def _lines(self) -> Iterator[str]:
-        trace, job = self.inputs.trace, self.inputs.job
-        if trace and job:
+        job = self.inputs.job
+        if job:
             yield (
-                f"// {Path(trace.origin.path).name}: {job.mechanism}, "
+                f"// {Path(job.path).name}: {job.mechanism}, "
                 f"workers = {job.logged_workers or job.workers}, "
                 f"{job.step_time * 1e3:.6g} ms per step"
             )
             yield from [f"// read {' '.join(job.source.split())}"] * bool(job.source)
             yield from (
                 f"// {' '.join(str(problem).split())}"
-                for problem in trace.problems
+                for problem in job.problems
                 if not any(warning.startswith(problem.what) for warning in job.warnings)
             )
         yield from (
@@ -175,7 +176,8 @@ class Calibration:
 
     def to_dict(self) -> dict[str, Any]:
         """Convert to JSON-compatible data in base units."""
-        link, trace = self.inputs.links().get(""), self.inputs.trace
+        link = self.inputs.links().get("")
+        job = self.inputs.job
         return {
             "parameters": self.parameters,
             "distributions": {
@@ -184,7 +186,7 @@ class Calibration:
             "steps": {"used": self.parameters.get(RECORDED_STEPS, 0)},
             "size": self.parameters.get("size"),
             "link": link and {"capacity": link.bandwidth, "latency": link.delay, "of": link.source},
-            "problems": [asdict(problem) for problem in trace.problems] if trace else [],
+            "problems": [asdict(problem) for problem in job.problems] if job else [],
             "notes": [remark.partition(": ")[2] for remark in self.remarks()],
         }
 

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
-from pathlib import Path
 from typing import Any
 
 import numpy as np
@@ -13,30 +11,28 @@ import numpy as np
 from spn.core.errors import DataError, make_error
 from spn.io.loading import Setting, parse
 from spn.sgd.network import Link, read_benchmark
-from spn.sgd.profile import Profile, detect_job
-from spn.sgd.recording import Recording, apply_recording, read_recording
+from spn.sgd.profile import Profile, Recording
+from spn.sgd.reading.read import Files, list_paths, read_profile
 from spn.simulation.options import require
-from spn.traces import Trace, read
-from spn.traces.files import list_files
-from spn.traces.records import TABLE_FORMATS
-
-Files = str | os.PathLike[str] | Sequence[str | os.PathLike[str]]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
 class Inputs:
     """A traced job, if any, with measured networks and given parameter values."""
 
-    trace: Trace | None = None
     job: Profile | None = None
     benchmarks: tuple[Link, ...] = ()
     params: Mapping[str, Setting] = field(default_factory=dict)
     coarse: bool = False
-    recording: Recording = field(default_factory=Recording)
 
     def with_params(self, values: Mapping[str, Setting]) -> Inputs:
         """Return a copy with further given values."""
         return replace(self, params={**self.params, **values})
+
+    @property
+    def recording(self) -> Recording:
+        """What is known about the job besides its trace."""
+        return self.job.recording if self.job else Recording()
 
     @property
     def per_node(self) -> int:
@@ -80,18 +76,13 @@ def evaluate(value: Setting, name: str, kind: str) -> float:
 def read_inputs(
     files: Files,
     params: Mapping[str, Setting],
-    *,
-    mark: str | None = None,
-    warmup: int | None = None,
-    step_time: Setting | None = None,
     **options: Any,
 ) -> Inputs:
     """Sort files into traces and network benchmarks, and analyse them.
 
-    A folder stands for the files in it. ``options`` go to :func:`spn.read_trace`.
+    A folder stands for the files in it. ``options`` go to :func:`spn.read_profile`.
     """
-    named = [Path(files)] if isinstance(files, str | os.PathLike) else [Path(f) for f in files]
-    paths = list_files(named)
+    paths = list_paths(files)
     links = {path: read_benchmark(path) for path in paths}
     benchmarks = tuple(link for link in links.values() if link)
     if len({link.within_node for link in benchmarks}) < len(benchmarks):
@@ -101,24 +92,12 @@ def read_inputs(
         )
     traces = [path for path, link in links.items() if link is None]
     if not traces:
-        if mark is not None or warmup is not None or step_time is not None or options:
+        if any(value is not None for value in options.values()):
             raise make_error(DataError, "E0840", "options for reading a trace need a trace")
         return Inputs(benchmarks=benchmarks, params=params)
-    recording = read_recording(traces)
-    trace, unused = read(traces[0] if len(traces) == 1 else traces, **options), []
-    tables = {part.path for part in trace.parts if part.format in TABLE_FORMATS}
-    if tables and not trace.is_table():
-        unused = [path for path in traces if str(path) in tables]
-        trace = read([path for path in traces if path not in unused], **options)
     size = evaluate(params["size"], "size", "bytes in 1 B..1000 TB") if "size" in params else None
-    if step_time is not None:
-        if trace.is_table():
-            raise make_error(DataError, "E0840", "--step-time needs a profiler trace, not a log")
-        seconds = evaluate(step_time, "step_time", "time")
-        require(seconds > 0, "step_time", "positive", step_time)
-        recording = replace(recording, step_time=seconds, source="")
-    job = detect_job(trace, mark, warmup, size or recording.sizes.get("trainable_bytes"))
-    job, recording = apply_recording(job, trace, recording)
-    warnings = (f"{path} is not used, since there is a profiler trace" for path in unused)
-    job = replace(job, warnings=(*warnings, *job.warnings))
-    return Inputs(trace=trace, job=job, benchmarks=benchmarks, params=params, recording=recording)
+    if (step_time := options.get("step_time")) is not None:
+        options["step_time"] = evaluate(step_time, "step_time", "time")
+        require(options["step_time"] > 0, "step_time", "positive", step_time)
+    job = read_profile(traces, size=size, **options)
+    return Inputs(job=job, benchmarks=benchmarks, params=params)

@@ -53,12 +53,13 @@ from spn.sgd.diagnosis import (
     try_mechanisms,
     try_parameters,
 )
-from spn.sgd.inputs import Files, Inputs, read_inputs
+from spn.sgd.inputs import Inputs, read_inputs
 from spn.sgd.limits import find_caveats
 from spn.sgd.measured import NOISE, Run, fit_parameters, read_runs
 from spn.sgd.mechanism import Trait, canonical_name, find_mechanism, list_mechanisms
 from spn.sgd.prediction import Prediction, Replay, format_quantity, format_rate, format_time
 from spn.sgd.profile import SERVER_MECHANISMS, Profile
+from spn.sgd.reading.read import Files
 from spn.simulation.options import require
 from spn.solvers import Simulation
 
@@ -68,7 +69,7 @@ MAX_AMBIGUITY = 1.2  # ratio between predictions that fit the measured runs equa
 MAX_TRIAL_FIRINGS = 1_000_000  # for each of the many variants that a fit tries
 ADVICE_EFFORT = 16  # firings for a change, relative to a trial or to the longest predicted run
 _SIMULATION = Simulation(estimator="batches")  # measured durations leave no regeneration
-_READER_OPTIONS = ("mark", "warmup", "step_time", "column", "unit", "pattern")
+_READER_OPTIONS = ("layout", "mark", "warmup", "step_time", "column", "unit", "pattern")
 _SIZE_ADVICE = (
     "give the bytes of all gradients, as in -p size=100MB, or record backward() with "
     "record_shapes=True"
@@ -463,13 +464,10 @@ class _Predictor:
         self.replayed = configure(inputs, origin.mechanism, origin.workers)
         result = self.run([self.replayed]).rows[0].result
         assert result is not None
-        trace = self.inputs.trace
-        # A table without start times may pool the steps of all ranks.
-        ranks = len(np.unique(trace.rank)) if trace and not trace.timed().any() else 1
         return Replay(
             mechanism=origin.mechanism,
             workers=origin.workers,
-            steps=max(map(len, job.runs)) if job.runs[1:] else math.ceil(len(job.steps) / ranks),
+            steps=max(map(len, job.runs)),
             as_local_work=job.logged_workers > origin.workers,
             measured=job.step_time,
             modelled=origin.workers / result["steps"],

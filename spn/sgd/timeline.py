@@ -10,11 +10,12 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections import Counter
-from collections.abc import Iterable
-from dataclasses import dataclass, field
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field, replace
 from itertools import pairwise
 
 import numpy as np
+from numpy.typing import ArrayLike
 
 from spn.core.distributions.base import Floats
 from spn.traces.classify import GRADIENT
@@ -41,13 +42,15 @@ class Transfer:
 
     ``start`` and ``end`` are wall-clock times. ``issued`` and ``finished`` are on the local clock;
     for a received tensor, ``finished`` is its first use if that is recorded. ``blocked`` is how
-    long the worker then had waited for it. ``size`` (bytes) and ``group`` are -1 if unknown.
+    long the worker then had waited for it. ``size`` (bytes), and the size ``group`` and number
+    ``communicator`` of its process group, are -1 if unknown.
     """
 
     name: str
     pattern: Collective
     size: int
     group: int
+    communicator: int = -1
     start: float
     end: float
     issued: float
@@ -63,6 +66,8 @@ class Step:
     ----------
     worker, number : int
         Index of the worker in order of rank, and the profiler's step number.
+    rank, stage : int
+        The recorded rank, or -1, and the index of its pipeline stage.
     start, duration : float
         Wall-clock start, relative to the first record, and length.
     local : float
@@ -85,6 +90,8 @@ class Step:
         Number of optimizer calls between the first and the last gradient.
     server_update : float
         Time that a parameter server spent on the update.
+    forward_times : ndarray, shape (passes,)
+        Duration of the forward pass of each micro-batch.
     backward : ndarray, shape (passes,)
         Start of each backward pass on the local clock.
     gradient_times : ndarray, shape (passes, tensors)
@@ -98,6 +105,8 @@ class Step:
     """
 
     worker: int = 0
+    rank: int = -1
+    stage: int = 0
     number: int
     start: float = 0.0
     duration: float
@@ -111,6 +120,7 @@ class Step:
     operators: int = 0
     early_updates: int = 0
     server_update: float = 0.0
+    forward_times: Floats = field(default_factory=lambda: np.zeros(1))
     backward: Floats = field(default_factory=lambda: np.zeros(1))
     gradient_times: Floats = field(default_factory=lambda: np.zeros((1, 0)))
     gradient_sizes: Ints = field(default_factory=lambda: np.zeros(0, dtype=int))
@@ -122,6 +132,65 @@ class Step:
     def update(self) -> float:
         """The duration of the optimizer phase."""
         return self.optimizer[1] - self.optimizer[0]
+
+    @property
+    def backward_times(self) -> Floats:
+        """The duration of the backward pass of each micro-batch."""
+        return np.maximum(self.gradient_times.max(axis=1, initial=0.0) - self.backward, 0.0)
+
+    @property
+    def receives(self) -> list[Transfer]:
+        """The messages that the worker received."""
+        return [t for t in self.transfers if t.pattern is Collective.RECV]
+
+
+def describe_transfer(
+    trace: Trace, record: int, zero: int, issued: float, finished: float
+) -> Transfer:
+    """Return a record as a transfer of the step that starts at `zero` nanoseconds."""
+    start = int(trace.start_ns[record]) - zero
+    return Transfer(
+        name=trace.operations[trace.operation[record]],
+        pattern=Collective(trace.collective[record]),
+        size=int(trace.bytes[record]),
+        group=int(trace.group[record]),
+        communicator=int(trace.communicator[record]),
+        start=float(start) * NS,
+        end=float(start + int(trace.duration_ns[record])) * NS,
+        issued=min(issued, finished),
+        finished=finished,
+        blocked=0.0,
+    )
+
+
+def count_as_work(step: Step, transfers: Sequence[Transfer]) -> Step:
+    """Remove transfers from a step, and let the local clock run while it waits for them."""
+    if not transfers:
+        return step
+    removed = set(transfers)
+    # Concurrent transfers share a wait, of which each gets the part after the previous one.
+    ordered = sorted(step.transfers, key=lambda t: t.end)
+    ends = np.array([t.end for t in ordered])
+    waits = np.minimum([t.blocked for t in ordered], np.diff(ends, prepend=0.0).clip(0))
+    waits *= [t in removed for t in ordered]
+    added = np.minimum(np.append(0.0, np.cumsum(waits)), step.duration - step.local)
+    positions = np.maximum.accumulate([t.finished for t in ordered])
+
+    def shift(times: ArrayLike) -> Floats:
+        return np.asarray(times + added[np.searchsorted(positions, times, side="right")])
+
+    return replace(
+        step,
+        local=step.local + float(added[-1]),
+        optimizer=tuple(shift(np.array(step.optimizer)).tolist()),
+        backward=shift(step.backward),
+        gradient_times=shift(step.gradient_times),
+        transfers=tuple(
+            replace(t, issued=float(shift(t.issued)), finished=float(shift(t.finished)))
+            for t in step.transfers
+            if t not in removed
+        ),
+    )
 
 
 def merge_gradients(passes: Iterable[Ints]) -> Ints:
@@ -136,9 +205,7 @@ def merge_gradients(passes: Iterable[Ints]) -> Ints:
     return np.array(longest, dtype=np.int64)
 
 
-def measure_steps(
-    trace: Trace, steps: Steps, mark: str | None = None, *, one_replica: bool = False
-) -> list[Step]:
+def measure_steps(trace: Trace, steps: Steps, mark: str | None = None) -> list[Step]:
     """Measure the complete steps of every worker in a trace.
 
     Parameters
@@ -149,8 +216,6 @@ def measure_steps(
         The result of ``spn.traces.steps(trace, mark)``.
     mark : str, optional
         Operation that starts each step.
-    one_replica : bool
-        Whether all ranks share one copy of the model, so that their collectives count as work.
 
     Returns
     -------
@@ -179,16 +244,26 @@ def measure_steps(
             & ((trace.rank == rank) | (rank < 0))
         )
         own = records & ((node == host) | (host < 0))
-        servers = records & ~own & (len(keys) == 1)  # with several workers, theirs are mixed
-        if one_replica:
-            own &= trace.kind != Kind.COMMUNICATION
+        # Unless each worker has files of its own, the records of a server are of all workers.
+        alone = len(keys) == 1 or file_per_step
+        servers = (
+            records
+            & ~own
+            & alone
+            & np.isin(trace.part, steps.part[(identities == keys[index]).all(axis=1)])
+        )
+        if part >= 0 and trace.parts[part].about.get("workers", 1) > 1:
+            # One process drives several devices in step. The busiest has lost the fewest kernels.
+            kernels = own & (trace.layer == Layer.DEVICE)
+            busiest = np.bincount(node[kernels & computing], minlength=1).argmax()
+            own &= ~kernels | (node == busiest)
         worker = _Worker(trace, own, servers, launched)
         # Each cycle of the profiler writes a file of its own.
         cycles = trace.origin.format == "Kineto" and (rank >= 0 or not len(worker.transfers))
         identity = int(np.argmax(keys[:, 0] == rank)) if cycles else index
         chosen = np.flatnonzero(usable & (identities == keys[index]).all(axis=1))
         for number, begin, end in worker.windows(steps, chosen):
-            measured.append(worker.measure(identity, number, begin, end))
+            measured.append(replace(worker.measure(identity, number, begin, end), rank=rank))
     return measured
 
 
@@ -206,9 +281,10 @@ class _Worker:
         device = own & (trace.layer == Layer.DEVICE)
         self.on_device, self.host = bool(device.any()), own & ~device
         self.launched = self._complete_launches(launched, device)
-        self.transfers, included = self._select_transfers(device, servers)
+        self._align_clocks(device)
+        self.transfers = self._select_transfers(device, servers)
         work = device & (trace.kind != Kind.COMMUNICATION) if self.on_device else self._host_work()
-        self.work = self._by_launch(work | included)
+        self.work = self._by_launch(work)
         self.busy = union(self.start[self.work], self.end[self.work])
         self.work_launches = self.launched[self.work]
         self.work_done = np.append(NO_TIME, np.maximum.accumulate(self.end[self.work]))
@@ -246,13 +322,16 @@ class _Worker:
                 )
         return launched
 
-    def _select_transfers(self, device: Flags, servers: Flags) -> tuple[Ints, Flags]:
-        """Return the transfers in order of issue, and a mask of those that count as work.
+    def _align_clocks(self, device: Flags) -> None:
+        """Delay the device's clock if its kernels seem to start before their launch."""
+        launched = device & (self.launched != NO_TIME)
+        lead = (self.launched[launched] - self.start[launched]).max(initial=0)
+        if lead > MIN_SILENCE_NS:
+            self.start = np.where(device, self.start + lead, self.start)
+            self.end = np.where(device, self.end + lead, self.end)
 
-        Collectives of smaller groups than the gradient exchange (tensor or expert parallelism)
-        are operations of the workload: they stay the same when workers are added. So are the
-        collectives of a pipeline stage.
-        """
+    def _select_transfers(self, device: Flags, servers: Flags) -> Ints:
+        """Return the transfers in order of issue."""
         trace = self.trace
         communication = trace.kind == Kind.COMMUNICATION
         on_host = self.host & communication & (trace.collective != Collective.NONE)
@@ -263,26 +342,12 @@ class _Worker:
         )
         if not (chosen & device).any() and calls.sum() == chosen.sum():
             self.launched[chosen] = self.start[calls]  # the backend starts when a thread is free
-        reductions = chosen & np.isin(
-            trace.collective, (Collective.ALL_REDUCE, Collective.REDUCE_SCATTER)
-        )
-        included = np.zeros(len(trace), dtype=bool)
-        messages = np.isin(trace.collective, POINT_TO_POINT)
-        if (chosen & messages).any() and trace.named(GRADIENT).any():
-            included = chosen & ~messages
-        elif reductions.any():
-            # The last large reduction is of gradients; those of activations precede it.
-            group = trace.group[reductions & (trace.bytes >= trace.bytes[reductions].max() // 100)][
-                -1
-            ]
-            if group > 0:
-                included = chosen & (trace.group > 0) & (trace.group != group)
         uploads = servers & (trace.collective == Collective.RECV)
         if (
             uploads.any()
         ):  # a send ends once the message is buffered, so prefer the receiver's record
             chosen = chosen & (trace.collective != Collective.SEND)
-        return self._by_launch((chosen & ~included) | uploads), included
+        return self._by_launch(chosen | uploads)
 
     def _host_work(self) -> Flags:
         """Select the operators that cannot contain a wait, or else the named ranges."""
@@ -368,11 +433,15 @@ class _Worker:
         chosen = chosen[np.argsort(steps.start[chosen])]
         begins, ends = steps.start[chosen], (steps.start + steps.step)[chosen]
         # Time between marks belongs to the step, unless the profiler paused there.
-        adjacent = begins[1:] - ends[:-1] < steps.step[chosen][:-1] / 4
+        gaps = begins[1:] - ends[:-1]
+        adjacent = (np.diff(steps.number[chosen]) == 1) & (np.diff(steps.part[chosen]) == 0)
+        adjacent |= gaps < steps.step[chosen][:-1] / 4
         ends[:-1] = np.where(adjacent, begins[1:], ends[:-1])
         windows = list(
             zip(steps.number[chosen].tolist(), begins.tolist(), ends.tolist(), strict=True)
         )
+        if gaps[adjacent].sum() > MAX_LAG_CHANGE * (ends - begins).sum():
+            del windows[-1]  # The time after the last mark is unknown.
         updating = [
             i for i, (_, a, b) in enumerate(windows) if len(self._within(self.updates, a, b))
         ]
@@ -527,17 +596,11 @@ class _Worker:
         return np.asarray(times)
 
     def _transfer(self, record: int, zero: int, issued: float, finished: float) -> Transfer:
-        trace = self.trace
-        return Transfer(
-            name=trace.operations[trace.operation[record]],
-            pattern=Collective.SEND
-            if self.remote[record]
-            else Collective(trace.collective[record]),
-            size=int(trace.bytes[record]),
-            group=int(trace.group[record]),
+        transfer = describe_transfer(self.trace, record, zero, issued, finished)
+        return replace(
+            transfer,
+            pattern=Collective.SEND if self.remote[record] else transfer.pattern,
             start=float(self.start[record] - zero) * NS,
             end=float(self.end[record] - zero) * NS,
-            issued=min(issued, finished),
-            finished=finished,
             blocked=float(self.waited[record]) * NS,
         )

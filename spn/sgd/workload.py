@@ -88,7 +88,7 @@ def build_workload(
     if job.mechanism in SERVER_MECHANISMS and not job.steps[0].gradient_times.size:
         return _from_messages(job, 2 * max_layers, has_barrier)
     pipeline = job.mechanism in PIPELINES
-    stages = job.runs if pipeline else [select_training(job.steps)]
+    stages = job.stages if pipeline else [select_training(job.steps)]
     measured = [_measure_layers(steps, job) for steps in stages]
     if pipeline:
         rows = min(len(times) for times, _ in measured)

@@ -15,7 +15,7 @@ import numpy as np
 import pytest
 
 import spn
-from spn.sgd.profile import detect_job
+from spn.sgd.reading.read import detect_job
 from spn.sgd.slow_steps import is_smoothed
 from spn.traces.fitting import fit_file
 from spn.traces.statistics import is_running_total

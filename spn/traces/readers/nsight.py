@@ -82,7 +82,8 @@ def read(source: Source, options: Mapping[str, str]) -> list[Trace]:
     # A launcher such as torchrun starts several processes for each task of the scheduler.
     if len(processes) > 1:
         rank = max(rank, 0) * len(processes)
-        world = max(world, 1) * len(processes) if world != len(processes) else world
+        if world < len(processes):
+            world = max(world, 1) * len(processes)
     about = {"distributedInfo": {"world_size": world}} if world else {}
     return [p.build(source.path, digest, about, rank + i) for i, p in enumerate(processes)]
 

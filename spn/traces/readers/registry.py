@@ -21,7 +21,7 @@ from spn.traces.readers import (
     stepstats,
     xplane,
 )
-from spn.traces.records import Trace
+from spn.traces.records import Problem, Trace
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -127,15 +127,20 @@ read_trace = read  # as `spn.read_trace`
 
 def sound(trace: Trace) -> Trace:
     """Return the trace unchanged, or raise DataError (E0809) if it has any problems."""
-    if trace.problems:
+    reject_problems(trace.origin.path, trace.problems)
+    return trace
+
+
+def reject_problems(path: str, problems: Sequence[Problem]) -> None:
+    """Raise DataError (E0809) if a file has any problems."""
+    if problems:
         raise make_error(
             DataError,
             "E0809",
-            f"{trace.origin.path} is not sound: {trace.problems[0]}",
+            f"{path} is not sound: {problems[0]}",
             help="omit --strict to read the valid records",
-            notes=tuple(str(p) for p in trace.problems[1:]),
+            notes=tuple(str(p) for p in problems[1:]),
         )
-    return trace
 
 
 def _read(source: Source, options: Mapping[str, str]) -> list[Trace]:

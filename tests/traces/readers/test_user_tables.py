@@ -15,7 +15,7 @@ import pytest
 
 import spn
 from spn.sgd.inputs import read_inputs
-from spn.sgd.profile import detect_job
+from spn.sgd.reading.read import detect_job
 from spn.traces import read_rows
 from spn.traces.fitting import bootstrap, durations
 

@@ -4,15 +4,14 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from pathlib import Path
 
 import numpy as np
 
 from spn.core.errors import DataError, make_error
-from spn.core.expr.dimensions import DATA, TIME
-from spn.core.formatting import count, quantity
-from spn.sgd.profile import Profile
+from spn.core.formatting import count
+from spn.sgd.profile import RECORDED_SIZES, Profile, Recording
 from spn.sgd.schedule import find_schedule
 from spn.sgd.timeline import NS, Step
 from spn.traces import Layer, Trace
@@ -22,44 +21,6 @@ MIN_PAUSE = 3  # relative to the 95th percentile, which still includes regular w
 OPERATOR_COST = 2e-6
 DETAILED_OPERATOR_COST = 5e-6  # with stacks or memory
 MAX_OVERHEAD = 0.05
-_SIZES = {
-    "trainable_bytes": "trainable parameters",
-    "frozen_bytes": "frozen parameters",
-    "optimizer_bytes": "optimizer state",
-    "peak_memory_bytes": "peak device memory",
-    "batch_size": "batch size",
-}
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Recording:
-    """What is known about a job besides its trace.
-
-    ``step_time`` and ``profiled_time`` are the mean seconds per step without and with the profiler.
-    ``source`` says how the first was measured, and is empty if the user gave it. ``sizes`` has the
-    keys that the recorder writes.
-    """
-
-    step_time: float | None = None
-    profiled_time: float | None = None
-    source: str = ""
-    sizes: dict[str, int] = field(default_factory=dict)
-
-    def list_facts(self) -> Iterator[tuple[str, float, str, str]]:
-        """Yield the name, value in base units, text and note of each fact."""
-        if self.step_time and self.profiled_time:
-            overhead = self.profiled_time - self.step_time
-            note = f"{100 * overhead / self.step_time:+z.0f} %; removed for predictions"
-            yield "unprofiled step", self.step_time, quantity(self.step_time, TIME, 3), self.source
-            yield "profiler overhead", overhead, quantity(overhead, TIME, 3), note
-        for key, value in self.sizes.items():
-            text = str(value) if key == "batch_size" else quantity(value, DATA, 3)
-            yield _SIZES[key], value, text, ""
-
-    def describe(self) -> Iterator[str]:
-        """Yield a line for each fact."""
-        for name, _, text, note in self.list_facts():
-            yield f"{name}: {text} ({note})" if note else f"{name}: {text}"
 
 
 def read_recording(traces: Sequence[Path]) -> Recording:
@@ -73,7 +34,7 @@ def read_recording(traces: Sequence[Path]) -> Recording:
         return Recording()
     try:
         facts = json.loads(file.read_text())
-        sizes = {key: int(facts[key]) for key in _SIZES if key in facts}
+        sizes = {key: int(facts[key]) for key in RECORDED_SIZES if key in facts}
         rows = Path(f"{stem}.steps.csv").read_text().splitlines()[1:]
         times = np.array([float(row.partition(",")[0]) for row in rows])
     except (OSError, TypeError, ValueError) as error:
@@ -94,9 +55,10 @@ def read_recording(traces: Sequence[Path]) -> Recording:
     return Recording(step_time=float(steps.mean()), source=source, sizes=sizes)
 
 
-def apply_recording(job: Profile, trace: Trace, recording: Recording) -> tuple[Profile, Recording]:
-    """Return the job as it runs without the profiler, and the recording with its profiled time."""
+def apply_recording(job: Profile, trace: Trace, recording: Recording) -> Profile:
+    """Return the job as it runs without the profiler."""
     job = replace(job, size=job.size or recording.sizes.get("trainable_bytes"))
+    job = replace(job, recording=recording, frozen=recording.sizes.get("frozen_bytes", job.frozen))
     if trace.is_table():
         if recording.sizes:
             warning = (
@@ -104,11 +66,11 @@ def apply_recording(job: Profile, trace: Trace, recording: Recording) -> tuple[P
                 "communication: record a longer run"
             )
             job = replace(job, warnings=(warning, *job.warnings))
-        return job, recording
+        return job
     if recording.step_time is None:
-        return replace(job, warnings=(*_warn_overhead(job, trace), *job.warnings)), recording
-    recording_with_profile = replace(recording, profiled_time=job.step_time)
-    return _remove_overhead(job, recording.step_time), recording_with_profile
+        return replace(job, warnings=(*_warn_overhead(job, trace), *job.warnings))
+    job = replace(job, recording=replace(recording, profiled_time=job.step_time))
+    return _remove_overhead(job, recording.step_time)
 
 
 def _remove_overhead(job: Profile, step_time: float) -> Profile:
@@ -123,7 +85,7 @@ def _remove_overhead(job: Profile, step_time: float) -> Profile:
     schedule = job.schedule
     if schedule:
         schedule = replace(find_schedule(steps, job.workers), payloads=schedule.payloads)
-    return replace(job, steps=steps, schedule=schedule)
+    return replace(job, steps=steps, schedule=schedule, period=step_time)
 
 
 def _scale_step(step: Step, factor: float, wait_factor: float) -> Step:
@@ -138,6 +100,7 @@ def _scale_step(step: Step, factor: float, wait_factor: float) -> Step:
         work=factor * step.work,
         background=factor * step.background,
         optimizer=(factor * step.optimizer[0], factor * step.optimizer[1]),
+        forward_times=factor * step.forward_times,
         backward=factor * step.backward,
         gradient_times=factor * step.gradient_times,
         transfers=tuple(

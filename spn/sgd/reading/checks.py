@@ -1,0 +1,112 @@
+"""Limits of a recording that affect predictions."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+import numpy as np
+
+from spn.core.errors import DataError, make_error
+from spn.sgd.profile import PIPELINES, Profile, select_training, select_typical
+from spn.sgd.timeline import Step, merge_gradients
+from spn.traces.classify import GRADIENT
+from spn.traces.records import Trace
+
+
+def check_one_model(trace: Trace, job: Profile) -> None:
+    """Reject a folder in which a later run of another model has left its traces."""
+    gradients, sizes = trace.named(GRADIENT), dict[int, set[int]]()
+    for part in np.unique(trace.part[gradients]).tolist() if job.mechanism not in PIPELINES else ():
+        own = gradients & (trace.part == part)
+        tensors = set(trace.bytes[own].tolist())
+        if sizes.setdefault(int(trace.rank[own][0]), tensors) != tensors:
+            message = f"{trace.parts[part].path} has other gradients than an earlier trace"
+            raise make_error(DataError, "E0840", message, help="give the traces of a single run")
+
+
+def check_recording(trace: Trace, job: Profile, has_timeline: bool) -> list[str]:
+    """Return warnings about what the trace may misrepresent."""
+    warnings = trace.warnings()
+    timed = {
+        *np.unique(trace.part[trace.timed()]).tolist(),
+        *trace.mark_part[trace.mark_duration_ns > 0].tolist(),
+    }
+    warnings += [
+        f"{part.path} is not used: unlike the other files, it has no timestamps"
+        for k, part in enumerate(trace.parts)
+        if has_timeline and k not in timed
+    ]
+    steps, passes = max(map(len, job.runs)), job.settings["accumulation"]
+    has_gradients = job.steps[0].gradient_times.size > 0
+    if has_gradients and not job.steps[0].transfers and not any(s.update for s in job.steps):
+        warnings.append(
+            "no optimizer call was recorded, so gradients are taken to be exchanged in every "
+            "profiler step: if they are accumulated for longer, set -p accumulation=N"
+        )
+    if select_typical(job.steps)[0].early_updates:
+        warnings.append(
+            "the optimizer runs between the backward passes of a profiler step, but they are "
+            "modelled with one exchange and one update: call profiler.step() after each optimizer "
+            "step"
+        )
+    warnings += _check_hidden_behaviour(trace, job)
+    if job.mechanism not in PIPELINES:
+        warnings += _check_regularity(select_training(job.steps), passes)
+    if trace.named("CheckpointFunctionBackward").any() and job.schedule is None:
+        warnings.append(
+            "with reentrant checkpoints, a shared weight counts once for each use: check the size "
+            "of the gradients, and correct it with -p size=BYTES"
+        )
+    if trace.matching("^aten::_?embedding(_bag)?_sparse_backward").any():
+        warnings.append(
+            "some gradients are sparse, but the trace records only their dense size: set the "
+            "bytes that a step sends with -p size=BYTES"
+        )
+    marks_per_file = np.bincount(trace.mark_part).max(initial=0)
+    if len(job.steps) <= len(trace.parts) and 1 < passes <= marks_per_file:
+        warnings.append(
+            f"the recording may have begun within the accumulation, of which it shows {passes} "
+            "passes: set -p accumulation=N, or call profiler.step() once per optimizer step"
+        )
+    elif steps < 3:
+        warnings.append(
+            "fewer than three steps were recorded, so warm-up and variation between steps are "
+            "unknown: record ten or more, with schedule(wait=1, warmup=2, active=10)"
+        )
+    if trace.origin.format == "Kineto" and not trace.matching("(?i)backward|optimizer|grad").any():
+        warnings.append("the trace shows no backward pass: record CPU activity of a training loop")
+    return warnings
+
+
+def _check_regularity(steps: Sequence[Step], passes: float) -> Iterator[str]:
+    """Yield warnings if steps differ in their passes or gradients."""
+    counts = [len(step.backward) for step in steps]
+    if min(counts) < max(counts):
+        yield (
+            f"steps have {min(counts)} to {max(counts)} passes, {np.mean(counts):.3g} on average, "
+            f"but are modelled with {passes}, of varying duration"
+        )
+    tensors = len(merge_gradients(step.gradient_sizes for step in steps))
+    if any(step.has_unequal_passes or len(step.gradient_sizes) < tensors for step in steps):
+        yield (
+            "passes compute different gradients, but every step is taken to exchange all that "
+            "were seen, and workers to skip layers independently: check the size of the gradients, "
+            "and correct it with -p size=BYTES"
+        )
+
+
+def _check_hidden_behaviour(trace: Trace, job: Profile) -> Iterator[str]:
+    """Yield warnings about exchanges and overlap that a larger job has, but the trace cannot show."""
+    passes = job.settings["accumulation"]
+    if passes > 1 and trace.matching(r"^Optimizer\.step#(LBFGS|\w*SAM)").any():
+        yield (
+            f"the optimizer evaluates its closure {passes} times, which is modelled as accumulation "
+            "with one exchange, although DistributedDataParallel would exchange each time"
+        )
+    compiled = trace.duration_ns[trace.named("CompiledFunctionBackward")].sum()
+    backward = trace.duration_ns[trace.matching("^autograd::engine")].sum()
+    if 2 * compiled > backward and not job.steps[0].transfers:
+        yield (
+            "torch.compile delivers the gradients of a graph together, so communication can hardly "
+            "overlap: record the model in DistributedDataParallel, which splits the graph"
+        )

@@ -1,0 +1,136 @@
+"""The mechanism, sizes and network of a job that exchanges gradients by collectives."""
+
+from __future__ import annotations
+
+from collections import Counter
+from dataclasses import replace
+
+import numpy as np
+
+from spn.core.distributions.base import Floats
+from spn.sgd.layout import Layout
+from spn.sgd.profile import DEFAULT_BUCKET, Profile, count_reduced_bytes, reduces_every_pass
+from spn.sgd.reading.groups import Groups, ask_for_layout
+from spn.sgd.schedule import Schedule, estimate_costs, find_schedule, is_gradient
+from spn.sgd.timeline import NS
+from spn.traces.records import Collective
+
+
+def detect_collectives(job: Profile, groups: Groups, given_size: float | None) -> Profile:
+    """Identify the mechanism and the layout from the recurring collectives."""
+    job = replace(job, layout=_find_layout(job, groups))
+    is_hybrid = min(job.layout.data, job.layout.shard) > 1
+    group = job.layout.shard if is_hybrid else job.workers
+    schedule = find_schedule(job.steps, group)
+    if not schedule.patterns:
+        return job
+    warnings = []
+    _, service = estimate_costs(replace(schedule, payloads=0 * schedule.payloads), 2)
+    reduced = count_reduced_bytes(schedule)
+    if is_hybrid:  # The replicas reduce each shard again.
+        reduced /= 1 + 1 / group
+    if not reduced and (size := job.size or given_size):
+        schedule = _distribute_size(schedule, size, service)
+    mechanism = _name_collective_mechanism(schedule)
+    if mechanism == "all-reduce" and job.layout.shard > 1:
+        mechanism = "zero1"
+    if mechanism in ("zero1", "fsdp") and not is_hybrid:
+        job = replace(job, layout=replace(job.layout, data=1, shard=group))
+    if reduces_every_pass(schedule):
+        reduced /= job.settings["accumulation"]
+        warnings += [
+            f"gradients are reduced in every pass; -p accumulation={job.settings['accumulation']} "
+            "predicts the job with no_sync(), which reduces them once"
+        ] * (mechanism == "all-reduce" and job.settings["accumulation"] > 1)
+    settings, size = dict(job.settings), reduced or job.size
+    if job.size and min(abs(reduced / job.size / ratio - 1) for ratio in (0.5, 0.25)) < 0.02:
+        settings["compression"], size = reduced / job.size, job.size
+    if mechanism == "local-sgd":
+        settings["period"] = schedule.period
+        if sum(any(is_gradient(t, s) for t in s.transfers) for s in job.runs[0]) < 2:
+            warnings.append(
+                f"one average was recorded, so the period is at least {schedule.period}: set it "
+                "with -p period=N"
+            )
+    elif is_hybrid:
+        settings["shards"] = group
+    elif schedule.payloads[schedule.is_gradient].any() and mechanism != "fsdp":
+        settings["bucket"] = _find_bucket(schedule, settings.get("compression", 1))
+    link, overheads = estimate_costs(schedule, group)
+    return replace(
+        job,
+        mechanism=mechanism,
+        size=size,
+        settings=settings,
+        link=link and replace(link, of_ring=True),
+        schedule=schedule,
+        overheads=overheads,
+        warnings=tuple(warnings),
+    )
+
+
+def _find_layout(job: Profile, groups: Groups) -> Layout:
+    step = max(job.steps, key=lambda step: len(step.transfers))
+    if groups.world is None and len(job.runs) > 1:
+        groups = replace(groups, world=len(job.runs))
+    # With one rank, a collective runs no kernel and returns at once.
+    has_kernels = any("Kernel" in t.name or "CollectiveReduce" in t.name for t in step.transfers)
+    seconds = np.median([sum(t.end - t.start for t in s.transfers) for s in job.steps])
+    if groups.world is None and (has_kernels or seconds > job.step_time / 10):
+        problem = "the trace has collectives, but does not record how many devices took part"
+        raise ask_for_layout(problem, "data=8")
+    # Hybrid sharding reduces within a group, and then each part across the groups.
+    layout = groups.complete()
+    reductions = [t for t in step.transfers if is_gradient(t, step)]
+    shards = {t.group for t in reductions if t.pattern is Collective.REDUCE_SCATTER} - {-1}
+    if not shards and any(t.pattern is Collective.ALL_GATHER for t in step.transfers):
+        sizes = sorted(t.size for t in reductions if t.size > 0)
+        shards = {n for n in range(2, layout.data) if _are_parts(sizes, n)}
+    if len(shards) == 1 and layout.shard == 1 and layout.data % min(shards) == 0:
+        return replace(layout, data=layout.data // min(shards), shard=min(shards))
+    return layout
+
+
+def _are_parts(sizes: list[int], shards: int) -> bool:
+    """Return whether the sizes form pairs of a tensor and one of its shards."""
+    pairs = Counter(sizes) & Counter(size * shards for size in sizes)
+    return 0 < len(sizes) <= 2 * pairs.total()
+
+
+def _find_bucket(schedule: Schedule, compression: float) -> float:
+    # A bucket is sent when it reaches the limit. The first has a lower one, the last is a rest.
+    buckets = schedule.payloads[schedule.is_gradient] / compression
+    buckets = buckets[buckets > buckets.max() / 100]
+    if len(buckets) == 2 and buckets[0] >= buckets[1]:
+        return float(buckets[0])
+    return float(min(buckets[1:-1], default=max(buckets.max(), DEFAULT_BUCKET)))
+
+
+def _distribute_size(schedule: Schedule, size: float, service: Floats) -> Schedule:
+    """Divide the gradient bytes among unsized collectives in proportion to their durations."""
+    steps = np.repeat(range(schedule.period), [len(step.transfers) for step in schedule.cycles[0]])
+    service = np.maximum(service, NS)
+    reducing = np.bincount(steps, service * schedule.is_gradient).max()
+    gathers = np.isin(schedule.patterns, "all_gather")
+    if not reducing:
+        return schedule
+    scalable = schedule.is_gradient | gathers
+    payloads = np.where(scalable, size * service / reducing, schedule.payloads)
+    if gathers.any():  # What is scattered must be gathered again, however short that seems.
+        scattered = payloads[np.isin(schedule.patterns, "reduce_scatter")].sum()
+        payloads[gathers] *= max(1.0, scattered / payloads[gathers].sum())
+    return replace(schedule, payloads=payloads)
+
+
+def _name_collective_mechanism(schedule: Schedule) -> str:
+    cycle, gradient = schedule.cycles[0], schedule.is_gradient
+    reducing = [any(is_gradient(t, step) for t in step.transfers) for step in cycle]
+    if sum(reducing) == 1 < len(cycle):
+        return "local-sgd"
+    # A broadcast before the gradients is of buffers, such as the statistics of batch norms.
+    is_early = np.arange(len(gradient)) < gradient.argmax()
+    spreading = schedule.spreads & (~is_early | np.isin(schedule.patterns, "all_gather"))
+    weights = schedule.payloads if schedule.payloads.any() else np.ones(len(gradient))
+    if not gradient.any() or weights[spreading].sum() < weights[gradient].sum() / 3:
+        return "all-reduce"
+    return "fsdp" if spreading[: gradient.argmax()].sum() > spreading.sum() / 3 else "zero1"

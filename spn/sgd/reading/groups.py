@@ -1,0 +1,224 @@
+"""The world size and the process groups of a traced job."""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+import numpy as np
+
+from spn.core.errors import DataError, SpnError, make_error
+from spn.sgd.layout import Layout
+from spn.sgd.schedule import MAX_SCALAR_BYTES, MIN_BLOCKED_SHARE, REDUCTIONS
+from spn.sgd.timeline import POINT_TO_POINT, Step, Transfer
+from spn.traces.ranks import Position
+from spn.traces.records import Collective, Trace
+
+MIN_TRAFFIC = 0.1  # of the reduced bytes; losses and batch statistics are much less
+SURELY_FORWARD = 0.2  # of a step whose backward pass is not recorded
+# Descriptions of process groups in PyTorch's DeviceMesh and in Megatron-LM.
+_DESCRIPTIONS = {
+    "tensor": "mesh_(tp|tensor|tensor_parallel)|TENSOR_MODEL_PARALLEL_GROUP",
+    "context": "mesh_cp|CONTEXT_PARALLEL_GROUP",
+    "pipeline": "mesh_(pp|pipeline)|PIPELINE_MODEL_PARALLEL_GROUP",
+    "shard": "mesh_(dp_shard|shard|fsdp)",
+    "expert": "mesh_ep|EXPERT_MODEL_PARALLEL_GROUP",
+}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Groups:
+    """What is known of a job's layout.
+
+    Attributes
+    ----------
+    world : int or None
+        Number of ranks.
+    degrees : dict
+        The known fields of the layout.
+    positions : dict
+        The stage and the replica of each rank, if recorded.
+    sizes : frozenset of int
+        Sizes of the recorded process groups.
+    """
+
+    world: int | None
+    degrees: dict[str, int]
+    positions: dict[int, Position] = field(default_factory=dict)
+    sizes: frozenset[int] = frozenset()
+
+    def with_defaults(self, **degrees: int) -> Groups:
+        """Return a copy with these degrees, unless they are already known."""
+        return replace(self, degrees=degrees | self.degrees)
+
+    def locate(self, rank: int) -> tuple[int, ...]:
+        """Return a key that is the same for all ranks of a tensor-parallel group."""
+        position = self.positions.get(rank, {})
+        if "data" in position:
+            return position["data"], position.get("pipeline", 0)
+        # Megatron-LM, DeepSpeed and torchtitan give such a group consecutive ranks.
+        return rank // self.degrees["tensor"], position.get("pipeline", 0)
+
+    def complete(self) -> Layout:
+        """Return the layout in which all remaining ranks are data parallel."""
+        layout = Layout(**self.degrees)
+        world = self.world or layout.devices
+        if "data" not in self.degrees:
+            layout = replace(layout, data=max(1, world // layout.devices))
+        if layout.devices != world or world % layout.expert:
+            raise ask_for_layout(f"the layout {layout} does not fit the job's {world} ranks")
+        return layout
+
+
+def ask_for_layout(problem: str, example: str = "tensor=2,pipeline=4,data=8") -> SpnError:
+    """Return the error for a layout that the trace does not determine."""
+    help = f"state how the traced job was divided among its devices, as in --layout {example}"
+    return make_error(DataError, "E0845", problem, help=help)
+
+
+def read_groups(trace: Trace, stated: Mapping[str, int]) -> Groups:
+    """Combine the metadata of a trace with the degrees that the user states, which prevail."""
+    infos = [part.about.get("distributedInfo") for part in trace.parts]
+    recorded = [info if isinstance(info, dict) else {} for info in infos]
+    worlds = sorted({_positive(info.get("world_size")) for info in recorded})
+    if len(worlds) > 1 and worlds[-1] > 1:
+        message = (
+            f"the traces must be of one job, got world sizes {worlds[0] or 1} and {worlds[-1]}"
+        )
+        raise make_error(DataError, "E0840", message, help="give the ranks of a single run")
+    config = recorded[0].get("pg_config")
+    listed = [g for g in config if isinstance(g, dict)] if isinstance(config, list) else []
+    sizes = [(str(g.get("pg_desc")), _positive(g.get("pg_size"))) for g in listed]
+    degrees = {
+        axis: size
+        for axis, pattern in _DESCRIPTIONS.items()
+        for description, size in sizes
+        if size and re.fullmatch(pattern, description)
+    }
+    if "context" in degrees:
+        degrees["tensor"] = degrees.pop("context") * degrees.get("tensor", 1)
+    positions = {r: p for part in trace.parts for r, p in part.about.get("positions", {}).items()}
+    degrees |= _count_positions(positions)
+    if "shard" in stated:
+        degrees.pop("data", None)
+    if "data" in stated:
+        degrees.pop("shard", None)
+    degrees |= stated
+    named = Layout(**degrees).devices
+    world = worlds[-1] or max(named, len(positions) or _count_ranks(trace))
+    # Only PyTorch records the world size itself. An environment or a list of ranks can mislead.
+    if "data" in stated and not (worlds[-1] and trace.origin.format == "Kineto"):
+        world = named
+    return Groups(
+        world=world if world > 1 or worlds[-1] or stated else None,
+        degrees=degrees,
+        positions=positions,
+        sizes=frozenset(size for _, size in sizes),
+    )
+
+
+def _positive(value: Any) -> int:
+    return value if isinstance(value, int) and value > 0 else 0
+
+
+def _count_positions(positions: Mapping[int, Mapping[str, int]]) -> dict[str, int]:
+    axes = {axis for position in positions.values() for axis in position}
+    degrees = {axis: len({p.get(axis, 0) for p in positions.values()}) for axis in axes}
+    # A table with the ranks 0, 4, 8, ... as its replicas lists one rank of each group of 4.
+    stride = math.gcd(*positions)
+    replicas = {position.get("data") for position in positions.values()}
+    if {0, 1} <= replicas and "tensor" not in axes:
+        degrees["tensor"] = stride
+    return degrees
+
+
+def _count_ranks(trace: Trace) -> int:
+    ranks = np.unique(trace.rank[trace.rank >= 0])
+    # Without a 0, several numbers are labels of workers rather than a sample of the ranks.
+    count = len(ranks) if len(ranks) > 1 and ranks[0] else int(ranks.max(initial=0)) + 1
+    devices = [part.about.get("workers", 1) for part in trace.parts]
+    if trace.matching("CollectiveReduce").any():
+        return 1  # TensorFlow's collectives span several hosts, of which a file shows one.
+    if trace.origin.format.startswith("TensorFlow") and max(devices) > 1:
+        devices = [sum(devices)]  # a file for each host
+    return max(count, int(trace.group.max(initial=0)), *devices)
+
+
+def find_tensor_collectives(step: Step, groups: Groups) -> list[Transfer]:
+    """Return the collectives of tensor parallelism.
+
+    Data parallelism reduces nothing in the forward pass, while tensor parallelism reduces
+    activations in every layer. Its other collectives have the same process group or, if that is not
+    recorded, the same size.
+    """
+    degree = groups.degrees.get("tensor")
+    if degree == 1:
+        return []
+    if degree and degree == groups.world:
+        return list(step.transfers)
+    reductions = [t for t in step.transfers if _is_large_reduction(t)]
+    forward = [t for t in reductions if _is_in_forward_pass(t, step)]
+    communicators = {t.communicator for t in forward} - {-1}
+    sizes = {t.size for t in forward} - {-1}
+    # An all-gather records the size of one part.
+    parts = {size // n for size in sizes for n in ([degree] if degree else range(2, 9))}
+
+    def belongs(t: Transfer) -> bool:
+        if t.communicator >= 0:
+            return t.communicator in communicators
+        return t.size in (parts if t.pattern is Collective.ALL_GATHER else sizes)
+
+    traffic = sum(t.size for t in reductions if t.size in sizes)
+    later = [t for t in reductions[len(forward) :] if t.size in sizes]
+    is_major = traffic >= MIN_TRAFFIC * sum(t.size for t in reductions)
+    if not (degree or (len(forward) > 1 and later and is_major)):
+        return []
+    return [t for t in step.transfers if t.pattern not in POINT_TO_POINT and belongs(t)] or forward
+
+
+def _is_large_reduction(transfer: Transfer) -> bool:
+    return transfer.pattern in REDUCTIONS and not 0 <= transfer.size <= MAX_SCALAR_BYTES
+
+
+def _is_in_forward_pass(transfer: Transfer, step: Step) -> bool:
+    if step.gradient_times.size:
+        return bool(transfer.issued < step.backward[0])
+    blocks = transfer.blocked > MIN_BLOCKED_SHARE * (transfer.end - transfer.start)
+    return blocks and transfer.issued < SURELY_FORWARD * step.local
+
+
+def find_tensor_degree(step: Step, collectives: Sequence[Transfer], groups: Groups) -> int:
+    """Return the size of the group that runs the tensor-parallel `collectives` of a step."""
+    if (recorded := max(t.group for t in collectives)) > 0:
+        return recorded
+    gathered = [t.size for t in collectives if t.pattern is Collective.ALL_GATHER]
+    scattered = [t.size for t in collectives if t.pattern is Collective.REDUCE_SCATTER]
+    if gathered and scattered and np.median(scattered) > np.median(gathered) > 0:
+        return round(float(np.median(scattered) / np.median(gathered)))
+    if len(subgroups := groups.sizes - {1, groups.world}) == 1:
+        return min(subgroups)
+    others = set(step.transfers) - set(collectives)
+    has_stages = any(t.pattern in POINT_TO_POINT for t in others)
+    reduced = sum(t.size for t in others if _is_large_reduction(t))
+    has_replicas = reduced > MIN_TRAFFIC * step.gradient_sizes.clip(0).sum()
+    if groups.world and not (has_stages or has_replicas):
+        return groups.world
+    problem = "the job is tensor parallel, but the trace does not record among how many devices"
+    raise ask_for_layout(problem, "tensor=2" if groups.world else "tensor=2,data=4")
+
+
+def find_subgroup_collectives(step: Step) -> list[Transfer]:
+    """Return the collectives that do not grow with the data-parallel group, as those of experts."""
+    collectives = [t for t in step.transfers if t.pattern not in POINT_TO_POINT]
+    if len(collectives) < len(step.transfers) and step.gradient_times.size:
+        # A stage exchanges gradients after its last pass.
+        return [t for t in collectives if t.finished < step.gradient_times.max()]
+    reductions = [t for t in collectives if t.pattern in REDUCTIONS]
+    largest = max((t.size for t in reductions), default=0)
+    exchanging = {t.group for t in reductions if t.size >= largest // 100}
+    if min(exchanging, default=-1) < 0:
+        return []
+    return [t for t in collectives if t.group > 0 and t.group not in exchanging]

@@ -1,0 +1,207 @@
+"""The stages, replicas and micro-batches of a traced pipeline."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from dataclasses import replace
+
+import numpy as np
+
+from spn.core.distributions.base import Floats
+from spn.core.errors import DataError, make_error
+from spn.sgd.network import Link, weighted_rate
+from spn.sgd.profile import Profile, select_typical
+from spn.sgd.reading.groups import Groups
+from spn.sgd.schedule import is_gradient
+from spn.sgd.timeline import NS, POINT_TO_POINT, Step, describe_transfer
+from spn.traces.intervals import Intervals, length_before, union, without
+from spn.traces.records import Collective, Ints, Kind, Layer, Trace
+from spn.traces.steps import count_warmup
+
+
+def detect_pipeline(job: Profile, groups: Groups) -> Profile:
+    """Assign the traced ranks to stages, and identify the schedule."""
+    stages, degree = _assign_stages(job, groups)
+    if len(traced := set(stages)) != degree:
+        message = f"the job is a pipeline of {degree} stages, which differ, but {len(traced)} of them were given"
+        help = "give the trace of one rank of each stage, or correct their number with --layout pipeline=N"
+        raise make_error(DataError, "E0840", message, help=help)
+    steps = [
+        replace(step, stage=sorted(traced).index(stage), forward_times=_time_forward_passes(step))
+        for stage, run in zip(stages, job.runs, strict=True)
+        for step in select_typical(run)
+    ]
+    job = replace(job, steps=steps, layout=groups.with_defaults(pipeline=degree).complete())
+    samples = [stage[0] for stage in job.stages]
+    last = samples[-1]
+    settings = job.settings | {"microbatches": len(last.backward)}
+    # More devices make a lone pipeline deeper, but add replicas to one that has some.
+    if job.layout.replicas > 1 or "data" in groups.degrees:
+        settings["stages"] = degree
+    messages = [t for t in last.transfers if t.pattern in POINT_TO_POINT]
+    warnings = []
+    if (activation := max((t.size for t in messages), default=0)) > 0:
+        settings["activation"] = activation
+    else:
+        warnings.append("activation sizes were not recorded: set them with -p activation=SIZE")
+    # The last stage of GPipe runs no forward pass between its backward passes.
+    between = (last.backward[1:] - last.gradient_times[:-1, -1]).sum()
+    received = sum(t.issued <= last.backward[0] for t in messages)
+    is_gpipe = (
+        received >= len(last.backward) if messages else between < last.forward_times.sum() / 4
+    )
+    return replace(
+        job,
+        mechanism="gpipe" if is_gpipe else "1f1b",
+        size=float(sum(map(_count_gradient_bytes, samples))) or None,
+        settings=settings,
+        link=_measure_stage_link(steps),
+        warnings=tuple(warnings),
+    )
+
+
+def _assign_stages(job: Profile, groups: Groups) -> tuple[list[int], int]:
+    """Return the stage of each traced worker, and the number of stages."""
+    samples = [select_typical(run)[0] for run in job.runs]
+    positions = [groups.positions.get(step.rank, {}) for step in samples]
+    if all("pipeline" in position for position in positions):
+        return [position["pipeline"] for position in positions], groups.degrees["pipeline"]
+    orders = [[t.pattern for t in s.transfers if t.pattern in POINT_TO_POINT] for s in samples]
+    workers = (groups.world or len(samples)) // groups.degrees.get("tensor", 1)
+    exchanges = [t.group for t in samples[0].transfers if is_gradient(t, samples[0])]
+    # Only the replicas of the first stage send and receive in its order.
+    replicas = groups.degrees.get("data") or max([orders.count(orders[0]), *exchanges[:1]])
+    degree = groups.degrees.get("pipeline") or max(2, workers // replicas)
+    if len(samples) == degree and orders.count(orders[0]) == 1:
+        return list(range(degree)), degree
+    indices = [max(i, step.rank // groups.degrees["tensor"]) for i, step in enumerate(samples)]
+    if indices[:2] == [0, 1] and orders[0] != orders[1]:  # Each replica has consecutive ranks.
+        return [index % degree for index in indices], degree
+    return [index * degree // workers for index in indices], degree
+
+
+def _time_forward_passes(step: Step) -> Floats:
+    """Return the forward time of each micro-batch, from the work between messages."""
+    if step.forward_times.any():
+        return step.forward_times
+    ends = step.backward + step.backward_times
+    # A forward pass lies between two messages or backward passes, with little else.
+    messages = [t.finished if t.pattern is Collective.RECV else t.issued for t in step.transfers]
+    cuts = np.unique(np.minimum([0.0, *messages, *step.backward, *ends], step.backward[-1]))
+    is_forward = np.searchsorted(step.backward, cuts[:-1], "right") == np.searchsorted(
+        ends, cuts[:-1], "right"
+    )
+    pieces = np.diff(cuts)[is_forward]
+    passes = len(step.backward)
+    if len(pieces) < passes:
+        return np.full(passes, pieces.sum() / passes)
+    longest = pieces[np.sort(np.argsort(pieces)[-passes:])]
+    return np.asarray(longest + (pieces.sum() - longest.sum()) / passes)
+
+
+def _count_gradient_bytes(step: Step) -> int:
+    reduced = sum(max(t.size, 0) for t in step.transfers if is_gradient(t, step))
+    return int(step.gradient_sizes.clip(0).sum()) or reduced
+
+
+def _measure_stage_link(steps: list[Step]) -> Link | None:
+    """Return the rate of the faster receiving kernels; the others also wait for their peer."""
+    kernels = [t for s in steps for t in s.receives if t.size > 0 and "Kernel" in t.name]
+    if not kernels:
+        return None
+    sizes, seconds = np.transpose([(t.size, t.end - t.start) for t in kernels])
+    return Link(bandwidth=weighted_rate(sizes, seconds, 0.9), source="messages between stages")
+
+
+def read_named_passes(trace: Trace, groups: Groups, warmup: int | None) -> list[Step]:
+    """Return the steps of a pipeline whose trace has one record for each pass, or else none.
+
+    Tables and plain Chrome traces have this form, with names such as forward-compute.
+    """
+    if groups.degrees.get("pipeline", 1) == 1 or (trace.layer != Layer.RANGE).any():
+        return []
+    records = defaultdict(list)
+    for i in np.flatnonzero(trace.timed() & (trace.step >= 0) & (trace.rank >= 0)).tolist():
+        records[int(trace.mark_number[trace.step[i]]), int(trace.rank[i])].append(i)
+    ranks = sorted({rank for _, rank in records})
+    reader = _PassReader(trace)
+    rounds = [
+        [np.array(records[number, rank], dtype=int) for rank in ranks]
+        for number in sorted({number for number, _ in records})
+    ]
+    rounds = [rows for rows in rounds if reader.is_complete(rows)]
+    spans = [reader.find_span(rows) for rows in rounds]
+    if warmup is None:
+        warmup = count_warmup(np.array([stop - zero for zero, stop in spans]))
+    if len(rounds) <= warmup:
+        message = f"{trace.origin.path} has no step with the passes of all its stages"
+        help = (
+            "record every forward and backward pass with its name, stage, step, start and duration"
+        )
+        raise make_error(DataError, "E0805", message, help=help)
+    # The step that waited least for other replicas shows the cost of the exchange itself.
+    overhead = min(map(reader.measure_idle_time, rounds))
+    return [
+        reader.measure(worker, rounds[k][worker], *spans[k], overhead)
+        for worker in range(len(ranks))
+        for k in range(warmup, len(rounds))
+    ]
+
+
+class _PassReader:
+    """Measures steps from named passes. ``rows`` are the records of each rank in one step."""
+
+    def __init__(self, trace: Trace) -> None:
+        self.trace = trace
+        self.start = trace.start_ns
+        self.end = trace.start_ns + trace.duration_ns
+        self.forward = (trace.kind == Kind.COMPUTE) & trace.matching("(?i)forward|fwd")
+        self.backward = (trace.kind == Kind.COMPUTE) & trace.matching("(?i)backward|bwd")
+        # Clipping needs the norm of all gradients, so it mostly waits for the other stages.
+        updates = (trace.kind == Kind.UPDATE) & ~trace.matching("clip")
+        self.works = self.forward | self.backward | updates
+
+    def is_complete(self, rows: list[Ints]) -> bool:
+        passes = {int(mask[own].sum()) for own in rows for mask in (self.forward, self.backward)}
+        return len(passes) == 1 and 0 not in passes
+
+    def find_span(self, rows: list[Ints]) -> tuple[int, int]:
+        records = np.concatenate(rows)
+        return int(self.start[records].min()), int(self.end[records].max())
+
+    def measure_idle_time(self, rows: list[Ints]) -> float:
+        """Return the seconds without any work or transfer of known size, which a model would miss."""
+        records = np.concatenate(rows)
+        records = records[self.works[records] | (self.trace.bytes[records] > 0)]
+        zero, stop = self.find_span(rows)
+        return (stop - zero - union(self.start[records], self.end[records]).length()) * NS
+
+    def measure(self, worker: int, own: Ints, zero: int, stop: int, overhead: float) -> Step:
+        """Measure the step of one rank, adding `overhead` seconds to its update."""
+        trace = self.trace
+        work = own[self.works[own]]
+        busy = union(self.start[work], self.end[work])
+        blocked = without(Intervals(np.array([zero]), np.array([stop])), busy)
+        backward = own[self.backward[own]]
+        ready = length_before(busy, self.end[backward]) * NS
+        messages = own[trace.kind[own] == Kind.COMMUNICATION]
+        issued = length_before(busy, self.start[messages]) * NS
+        local = busy.length() * NS + overhead
+        return Step(
+            worker=worker,
+            rank=int(trace.rank[own[0]]),
+            number=int(trace.mark_number[trace.step[own[0]]]),
+            start=(zero - int(self.start[0])) * NS,
+            duration=(stop - zero) * NS,
+            local=local,
+            optimizer=(float(ready[-1]), local),
+            forward_times=trace.duration_ns[own[self.forward[own]]] * NS,
+            backward=length_before(busy, self.start[backward]) * NS,
+            gradient_times=ready[:, None],
+            gradient_sizes=np.array([-1]),
+            transfers=tuple(
+                describe_transfer(trace, record, zero, time, time)
+                for record, time in zip(messages.tolist(), issued.tolist(), strict=True)
+            ),
+            blocked=tuple(map(tuple, ((np.transpose(blocked) - zero) * NS).tolist())),
+        )

@@ -1,0 +1,297 @@
+"""Reading the files of one job as a profile."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+from textwrap import shorten
+from typing import Any
+
+import numpy as np
+
+from spn.core.errors import DataError, make_error
+from spn.sgd.layout import Layout, parse_degrees
+from spn.sgd.profile import Profile, Recording, select_typical
+from spn.sgd.reading.chakra import read_graph_steps
+from spn.sgd.reading.checks import check_one_model, check_recording
+from spn.sgd.reading.collectives import detect_collectives
+from spn.sgd.reading.groups import (
+    Groups,
+    ask_for_layout,
+    find_subgroup_collectives,
+    find_tensor_collectives,
+    find_tensor_degree,
+    read_groups,
+)
+from spn.sgd.reading.pipelines import detect_pipeline, read_named_passes
+from spn.sgd.reading.recording import apply_recording, read_recording
+from spn.sgd.reading.servers import detect_server
+from spn.sgd.reading.tables import (
+    check_level,
+    check_same_columns,
+    convert_table,
+    count_logged_workers,
+    describe_source,
+    make_step,
+    report_warmup,
+)
+from spn.sgd.timeline import NS, POINT_TO_POINT, Step, count_as_work, measure_steps, merge_gradients
+from spn.traces import read
+from spn.traces import steps as find_steps
+from spn.traces.files import list_files
+from spn.traces.fitting import durations
+from spn.traces.records import (
+    OVERLAPPING_MARKS,
+    TABLE_FORMATS,
+    WARMUP_STEP,
+    Collective,
+    Kind,
+    Trace,
+)
+from spn.traces.steps import PERIODIC, Steps, members
+from spn.traces.table_steps import read_table_steps
+
+Files = str | os.PathLike[str] | Sequence[str | os.PathLike[str]]
+MIN_FROZEN = 0.1  # of the gradients; slices of a trained weight also seem to be frozen
+
+
+def read_profile(
+    files: Files,
+    *,
+    layout: Layout | Mapping[str, int] | str | None = None,
+    mark: str | None = None,
+    warmup: int | None = None,
+    step_time: float | None = None,
+    size: float | None = None,
+    **options: Any,
+) -> Profile:
+    """Read what the traces of one training job show.
+
+    Parameters
+    ----------
+    files : path or sequence of paths
+        Traces of one or more ranks, their folder, or a log or table of step times.
+    layout : Layout, mapping or str, optional
+        Degrees of parallelism of the traced job, as in "tensor=2,data=8". Those that are left out
+        are read from the trace.
+    mark : str, optional
+        Operation that starts each step, if steps are not detected.
+    warmup : int, optional
+        Number of initial steps to drop; by default those that are much slower than the rest.
+    step_time : float, optional
+        Seconds per step without the profiler.
+    size : float, optional
+        Bytes of all gradients, used only if the trace does not record them.
+    **options
+        As for :func:`spn.read_trace`.
+
+    Returns
+    -------
+    Profile
+
+    Raises
+    ------
+    DataError
+        If there is no complete step (E0805), the files are of different jobs (E0840), or the layout
+        is unknown or contradicts the trace (E0845).
+
+    Examples
+    --------
+    >>> spn.read_profile("examples/training_trace.json.gz").layout.devices
+    1
+    """
+    stated = parse_degrees(layout) if layout else {}
+    paths = list_paths(files)
+    recording = read_recording(paths) if paths else Recording()
+    trace = read(paths[0] if len(paths) == 1 else paths, **options)
+    unused = []
+    tables = {part.path for part in trace.parts if part.format in TABLE_FORMATS}
+    if tables and not trace.is_table():
+        unused = [path for path in paths if str(path) in tables]
+        trace = read([path for path in paths if path not in unused], **options)
+    if step_time is not None:
+        if trace.is_table():
+            raise make_error(DataError, "E0840", "--step-time needs a profiler trace, not a log")
+        recording = replace(recording, step_time=step_time, source="")
+    job = detect_job(trace, mark, warmup, size or recording.sizes.get("trainable_bytes"), stated)
+    job = apply_recording(job, trace, recording)
+    warnings = (f"{path} is not used, since there is a profiler trace" for path in unused)
+    return replace(job, warnings=(*warnings, *job.warnings))
+
+
+def list_paths(files: Files) -> list[Path]:
+    """Return the named files, and those in the named folders."""
+    return list_files(map(Path, [files] if isinstance(files, str | os.PathLike) else files))
+
+
+def detect_job(
+    trace: Trace,
+    mark: str | None = None,
+    warmup: int | None = None,
+    size: float | None = None,
+    stated: Mapping[str, int] | None = None,
+) -> Profile:
+    """Analyse the records of one job, given the degrees of its layout that the user has `stated`."""
+    if any(problem.what == OVERLAPPING_MARKS for problem in trace.problems):
+        message = f"the steps in {trace.origin.path} overlap, as if several ranks had been merged"
+        raise make_error(DataError, "E0840", message, help="give one file for each rank")
+    check_same_columns(trace)
+    job, groups = _read_steps(trace, read_groups(trace, stated or {}), mark, warmup)
+    if not job.steps:
+        help = "record at least three steps, and call profiler.step() after each"
+        help = f"lower the warm-up of {warmup} steps, or {help}" if warmup else help
+        raise make_error(DataError, "E0805", f"{trace.origin.path} has no complete step", help=help)
+    warnings = list(job.warnings)
+    job = _detect_mechanism(_count_gradients(job, trace), trace, groups, size)
+    check_one_model(trace, job)
+    if job.logged_workers > 1 and size is None:
+        warnings.append(
+            f"the steps are of a run with {job.logged_workers} workers, so they already contain "
+            "communication, which a model adds again: use spn predict with -p size=BYTES and "
+            "--bandwidth to subtract it"
+        )
+    has_timeline = not job.source and bool(trace.timed().any())
+    warnings = [*check_recording(trace, job, has_timeline), *warnings, *job.warnings]
+    return replace(
+        job,
+        path=trace.origin.path,
+        problems=trace.problems,
+        warnings=tuple(dict.fromkeys(warnings)),
+    )
+
+
+def _read_steps(
+    trace: Trace, groups: Groups, mark: str | None, warmup: int | None
+) -> tuple[Profile, Groups]:
+    """Return a profile with the steps alone, and what they reveal of the layout."""
+    if trace.origin.format == "Chakra":
+        steps, groups = _merge_tensor_groups(read_graph_steps(trace), groups)
+        return Profile(steps=steps), groups
+    if steps := read_named_passes(trace, groups, warmup):
+        steps, groups = _merge_tensor_groups(steps, groups.with_defaults(tensor=1))
+        return Profile(steps=steps, period=float(np.mean([s.duration for s in steps]))), groups
+    if mark is None and (table := read_table_steps(trace, warmup)):
+        steps, warnings = convert_table(table, warmup)
+        workers = groups.complete().workers if groups.degrees else count_logged_workers(trace)
+        logged = 0 if table.is_local else workers
+        source = describe_source(trace, table)
+        return Profile(
+            steps=steps, logged_workers=logged, source=source, warnings=tuple(warnings)
+        ), groups
+    if not (len(trace) or len(trace.mark_number)):
+        durations(trace)  # raises the error that lists the invalid records
+    complete = find_steps(trace, mark, warmup)
+    if not len(complete):
+        return Profile(steps=[]), groups
+    warnings = _check_marks(trace, complete, mark, warmup)
+    if not trace.timed().any():
+        skipped = sum(problem.count for problem in complete.problems if problem.what == WARMUP_STEP)
+        steps = [make_step(0, i, time * NS, 0.0) for i, time in enumerate(complete.step.tolist())]
+        return Profile(steps=steps, warnings=(*warnings, *report_warmup(skipped, warmup))), groups
+    steps, groups = _merge_tensor_groups(measure_steps(trace, complete, mark), groups)
+    return Profile(
+        steps=steps, period=_measure_period(complete, steps), warnings=tuple(warnings)
+    ), groups
+
+
+def _check_marks(trace: Trace, complete: Steps, mark: str | None, warmup: int | None) -> list[str]:
+    """Reject steps without their backward pass, and warn if they are guessed or keep changing."""
+    backward = trace.matching("^autograd::engine")
+    if backward.any() and (members(trace, complete, mark)[backward] < 0).all():
+        message = f"no step of {trace.origin.path} contains its backward pass"
+        help = "call profiler.step() after each step, or name its first operation with --mark"
+        raise make_error(DataError, "E0805", message, help=help)
+    own = (complete.rank == complete.rank[0]) & (complete.part == complete.part[0])
+    earlier = np.unique(trace.mark_number[trace.mark_number < complete.number[0]])
+    numbers = np.append(np.arange(warmup) if warmup else earlier, complete.number[own])
+    warnings = check_level(complete.local[own], numbers)
+    has_updates = 2 * (trace.kind == Kind.UPDATE).sum() > len(complete)  # unlike layers
+    if complete.marked_by.startswith(PERIODIC) and not has_updates:
+        warnings.append(
+            f"the trace has no step marks, so its {len(complete)} steps are guessed from "
+            f"{shorten(complete.marked_by, 120)}: check that they are not layers, and confirm with --mark"
+        )
+    return warnings
+
+
+def _measure_period(marks: Steps, steps: Sequence[Step]) -> float | None:
+    """Return the mean time from one step mark to the next, which no analysis of a step affects."""
+    periods = []
+    for rank in {step.rank for step in steps}:
+        numbers = np.unique([step.number for step in steps if step.rank == rank])
+        own = marks.rank == rank
+        # With accumulation, the marks may be those of passes.
+        first = marks.number[own].min()
+        stride = int(np.diff(numbers).min() if len(numbers) > 1 else numbers[0] - first + 1)
+        follows = (np.diff(marks.number[own]) == 1) & (np.diff(marks.part[own]) == 0)
+        intervals = marks.step[own]
+        intervals[:-1] = np.where(follows, np.diff(marks.start[own]), intervals[:-1])
+        used = np.isin(marks.number[own], numbers[:, None] - np.arange(stride))
+        periods += (intervals[used] * stride * NS).tolist()
+    return float(np.mean(periods)) if periods else None
+
+
+def _merge_tensor_groups(steps: list[Step], groups: Groups) -> tuple[list[Step], Groups]:
+    """Let one rank stand for each tensor-parallel group, whose collectives become part of its work."""
+    if not steps:
+        return steps, groups
+    sample = select_typical(steps)[-1]
+    if "tensor" not in groups.degrees:
+        collectives = find_tensor_collectives(sample, groups)
+        groups = groups.with_defaults(
+            tensor=find_tensor_degree(sample, collectives, groups) if collectives else 1
+        )
+    exchanges = [t.group for t in sample.transfers if t.pattern is Collective.ALL_TO_ALL]
+    groups = groups.with_defaults(expert=max([1, *exchanges]))
+    leaders: dict[tuple[int, ...], int] = {}
+    merged = []
+    for step in steps:
+        if leaders.setdefault(groups.locate(step.rank), step.rank) == step.rank:
+            own = count_as_work(step, find_tensor_collectives(step, groups))
+            merged.append(count_as_work(own, find_subgroup_collectives(own)))
+    return merged, groups
+
+
+def _count_gradients(job: Profile, trace: Trace) -> Profile:
+    """Add the passes of a step, and the bytes of gradients and of frozen parameters."""
+    learners = {step.worker for step in job.steps if step.gradient_times.size}
+    steps = [s for s in job.steps if s.worker in learners] or job.steps  # drops a server's rank
+    size = float(merge_gradients(step.gradient_sizes for step in steps).clip(0).sum())
+    passes = len(select_typical(steps)[0].backward)
+    settings: dict[str, float] = {"accumulation": passes}
+    if passes > 1:
+        settings["microbatches"] = passes
+    ratio = trace.parts[0].about.get("frozen_ratio", 0.0)
+    frozen = round(ratio * size) if ratio > MIN_FROZEN else 0
+    return replace(job, steps=steps, size=size or None, frozen=frozen, settings=settings)
+
+
+def _detect_mechanism(job: Profile, trace: Trace, groups: Groups, size: float | None) -> Profile:
+    patterns = {t.pattern for step in job.steps for t in step.transfers}
+    has_messages = bool(patterns & set(POINT_TO_POINT))
+    has_stages = groups.degrees.get("pipeline", 1) > 1
+    if has_stages and not job.shows_passes:
+        message = f"{trace.origin.path} does not show the passes of the pipeline's micro-batches"
+        help = "record CPU activity with PyTorch's profiler, or give a table of the passes"
+        raise make_error(DataError, "E0840", message, help=help)
+    if has_stages or (has_messages and job.settings["accumulation"] > 1):
+        return detect_pipeline(job, groups)
+    if has_messages and (job.shows_passes or patterns <= set(POINT_TO_POINT)):
+        return detect_server(job, trace, groups.world or 1, size)
+    if patterns:
+        return detect_collectives(job, groups, size)
+    if groups.world is None and trace.matching("CollectiveReduce").any():
+        raise ask_for_layout(
+            "the trace is of one host of a job whose size it does not record", "data=8"
+        )
+    layout = Layout(tensor=groups.degrees.get("tensor", 1))
+    if not job.source and (world := groups.world or 1) > layout.devices:
+        warning = (
+            f"the job had {world} ranks, but the trace shows no exchange of gradients, so its "
+            "steps are taken as the work of one worker"
+        )
+        job = replace(job, warnings=(warning,))
+    is_sharded = trace.matching("^FSDP::|^FullyShardedDataParallel").any()
+    return replace(job, layout=layout, mechanism="fsdp" if is_sharded else job.mechanism)

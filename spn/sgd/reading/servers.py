@@ -1,0 +1,137 @@
+"""The mechanism, link and update time of a traced parameter server."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+
+import numpy as np
+
+from spn.core.errors import DataError, make_error
+from spn.sgd.layout import Layout
+from spn.sgd.network import Link, weighted_rate
+from spn.sgd.profile import Profile
+from spn.sgd.timeline import NS, Step
+from spn.traces.intervals import union
+from spn.traces.records import Collective, Kind, Trace
+
+MIN_WAIT = 1e-3  # seconds; shorter pauses separate any two operators of a Python program
+
+
+def detect_server(job: Profile, trace: Trace, world: int, given_size: float | None) -> Profile:
+    """Identify the mechanism and the link from the workers' messages."""
+    if len({t.pattern for step in job.steps for t in step.transfers}) < 2:
+        message = f"{trace.origin.path} shows messages in one direction only"
+        help = "record both the worker's receives and its sends, or the worker and the server"
+        raise make_error(DataError, "E0840", message, help=help)
+    in_process_group, warnings = trace.origin.format == "Kineto", []
+    workers = max(world - in_process_group, len(job.runs))  # the server is a rank too
+    received = float(np.median([sum(max(t.size, 0) for t in s.receives) for s in job.steps]))
+    job = replace(job, layout=Layout(data=workers), size=received or job.size)
+    size = job.size or given_size
+    if not size:
+        message = (
+            f"{Path(trace.origin.path).name} does not record the bytes that its worker receives"
+        )
+        raise make_error(DataError, "E0840", message, help="give them, as in -p size=100MB")
+    rate = _rate_while_receiving(job, size)
+    if any(t.name.startswith("gloo:") for t in job.steps[0].transfers):
+        awaited = [r for step in job.steps if (r := _rate_while_blocked(step))]
+        if 2 * len(awaited) >= len(job.steps):
+            rate = max(rate, float(np.quantile(awaited, 0.5 if workers == 1 else 0.95)))
+        else:
+            warnings.append(
+                "parameters arrived before they were needed, so the trace gives only a lower bound "
+                "on the bandwidth: set --bandwidth"
+            )
+    if len(job.runs) < workers:
+        warnings.append(
+            f"{len(job.runs)} of {workers} workers were traced (assuming one server), so the "
+            "mechanism and bandwidth are uncertain: give all their traces, or profile one worker alone"
+        )
+    mechanism, settings = _name_server_mechanism(job.runs)
+    return replace(
+        job,
+        steps=_add_server_updates(job, trace, rate, size),
+        mechanism=mechanism,
+        settings=job.settings | settings,
+        link=Link(bandwidth=rate, source="transfers from the server"),
+        warnings=tuple(warnings),
+    )
+
+
+def _rate_while_receiving(job: Profile, size: float) -> float:
+    """Return the rate of the server's link, which concurrent pulls share."""
+    starts, ends, sizes = np.transpose(
+        [
+            (s.start + t.start, s.start + t.end, max(t.size, 0))
+            for s in job.steps
+            for t in s.receives
+        ]
+    )
+    if not sizes.any():
+        sizes[:] = size * len(job.steps) / len(sizes)
+    busy = union(starts, ends)
+    volumes = np.bincount(np.searchsorted(busy.start, starts, side="right") - 1, sizes)
+    # With several workers, the link is at capacity only when no push disturbs it.
+    level = 0.5 if job.workers == 1 else 0.95
+    return weighted_rate(volumes.astype(float), busy.end - busy.start, level)
+
+
+def _rate_while_blocked(step: Step) -> float | None:
+    """Return the rate between pulls that were waited for, since gloo times no other arrivals."""
+    pulls = step.receives
+    arrived = np.cumsum([max(t.size, 0) for t in pulls])
+    points = [
+        (t.end, total) for t, total in zip(pulls, arrived, strict=True) if t.blocked > MIN_WAIT
+    ]
+    # The first wait includes the server's update, so it is used only if the others are too few.
+    for start, earlier in [points[0], (min(t.start for t in pulls), 0)] if points else ():
+        if points[-1][1] - earlier > arrived[-1] / 4:
+            return float((points[-1][1] - earlier) / (points[-1][0] - start))
+    return None
+
+
+def _add_server_updates(job: Profile, trace: Trace, rate: float, size: float) -> list[Step]:
+    """Infer the server's time for each step, unless it was recorded."""
+    if any(step.server_update for step in job.steps):
+        return job.steps
+    times = np.array([_time_after_push(step, rate, size) for step in job.steps])
+    if job.workers > 1:  # most of that time is then spent in queues
+        updates = trace.duration_ns[trace.timed() & (trace.kind == Kind.UPDATE)] * NS
+        times[:] = updates.mean() if len(updates) else np.quantile(times, 0.05)
+    return [replace(s, server_update=t) for s, t in zip(job.steps, times.tolist(), strict=True)]
+
+
+def _time_after_push(step: Step, rate: float, size: float) -> float:
+    """Return how long a worker was blocked between its gradients and new parameters."""
+    pushes, pulls = [t for t in step.transfers if t.pattern is Collective.SEND], step.receives
+    if not (pushes and pulls and step.blocked):
+        return 0.0
+    arrival = 0.0
+    for push in pushes:
+        sent = push.size if push.size > 0 else size / len(pushes)
+        arrival = max(arrival, push.start) + sent / rate
+    if step.blocked[-1][1] > arrival or pulls[0].size < 0:
+        return max(0.0, step.blocked[-1][1] - arrival)
+    # Without an acknowledgement, the worker waits in its next pull, which resembles this step's.
+    head_start = max(0.0, arrival - step.duration - pulls[0].start)
+    first = int(np.argmin([t.end for t in pulls]))
+    transfer_time = sum(t.size for t in pulls[: first + 1]) / rate
+    return max(0.0, pulls[first].blocked - transfer_time - head_start)
+
+
+def _name_server_mechanism(runs: list[list[Step]]) -> tuple[str, dict[str, float]]:
+    """Tell the mechanisms apart by how far one worker gets ahead of another."""
+    if len(runs) == 1:
+        return "async-ps", {}  # with one worker they are all the same
+    ends = [np.array([step.start + step.duration for step in run]) for run in runs]
+    times = np.linspace(max(e[0] for e in ends), min(e[-1] for e in ends), 2000)
+    counts = [run[0].number + np.searchsorted(e, times) for run, e in zip(runs, ends, strict=True)]
+    lead = np.ptp(counts, axis=0)
+    if np.mean(lead == 0) > 0.75 and lead.max() <= 1:
+        return "sync-ps", {}
+    # An unbounded lead is at its maximum in one stretch of the run, a bounded one all along.
+    if lead.max() > 1 and all(part.max() == lead.max() for part in np.array_split(lead, 5)):
+        return "ssp", {"bound": int(lead.max()) - 1}
+    return "async-ps", {}

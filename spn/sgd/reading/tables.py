@@ -1,0 +1,137 @@
+"""The steps of logs and of tables without a timeline."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import numpy as np
+
+from spn.core.errors import DataError, make_error
+from spn.core.formatting import count, join_names
+from spn.sgd.slow_steps import find_level_change, is_smoothed
+from spn.sgd.timeline import NS, Step
+from spn.traces.readers.table_roles import GROUP_RATIO
+from spn.traces.records import Ints, Trace
+from spn.traces.table_steps import Run, TableSteps
+
+MIN_ALIGNMENT = 3.5  # standard errors by which an offset must raise the correlation of two ranks
+
+
+def convert_table(table: TableSteps, warmup: int | None) -> tuple[list[Step], list[str]]:
+    """Return the steps of a table. Those that may contain waiting are pooled as one worker's."""
+    runs, first = table.runs, table.runs[0]
+    times = first.compute + first.update
+    warnings = check_level(times, np.arange(first.skipped + len(times)) + 1) if len(times) else []
+    if not warnings and is_smoothed(times * NS):
+        warnings.append(
+            "neighbouring step times are nearly equal: if they are running means, the variation "
+            "between steps, and the cost of a barrier, are underestimated"
+        )
+    warnings += table.warnings + report_warmup(sum(run.skipped for run in runs), warmup)
+    if table.is_local and 1 < len(runs) == len({run.rank for run in runs}):
+        offsets = [_find_offset(run, first) for run in runs]
+        labels = [(i, k - offsets[i]) for i, run in enumerate(runs) for k in run.number.tolist()]
+        if shifted := [(run.rank, k) for run, k in zip(runs, offsets, strict=True) if k]:
+            warnings.append(
+                f"the step numbers of {count(len(shifted), 'rank')} are offset from those of rank "
+                f"{first.rank}, by {shifted[0][1]:+} for rank {shifted[0][0]}, and were aligned"
+            )
+        lengths = {run.skipped + len(run.number) for run in runs}
+        if len(lengths) > 1 and not all(run.is_numbered for run in runs):
+            warnings.append(
+                f"the ranks have {min(lengths)} to {max(lengths)} rows, which are matched by "
+                "position: number them in a column step, if rows are missing"
+            )
+    else:
+        labels = [(0, i) for i in range(sum(len(run.number) for run in runs))]
+        warnings += _compare_files(runs)
+    seconds = np.hstack([(run.compute, run.update) for run in runs]).T * NS
+    rows = zip(labels, seconds.tolist(), strict=True)
+    return [make_step(*label, *row) for label, row in rows], warnings
+
+
+def describe_source(trace: Trace, table: TableSteps) -> str:
+    """Say what was read as a step."""
+    steps = count(sum(len(run.number) for run in table.runs), "step")
+    return f"{steps} from {trace.parts[0].about.get('matched', ' + '.join(table.operations))}"
+
+
+def count_logged_workers(trace: Trace) -> int:
+    """Return the workers that a log or table mentions, or 0 for other traces."""
+    counts = [len(np.unique(trace.rank)), *(part.about.get("workers", 1) for part in trace.parts)]
+    return max(counts) if trace.is_table() else 0
+
+
+def check_level(times: Ints, numbers: Ints) -> list[str]:
+    """Warn if a worker's step times change. `numbers` also covers the dropped warm-up steps."""
+    if not (start := find_level_change(times * NS)):
+        return []
+    before, after = (np.median(part) * NS for part in np.split(times, [start]))
+    start += len(numbers) - len(times)
+    return [
+        f"the step time changes from about {before:.3g} s to {after:.3g} s at step "
+        f"{numbers[start]}, which the model mistakes for random variation: keep only the later "
+        f"steps with --warmup {start}, or give a recording of one steady phase"
+    ]
+
+
+def _find_offset(run: Run, first: Run) -> int:
+    """Return how far a rank's step numbers are ahead of those of the first rank.
+
+    Different first or last numbers mean either missing rows or different counters. The counters
+    differ if the times are clearly more correlated once an end is aligned.
+    """
+
+    def correlate(offset: int) -> float:
+        """Return the correlation in standard errors, at most the square root of the steps."""
+        _, i, k = np.intersect1d(run.number - offset, first.number, return_indices=True)
+        x, y = (run.compute + run.update)[i], (first.compute + first.update)[k]
+        varies = len(i) and np.ptp(x) and np.ptp(y)
+        return float(np.corrcoef(x, y)[0, 1] * np.sqrt(len(i))) if varies else 0.0
+
+    if not (len(run.number) and len(first.number)):
+        return 0
+    start, end = (run.number[[0, -1]] - first.number[[0, -1]]).tolist()
+    best: int = max(start - run.skipped + first.skipped, end, key=correlate)
+    return best if correlate(best) > max(correlate(0), 0.0) + MIN_ALIGNMENT else 0
+
+
+def _compare_files(runs: Sequence[Run]) -> list[str]:
+    """Warn if the steps of one rank differ between files."""
+    own = [run.compute + run.update for run in runs if run.rank == runs[0].rank and len(run.number)]
+    quartiles = [np.quantile(times * NS, [0.5, 0.25, 0.75]).tolist() for times in own]
+    if not own or max(quartiles)[1] <= GROUP_RATIO * min(quartiles)[2]:
+        return []
+    return [
+        f"a step takes {min(quartiles)[0]:.3g} s in one file and {max(quartiles)[0]:.3g} s in "
+        "another, which the model mistakes for random variation: give one run, or a table with "
+        "the columns rank and compute"
+    ]
+
+
+def make_step(worker: int, number: int, compute: float, update: float) -> Step:
+    """Return a step without communication, from times in seconds."""
+    total = compute + update
+    return Step(
+        worker=worker, number=number, duration=total, local=total, optimizer=(compute, total)
+    )
+
+
+def report_warmup(skipped: int, warmup: int | None) -> list[str]:
+    """Warn about dropped steps, unless the user chose their number."""
+    warning = f"skipped {count(skipped, 'slow step')} at the start as warm-up: --warmup 0 keeps all"
+    return [warning] if skipped and warmup is None else []
+
+
+def check_same_columns(trace: Trace) -> None:
+    """Reject tables and logs of different kinds, of which only one would give the steps."""
+    rows = [trace.part == k for k in np.unique(trace.part)] if trace.is_table() else []
+    kinds = [
+        {(bool(trace.timed()[own].any()), x) for x in np.unique(trace.operation[own])}
+        for own in rows
+    ]
+    if kinds and not set.intersection(*kinds):
+        names = join_names([part.path for part in trace.parts[:3]])
+        message = f"{names} do not record the same durations"
+        help = "give logs of one format, or tables with the same columns"
+        raise make_error(DataError, "E0840", message, help=help)
