@@ -180,7 +180,7 @@ class Model(NotebookDisplay):
 
         Examples
         --------
-        >>> spn.load("sgd/ring.spn").with_params(workers=16).net.places[0].initial
+        >>> spn.load("intro/ring.spn").with_params(workers=16).net.places[0].initial
         16
         """
         if not params:

@@ -62,7 +62,7 @@ def test_response_time_distribution():
 @pytest.mark.slow
 def test_an_exact_measure_stays_exact_beside_a_simulated_one():
     """Scaling all times by 1 % lowers the throughput by 1 %."""
-    table = spn.sensitivity("sgd/sync_ps.spn", ["steps", "waiting"], seed=1, precision=0.5)
+    table = spn.sensitivity("intro/sync_ps.spn", ["steps", "waiting"], seed=1, precision=0.5)
     total = sum(
         table.select(of="steps", parameter=name)["elasticity"][0]
         for name in ("size", "compute", "update")

@@ -3,10 +3,7 @@
 from pathlib import Path
 
 FOLDER = Path(__file__).resolve().parents[2] / "models"
-FLAT = [
-    *sorted(FOLDER.glob("basics/*.spn")),
-    *(FOLDER / f"sgd/{n}.spn" for n in ("async_ps", "ring", "sync_ps")),
-]
+FLAT = sorted([*FOLDER.glob("basics/*.spn"), *FOLDER.glob("intro/*.spn")])
 COMPLETE = sorted({*FLAT, *FOLDER.glob("sgd/*.spn")})
-OTHER_WORK = ("checkpoint", "sync_ps_straggler")  # not the default workload
+OTHER_WORK = ("checkpoint", "sync_ps_straggler", "traced")  # not the default workload
 MECHANISMS = [p.stem for p in COMPLETE if p not in FLAT and p.stem not in OTHER_WORK]

@@ -18,16 +18,16 @@ INSTANT = {"bandwidth": "1e4 TB/s"}
 IDEAL = {"sharing": "ideal"}
 PIPELINE = {"compute": 96, "spread": 0, "update": 0, "activation": 0}  # F = B = W = 1 s
 FINE = {
-    "fine": True,
-    "operations": 3,
-    "duration": [1, 3, 2],
-    "reads": [1, 0, 3],
-    "writes": [0, 2, 2],
+    "layers": 2,
+    "forward_time": [1, 2],
+    "backward_time": [2, 1],
+    "parameter_bytes": [1, 3],
+    "gradient_bytes": [2, 2],
 }
 
 
 def solve(name, measure="step_time", precision=0.005, **params):
-    model = spn.load(f"sgd/{name}.spn", params=params)
+    model = spn.load(f"{name}.spn" if "/" in name else f"sgd/{name}.spn", params=params)
     assert not model.warnings
     model = replace(
         model,
@@ -59,14 +59,13 @@ def test_all_agree_with_one_worker_and_an_instant_network(name, workload):
     [
         ("all_reduce", {}),
         ("overlap", {}),
-        ("overlap", {"unfold": True}),
         ("zero1", {}),
         ("fsdp", {"layers": 3}),
         ("local_sgd", {"period": 1}),
-        ("sync_server", {"layers": 2}),
+        ("sync_ps", {"layers": 2}),
         ("backup_workers", {"backups": 0}),
         ("k_async", {"needed": 4}),
-        ("stale_sync", {"bound": 0}),
+        ("ssp", {"bound": 0}),
         ("gpipe", {"stages": 1, "microbatches": 1}),
     ],
 )
@@ -116,7 +115,7 @@ def test_a_long_microbatch_is_long_everywhere(correlated, expected):
     )
 
 
-ZERO = {"workers": 64, "unfold": True, "size": 15e9, "bandwidth": 25e9, "compute": 1}
+ZERO = {"workers": 64, "size": 15e9, "bandwidth": 25e9, "compute": 1}
 SMALL = {"workers": 8, "size": 8, "bandwidth": 1, "compute": 1}
 LAYERS = {"workers": 2, "layers": 4, "compute": 36, "bandwidth": 1}
 
@@ -152,7 +151,7 @@ def test_collectives(name, params, expected):
 @pytest.mark.parametrize(
     ("params", "expected"),
     [
-        ({"shards": 2, "part": [1, 3]}, 1 + 2 * 12),
+        ({"shards": 2, "shard_size": [1, 3]}, 1 + 2 * 12),
         ({"shards": 2, "colocated": True}, 1 + 2 * 4),
         ({"oversubscription": 4}, 1 + 2 * 32),
         ({"sharing": "turns"}, 3 * 8 + 1),  # the second pull overlaps the first push
@@ -163,7 +162,7 @@ def test_collectives(name, params, expected):
 )
 def test_server_networks(params, expected):
     params = SMALL | IDEAL | {"workers": 2} | params
-    check(solve("sync_server", step="det(compute)", update=0, **params), expected)
+    check(solve("sync_ps", step="det(compute)", update=0, **params), expected)
 
 
 @pytest.mark.parametrize("name", ["zero1", "fsdp"])
@@ -186,23 +185,19 @@ def test_checkpoints():
         (
             "1f1b",
             {"stages": 3},
-            "configuration: `stages` must divide `workers`, got stages = 3, workers = 4",
+            "configuration: stages must divide workers, got stages = 3, workers = 4",
         ),
-        ("fsdp", {"shards": 3}, "must divide `workers`"),
-        ("interleaved", {"microbatches": 6}, "must divide `microbatches`"),
+        ("fsdp", {"shards": 3}, "must divide workers"),
+        ("interleaved", {"microbatches": 6}, "must divide microbatches"),
         (
             "gpipe",
             {"workers": 6, "stages": 3, "per_node": 2},
-            "divisor of `per_node`, got stages = 3, per_node = 2",
+            "divisor of per_node, got stages = 3, per_node = 2",
         ),
-        ("gpipe", {"stages": 2, "slowest": 2, "one_replica": True}, "equal speed"),
         ("gpipe", {"stages": 9}, "range 1..workers, here 1..4"),
-        ("all_reduce", {"kinds": 2, "members": [1, 1]}, "configuration: `members` must add up"),
         ("gpipe", {"slow_every": 1}, "no parameter"),
-        ("all_reduce", {"variants": 2, "frequency": [0.5, 0.9]}, "add up to 1"),
         ("all_reduce", {"slow_every": -1}, "outside its range"),
-        ("async_server", {"quantum": 1}, "sharing = turns"),
-        ("all_reduce", {"cv": 0.5, "fine": False}, "fine = false"),
+        ("async_ps", {"quantum": 1}, "sharing = turns"),
     ],
 )
 def test_invalid_configurations(name, params, advice):
@@ -224,10 +219,6 @@ def test_the_straggler_is_one_of_the_workers():
     assert spn.solve(model)["step_time"] == pytest.approx(2 + 2 * 3 + 1)
 
 
-def test_the_variation_of_operations_is_used():
-    net = spn.load("sgd/all_reduce.spn", cv=0.5, compute=1).net
-    run = next(t for t in net.transitions if t.name == "run[1,1,1]")
-    assert run.distribution.variance() == pytest.approx(0.25)
 
 
 @pytest.mark.parametrize(("period", "warns"), [("0s", True), ("1s", False)])
@@ -253,21 +244,11 @@ def test_different_workers_can_be_last_at_each_bucket(workers, update, shape):
     check(estimate, end.mean(), 0.007 * end.mean())
 
 
-@pytest.mark.parametrize(
-    "params",
-    [
-        {"unfairness": 1.5},
-        {**IDEAL, "spread": 0.5, "slowest": 1.5, "bandwidth": "100 Gbit/s"},
-    ],
-)
-def test_stale_synchronous_workers_can_be_counted_by_phase(params):
-    named = solve("ssp", precision=0.02, workers=9, bound=1, unfold=True, **params)
-    check(solve("ssp", precision=0.02, workers=9, bound=1, **params), named.value, named.half_width)
 
 
 def test_a_large_barrier_needs_few_rounds():
     """Batches that cut through rounds would need about 2,000 of them."""
-    model = spn.load("sgd/ring.spn", workers=200, step="uniform(0 s, 1 s)", update=0, **INSTANT)
+    model = spn.load("intro/ring.spn", workers=200, step="uniform(0 s, 1 s)", update=0, **INSTANT)
     result = spn.simulate(model, seed=1, n_jobs=1, confidence=0.9999, precise_for=["round"])
     check(result.measures["round"], 200 / 201)
     assert result.details["firings"] < 500 * 401
@@ -281,55 +262,56 @@ def test_a_large_pipeline_is_exact_and_proved():
     assert all(p.holds for p in result.properties.values())
 
 
-def test_frozen_layers_let_fast_workers_run_ahead():
-    params = {"workers": 8, "layers": 2, "spread": 0.3, "writes": [0, 0, 1, 0], **INSTANT}
-    folded, unfolded = (solve("all_reduce", unfold=unfold, **params) for unfold in (False, True))
-    check(folded, unfolded.value, unfolded.half_width)
+def test_the_backward_pass_of_frozen_layers_hides_the_all_reduce():
+    """The all-reduce takes 150 ms, and the frozen layer runs for 60 ms of them."""
+    params = {"layers": 2, "gradient_bytes": [0, 1], "size": "100 MB", "bandwidth": "1 GB/s"}
+    check(solve("all_reduce", **params, **CONSTANT), 0.18 + 0.09 + 0.012)
+
+
+@pytest.mark.parametrize(("loading", "expected"), [(0.3, 0.342), (0.5, 0.5)])
+def test_a_loader_works_during_communication(loading, expected):
+    params = {"size": "100 MB", "bandwidth": "1 GB/s", "loading": loading}
+    check(solve("all_reduce", **params, **CONSTANT), expected)
 
 
 def test_update_overlaps_a_collective_that_ends_with_the_step():
     """The all-reduce takes 150 ms, during which the update of 100 ms runs."""
-    params = {"layers": 2, "before": 6, "update": 0.1, "size": "100 MB", "bandwidth": "1 GB/s"}
+    params = {"operations": 2, "duration": [18, 10], "compute": 0.28, "after": 1, "size": "100 MB", "bandwidth": "1 GB/s"}
     check(solve("traced", **params, **CONSTANT), 0.18 + 0.15)
 
 
 @pytest.mark.parametrize(
     ("name", "passes"), [("all_reduce", "accumulation"), ("local_sgd", "period")]
 )
-def test_every_pass_varies_as_its_operations_do(name, passes):
+def test_passes_draw_independently(name, passes):
     """The mean maximum of two Erlang times with two phases of mean 1 s is 2.75 s."""
-    params = {"workers": 2, "compute": 1, "cv": 1, "update": 0, passes: 2, **INSTANT}
+    params = {"workers": 2, "step": "exp(mean = 1 s)", "update": 0, passes: 2, **INSTANT}
     check(solve(name, **params), 2.75 / (2 if name == "local_sgd" else 1))
 
 
-def test_pipeline_draws_the_variants():
+def test_replicas_of_a_pipeline_draw_independently():
     """A step takes 1 s, or 11 s with probability 0.1, and waits for the slower of two workers."""
-    table = {"variants": 2, "frequency": [0.9, 0.1], "duration": [[1, 11]], "compute": 2}
+    table = {"step": "mix(0.9: det(1 s), 0.1: det(11 s))"}
     estimate = solve("gpipe", workers=2, stages=1, microbatches=1, update=0, **table, **INSTANT)
     check(estimate, 0.81 + 0.19 * 11)
 
 
-def test_one_replica_waits_for_the_slowest_update():
+def test_a_pipeline_waits_for_the_slowest_update():
     """The mean maximum of four exponential updates is 25/12 of their mean."""
     params = {"workers": 4, "stages": 1, "compute": 1, "spread": 0, "update": 1, **INSTANT}
-    check(solve("gpipe", one_replica=True, **params), 1 + 25 / 12)
+    check(solve("gpipe", **params), 1 + 25 / 12)
 
 
 @pytest.mark.parametrize("order", ["first_use", "reverse"])
 def test_layers_do_not_hide_the_latency_of_a_server(order):
     params = {"workers": 1, "layers": 4, "delay": 0.05, "order": order, "size": "4 kB"}
-    check(solve("sync_server", **params, **CONSTANT), 0.05 + 0.18 + 0.05 + 0.012, slack=1e-5)
+    check(solve("sync_ps", **params, **CONSTANT), 0.05 + 0.18 + 0.05 + 0.012, slack=1e-5)
 
 
 def test_colocated_servers_share_the_core():
     """Three quarters of each pull and push cross a core of 1 GB/s."""
     network = {"oversubscription": 4, "bandwidth": "1 GB/s", "size": "100 MB", **IDEAL}
-    estimate = solve("async_server", "steps", shards=4, colocated=True, compute=0.01, **network)
+    estimate = solve("async_ps", "steps", shards=4, colocated=True, compute=0.01, **network)
     assert estimate.low <= 1 / 0.15
 
 
-def test_one_replica_needs_a_constant_step():
-    params = {"workers": 4, "stages": 1, "spread": 0, "update": 0, "one_replica": True, **INSTANT}
-    check(solve("gpipe", step="det(50 ms)", **params), 0.05)
-    with pytest.raises(spn.ModelError, match="one_replica"):
-        spn.load("sgd/gpipe.spn", step="exp(mean = 50 ms)", **params)

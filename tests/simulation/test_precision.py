@@ -97,7 +97,7 @@ def test_unselected_measures_do_not_prolong_a_run() -> None:
     """Workers that are hardly ever too far ahead: whether their waiting has settled does not matter
     to the steps. It took 11 million firings until it had.
     """
-    model = load("models/sgd/stale_sync.spn", params={"workers": 15, "sharing": "ideal"})
+    model = load("models/sgd/ssp.spn", params={"workers": 15, "sharing": "ideal"})
     result = simulate(
         model, seed=4585032308844390387, precision=0.01, precise_for=["steps"], n_jobs=1
     )

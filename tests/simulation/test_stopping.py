@@ -111,7 +111,7 @@ def test_a_rare_event_keeps_its_relative_precision() -> None:
 
 
 def test_staleness_of_a_single_worker_is_0_at_once() -> None:
-    result = simulate(spn.load("models/sgd/async_ps.spn", workers=1), seed=1, max_firings=2e6)
+    result = simulate(spn.load("models/intro/async_ps.spn", workers=1), seed=1, max_firings=2e6)
     staleness = result.measures["staleness"]
     assert result.converged
     assert (staleness.value, staleness.half_width) == (0.0, 0.0)

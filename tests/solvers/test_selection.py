@@ -271,7 +271,7 @@ def test_rounds_with_a_shared_last_link_are_exact():
     """Throughputs and times alone: no simulation. The values are those of
     tests/solvers/fork_join/test_contention.py.
     """
-    sync = load("models/sgd/sync_ps.spn", workers=2)
+    sync = load("models/intro/sync_ps.spn", workers=2)
     steps = replace(
         sync, measures=tuple(m for m in sync.measures if m.name in ("steps", "training", "uplink"))
     )
@@ -286,7 +286,7 @@ def test_exactly_solvable_measures_are_not_simulated():
     barrier is drawn; 99.99 % interval.
     """
     result = solve(
-        load("models/sgd/sync_ps.spn"),
+        load("models/intro/sync_ps.spn"),
         seed=3,
         precise_for=["steps", "waiting"],
         confidence=0.9999,

@@ -32,7 +32,7 @@ def test_every_method_is_listed_and_errors_point_at_the_text():
 
 
 def test_costs():
-    assert survey_methods(load("models/sgd/async_ps.spn", params={"workers": 64}))[
+    assert survey_methods(load("models/intro/async_ps.spn", params={"workers": 64}))[
         "product-form"
     ].cost.startswith("4.79e+04 markings")
     many = parse(
@@ -81,7 +81,7 @@ def test_applicable_methods_solve_or_give_a_reason(name):
         "basics/md1k",
         "basics/mm1k",
         "basics/fork_join",
-        pytest.param("sgd/async_ps", marks=pytest.mark.slow),
+        pytest.param("intro/async_ps", marks=pytest.mark.slow),
         pytest.param("basics/ties", marks=pytest.mark.slow),
     ],
 )
@@ -124,7 +124,7 @@ def test_a_simulation_without_a_finite_interval_verifies_nothing():
         ("basics/mm1k", "ctmc", ""),
         ("basics/md1k", "mrp", ""),
         ("basics/two_machines", "deterministic", ""),
-        ("sgd/ring", "fork-join", ""),
+        ("intro/ring", "fork-join", ""),
         ("sgd/k_async", "simulate", ""),
     ],
 )
@@ -136,7 +136,7 @@ def test_survey_predicts_the_automatic_choice(file, name, some):
 
 
 def test_survey_predicts_the_choice_per_measure():
-    model = load("models/sgd/sync_ps.spn")
+    model = load("models/intro/sync_ps.spn")
     rest = ", ".join(m.name for m in model.measures if m.name != "waiting")
     assert predict_method(model, methods(model)) == ("fork-join", rest)
 
@@ -147,13 +147,13 @@ def test_applicable_methods_report_their_cost():
         "basics/md1k",
         "basics/two_machines",
         "basics/preempted_repeat",
-        "sgd/sync_ps",
+        "intro/sync_ps",
     ):
         assert all(o.cost for o in methods(load(f"models/{file}.spn")) if o.applies)
 
 
 def test_the_second_method_does_not_repeat_the_first():
-    ring = load("models/sgd/ring.spn")
+    ring = load("models/intro/ring.spn")
     assert verify(ring, solve(ring), seed=1, max_seconds=20).details["method"] != "fork-join"
 
 

@@ -70,7 +70,7 @@ def mean_value_analysis():
         series = group[0]
         values = spn.calibrate(series.files()).parameters
         params = {n: values[n] for n in ("compute", "update", "size", "bandwidth")}
-        model = spn.load("sgd/async_ps.spn", apply="exp(mean = update)", **params)
+        model = spn.load("intro/async_ps.spn", apply="exp(mean = update)", **params)
         analytic = [
             spn.solve(model.with_params(workers=n), seed=1)["steps"] / rate - 1
             for n, rate in series.measured().items()

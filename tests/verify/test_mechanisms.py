@@ -1,22 +1,26 @@
 """Long simulations of the library's mechanisms, each with a false-alarm probability of 1e-4."""
 
+import json
+from pathlib import Path
+
 import pytest
 
 import spn
 from tests.models.test_mechanisms import FINE, IDEAL, INSTANT, check, solve
 from tests.oracles.clusters import Cluster, Step
 
+EARLIER = Path(__file__).parents[1] / "data" / "library_0_2.json"
+
 
 @pytest.mark.parametrize(
     ("name", "params", "other"),
     [
-        ("async_server", IDEAL, "async_ps"),
-        ("sync_server", IDEAL, "sync_ps"),
-        ("all_reduce", {}, "ring"),
-        ("local_sgd", {"period": 1}, "ring"),
-        ("backup_workers", {"backups": 0}, "sync_server"),
-        ("k_batch", {"needed": 1}, "async_server"),
-        ("gossip", {"unfold": True}, "gossip"),
+        ("async_ps", IDEAL, "intro/async_ps"),
+        ("sync_ps", IDEAL, "intro/sync_ps"),
+        ("all_reduce", {}, "intro/ring"),
+        ("local_sgd", {"period": 1}, "intro/ring"),
+        ("backup_workers", {"backups": 0}, "sync_ps"),
+        ("k_batch", {"needed": 1}, "async_ps"),
     ],
 )
 def test_limiting_cases(name, params, other):
@@ -31,7 +35,7 @@ def test_limiting_cases(name, params, other):
         ("k_async", {}, 2 / (1 / 4 + 1 / 3)),
         ("k_batch_sync", {}, 4),
         ("gossip", {}, 2 / (1 / 4 + 1 / 3)),
-        ("stale_sync", {"workers": 2, "bound": 1}, 2 * 4 / 5),  # a random walk on five leads
+        ("ssp", {"workers": 2, "bound": 1}, 2 * 4 / 5),  # a random walk on five leads
     ],
 )
 def test_exponential_workers(name, params, steps):
@@ -40,14 +44,14 @@ def test_exponential_workers(name, params, steps):
 
 @pytest.mark.parametrize(
     ("name", "rule"),
-    [("sync_server", {"sync": True}), ("backup_workers", {"first": 2, "drop": True})],
+    [("sync_ps", {"sync": True}), ("backup_workers", {"first": 2, "drop": True})],
 )
 def test_against_an_independent_simulator(name, rule):
-    operations = [(1, (), (0,)), (3, (0,), ()), (2, (1,), (1,))]
+    operations = [(1, (), (0,)), (3, (0,), (1,)), (2, (1,), ())]
     step = Step(0, operations, [(1, 0), (3, 0)], [(2, 0, (1,)), (2, 0, (2,))], [(0.5, 0, (0, 1))])
     expected = Cluster(step, 3, 1, 2, 2, slowest=1.7, **rule).run(5000) / 5000
     params = {"workers": 3, "slowest": 1.7, "compute": 6, "size": 4, "bandwidth": 2}
-    check(solve(name, "steps", apply="det(0.5 s)", **params, **FINE, **IDEAL), expected, 3 / 5000)
+    check(solve(name, "steps", apply="det(0.5 s)", spread=0, **params, **FINE, **IDEAL), expected, 3 / 5000)
 
 
 @pytest.mark.parametrize(("name", "workers"), [("local_sgd", 1024), ("backup_workers", 256)])
@@ -78,7 +82,7 @@ def test_weibull_failures():
     check(solve("checkpoint", "goodput", interval=1800, failure=failure), 0.756023016)
 
 
-def test_variants_do_not_race_for_the_parameters():
-    """With ideal sharing, the throughput depends only on the mean of the computation."""
-    expected = solve("async_ps", "steps").value
-    check(solve("async_server", "steps", variants=2, duration=[1, 9], **IDEAL), expected)
+@pytest.mark.parametrize("case", json.loads(EARLIER.read_text()), ids=lambda case: case["name"])
+def test_agrees_with_the_library_of_version_0_2(case):
+    """That library was folded by hand. Twice its 95 % half-width is 3.9 standard errors."""
+    check(solve(case["name"], "steps", **case["params"]), case["steps"], 2 * case["half_width"])

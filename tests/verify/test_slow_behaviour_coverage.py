@@ -24,7 +24,7 @@ CASES = (
     "mixture",
     "draining credit",
     "async_ps",
-    "stale_sync",
+    "ssp",
     "saturated links",
     "service level",
     "first passage",
@@ -34,15 +34,15 @@ CASES = (
 
 def count_covering_intervals(case: str, seeds: int) -> int:
     if case == "async_ps":
-        model = spn.load("sgd/async_ps.spn", params={"spread": 0.01})
+        model = spn.load("intro/async_ps.spn", params={"spread": 0.01})
         model = replace(model, measures=model.measures[:1], properties=())
         expected, precision = 8.0892134341, 0.01  # mean value analysis
-    elif case == "stale_sync":
+    elif case == "ssp":
         params = {"workers": 2, "bound": 100, "slowest": 1.2}
-        model = spn.load("sgd/stale_sync.spn", params=params)
+        model = spn.load("sgd/ssp.spn", params=params)
         model = replace(model, measures=model.measures[:1], properties=())
         # Any large bound gives the same throughput, and this one is reached within the warm-up.
-        settled = spn.load("sgd/stale_sync.spn", params={**params, "bound": 20})
+        settled = spn.load("sgd/ssp.spn", params={**params, "bound": 20})
         expected = spn.simulate(
             settled, seed=seeds, precision=5e-5, precise_for=["steps"], warmup=2000.0
         )["steps"]

@@ -179,7 +179,7 @@ def test_stale_synchronous_workers_use_up_their_credit() -> None:
     """
     params = {"workers": 2, "bound": 100, "slowest": 1.2, "sharing": "ideal"}
     result = spn.simulate(
-        spn.load("sgd/stale_sync.spn", params=params), seed=1, precise_for=["steps"]
+        spn.load("sgd/ssp.spn", params=params), seed=1, precise_for=["steps"]
     )
     assert result.converged
     assert result["steps"] == pytest.approx(3.852, rel=0.01)
@@ -511,7 +511,7 @@ def test_provisional_interval_decides_no_expectation() -> None:
 
 
 def test_very_regular_workers_have_not_forgotten_their_start() -> None:
-    model = spn.load("sgd/async_ps.spn", spread=0.002, apply="det(12 ms)")
+    model = spn.load("intro/async_ps.spn", spread=0.002, apply="det(12 ms)")
     result = spn.simulate(model, seed=1, precise_for=["steps"], max_firings=1e6)
     assert not result.converged and "start together" in str(result)
 

@@ -39,7 +39,7 @@ SYNCHRONOUS = {
 def test_the_synchronous_parameter_server(workers, gigabits, spread):
     params = {"workers": workers, "bandwidth": f"{gigabits} Gbit/s", "spread": spread}
     result = solve(
-        only(load("models/sgd/sync_ps.spn", params=params), "steps", "training", "round"),
+        only(load("models/intro/sync_ps.spn", params=params), "steps", "training", "round"),
         method="fork-join",
     )
     steps, half_width = SYNCHRONOUS[workers, gigabits, spread]

@@ -287,13 +287,13 @@ def test_ring_all_reduce_is_exact():
     """The link carries one transfer at a time, of all workers; the longest of 4 sums of two times
     is a quadrature of its own.
     """
-    result = solve(load("models/sgd/ring.spn"))
+    result = solve(load("models/intro/ring.spn"))
     exchange = 1.5 * 97.5 * 2**20 / 1.25e9
     assert result.method == "fork-join"
     assert result["round"] == pytest.approx(0.2119332158 + exchange, rel=1e-9)
     assert result["network"] == pytest.approx(exchange / result["round"], rel=1e-12)
     assert result["training"] == pytest.approx(0.18 / result["round"], rel=1e-12)
-    assert solve(load("models/sgd/ring.spn", params={"workers": 4096}))["steps"] > 4096 / 0.8
+    assert solve(load("models/intro/ring.spn", params={"workers": 4096}))["steps"] > 4096 / 0.8
 
 
 def test_dependent_branches_are_rejected():

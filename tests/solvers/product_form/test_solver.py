@@ -110,7 +110,7 @@ def mean_value_analysis(n: int, delay: float, queues: list[float]) -> float:
 def test_asynchronous_parameter_server_by_mean_value_analysis():
     wire = 97.5 * 2**20 / 1.25e9
     for n in (1, 4, 64, 1000):
-        result = solve(load("models/sgd/async_ps.spn", params={"workers": n}))
+        result = solve(load("models/intro/async_ps.spn", params={"workers": n}))
         assert result.method == "product-form"
         assert result["steps"] == pytest.approx(
             mean_value_analysis(n, 0.18, [wire, wire, 0.012]), rel=1e-12
@@ -120,7 +120,7 @@ def test_asynchronous_parameter_server_by_mean_value_analysis():
 
 def test_the_largest_population_of_the_shipped_model():
     result = solve(
-        load("models/sgd/async_ps.spn", params={"workers": 4096, "bandwidth": "400 Gbit/s"})
+        load("models/intro/async_ps.spn", params={"workers": 4096, "bandwidth": "400 Gbit/s"})
     )
     assert result["steps"] == pytest.approx(1 / 0.012, rel=1e-9)  # the server is the bottleneck
 

@@ -24,7 +24,7 @@ def texts(element: ET.Element) -> list[str]:
 
 def test_the_parameter_server() -> None:
     """A golden structure: nodes with their names, shapes and texts, arcs with their ends."""
-    svg = spn.draw(spn.load("models/sgd/async_ps.spn")).svg()
+    svg = spn.draw(spn.load("models/intro/async_ps.spn")).svg()
     places = {
         g.get("data-name"): (g.get("id"), g.get("data-tokens"), texts(g))
         for g in groups(svg, "place")
@@ -81,7 +81,7 @@ def test_the_parameter_server() -> None:
 
 
 def test_curves_follow_token_direction() -> None:
-    svg = spn.draw(spn.load("models/sgd/async_ps.spn")).svg()
+    svg = spn.draw(spn.load("models/intro/async_ps.spn")).svg()
     at = {
         g.get("data-name"): (float(g.get("data-x", "")), float(g.get("data-y", "")))
         for g in groups(svg, "place") + groups(svg, "transition")

@@ -87,7 +87,7 @@ def test_undefined_marking_is_reported_and_can_be_undone() -> None:
 
 @pytest.mark.parametrize("suffix", [".csv", ".parquet"])
 def test_a_written_trajectory_is_followed(tmp_path: Path, suffix: str) -> None:
-    model = load("sgd/async_ps.spn")
+    model = load("intro/async_ps.spn")
     file = tmp_path / f"run{suffix}"
     if suffix == ".parquet":
         pytest.importorskip("pyarrow")
@@ -145,7 +145,7 @@ def test_a_written_trajectory_is_followed(tmp_path: Path, suffix: str) -> None:
     ],
 )
 def test_foreign_trajectory_is_rejected(tmp_path: Path, text: str, message: str) -> None:
-    model = load("sgd/async_ps.spn")
+    model = load("intro/async_ps.spn")
     (tmp_path / "run.csv").write_text(text)
     with pytest.raises(DataError, match=message) as error:
         trajectory(View(model), read_path(model, tmp_path / "run.csv"))
@@ -176,7 +176,7 @@ def test_no_counterexample() -> None:
 @pytest.mark.parametrize(
     "name",
     [
-        "sgd/async_ps.spn",
+        "intro/async_ps.spn",
         "basics/polling.spn",
         "basics/initial_choice.spn",
         "basics/philosophers_deadlock.spn",

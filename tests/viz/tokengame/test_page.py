@@ -76,7 +76,7 @@ def agrees(tab, game: Game) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", ["sgd/async_ps.spn", "basics/polling.spn"])
+@pytest.mark.parametrize("name", ["intro/async_ps.spn", "basics/polling.spn"])
 def test_page_matches_the_engine(tab, name: str) -> None:
     model = load(name)
     game = Game(View(model), seed=11)
@@ -136,7 +136,7 @@ def test_tokens_move_along_the_arcs(tab) -> None:
 
 @pytest.mark.slow
 def test_autoplay_and_pause(tab) -> None:
-    with served(load("sgd/async_ps.spn"), 1) as address:
+    with served(load("intro/async_ps.spn"), 1) as address:
         open_game(tab, address)
         tab.evaluate("document.querySelector('select').value = 1000")
         tab.keyboard.press(" ")
@@ -175,7 +175,7 @@ def test_standalone_page(tab, tmp_path: Path) -> None:
     """It follows the run of the seed; where the reader chooses otherwise, the table continues, by
     the rules of the net.
     """
-    model = load("sgd/async_ps.spn")
+    model = load("intro/async_ps.spn")
     view = View(model)
     (tmp_path / "page.html").write_text(standalone(view, 11, firings=30), encoding="utf-8")
     open_game(tab, tmp_path / "page.html")
@@ -201,7 +201,7 @@ def test_standalone_page(tab, tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_a_name_is_found(tab) -> None:
-    with served(load("sgd/async_ps.spn"), 1) as address:
+    with served(load("intro/async_ps.spn"), 1) as address:
         open_game(tab, address)
         tab.keyboard.press("/")
         for letter in "fetched":

@@ -24,7 +24,7 @@ from tests.viz.cluster import cluster
 # immediates with weights, links with latency, the three memories, constant delays that meet,
 # resets, many servers
 MODELS = [
-    "sgd/async_ps.spn", "sgd/async_server.spn", "sgd/backup_workers.spn", "sgd/gossip.spn", "basics/preempted_resume.spn",
+    "intro/async_ps.spn", "sgd/async_ps.spn", "sgd/backup_workers.spn", "sgd/gossip.spn", "basics/preempted_resume.spn",
     "basics/preempted_repeat.spn", "basics/preempted_restart.spn", "basics/ties.spn", "basics/initial_choice.spn", "basics/polling.spn",
 ]  # fmt: skip
 FIRINGS = 100
