@@ -15,12 +15,13 @@ from itertools import pairwise
 from spn.core.source import Source
 from spn.lang.concrete_syntax import Block, Piece, Remark, Statement, pieces, structure
 from spn.lang.parse import parse
-from spn.lang.spacing import TRANSITIONS, Word, words
+from spn.lang.spacing import DEEPER, TRANSITIONS, Word, words
 
 WIDTH = 100
 INDENT = "  "
 # Maximum indentation of a continuation line.
 HANGING = 24
+MAX_NESTING = 2  # levels of brackets that indent it further
 _OPEN = Piece("mark", "{", -1, 0)
 _SHUT = Piece("mark", "}", -1, 0)
 
@@ -244,6 +245,8 @@ def _hanging(run: Sequence[Word], braces: bool) -> int:
     """Return the continuation indent: the column of the first value, unless too large."""
     at = 0
     for word, after in pairwise(run):
+        if after.rank == 0:  # The body starts on a line of its own.
+            break
         at += len(word.space if at else "") + len(word.text)
         if word.text in (":", "=") and not braces and word.space:
             start = at + len(after.space)
@@ -271,7 +274,7 @@ def _fill(run: Sequence[Word], lines: list[str], hanging: str, *, fresh: bool) -
     for start, end in pairwise(cuts):
         chunk = run[start:end]
         if start and not _fits(lines[-1], chunk[0].space + _join(chunk)):
-            lines.append(hanging)
+            lines.append(hanging + INDENT * min(best // DEEPER, MAX_NESTING))
             _fill(chunk, lines, hanging, fresh=True)
         else:
             _fill(chunk, lines, hanging, fresh=fresh and not start)

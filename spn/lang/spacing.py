@@ -25,11 +25,14 @@ COLUMNS = {
     "property": (":",),
 }
 
-# Line-break penalties, lowest preferred. Each enclosing bracket adds _DEEPER.
+# Line-break penalties, lowest preferred. Each enclosing bracket adds DEEPER.
 _CLAUSE, _DISTRIBUTION, _OUTPUTS, _COMMA, _OR, _AND, _COMPARE, _SUM, _PRODUCT, _EQUALS = range(
     10, 110, 10
 )
-_DEEPER = 1000
+_BODY = 0
+DEEPER = 1000
+# A long statement continues after this mark, so that its body has the whole width.
+_BODY_MARKS = {"let": "=", "dist": "=", "measure": "=", "property": ":", "require": ":"}
 _RANKS = {
     **dict.fromkeys(("within", "where", "in", "for", "at", "over", "total", "as", "|"), _CLAUSE),
     **dict.fromkeys(("==", "!=", "<", "<=", ">", ">="), _COMPARE),
@@ -112,7 +115,9 @@ class _Spacing:
         token = self.tokens[at]
         keyword = self._is_keyword(at)
         self._follow(token, keyword)
-        if at == 0 or self._close(at, keyword):
+        if self.keyword == "use" and self.depth == 1 and self.tokens[at - 1].text == "(":
+            formatted = Word(token.text, "", _BODY)
+        elif at == 0 or self._close(at, keyword):
             formatted = Word(token.text, "")
         else:
             formatted = self._breakable(at, keyword)
@@ -243,7 +248,9 @@ class _Spacing:
         elif operator and text in _RANKS and (self.operand or keyword):
             rank = _RANKS[text]
         elif last.kind == "mark" and last.text == "=" and self.depth == 0:
-            rank = _DISTRIBUTION if self.keyword == "let" else _EQUALS
+            rank = _EQUALS
+        if last.text == _BODY_MARKS.get(self.keyword) and self.depth == 0:
+            rank = _BODY
         if self.depth and keyword and text == "in":
             rank = None
         elif self.keyword in TRANSITIONS and last.text == ":" and not self.depth and rank is None:
@@ -256,7 +263,7 @@ class _Spacing:
                     rank = _CLAUSE
                     space = "  "
         return Word(
-            text, space, None if rank is None else rank + _DEEPER * self.depth, column=column
+            text, space, None if rank is None else rank + DEEPER * self.depth, column=column
         )
 
     def _column(self, text: str) -> int | None:

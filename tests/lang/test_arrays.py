@@ -58,7 +58,7 @@ def test_bad_overrides(params):
 
 
 def test_inclusion(tmp_path):
-    assert mean(include(tmp_path, 'import "base.spn" let n : count = 3')) == 6
+    assert mean(include(tmp_path, 'import "base.spn" param n : count = 3')) == 6
     assert mean(include(tmp_path, 'import "w.csv"', "name,w\na,2 s\nb,5 s")) == 7
     assert len(include(tmp_path, "place q = 1 join t : q -> q").net.transitions[0].arcs) == 4
     text = 'import "base.spn" measure y[j in 1..2] = j * n'

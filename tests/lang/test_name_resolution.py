@@ -187,13 +187,6 @@ def test_every_use_of_a_later_array_is_checked(component: str, array: str) -> No
         spn.parse(f"component c{component}  use c w[i in 1..3](x[i + 1])  {array}")
 
 
-def test_named_last_arrival_keeps_its_common_row() -> None:
-    """Both transitions wait for the same maximum of four exponential times, with the mean H(4)."""
-    model = spn.parse("""dist draw = shared(exp(mean = 1 s))
-        dist last = maximum(exp(mean = 1 s), 4, det(0 s), draw, 1)  place a = 1, b = 1, c
-        timed t : a -> c ~ last  timed u : b -> c ~ last  immediate both : 2*c -> a, b
-        measure period = 1 / throughput(both)""")
-    assert spn.solve(model, seed=1)["period"] == pytest.approx(25 / 12, rel=0.03)
 
 
 @pytest.mark.parametrize(

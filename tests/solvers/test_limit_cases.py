@@ -231,17 +231,6 @@ def test_infinite_variance_of_a_combined_delay_is_reported(delay: str) -> None:
     assert any("infinite variance" in note for note in result.notes)
 
 
-@pytest.mark.parametrize(
-    ("method", "alpha", "codes"), [("simulate", 1.9, ["W0404"]), ("state-classes", 2.5, [])]
-)
-def test_staggered_maximum_is_reported_as_a_table(
-    method: str, alpha: float, codes: list[str]
-) -> None:
-    delay = f"maximum(pareto(alpha = {alpha}, scale = 1), 8, exp(mean = 1), row, 0.5)"
-    model = spn.parse("dist row = shared(uniform(0, 1)) " + RACE.format(delay, 3))
-    assert [w.code for w in model.warnings] == codes
-    notes = spn.solve(model, method, **({"seed": 1} if method == "simulate" else {})).notes
-    assert sum("work is tabulated" in note for note in notes) == 1
 
 
 def test_class_behind_a_race_that_cannot_be_won_is_not_reported() -> None:

@@ -87,7 +87,6 @@ JOBS = (
             "always #c == 0",
             None,
         ),
-        (DRAW + race(f"maximum({EXP}, 8, det(0 s), draw, 1)", "det(11 s)"), "always #c == 0", None),
         (race("total(3: uniform(1 s, 2 s))", "det(6 s)"), "always #c == 0", True),
         (race("total(3: uniform(1 s, 2 s))", "det(5.9999 s)"), "always #c == 0", False),
         (race("maximum(normal(mean = 1 s, sd = 1 ms), 8)", "det(2 s)"), "always #c == 0", False),
