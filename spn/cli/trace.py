@@ -38,7 +38,7 @@ class ShowTrace(TraceCommand):
     ] = None
 
     def run(self) -> int:
-        from spn.sgd.recording import read_recording
+        from spn.sgd.reading.recording import read_recording
         from spn.traces.export import write_records
         from spn.traces.files import list_files
         from spn.traces.readers.registry import read, sound
