@@ -22,7 +22,7 @@ from spn.lang.parse import parse, parse_constant
 
 LABEL_COLUMN = "name"  # describes a row for the reader and sets nothing
 MAX_IMPORTS = 200  # files
-_REDECLARABLE = (ast.Param, ast.Dist, ast.Measure, ast.Property)
+_REDECLARABLE = (ast.Param, ast.Dist, ast.Measure, ast.Property, ast.Component)
 
 
 class Reader(Protocol):

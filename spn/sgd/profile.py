@@ -16,7 +16,7 @@ from spn.sgd.layout import Layout
 from spn.sgd.network import Link
 from spn.sgd.schedule import Schedule, is_gradient
 from spn.sgd.timeline import Step
-from spn.traces.records import Problem
+from spn.traces.records import Ints, Problem
 
 DEFAULT_BUCKET = 25 * 2**20  # bytes, as in DistributedDataParallel
 SERVER_MECHANISMS = ("async-ps", "sync-ps", "ssp")
@@ -62,6 +62,42 @@ class Recording:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
+class OperationGraph:
+    """The n operations of a worker with parallel branches, and its k transfers in each direction.
+
+    Attributes
+    ----------
+    times : ndarray, shape (steps, n)
+        Seconds of each operation, in topological order.
+    edges : ndarray, shape (edges, 2)
+        The second operation of each pair waits for the first.
+    threads : int
+        Operations that can run at the same time.
+    parallelism : float
+        Time of all operations, relative to that of a step which waits for no transfer.
+    tensors : list of str
+        Names of the parameters, in the order of their first use.
+    reader, writer : ndarray, shape (k,)
+        The operation that waits for each pull, and for which each push waits.
+    reads, writes : ndarray, shape (k,)
+        Their bytes.
+    position : ndarray, shape (k,), or None
+        Position of each pull in the order of arrival, if that is fixed.
+    """
+
+    times: Floats
+    edges: Ints
+    threads: int
+    parallelism: float
+    tensors: list[str]
+    reader: Ints
+    writer: Ints
+    reads: Floats
+    writes: Floats
+    position: Ints | None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True, eq=False)
 class Profile:
     """What the traces of one training job show.
 
@@ -88,6 +124,8 @@ class Profile:
         The network, if data crossed it.
     schedule : Schedule or None
         The collectives, if there are any.
+    graph : OperationGraph or None
+        The parallel branches of a server's worker, if any are recorded.
     overheads : ndarray, shape (collectives,)
         Seconds that each collective took beyond its transfer time.
     recording : Recording
@@ -112,6 +150,7 @@ class Profile:
     settings: dict[str, float] = field(default_factory=dict)
     link: Link | None = None
     schedule: Schedule | None = None
+    graph: OperationGraph | None = None
     overheads: Floats = field(default_factory=lambda: np.zeros(0))
     recording: Recording = field(default_factory=Recording)
     path: str = ""

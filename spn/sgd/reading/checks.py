@@ -10,7 +10,7 @@ from spn.core.errors import DataError, make_error
 from spn.sgd.profile import PIPELINES, Profile, select_training, select_typical
 from spn.sgd.timeline import Step, merge_gradients
 from spn.traces.classify import GRADIENT
-from spn.traces.records import Trace
+from spn.traces.records import INPUT_GRADIENTS, ZERO_DURATION, Trace
 
 
 def check_one_model(trace: Trace, job: Profile) -> None:
@@ -27,6 +27,10 @@ def check_one_model(trace: Trace, job: Profile) -> None:
 def check_recording(trace: Trace, job: Profile, has_timeline: bool) -> list[str]:
     """Return warnings about what the trace may misrepresent."""
     warnings = trace.warnings()
+    if (
+        job.mechanism in PIPELINES
+    ):  # A stage computes the gradient of its input for the previous one.
+        warnings = [w for w in warnings if not w.startswith((INPUT_GRADIENTS, ZERO_DURATION))]
     timed = {
         *np.unique(trace.part[trace.timed()]).tolist(),
         *trace.mark_part[trace.mark_duration_ns > 0].tolist(),

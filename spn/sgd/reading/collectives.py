@@ -43,7 +43,12 @@ def detect_collectives(job: Profile, groups: Groups, given_size: float | None) -
             "predicts the job with no_sync(), which reduces them once"
         ] * (mechanism == "all-reduce" and job.settings["accumulation"] > 1)
     settings, size = dict(job.settings), reduced or job.size
-    if job.size and min(abs(reduced / job.size / ratio - 1) for ratio in (0.5, 0.25)) < 0.02:
+    # The gradients of a tensor-parallel layer may be recorded with the shape of the whole.
+    if (
+        job.size
+        and job.layout.tensor == 1
+        and min(abs(reduced / job.size / ratio - 1) for ratio in (0.5, 0.25)) < 0.02
+    ):
         settings["compression"], size = reduced / job.size, job.size
     if mechanism == "local-sgd":
         settings["period"] = schedule.period

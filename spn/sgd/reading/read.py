@@ -19,7 +19,6 @@ from spn.sgd.reading.checks import check_one_model, check_recording
 from spn.sgd.reading.collectives import detect_collectives
 from spn.sgd.reading.groups import (
     Groups,
-    ask_for_layout,
     find_subgroup_collectives,
     find_tensor_collectives,
     find_tensor_degree,
@@ -282,10 +281,10 @@ def _detect_mechanism(job: Profile, trace: Trace, groups: Groups, size: float | 
         return detect_server(job, trace, groups.world or 1, size)
     if patterns:
         return detect_collectives(job, groups, size)
-    if groups.world is None and trace.matching("CollectiveReduce").any():
-        raise ask_for_layout(
-            "the trace is of one host of a job whose size it does not record", "data=8"
-        )
+    if trace.matching("CollectiveReduce").any():
+        message = f"no step of {trace.origin.path} contains the exchange of gradients, so the recording ended within a step"
+        help = "record at least three whole steps, or describe the job without a trace, as in -p compute=300ms -p size=100MB"
+        raise make_error(DataError, "E0805", message, help=help)
     layout = Layout(tensor=groups.degrees.get("tensor", 1))
     if not job.source and (world := groups.world or 1) > layout.devices:
         warning = (

@@ -11,6 +11,7 @@ from spn.core.errors import DataError, make_error
 from spn.sgd.layout import Layout
 from spn.sgd.network import Link, weighted_rate
 from spn.sgd.profile import Profile
+from spn.sgd.reading.graphs import read_operation_graph
 from spn.sgd.timeline import NS, Step
 from spn.traces.intervals import union
 from spn.traces.records import Collective, Kind, Trace
@@ -53,6 +54,7 @@ def detect_server(job: Profile, trace: Trace, world: int, given_size: float | No
     return replace(
         job,
         steps=_add_server_updates(job, trace, rate, size),
+        graph=read_operation_graph(trace, job.runs[0]),
         mechanism=mechanism,
         settings=job.settings | settings,
         link=Link(bandwidth=rate, source="transfers from the server"),

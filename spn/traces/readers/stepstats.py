@@ -25,7 +25,7 @@ from spn.traces.readers.protobuf import Schema, decode_text
 from spn.traces.records import Collective, Ints, Kind, Layer, Origin, Trace
 from spn.traces.table import NO_DEPENDENCIES, Columns, Marks, Table, finish
 
-_LABEL = re.compile(r"^(?P<name>\S+) = (?P<op>\w+)\((?P<inputs>[^)]*)\)")
+_LABEL = re.compile(r"^(?:\[[^\]]*\] )*(?P<name>\S+) = (?P<op>\w+)\((?P<inputs>[^)]*)\)")
 _RECEIVED = re.compile(
     r"(?:\[[^\]]*\] )*(?:edge_\d+_)?(?P<tensor>\S+) from (?P<source>/\S+) to (?P<target>/\S+)"
 )

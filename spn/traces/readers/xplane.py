@@ -11,6 +11,7 @@ from __future__ import annotations
 import re
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import Any
@@ -23,6 +24,7 @@ from spn.traces import classify
 from spn.traces.files import Source
 from spn.traces.intervals import beyond, covers, union
 from spn.traces.readers.chrome import launches_of
+from spn.traces.readers.hlo import COLLECTIVE, list_collectives
 from spn.traces.readers.protobuf import Schema, decode_text, read_varint
 from spn.traces.records import (
     DISPATCH_MARKS,
@@ -52,10 +54,6 @@ _MAX_INTEGER = 2**62
 MAX_LATE_WORK = 0.05  # fraction of asynchronous work that may run outside the step marks
 MIN_COMPLETE = 0.9  # fraction of the marks that must contain work and end after it
 _CONTROL_FLOW = re.compile(r"(while|call|conditional)(\.\d+)*")
-# XLA's broadcast, reduce, gather and scatter are local.
-_COLLECTIVE = re.compile(
-    r"(ragged-)?(all-(reduce|gather|to-all)|reduce-scatter|collective-|send\b|recv\b)"
-)
 _SCHEMA = Schema(
     XSpace=[
         "repeated XPlane planes = 1",
@@ -69,7 +67,7 @@ _SCHEMA = Schema(
         "repeated MetadataEntry stat_metadata = 5",
     ],
     MetadataEntry=["uint64 key = 1", "Metadata value = 2"],
-    Metadata=["bytes name = 2"],
+    Metadata=["bytes name = 2", "repeated XStat stats = 5"],
     XLine=[
         "uint64 id = 1",
         "bytes name = 2",
@@ -82,7 +80,14 @@ _SCHEMA = Schema(
         "int64 duration_ps = 3",
         "repeated XStat stats = 4",
     ],
-    XStat=["uint64 metadata_id = 1", "uint64 uint64_value = 3", "int64 int64_value = 4"],
+    XStat=[
+        "uint64 metadata_id = 1",
+        "uint64 uint64_value = 3",
+        "int64 int64_value = 4",
+        "bytes str_value = 5",
+        "bytes bytes_value = 6",
+        "uint64 ref_value = 7",
+    ],
 )
 
 
@@ -112,6 +117,10 @@ class Space:
     # By run ID: start, end, and the names of the operations, which identify the program.
     runs: dict[int, tuple[int, int, set[str]]] = field(default_factory=dict)
     devices: set[str] = field(default_factory=set)  # that compute
+    instructions: dict[int, str] = field(default_factory=dict)  # of XLA, by entry
+    collectives: dict[str, tuple[str, int, int]] = field(
+        default_factory=dict
+    )  # opcode, bytes, group
     planes: list[str] = field(default_factory=list)
     entry: int = -1
 
@@ -141,6 +150,10 @@ class Space:
         is_launch = key >= 0 and not line.is_device
         is_xla = "hlo_op" in stats and not is_launch
         kind, layer = (Kind.OTHER, Layer.HOST) if is_launch else _classify(line, name, is_xla)
+        if is_xla and not line.is_device and (ordinal := stats.get("device_ordinal", 0)) > 0:
+            # The virtual devices of a CPU share its threads. The first stands for all.
+            self.devices |= {"0", str(ordinal)}
+            kind = Kind.OTHER
         if (run := stats.get("run_id", -1)) != -1 and (is_xla or line.is_device):
             first, last, operations = self.runs.get(run) or (start, start, set())
             operations.add(name)
@@ -162,6 +175,7 @@ class Space:
         if self.entry < 0:
             self.table.problem("trace without any events", source.path)
         columns = self.table.columns()
+        self._describe_collectives(columns)
         about = {"planes": self.planes}
         origin = Origin(
             path=source.path,
@@ -187,6 +201,21 @@ class Space:
         return finish(
             self.table, columns, origin, step=step, marks=marks, dependencies=dependencies
         )
+
+    def _describe_collectives(self, columns: Columns) -> None:
+        """Give the events of collectives the pattern, size and group that their program states."""
+        entries = [entry for entry, name in self.instructions.items() if name in self.collectives]
+        labels = list(self.table.labels)
+        for row in np.flatnonzero(np.isin(columns.entry, entries)).tolist():
+            instruction = self.instructions[int(columns.entry[row])]
+            name, kind, layer, _ = labels[columns.label[row]]
+            # JAX may name a collective after its function, as in psum.3.
+            if kind is Kind.COMMUNICATION or (
+                kind is Kind.COMPUTE and _instruction(name) == instruction
+            ):
+                opcode, columns.bytes[row], columns.group[row] = self.collectives[instruction]
+                pattern = classify.collective(opcode)
+                columns.label[row] = self.table.label(name, Kind.COMMUNICATION, layer, pattern)
 
     def _times_dispatch(self, columns: Columns, launched: Ints, marks: Marks) -> bool:
         """Return whether the marks end before their work, and no launch tells which that is.
@@ -294,6 +323,11 @@ def _add_plane(space: Space, message: Any) -> None:
         for metadata in (message.event_metadata, message.stat_metadata)
     )
     space.planes.append(plane)
+    if plane == "/host:metadata":
+        for stat in (stat for entry in message.event_metadata for stat in entry.value.stats):
+            with suppress(DecodeError):  # Not every statistic is a program.
+                for instruction, opcode, size, group in list_collectives(stat.bytes_value):
+                    space.collectives[instruction] = opcode, size, group
     for row in message.lines:
         name = decode_text(row.name)
         line = Line(
@@ -305,6 +339,13 @@ def _add_plane(space: Space, message: Any) -> None:
             duration = _round(event.duration_ps / 1000)
             text = events.get(event.metadata_id, f"event {event.metadata_id}")
             space.add(line, text, start, duration, stats)
+            if "hlo_op" in stats:
+                stat = next(s for s in event.stats if statistics.get(s.metadata_id) == "hlo_op")
+                space.instructions[space.entry] = decode_text(stat.str_value) or statistics.get(
+                    stat.ref_value, ""
+                )
+            elif name == "XLA Ops":
+                space.instructions[space.entry] = _instruction(text)
 
 
 def _round(duration: float) -> int:
@@ -387,13 +428,15 @@ def _classify(line: Line, name: str, is_xla: bool) -> tuple[Kind, Layer]:
         kind = Kind.MEMORY
     else:
         kind = (
-            Kind.COMMUNICATION if _COLLECTIVE.match(name) else classify.classify("kernel", name)[0]
+            Kind.COMMUNICATION if COLLECTIVE.match(name) else classify.classify("kernel", name)[0]
         )
     return kind, Layer.DEVICE if line.is_device else Layer.HOST
 
 
 def _host_kind(name: str) -> Kind:
     """Classify a host event. Operations are named NAME:TYPE or TYPE; others are internal."""
+    if name.startswith("end: "):  # XLA notes the completion of an operation.
+        return Kind.OTHER
     op = name.rpartition(":")[2] if ":" in name and "::" not in name else name
     if re.match(r"_(Host)?(Send|Recv)\b", op) or name.startswith("_Send input"):
         return Kind.MEMORY  # These also join a host to its own devices.
