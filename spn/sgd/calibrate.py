@@ -21,7 +21,7 @@ from spn.sgd.configuration import NEGLIGIBLE
 from spn.sgd.inputs import Files, Inputs, read_inputs
 from spn.sgd.prediction import format_time
 from spn.sgd.profile import PIPELINES, Profile, reduces_every_pass
-from spn.sgd.variation import list_loader_waits, separate_workers
+from spn.sgd.variation import find_loader, list_loader_waits, separate_workers
 from spn.sgd.workload import build_workload, has_other_traffic, other_communication
 from spn.traces.fitting import Fit, fit
 from spn.traces.fitting.clean import equal
@@ -105,6 +105,8 @@ class Calibration:
         """Yield warnings about unusual jobs that the parameters misrepresent."""
         if job.settings["accumulation"] > 1 and job.schedule and reduces_every_pass(job.schedule):
             yield "models reduce once per step, unlike the traced job: use spn predict"
+        if find_loader(job):
+            yield "waits for the data loader count as work, although it prefetches: use spn predict"
         if len(job.runs) > 1:
             slowest = max(build_workload(job, 1, has_barrier=False).slowdown) - 1
             if slowest > MAX_RANK_DIFFERENCE:

@@ -16,6 +16,7 @@ class Caveat(str):
     effect: float | None
 
     def __new__(cls, message: str, code: str = "W0800", effect: float | None = None) -> Self:
+        """Attach a code and an effect, if known, to a message."""
         caveat = super().__new__(cls, message)
         caveat.code = code
         caveat.effect = None if effect is None else float(effect)

@@ -91,9 +91,10 @@ def find_scheduled_steps(totals: Floats, steps: Sequence[Step]) -> Flags:
     numbers, index = np.unique([step.number for step in steps], return_inverse=True)
     scheduled = find_periodic_steps(_group_maxima(totals, index), numbers)
     scheduled |= np.isin(numbers, find_extra_work(steps))
-    fastest = -_group_maxima(-totals, index)
-    if _groups_differ(totals, index):
-        scheduled |= find_slow_steps(fastest) & (np.bincount(index) > 1)
+    if _groups_differ(totals, index):  # Steps in which three quarters of the ranks are slow.
+        ranks = np.bincount(index)
+        quartiles = totals[np.lexsort((totals, index))][np.cumsum(ranks) - ranks + ranks // 4]
+        scheduled |= find_slow_steps(quartiles) & (ranks > 1)
     return np.asarray(scheduled[index] & ~scheduled.all())
 
 
@@ -134,6 +135,11 @@ def separate_workers(
     if has_barrier:
         extra = _group_maxima(totals, numbers).mean()
         extra -= _group_maxima(totals[usual], numbers[usual]).mean()
+        if len(job.runs) > 1 and not usual.all():
+            pauses = _separate_ranks(times[~usual], workers[~usual], numbers[~usual], has_barrier)
+            delays = _match_quantiles(pauses.times.sum(axis=1) * np.mean(~usual), own.sum(axis=1))
+            own = add_to_operation(own, 0, delays)
+            extra -= expected_wait(delays, len(job.runs))
     slowdown = (slowdown * own.sum(axis=1).mean() + extra) / max(totals.mean(), NS)
     return Separated(_restore_means(own, means), slowdown.round(6))
 
@@ -169,6 +175,16 @@ def _remove_shared(times: Floats, index: Ints) -> Floats:
     own = times - shared[index]
     independent = expected_wait(own.sum(axis=1), len(totals) / len(slowest))
     return _restore_means(own * wait / max(independent, NS), times.mean(axis=0))
+
+
+def _match_quantiles(sample: Floats, totals: Floats) -> Floats:
+    """Return the deviations of a sample from its mean, at the quantile of each total.
+
+    Adding them to the totals adds the waits for the slowest worker, which are linear in quantiles.
+    """
+    levels = (totals.argsort().argsort() + 0.5) / len(totals)
+    matched = np.quantile(sample, levels, method="inverted_cdf")
+    return np.asarray(matched - matched.mean())
 
 
 def _spread_evenly(times: Floats, seconds: Floats) -> Floats:

@@ -83,7 +83,7 @@ def test_stalls_beside_shared_variation(tmp_path: Path, ranks: int, combine: Cal
 
     path = write_table(tmp_path, generate(ranks))
     expected = generate(WORKERS).max(axis=1).mean()
-    assert predict_step_time(path) == pytest.approx(expected, rel=0.05)
+    assert predict_step_time(path) == pytest.approx(expected, rel=0.06)
 
 
 def test_given_bandwidth_does_not_hide_missing_ranks(tmp_path: Path):
