@@ -30,7 +30,7 @@ from spn.lang.format import format_source
 from spn.sgd.inputs import Inputs, evaluate
 from spn.sgd.mechanism import Mechanism, Trait, find_mechanism
 from spn.sgd.profile import DEFAULT_BUCKET, Profile, reduces_every_pass, select_typical
-from spn.sgd.variants import fit_variation
+from spn.sgd.variation import fit_mixture
 from spn.sgd.workload import Table, Workload, build_workload, follow_schedule
 
 MAX_LAYERS = 32
@@ -522,21 +522,12 @@ def _describe_step(
 def _fit_distributions(workload: Workload) -> tuple[Distribution, Distribution]:
     """Return the distributions of a pass, with its phases, and of an update."""
     totals = workload.times.sum(axis=1)
-    step = _fit_mixture(totals)
+    step = fit_mixture(totals)
     if step.variance():
         step = Phases(total=step, examples=workload.times[totals > 0].clip(0))
-    return step, _fit_mixture(workload.updates)
+    return step, fit_mixture(workload.updates)
 
 
-def _fit_mixture(seconds: Floats) -> Distribution:
-    variants = fit_variation(seconds[:, None])
-    parts = []
-    for mean, variance in zip(variants.mean[0].clip(0), variants.variance[0], strict=True):
-        cv = round(math.sqrt(variance) / (mean or 1), 5)
-        parts.append(make_distribution("gamma", mean=float(f"{mean:.6g}"), cv=cv))
-    if len(parts) == 1:
-        return parts[0]
-    return Mixture(parts=tuple(zip(variants.frequency.tolist(), parts, strict=True)))
 
 
 def _describe_schedule(workload: Workload) -> dict[str, Table]:

@@ -7,6 +7,8 @@ import math
 import re
 from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import Literal
+from collections.abc import Sequence
 
 import numpy as np
 
@@ -23,16 +25,44 @@ _IPERF_UDP = re.compile(r"Datagrams|\d/\s*\d+ +\(\S+%\)")  # the column of lost 
 _IPERF_TOTAL = re.compile(r"\[\s*(SUM|\d+)\].*?([\d.]+) ([KMGT]?)(bits|Bytes)/sec.*receiver")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Link:
-    """Payload bandwidth (bytes/s) and latency per message (s, None if unknown) of a network."""
+Origin = Literal["measured", "estimated", "given", "fitted", "assumed"]
 
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Level:
+    """One level of a cluster's network: the links within a node, or those between nodes.
+
+    Attributes
+    ----------
+    size : int
+        Devices that took part in the measurement, or 0 if `bandwidth` is that of a single link.
+    per_node : int
+        Those of them that are known to share a node.
+    bandwidth : float
+        Payload bytes per second in large transfers.
+    latency : float or None
+        Seconds per message.
+    curve : tuple of (float, float)
+        Bytes and seconds of NCCL's all-reduce among `size` devices, in ascending order.
+    origin, source : str
+        How the figures were obtained, and from what.
+    warnings : tuple of str
+        Doubts about them.
+    """
+
+    size: int = 0
+    per_node: int = 1
     bandwidth: float
-    delay: float | None = None
+    latency: float | None = None
+    curve: tuple[tuple[float, float], ...] = ()
+    origin: Origin = "measured"
     source: str
-    within_node: bool = False
-    of_ring: bool = False  # measured by collectives over all devices, not between two nodes
     warnings: tuple[str, ...] = ()
+
+    @property
+    def is_local(self) -> bool:
+        """Whether all devices are known to be in one node."""
+        return self.size == self.per_node
 
 
 def collective_cost(pattern: str, workers: int) -> tuple[float, int]:
@@ -72,7 +102,16 @@ def fit_link(volumes: Floats, messages: Floats, seconds: Floats, source: str) ->
         if not 0 < delay < limit:
             return Link(bandwidth=weighted_rate(volumes, seconds, 0.5), source=source)
         bandwidth = weighted_rate(volumes[large], (seconds - messages * delay)[large], 0.5)
-    return Link(bandwidth=bandwidth, delay=delay, source=source)
+    return Link(bandwidth=bandwidth, latency=delay, source=source)
+
+
+def fit_curve(points: Sequence[Sequence[float]], ranks: int, source: str) -> Level:
+    """Describe a level by the bytes and seconds of all-reduces among `ranks` devices."""
+    sizes, seconds = np.transpose(points)
+    volume, messages = collective_cost("all_reduce", ranks)
+    level = fit_link(volume * sizes, np.full(len(sizes), messages), seconds, source)
+    curve = tuple((x, float(np.median(seconds[sizes == x]))) for x in np.unique(sizes).tolist())
+    return replace(level, size=ranks, curve=curve)
 
 
 def read_benchmark(path: str | Path) -> Link | None:
@@ -141,6 +180,8 @@ def _read_nccl_tests(text: str, columns: list[str], file: Path) -> Link:
         volume, messages = collective_cost("exchange", ranks)
     source = f"nccl-tests on {ranks} ranks in {file.name}"
     link = fit_link(size * volume, np.full(len(size), messages), microseconds * 1e-6, source)
+    if (volume, messages) == costs[0]:
+        link = fit_curve(list(zip(size, microseconds * 1e-6, strict=True)), ranks, source)
     warnings = [
         f"the times in {file.name} are too similar to separate latency from bandwidth, which may "
         "be higher: run nccl-tests with -b 8 -e 1G -f 2"
@@ -156,7 +197,7 @@ def _read_nccl_tests(text: str, columns: list[str], file: Path) -> Link:
             "collective and ranks, keep one"
         )
     return replace(
-        link, within_node=len(set(hosts.values())) == 1, of_ring=True, warnings=tuple(warnings)
+        link, size=ranks, per_node=ranks // len(set(hosts.values())), warnings=tuple(warnings)
     )
 
 

@@ -14,6 +14,9 @@ from typing import NamedTuple
 import numpy as np
 from scipy import special
 
+from spn.core.distributions.base import Distribution
+from spn.core.distributions.factory import distribution
+from spn.core.distributions.mixture import Mixture
 from spn.core.distributions.base import Floats
 from spn.sgd.profile import Profile
 from spn.sgd.slow_steps import find_extra_work, find_periodic_steps, find_slow_steps
@@ -27,6 +30,8 @@ STRAGGLER_LAG = 5  # median lags behind the fastest rank
 SAMPLES = 512  # least rows of a table of steps
 FEW_STEPS = 20  # too few to estimate the variance of a step to better than a third
 TAIL_STEPS = 5  # slowest steps, whose distances give the scale of the tail
+MAX_MISFIT = 0.01  # of a mixture's expected maxima, relative to its mean
+MAX_PARTS = 8  # of that mixture
 MIN_WINDOWS = 8  # disjoint runs of steps from which their distribution is estimated
 
 
@@ -138,7 +143,7 @@ def separate_workers(
         if len(job.runs) > 1 and not usual.all():
             pauses = _separate_ranks(times[~usual], workers[~usual], numbers[~usual], has_barrier)
             delays = _match_quantiles(pauses.times.sum(axis=1) * np.mean(~usual), own.sum(axis=1))
-            own = add_to_operation(own, 0, delays)
+            own = own * (1 + delays / own.sum(axis=1))[:, None]
             extra -= expected_wait(delays, len(job.runs))
     slowdown = (slowdown * own.sum(axis=1).mean() + extra) / max(totals.mean(), NS)
     return Separated(_restore_means(own, means), slowdown.round(6))
@@ -294,3 +299,28 @@ def _extend_sample(times: Floats) -> Floats:
     tail = -scale * np.log((np.arange(copies) + 0.5) / copies)
     rows[-copies:] *= 1 + (tail - tail.mean())[:, None] / totals[-1]
     return rows
+
+
+def fit_mixture(seconds: Floats) -> Distribution:
+    """Smooth a sample by a few gamma distributions that keep its expected maxima."""
+    ordered = np.sort(seconds)
+    levels = np.linspace(0, 1, len(ordered) + 1)
+    weights = np.mean([np.diff(levels**workers) for workers in (2, 8, 32, 128)], axis=0)
+
+    def fit_gamma(part: Ints) -> Distribution:
+        mean = ordered[part].mean()
+        cv = round(ordered[part].std() / (mean or 1), 5)
+        return distribution("gamma", mean=float(f"{mean:.6g}"), cv=cv)
+
+    def measure_misfit(part: Ints) -> float:
+        quantiles = fit_gamma(part).quantile((np.arange(len(part)) + 0.5) / len(part))
+        return float(abs(quantiles - ordered[part]) @ weights[part])
+
+    parts = [np.arange(len(ordered))]
+    while len(parts) < MAX_PARTS and sum(misfits := [*map(measure_misfit, parts)]) > MAX_MISFIT * ordered.mean():
+        worst = parts.pop(int(np.argmax(misfits)))
+        is_fast = ordered[worst] <= ordered[worst[[0, -1]]].mean()
+        parts += [worst[is_fast], worst[~is_fast]]
+    if len(parts) == 1:
+        return fit_gamma(parts[0])
+    return Mixture(parts=tuple((len(part) / len(ordered), fit_gamma(part)) for part in parts))
