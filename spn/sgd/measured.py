@@ -5,7 +5,8 @@ from __future__ import annotations
 import math
 import os
 import re
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
+from itertools import filterfalse
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -76,17 +77,7 @@ def read_runs(
     DataError
         If a column is missing, a value is invalid, or no row is usable (E0842).
     """
-    warnings: list[str] = []
-    try:
-        (_, header), *rows = list(
-            numbered_rows(
-                next(open_sources(Path(path))), lambda *texts: warnings.append(": ".join(texts))
-            )
-        ) or [(0, [])]
-    except DataError as error:
-        raise _error(
-            path, f"cannot be read: {error.diagnostics[0].message}", error.diagnostics[0].help
-        ) from None
+    header, rows, warnings = _read_rows(path)
     names = [*THROUGHPUT_COLUMNS[:-1], *TIME_COLUMNS, THROUGHPUT_COLUMNS[-1]]
     # Beside another column, `steps` is the length of the run.
     columns = [n for n in names[:-1] if n in header] or [n for n in names if n in header]
@@ -99,59 +90,83 @@ def read_runs(
     skipped = set()
     for line, cells in rows:
         row = dict(zip(header, cells, strict=False))
-        try:
-            workers = int(row["workers"])
-            rates = {
-                n: workers / (float(row[n]) * TIME_COLUMNS[n])
-                if n in TIME_COLUMNS
-                else float(row[n])
-                for n in columns
-                if row.get(n)
-            }
-        except (KeyError, ValueError, ZeroDivisionError):
-            workers, rates = 0, {}
-        if workers < 1 or not rates or not all(0 < x < math.inf for x in rates.values()):
-            raise _error(
-                path, f"must have positive numbers for workers and {columns[0]} in line {line}"
-            )
-        if UNITS.get(row.get("unit", "")) not in (
-            None,
-            round(1e9 * TIME_COLUMNS.get(columns[0], 0)),
-        ):
-            help = "remove that column, and name that of the times step_s or step_ms"
-            raise _error(path, f"has the unit {row['unit']} for {columns[0]} in line {line}", help)
+        workers, rate = _read_rate(path, line, row, columns)
         name = canonical_name(row.get("mechanism") or mechanisms[0])
         if name not in labels:
             skipped.add(name)
             continue
         params = tuple((n, v) for n, v in row.items() if v and n in parameters and n != "workers")
-        if max(rates.values()) > MAX_DISAGREEMENT * min(rates.values()):
-            listed = ", ".join(f"{n} gives {x:.4g}" for n, x in rates.items())
-            help = "keep one column; steps per second are summed over all workers"
-            raise _error(path, f"contradicts itself in line {line}: {listed} steps/s", help)
-        repeats.setdefault((labels[name], workers, params), []).append(next(iter(rates.values())))
+        repeats.setdefault((labels[name], workers, params), []).append(rate)
     if not repeats:
         raise _error(
             path, f"has no run of {', '.join(mechanisms)}, only of {', '.join(sorted(skipped))}"
         )
     warnings += [f"measured runs of {', '.join(sorted(skipped))} are not used"] if skipped else []
     unused = [n for n in header if n not in (*parameters, *names, "mechanism")]
-    closest = {n: _match_parameter(n, parameters) for n in unused if not _DESCRIPTIVE.fullmatch(n)}
-    warnings += [
-        f"column {column} of the measured runs is ignored: name it {name} to set that parameter"
-        for column, name in closest.items()
-        if name
-    ]
-    if others := [column for column, name in closest.items() if not name]:
-        warnings.append(
-            f"the measured runs have columns that are not parameters and are ignored: {', '.join(others)}"
-        )
+    warnings += _describe_unused(unused, parameters)
     if any(max(rates) > 1.15 * min(rates) for rates in repeats.values()):
         warnings.append(
             "measured runs that differ by over 15 % were averaged as repetitions: name what differs "
             "in a column such as bucket"
         )
     return [Run(*key, float(np.mean(rates))) for key, rates in repeats.items()], warnings
+
+
+def _read_rows(path: str | os.PathLike[str]) -> tuple[list[str], list[tuple[int, list[str]]], list[str]]:
+    """Return the header, the numbered rows, and warnings about the file."""
+    warnings: list[str] = []
+    try:
+        (_, header), *rows = list(
+            numbered_rows(
+                next(open_sources(Path(path))), lambda *texts: warnings.append(": ".join(texts))
+            )
+        ) or [(0, [])]
+    except DataError as error:
+        raise _error(
+            path, f"cannot be read: {error.diagnostics[0].message}", error.diagnostics[0].help
+        ) from None
+    return header, rows, warnings
+
+
+def _read_rate(path: str | os.PathLike[str], line: int, row: dict[str, str], columns: list[str]) -> tuple[int, float]:
+    """Return the workers of a run and their steps per second, on which all `columns` must agree."""
+    try:
+        workers = int(row["workers"])
+        rates = {
+            n: workers / (float(row[n]) * TIME_COLUMNS[n])
+            if n in TIME_COLUMNS
+            else float(row[n])
+            for n in columns
+            if row.get(n)
+        }
+    except (KeyError, ValueError, ZeroDivisionError):
+        workers, rates = 0, {}
+    if workers < 1 or not rates or not all(0 < x < math.inf for x in rates.values()):
+        raise _error(
+            path, f"must have positive numbers for workers and {columns[0]} in line {line}"
+        )
+    if UNITS.get(row.get("unit", "")) not in (
+        None,
+        round(1e9 * TIME_COLUMNS.get(columns[0], 0)),
+    ):
+        help = "remove that column, and name that of the times step_s or step_ms"
+        raise _error(path, f"has the unit {row['unit']} for {columns[0]} in line {line}", help)
+    if max(rates.values()) > MAX_DISAGREEMENT * min(rates.values()):
+        listed = ", ".join(f"{n} gives {x:.4g}" for n, x in rates.items())
+        help = "keep one column; steps per second are summed over all workers"
+        raise _error(path, f"contradicts itself in line {line}: {listed} steps/s", help)
+    return workers, next(iter(rates.values()))
+
+
+def _describe_unused(columns: list[str], parameters: Collection[str]) -> Iterator[str]:
+    others = []
+    for column in filterfalse(_DESCRIPTIVE.fullmatch, columns):
+        if name := _match_parameter(column, parameters):
+            yield f"column {column} of the measured runs is ignored: name it {name} to set that parameter"
+        else:
+            others.append(column)
+    if others:
+        yield f"the measured runs have columns that are not parameters and are ignored: {', '.join(others)}"
 
 
 def _match_parameter(column: str, parameters: Collection[str]) -> str | None:
