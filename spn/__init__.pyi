@@ -39,5 +39,6 @@ from .viz.output import save as save
 from .viz.plot import plot as plot
 
 __version__: str
+from .sgd.cluster import read_cluster as read_cluster
 from .sgd.predict import predict as predict
 from .sgd.reading.read import read_profile as read_profile

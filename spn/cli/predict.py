@@ -52,6 +52,9 @@ class Predict(TraceCommand):
         None
     )
     workers: Annotated[str | None, option("Numbers of workers: 1..64 or 2,4,8.", "LIST")] = None
+    cluster: Annotated[
+        str | None, option("A TOML file, or a preset such as h100-infiniband.", "NAME")
+    ] = None
     bandwidth: Annotated[str | None, option("Link rate of a node, such as 25Gbit/s.", "RATE")] = (
         None
     )
@@ -101,6 +104,7 @@ class Predict(TraceCommand):
             _check_output(path)
         options: dict[str, Any] = self.reader_options() | self.values(
             "mechanism",
+            "cluster",
             "bandwidth",
             "detail",
             "measured",

@@ -12,21 +12,22 @@ from spn.core.model import Parameter
 from spn.io.loading import list_own_declarations
 from spn.sgd.configuration import NEGLIGIBLE, Configuration
 from spn.sgd.inputs import Inputs
-from spn.sgd.prediction import Assumption, Origin, format_quantity, format_time
+from spn.sgd.network import Origin
+from spn.sgd.prediction import Assumption, format_quantity, format_time
 from spn.sgd.profile import Profile
 from spn.sgd.variation import list_loader_waits
-from spn.sgd.workload import other_communication
+from spn.sgd.workload import find_contention, other_communication
 
 ONE_LAYER = "the step is one layer; set -p layers=N to overlap it"
 _LISTED = (
     "compute", "update", "size", "bandwidth", "delay", "bucket", "bound", "period", "prefetch",
     "microbatches", "activation", "algorithm", "sharing", "order", "overlap", "backups", "needed",
-    "neighbours", "chunks", "deferred", "lifetime", "saving", "downtime", "loading", "interval",
+    "neighbours", "chunks", "deferred", "lifetime", "saving", "downtime", "restoring", "interval",
 )  # fmt: skip
 # These are listed unless they have the value at which they have no effect.
 _NEUTRAL = {
     "accumulation": 1, "compression": 1, "slowest": 1, "per_node": 1,
-    "unfairness": 0, "interference": 0, "slow_every": 0,
+    "unfairness": 0, "interference": 0, "slow_every": 0, "loading": 0,
 }  # fmt: skip
 
 
@@ -45,10 +46,9 @@ def list_assumptions(
     for name in dict.fromkeys([*_LISTED, *_list_unusual(parameters), *noted, *inputs.params]):
         if name in parameters:
             p = parameters[name]
-            value = inputs.per_node if name == "per_node" and name in inputs.params else p.value
-            text = p.word or format_quantity(float(value), p.dimension)
+            text = p.word or format_quantity(float(p.value), p.dimension)
             origin, note = origins.get(name, ("assumed", ""))
-            listed[name] = Assumption(name, p.word or float(value), text, origin, note)
+            listed[name] = Assumption(name, p.word or float(p.value), text, origin, note)
         elif name in inputs.params:
             text = str(inputs.params[name])
             listed[name] = Assumption(name, text, text, "given")
@@ -69,16 +69,16 @@ def list_assumptions(
         yield Assumption(name, value, text, "given" if is_given else "measured", note)
 
 
-def _find_origins(
-    inputs: Inputs, configurations: Sequence[Configuration]
-) -> dict[str, tuple[Origin, str]]:
+def _find_origins(inputs: Inputs, configurations: Sequence[Configuration]) -> dict[str, tuple[str]]:
     """Return the origin of each parameter that is not simply a default, and a note."""
     job = inputs.job
-    origins: dict[str, tuple[Origin, str]] = {}
+    origins: dict[str, tuple[str]] = {}
     if job:
         detected = set(job.settings).union(*(c.values for c in configurations))
         origins |= dict.fromkeys(detected, ("measured", ""))
         origins["compute"] = "measured", "per pass, with host gaps"
+        if job.size is None and "bucket" in job.settings:
+            origins["bucket"] = "estimated", "from the given size"
         if job.logged_workers:
             origins["compute"] = "measured", "the whole step, assumed to contain no communication"
     else:
@@ -86,7 +86,20 @@ def _find_origins(
         origins["layers"] = "assumed", "of equal time and size"
         if any("step" not in {*c.values, *list_own_declarations(c.file)} for c in configurations):
             origins["spread"] = "assumed", "coefficient of variation of compute"
-    origins |= {name: ("measured", source) for name, (_, source) in inputs.network().items()}
+    origins["sharing"] = "assumed", ""
+    origins["backend"] = "assumed", "gloo for a trace without a GPU"
+    for name in inputs.cluster.list_rates():
+        level = inputs.cluster.node if name.startswith("local_") else inputs.cluster.network
+        if level and (inputs.per_node > 1 or not name.startswith("local_")):
+            origins[name] = level.origin, level.source
+    if inputs.cluster.per_node > 1:
+        origins["per_node"] = "given" if inputs.cluster.name else "measured", ""
+    if inputs.cluster.contention is not None:
+        origins["contention"] = "given", inputs.cluster.name
+    elif any(c.values.get("contention") for c in configurations):
+        origins["contention"] = "assumed", "compute lost per overlap; mean of four GPU traces"
+        if job and find_contention(job) is not None:
+            origins["contention"] = "measured", "compute lost per overlap"
     for name in inputs.params:
         origins[name] = "given", "taken as the payload rate" if name == "bandwidth" else ""
     return origins
@@ -179,12 +192,10 @@ def _structural_assumptions(
         yield Assumption(
             "tensor sizes", "equal", "equal", "assumed", "record with record_shapes=True"
         )
-    for c in configurations:
-        if not c.tables and not inputs.coarse:
-            yield Assumption(
-                "detail",
-                "coarse",
-                "coarse",
-                "assumed",
-                f"for {c.mechanism} with {c.workers} workers",
-            )
+    tensors = len(job.steps[0].gradient_sizes)
+    layers = min(
+        (len(c.tables["layers"]["forward_time"]) for c in configurations if "layers" in c.tables),
+        default=tensors,
+    )
+    if layers < tensors:
+        yield Assumption("layers", layers, str(layers), "assumed", f"merged from {tensors} tensors")

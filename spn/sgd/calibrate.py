@@ -21,8 +21,8 @@ from spn.sgd.configuration import NEGLIGIBLE
 from spn.sgd.inputs import Inputs, read_inputs
 from spn.sgd.prediction import format_time
 from spn.sgd.profile import PIPELINES, Profile, reduces_every_pass
-from spn.sgd.variation import find_loader, list_loader_waits, separate_workers
 from spn.sgd.reading.read import Files
+from spn.sgd.variation import find_loader, list_loader_waits, separate_workers
 from spn.sgd.workload import build_workload, has_other_traffic, other_communication
 from spn.traces.fitting import Fit, fit
 from spn.traces.fitting.clean import equal
@@ -90,12 +90,10 @@ class Calibration:
         known = {*self.parameters, *self.given}
         missing = [name for name in ("compute", "size", "bandwidth") if name not in known]
         defaults = [f"not measured, so models keep their defaults: {', '.join(missing)}"]
-        job, link = self.inputs.job, self.inputs.links().get("")
+        job, link = self.inputs.job, self.inputs.cluster.network
         warnings = [*job.warnings, *self._check_summary(job)] if job else []
-        warnings += [
-            warning for benchmark in self.inputs.benchmarks for warning in benchmark.warnings
-        ]
-        if link in self.inputs.benchmarks and link and link.within_node:
+        warnings += self.inputs.cluster.warnings
+        if link and link.is_local:
             warnings.append(
                 f"{link.source} is within one machine, but all links get its rate: for several "
                 "machines, give -p per_node=N and the -p bandwidth between them"
@@ -118,13 +116,13 @@ class Calibration:
 
     def remarks(self) -> list[str]:
         """Return the warnings, and notes on what else :func:`spn.predict` takes from the inputs."""
-        job, link = self.inputs.job, self.inputs.links().get("")
+        job, link = self.inputs.job, self.inputs.cluster.network
         notes: dict[str, object] = {
             "bandwidth may have been measured within one machine": self.inputs.may_be_local()
-            and link not in self.inputs.benchmarks,
+            and not (link and link.is_local),
             "bandwidth is that of a ring over all devices: set per_node only for a single node": link
-            and link.of_ring
-            and not link.within_node
+            and link.size
+            and not link.is_local
             and "local_bandwidth" in self.parameters,
         }
         if job:
@@ -160,7 +158,7 @@ class Calibration:
             )
         yield from (
             f"// network: {link.source}"
-            for link in dict.fromkeys([*self.inputs.links().values(), *self.inputs.benchmarks])
+            for link in dict.fromkeys(self.inputs.cluster.levels.values())
         )
         yield from (f"// {remark}" for remark in self.remarks())
         for name, value in self.parameters.items():
@@ -178,7 +176,7 @@ class Calibration:
 
     def to_dict(self) -> dict[str, Any]:
         """Convert to JSON-compatible data in base units."""
-        link = self.inputs.links().get("")
+        link = self.inputs.cluster.network
         job = self.inputs.job
         return {
             "parameters": self.parameters,
@@ -187,7 +185,8 @@ class Calibration:
             },
             "steps": {"used": self.parameters.get(RECORDED_STEPS, 0)},
             "size": self.parameters.get("size"),
-            "link": link and {"capacity": link.bandwidth, "latency": link.delay, "of": link.source},
+            "link": link
+            and {"capacity": link.bandwidth, "latency": link.latency, "of": link.source},
             "problems": [asdict(problem) for problem in job.problems] if job else [],
             "notes": [remark.partition(": ")[2] for remark in self.remarks()],
         }
@@ -222,7 +221,7 @@ def calibrate(traces: Files, **options: Any) -> Calibration:
     >>> "compute" in calibration.settings()
     True
     """
-    inputs = read_inputs(traces, {}, **options)
+    inputs = read_inputs(traces, {"per_node": 1}, **options)
     job, parameters, distributions = inputs.job, {}, {}
     if job is not None:
         if job.mechanism in PIPELINES:
@@ -242,13 +241,7 @@ def calibrate(traces: Files, **options: Any) -> Calibration:
             if name in _PARAMETERS and (name != "accumulation" or job.shows_passes)
         }
         parameters |= ({"size": job.size} if job.size else {}) | {RECORDED_STEPS: len(times)}
-    parameters |= {name: value for name, (value, _) in inputs.network().items()}
-    parameters |= {
-        name: value
-        for name, (value, _) in Inputs(benchmarks=inputs.benchmarks, params={"per_node": 2})
-        .network()
-        .items()
-    }
+    parameters |= inputs.cluster.list_rates()
     return Calibration(parameters, distributions, inputs)
 
 

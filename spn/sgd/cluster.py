@@ -57,6 +57,14 @@ class Cluster:
         levels = {"local_": self.node, "": self.network}
         return {prefix: level for prefix, level in levels.items() if level}
 
+    def group_devices(self, tensor: int) -> Cluster:
+        """Return the cluster as one device of each tensor-parallel group sees it."""
+        sharing = min(tensor, self.per_node)  # exchanges that run side by side on a node's link
+        network = self.network
+        if network and sharing > 1:
+            network = replace(network, bandwidth=network.bandwidth / sharing)
+        return replace(self, per_node=self.per_node // sharing, network=network)
+
     def list_rates(self) -> dict[str, float]:
         """Return the known bandwidths and latencies as model parameters."""
         values = {}
@@ -74,7 +82,7 @@ class Cluster:
                 sizes, seconds = np.transpose(level.curve)
                 measured = fit_curve(level.curve, level.size, level.source)
                 startup = seconds - 2 * (1 - 1 / level.size) * sizes / measured.bandwidth
-                members = level.size if prefix else max(2, level.size / self.per_node)
+                members = level.size if prefix or level.is_local else level.size / level.per_node
                 startup = np.interp(CURVE_SIZES, sizes, startup) / math.ceil(math.log2(members))
                 table[f"{prefix}startup_time"] = startup.clip(1e-9).round(9).tolist()
         return table
@@ -104,23 +112,24 @@ def assemble_cluster(
         remote = remote or local
     if cluster.network is None:
         remote = remote or traced
-    if per_node == 1:
-        node = None
-        if local and local is not remote:
-            warnings.append(f"{local.source} is within one machine and is not used: give -p per_node=N")
-    elif node is None and remote and remote.bandwidth > DEFAULT_LOCAL_BANDWIDTH:
+    if per_node > 1 and node is None and remote and remote.bandwidth > DEFAULT_LOCAL_BANDWIDTH:
         node = Level(bandwidth=remote.bandwidth, origin="assumed", source="as between nodes")
     network = _convert_to_nodes(remote, per_node) if remote else cluster.network
     return replace(
-        cluster, per_node=per_node, node=node, network=network, warnings=(*cluster.warnings, *warnings)
+        cluster,
+        per_node=per_node,
+        node=node,
+        network=network,
+        warnings=(*cluster.warnings, *warnings),
     )
 
 
 def _convert_to_nodes(level: Level, per_node: int) -> Level:
     """Convert the figures of a ring over all devices to those of the links between nodes."""
     nodes = math.ceil(level.size / per_node)
-    if nodes < 2:
+    if nodes < 2 or level.is_local or per_node == level.per_node == 1:
         return level
+    level = replace(level, per_node=per_node)
     if level.latency:
         level = replace(level, latency=level.latency * (level.size - 1) / (nodes - 1))
     if level.curve and nodes == 2:  # NCCL's tree then sends the payload only once.
@@ -180,7 +189,9 @@ def _convert_fields(fields: Mapping[str, Any], name: str, base: Path) -> Cluster
         if network.size <= per_node:
             raise ValueError("the times in [network] must be of more devices than a node has")
         measured = _convert_to_nodes(network, per_node)
-        stated = {k: getattr(network, k) for k in ("bandwidth", "latency") if k in fields["network"]}
+        stated = {
+            k: getattr(network, k) for k in ("bandwidth", "latency") if k in fields["network"]
+        }
         network = replace(measured, **stated)
     return Cluster(
         name=name,
@@ -221,7 +232,10 @@ def _read_curve(times: object) -> list[tuple[float, float]]:
     if not isinstance(times, dict) or not times:
         raise ValueError('all_reduce must list times by size, as in 32MiB = "1.9 ms"')
     return [
-        (_convert(size, "all_reduce", "bytes in 1 B..1 TB"), _convert(time, size, "time in 1 ns..1 h"))
+        (
+            _convert(size, "all_reduce", "bytes in 1 B..1 TB"),
+            _convert(time, size, "time in 1 ns..1 h"),
+        )
         for size, time in times.items()
     ]
 

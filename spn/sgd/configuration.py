@@ -13,8 +13,7 @@ from pathlib import Path
 import numpy as np
 
 from spn.core.distributions.base import Distribution, Floats
-from spn.core.distributions.factory import distribution as make_distribution
-from spn.core.distributions.families import Deterministic, Mixture, Scaled
+from spn.core.distributions.families import Deterministic, Scaled
 from spn.core.distributions.phases import Phases
 from spn.core.errors import ModelError, make_error
 from spn.core.expr.nodes import exact
@@ -27,11 +26,19 @@ from spn.core.source import Source
 from spn.experiments.runner import Point
 from spn.io.loading import Setting, load, overridable_names, parse
 from spn.lang.format import format_source
-from spn.sgd.inputs import Inputs, evaluate
+from spn.sgd.cluster import CURVE_SIZES, assemble_cluster, parse_quantity
+from spn.sgd.inputs import Inputs
 from spn.sgd.mechanism import Mechanism, Trait, find_mechanism
 from spn.sgd.profile import DEFAULT_BUCKET, Profile, reduces_every_pass, select_typical
-from spn.sgd.variation import fit_mixture
-from spn.sgd.workload import Table, Workload, build_workload, follow_schedule
+from spn.sgd.variation import find_loader, fit_mixture
+from spn.sgd.workload import (
+    CONTENTION,
+    Table,
+    Workload,
+    build_workload,
+    choose_contention,
+    follow_schedule,
+)
 
 MAX_LAYERS = 32
 MAX_CACHED_WORKERS = 64
@@ -303,6 +310,8 @@ def configure(
     """
     inputs = replace(inputs, coarse=inputs.coarse or "layers" in inputs.params)
     job = inputs.job
+    if job and is_traced_bucket(job, inputs.params):
+        inputs = inputs.with_params({"bucket": job.settings["bucket"]})
     is_traced = follows_schedule(inputs, mechanism)
     model = find_mechanism(_TRACED if is_traced else mechanism)
     values = _choose_defaults(inputs, model)
@@ -310,7 +319,7 @@ def configure(
     period = 1.0
     slowest = 1.0
     if job is not None:
-        size = job.size or evaluate(inputs.params.get("size", 1), "size", "bytes")
+        size = job.size or parse_quantity(inputs.params.get("size", 1), "size", "bytes")
         values |= {"size": size, **job.settings}
         share = _update_share(inputs, job, find_mechanism(mechanism), workers)
         if is_traced:
@@ -335,8 +344,13 @@ def configure(
             slowest = float(workload.slowdown.max())
             if "slowdown" in model.parameters and not {"slowest", "slowdown"} & set(inputs.params):
                 tables["workers"] = {"slowdown": _assign_slowdowns(workload.slowdown, workers)}
-    if _is_measured_ring(inputs, model) and workers > inputs.per_node > 1:
-        inputs = inputs.with_params({"per_node": 1})  # its rate includes the links within nodes
+    if (
+        "curve_points" in model.parameters
+        and Trait.COLLECTIVES in model.traits
+        and (curves := inputs.cluster.tabulate_startup(inputs.params))
+    ):
+        tables["network"] = dict(curves)
+        values["curve_points"] = len(CURVE_SIZES)
     if "spread" in inputs.params:
         values.pop("step", None)
     omissions = tuple(_list_omissions(inputs, values, slowest, model.parameters))
@@ -359,19 +373,34 @@ def _follow_recording(
     """Return the recorded cycle, and the inputs with any given times converted to that cycle."""
     given = inputs.params
     if "update" in given and (recorded := _build_workload(job, 1).updates.mean()):
-        update_share = evaluate(given["update"], "update", "time") / float(recorded)
+        update_share = parse_quantity(given["update"], "update", "time") / float(recorded)
     bucket = None
-    if "bucket" in given:
-        all_gradients = evaluate(given.get("size", size), "size", "bytes")
-        bucket = evaluate(given["bucket"], "bucket", "bytes") / all_gradients
+    if "bucket" in given and not is_traced_bucket(job, given):
+        all_gradients = parse_quantity(given.get("size", size), "size", "bytes")
+        bucket = parse_quantity(given["bucket"], "bucket", "bytes") / all_gradients
     workload = _follow_schedule(job, size, bucket, update_share)
     return workload, inputs.with_params(_rescale_cycle(job, workload, given, update_share))
 
 
 def _choose_defaults(inputs: Inputs, mechanism: Mechanism) -> dict[str, Setting]:
     """Return the measured network, and replacements for the library's textbook defaults."""
-    values: dict[str, Setting] = {name: value for name, (value, _) in inputs.network().items()}
-    defaults = {}
+    job = inputs.job
+    cluster = inputs.cluster
+    values: dict[str, Setting] = {**cluster.list_rates()}
+    defaults: dict[str, Setting] = {}
+    if cluster.name or cluster.per_node > 1:
+        values["per_node"] = cluster.per_node
+        # A measurement over all devices already includes the links within nodes.
+        values["pipelined"] = bool(cluster.network and cluster.network.size)
+    if cluster.contention is not None:
+        values["contention"] = cluster.contention
+    elif mechanism.traits.isdisjoint({Trait.PIPELINE, Trait.LOCAL_STEPS}) and (job or cluster.name):
+        defaults["contention"] = choose_contention(job) if job else CONTENTION
+    if job and job.shows_passes and not job.steps[0].on_device and not cluster.name:
+        defaults["backend"] = "gloo"
+    if job and (loader := find_loader(job)):
+        passes = 1 if mechanism.name == _TRACED else job.settings["accumulation"]
+        values["loading"] = float(f"{loader.period / passes:.6g}")
     if Trait.SERVER in mechanism.traits:
         defaults["sharing"] = "tcp"
     if inputs.job is None:
@@ -379,15 +408,23 @@ def _choose_defaults(inputs: Inputs, mechanism: Mechanism) -> dict[str, Setting]
     return values | {n: v for n, v in defaults.items() if n not in mechanism.own_declarations}
 
 
-def _is_measured_ring(inputs: Inputs, mechanism: Mechanism) -> bool:
-    """Return whether the bandwidth is that of a ring over all devices, and the model has one too."""
-    link = inputs.links().get("")
-    has_blocks = (
-        Trait.PIPELINE in mechanism.traits
-        or "shards" in mechanism.parameters & inputs.params.keys()
-    )
-    is_flat = Trait.COLLECTIVES in mechanism.traits and not has_blocks
-    return bool(is_flat and link and link.of_ring and "bandwidth" not in inputs.params)
+def is_traced_bucket(job: Profile, given: Mapping[str, Setting]) -> bool:
+    """Return whether a given bucket size would produce the buckets that the trace shows.
+
+    A trace shows their bytes, which exceed the limit by a part of their last tensor.
+    """
+    if "bucket" not in given or "bucket" not in job.settings or job.schedule is None:
+        return False
+    traced = job.settings["bucket"]
+    tensors = select_typical(job.steps)[0].gradient_sizes.clip(0)
+    least = traced / 2
+    if tensors.any():
+        buckets = job.schedule.payloads[job.schedule.is_gradient] / job.settings.get(
+            "compression", 1
+        )
+        last = abs(np.cumsum(tensors) - np.cumsum(buckets)[:, None]).argmin(axis=1)
+        least = min(0.95 * traced, (buckets - tensors[last]).max())
+    return bool(least < parse_quantity(given["bucket"], "bucket", "bytes") <= 1.05 * traced)
 
 
 def _list_omissions(
@@ -403,6 +440,7 @@ def _list_omissions(
         and float(str(values["update"])) > NEGLIGIBLE * job.step_time,
         "size": job and job.size,
         "compression": values.get("compression", 1) != 1,
+        "loading": values.get("loading"),
         "bandwidth": values.get("bandwidth"),
         "delay": values.get("delay"),
     }
@@ -430,6 +468,8 @@ def follows_schedule(inputs: Inputs, mechanism: str) -> bool:
     tensors = {len(cycle[0].gradient_sizes) for cycle in schedule.cycles}
     if schedule.buckets.any() and len(tensors) == 1 and 0 not in tensors and not repeated:
         unsupported -= {"bucket"}
+    if is_traced_bucket(job, inputs.params):
+        unsupported -= {"bucket"}
     if unsupported & set(inputs.params):
         return False
     standard = schedule.is_gradient if mechanism == "local-sgd" else schedule.buckets
@@ -447,7 +487,7 @@ def _update_share(inputs: Inputs, job: Profile, mechanism: Mechanism, workers: i
     if Trait.SHARDED_OPTIMIZER not in mechanism.traits:
         return traced_shards
     if "shards" in mechanism.parameters & inputs.params.keys():
-        return traced_shards / max(1, evaluate(inputs.params["shards"], "shards", "count"))
+        return traced_shards / max(1, parse_quantity(inputs.params["shards"], "shards", "count"))
     return traced_shards / workers
 
 
@@ -464,7 +504,7 @@ def _rescale_cycle(
         "update": update_share * float(recorded.updates.mean()),
     }
     counts = {"compute": job.settings["accumulation"], "update": 1}
-    change = sum(counts[n] * (evaluate(params[n], n, "time") - means[n]) for n in names)
+    change = sum(counts[n] * (parse_quantity(params[n], n, "time") - means[n]) for n in names)
     seconds = cycle.times.sum(axis=1).mean() + change * float(cycle.settings["steps_per_cycle"])
     return {"compute": max(seconds, 1e-9), "update": 0}
 
@@ -474,11 +514,13 @@ def _choose_resolution(
 ) -> tuple[int, float | None]:
     """Return the most layers that a model should have, and the relative size of its buckets."""
     traits = mechanism.traits
-    size = max(1.0, evaluate(values["size"], "size", "bytes"))
+    size = max(1.0, parse_quantity(values["size"], "size", "bytes"))
     if Trait.PIPELINE in traits:
         return MAX_PIPELINE_LAYERS, None
     if Trait.BUCKETS in traits:
-        return MAX_LAYERS, evaluate(values.get("bucket", DEFAULT_BUCKET), "bucket", "bytes") / size
+        return MAX_LAYERS, parse_quantity(
+            values.get("bucket", DEFAULT_BUCKET), "bucket", "bytes"
+        ) / size
     if Trait.COLLECTIVES in traits and Trait.LOCAL_STEPS not in traits:
         return MAX_LAYERS, None
     if Trait.SERVER not in traits and mechanism.is_bundled:
@@ -486,8 +528,8 @@ def _choose_resolution(
     if workers * MAX_SERVER_LAYERS <= MAX_SERVER_SIZE:
         return MAX_SERVER_LAYERS, None
     # Layers let computation and transfers overlap, which saves at most the shorter of the two.
-    rate = evaluate(values.get("bandwidth", DEFAULT_BANDWIDTH), "bandwidth", "bytes/s")
-    rate *= evaluate(values.get("shards", 1), "shards", "count")
+    rate = parse_quantity(values.get("bandwidth", DEFAULT_BANDWIDTH), "bandwidth", "bytes/s")
+    rate *= parse_quantity(values.get("shards", 1), "shards", "count")
     times = job.steps[0].local, 2 * workers * size / max(rate, 1.0)
     useful = int(min(times) / sum(times) / OVERLAP_PER_LAYER)
     return max(1, min(useful, MAX_SERVER_SIZE // workers)), None
@@ -510,7 +552,7 @@ def _describe_step(
         step = step.total
     for name, distribution in (("step", step), ("apply", apply)):
         parameter = _MEANS[name]
-        mean = evaluate(inputs.params.get(parameter, values[parameter]), parameter, "time")
+        mean = parse_quantity(inputs.params.get(parameter, values[parameter]), parameter, "time")
         if mean > 0 and distribution.variance() > 0:
             values[name] = Scaled(distribution=distribution, by=mean / distribution.mean())
         else:
@@ -526,8 +568,6 @@ def _fit_distributions(workload: Workload) -> tuple[Distribution, Distribution]:
     if step.variance():
         step = Phases(total=step, examples=workload.times[totals > 0].clip(0))
     return step, fit_mixture(workload.updates)
-
-
 
 
 def _describe_schedule(workload: Workload) -> dict[str, Table]:
@@ -583,12 +623,13 @@ def _count_steps_per_exchange(
     steps = 1.0
     if "accumulation" in mechanism.parameters and Trait.SHARDED_PARAMETERS not in mechanism.traits:
         steps = (
-            evaluate(values["accumulation"], "accumulation", "count") / job.settings["accumulation"]
+            parse_quantity(values["accumulation"], "accumulation", "count")
+            / job.settings["accumulation"]
         )
     if Trait.LOCAL_STEPS in mechanism.traits and "period" in mechanism.parameters:
         defaults = {p.name: float(p.value) for p in _load_model(mechanism.file).parameters}
         period = values.get("period", defaults["period"])
-        steps *= evaluate(period, "period", "count")
+        steps *= parse_quantity(period, "period", "count")
     return steps
 
 
@@ -614,4 +655,5 @@ def as_traced(inputs: Inputs, job: Profile) -> Inputs:
     if job.link is None:
         missing |= {"bandwidth", "delay"} if job.size or "size" in inputs.params else set()
     params = {name: value for name, value in inputs.params.items() if name in missing}
-    return replace(inputs, params=params, benchmarks=() if job.link else inputs.benchmarks)
+    cluster = assemble_cluster(None, job.link, (), 1) if job.link else inputs.cluster
+    return replace(inputs, params=params, cluster=cluster)

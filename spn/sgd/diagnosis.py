@@ -7,7 +7,6 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from pathlib import Path
 from typing import NamedTuple
 
 import numpy as np
@@ -30,13 +29,15 @@ from spn.sgd.configuration import (
 )
 from spn.sgd.inputs import Inputs
 from spn.sgd.mechanism import Trait, find_mechanism
-from spn.sgd.prediction import Breakdown, Change, format_quantity
+from spn.sgd.plan import MAX_TRIAL_FIRINGS, Plan, list_throughputs, try_plans
+from spn.sgd.prediction import Breakdown, Change, Prediction, format_quantity
 from spn.sgd.profile import PIPELINES, Profile
+from spn.sgd.variation import list_loader_waits
 from spn.sgd.workload import has_other_traffic
 from spn.simulation.timeline import record_activities, step_transitions
 
-Solve = Callable[[Sequence[Configuration]], Floats]  # returns worker steps per second
-Simulate = Callable[[Sequence[Configuration]], list[Result | None]]  # None if invalid
+Simulate = Callable[[Sequence[Plan]], list[Result | None]]  # None if invalid
+ADVICE_EFFORT = 16  # firings for a change, relative to a trial or to the longest predicted run
 INSTANT = {
     "bandwidth": 1e18,
     "local_bandwidth": 1e18,
@@ -64,83 +65,143 @@ def local_time(values: Mapping[str, float]) -> float:
     return work / get("steps_per_cycle", 1) / get("stages", 1)
 
 
-def break_down(
-    inputs: Inputs, cases: Sequence[tuple[str, int, Result]], solve: Solve, context: Context
-) -> tuple[Breakdown, ...]:
-    """Split the step of each (mechanism, workers, result) by comparison with an instant network."""
-    instant, sampled = [], []
-    for mechanism, workers, _ in cases:
-        # A server's workers interact within a step only through transfers.
-        has_server = Trait.SERVER in find_mechanism(mechanism).traits
-        simplified = replace(inputs, coarse=inputs.coarse or has_server)
-        instant.append(configure(simplified.with_params(INSTANT), mechanism, workers))
-        sampled.append(None if workers > MAX_UNFOLDED else configure(inputs, mechanism, workers))
-    apply = context.executor.map if isinstance(context.executor, LocalPool) else map
-    means = [result["step_time"] for *_, result in cases]
-    sample = partial(_sample_in_time, seed=context.seed or 0, seconds=budget.remaining() / 2)
-    samples = apply(sample, sampled, means)
-    return tuple(
-        _split_step(inputs, *case, throughput, times, solve)
-        for case, throughput, times in zip(cases, solve(instant), samples, strict=True)
+def explain_prediction(
+    inputs: Inputs, prediction: Prediction, results: Mapping[Plan, Result], context: Context
+) -> Prediction:
+    """Add where the time goes with the most workers, and which changes would help."""
+    longest = max(result.details.get("firings", 0) for result in results.values())
+    max_firings = ADVICE_EFFORT * max(MAX_TRIAL_FIRINGS, longest)
+    simulate = partial(try_plans, inputs, context=context, max_firings=max_firings)
+    predicted = dict(
+        zip(results, (row.result for row in prediction.rows if row.result), strict=True)
     )
+    last = {plan.mechanism: plan for plan in results}.values()
+    cases = {p: predicted[p] for p in last if not math.isnan(predicted[p]["efficiency"])}
+    try:
+        with budget.limit(None):  # turns the deadline into an error here
+            prediction = replace(
+                prediction, breakdowns=break_down(inputs, cases, simulate, context)
+            )
+            trials = _try_changes(inputs, prediction.focus, results, simulate)
+            changes, unconverged = select_changes(trials)
+    except budget.TimeLimitError:
+        return replace(
+            prediction, notes=(*prediction.notes, "no time was left to look for improvements")
+        )
+    notes = prediction.notes
+    if unconverged:
+        notes += (
+            f"the advice omits changes whose runs did not converge: {'; '.join(unconverged)}",
+        )
+    return replace(prediction, changes=changes, notes=notes)
+
+
+def _try_changes(
+    inputs: Inputs, focus: Configuration, results: Mapping[Plan, Result], simulate: Simulate
+) -> Iterator[Trial]:
+    job = inputs.job
+    known = {plan.mechanism: r for plan, r in results.items() if plan.workers == focus.workers}
+    result = known[focus.mechanism]
+    traits = find_mechanism(focus.mechanism).traits
+    lacks_size = job and job.size is None and "size" not in inputs.params
+    if focus.workers == 1 or not result.converged or not traits or lacks_size:
+        return
+    values = parameter_values(result)
+    if job and "bucket" in job.settings and Trait.BUCKETS in traits:
+        values.setdefault("bucket", job.settings["bucket"])
+    yield from try_parameters(inputs, focus, values, result, simulate)
+    yield from try_mechanisms(inputs, focus, known, simulate)
+
+
+def break_down(
+    inputs: Inputs, cases: Mapping[Plan, Result], simulate: Simulate, context: Context
+) -> tuple[Breakdown, ...]:
+    """Split the step of each plan by comparison with an instant network and data loader."""
+    instant = []
+    for plan in cases:
+        # A server's workers interact within a step only through transfers.
+        has_server = Trait.SERVER in find_mechanism(plan.mechanism).traits
+        instant.append(replace(plan.with_params(INSTANT | {"loading": 0}), coarse=has_server))
+    sampled = [None if plan.workers > MAX_UNFOLDED else plan.configure(inputs) for plan in cases]
+    apply = context.executor.map if isinstance(context.executor, LocalPool) else map
+    sample = partial(_sample_in_time, seed=context.seed or 0, seconds=budget.remaining() / 2)
+    samples = apply(sample, sampled, [result["step_time"] for result in cases.values()])
+    # The model has spread such slow steps over all others, so it lacks their percentiles.
+    is_levelled = inputs.job and _has_shared_variation(inputs.job)
+    breakdowns = []
+    for plan, rate, times in zip(cases, list_throughputs(simulate(instant)), samples, strict=True):
+        parts, bottleneck = _split_step(inputs, plan, cases[plan], plan.workers / rate, simulate)
+        size = 0 if is_levelled else len(times)
+        breakdowns.append(
+            Breakdown(
+                mechanism=plan.mechanism,
+                workers=plan.workers,
+                median=float(np.median(times)) if size else math.nan,
+                p99=float(np.quantile(times, 0.99)) if size >= 200 else math.nan,
+                parts=parts,
+                bottleneck=bottleneck,
+            )
+        )
+    return tuple(breakdowns)
 
 
 def _split_step(
-    inputs: Inputs,
-    mechanism: str,
-    workers: int,
-    result: Result,
-    instant: float,
-    times: Floats,
-    solve: Solve,
-) -> Breakdown:
-    job, step_time, declared = inputs.job, result["step_time"], find_mechanism(mechanism).parameters
+    inputs: Inputs, plan: Plan, result: Result, instant: float, simulate: Simulate
+) -> tuple[dict[str, float], str]:
+    """Return the parts of a step and its bottleneck, given its time on an `instant` network."""
+    step_time = result["step_time"]
     local = step_time * result["efficiency"]
-    means = find_own_means(inputs, mechanism, workers)
+    means = find_own_means(inputs, plan.mechanism, plan.workers)
+    values = parameter_values(result) | means
 
-    def solve_network(compute: float) -> float:
-        """Return the step time with hardly any computation."""
+    def time_step(changes: dict[str, Setting]) -> float:
+        results = simulate([plan.with_params(changes | {"loading": 0})])
+        return float(plan.workers / list_throughputs(results)[0])
+
+    def time_network(compute: float) -> float:
         work: dict[str, Setting] = {"compute": compute, "update": 0}
         work |= {"step": f"det({compute:.12g} s)", "apply": "det(0 s)"} if means else {}
-        return float(workers / solve([configure(inputs.with_params(work), mechanism, workers)])[0])
+        return time_step(work)
 
-    coordinated = min(step_time, max(local, workers / instant))
+    parts = {"compute": local}
+    if job := inputs.job:
+        waits = list_loader_waits(job, job.steps).sum()
+        idle = (sum(s.idle for s in job.steps) - waits) / (sum(s.local for s in job.steps) - waits)
+        if idle > 1e-6:
+            parts = {"compute": local * (1 - idle), "host and input": local * idle}
+    if values.get("loading"):
+        parts["data loader"] = max(0.0, step_time - time_step({}))
+        step_time -= parts["data loader"]
+    network = step_time - min(step_time, max(local, instant))
     # The difference of two simulations cannot resolve a transfer that is shorter than their error,
     # but the network adds at most the time that it takes alone.
-    difference = abs(step_time - workers / instant)
-    if 0 < difference < step_time * RESOLUTION:
-        network = np.fmin(difference, solve_network(local * 1e-9))
-        coordinated = (
-            max(local, step_time - float(network)) if network < difference else coordinated
-        )
-    idle = sum(s.idle for s in job.steps) / sum(s.local for s in job.steps) if job else 0.0
-    parts = {"compute": local * (1 - idle)} | ({"host and input": local * idle} if idle else {})
-    parts |= {"waiting": coordinated - local, "network": step_time - coordinated}
+    difference = abs(step_time - instant)
+    if (
+        0 < difference < step_time * RESOLUTION
+        and (alone := time_network(local * 1e-9)) < difference
+    ):
+        network = min(alone, step_time - local)
+    parts |= {"waiting": max(0.0, step_time - network - local), "network": network}
+    if parts.get("data loader", 0) > MIN_GAIN * step_time:
+        return parts, "data loader"
     # Once transfers outlast the computation that hides them, all of their time counts.
     demands = dict(parts)
-    if parts["network"] > step_time / 10:
-        if "link_load" in result.measures:
-            link_time = step_time * result["link_load"]
-        else:
-            link_time = solve_network(local / 100)
-        demands["network"] = max(parts["network"], link_time)
-    bottleneck = max(demands, key=demands.__getitem__)
-    names = {"waiting": "pipeline bubble" if "stages" in declared else "stragglers"}
-    if "sharing" in declared:
+    if network > step_time / 10:
+        load = result.measures.get("link_load")
+        demands["network"] = max(
+            network, step_time * load.value if load else time_network(local / 100)
+        )
+    traits = find_mechanism(plan.mechanism).traits
+    names = {"waiting": "pipeline bubble" if Trait.PIPELINE in traits else "stragglers"}
+    if Trait.SERVER in traits:
         names["network"] = "server link"
-        update = (parameter_values(result) | means)["update"]
-        if mechanism != "sync-ps" and workers * update > coordinated / 2:
+        if (
+            Trait.BARRIER not in traits
+            and plan.workers * values["update"] > (step_time - network) / 2
+        ):
             names["waiting"] = "server update"
-    if job and _has_shared_variation(job):
-        times = times[:0]  # The model has spread the slow steps over all others.
-    return Breakdown(
-        mechanism=mechanism,
-        workers=workers,
-        median=float(np.median(times)) if len(times) else math.nan,
-        p99=float(np.quantile(times, 0.99)) if len(times) >= 200 else math.nan,
-        parts=parts,
-        bottleneck=names.get(bottleneck, bottleneck),
-    )
+    bottleneck = max(demands, key=demands.__getitem__)
+    return parts, names.get(bottleneck, bottleneck)
 
 
 def _has_shared_variation(job: Profile) -> bool:
@@ -199,23 +260,17 @@ def try_parameters(
     simulate: Simulate,
 ) -> Iterator[Trial]:
     """Try common changes one at a time. `focus` has the parameter `values` and the `result`."""
-    mechanism = focus.mechanism
-    workers = focus.workers
+    base = Plan(focus.mechanism, focus.workers)
     candidates = list(_candidates(inputs, values))
-    # A ring that was measured over all devices stays flat if its bandwidth changes.
-    kept = {"bandwidth": {n: v for n, v in focus.values.items() if n == "per_node"}}
-    configurations = [
-        configure(inputs.with_params({n: v} | kept.get(n, {})), mechanism, workers)
-        for n, v, _, _ in candidates
-    ]
-    baselines: dict[Path, Result | None] = {focus.file: result}
-    outcomes = zip(candidates, configurations, simulate(configurations), strict=True)
-    for (name, _, description, cost), changed, after in outcomes:
-        # Compare like with like if the change drops the recorded schedule.
-        if changed.file not in baselines:
-            unchanged = configure(inputs.with_params({name: values[name]}), mechanism, workers)
-            (baselines[changed.file],) = simulate([unchanged])
-        yield Trial(name, description, cost, baselines[changed.file], after)
+    plans = [base.with_params({name: value}) for name, value, _, _ in candidates]
+    for (name, _, description, cost), plan, after in zip(
+        candidates, plans, simulate(plans), strict=True
+    ):
+        before: Result | None = result
+        # Compare like with like if the change drops the recorded schedule, as an `apply` does.
+        if plan.configure(inputs).file != focus.file:
+            (before,) = simulate([base.with_params({"apply": "det(update)"})])
+        yield Trial(name, description, cost, before, after)
 
 
 def try_mechanisms(
@@ -236,7 +291,7 @@ def try_mechanisms(
         changed = configure(inputs, other, focus.workers)
         unequal = find_unequal_inputs(inputs, (mechanism, other), focus.workers)
         if changed.omissions == focus.omissions and not unequal:
-            comparable[other] = changed
+            comparable[other] = Plan(other, focus.workers)
     missing = {name: changed for name, changed in comparable.items() if name not in known}
     results = dict(zip(missing, simulate([*missing.values()]), strict=True)) | dict(known)
     for other in comparable:
@@ -264,6 +319,8 @@ def select_changes(trials: Iterable[Trial]) -> tuple[tuple[Change, ...], list[st
 def _candidates(
     inputs: Inputs, values: Mapping[str, float]
 ) -> Iterator[tuple[str, Setting, str, str]]:
+    if values.get("loading"):
+        yield "loading", 0, "speed up the data loader until it keeps up", ""
     if "bandwidth" in values:
         doubled = 2 * values["bandwidth"]
         yield (

@@ -52,25 +52,27 @@ def find_caveats(
 def _check_network(
     inputs: Inputs, assumed: Mapping[str, str], workers: int, exposed: float
 ) -> Iterator[Caveat]:
-    if "bandwidth" in assumed and "size" not in assumed and workers > 1:
+    if "bandwidth" in assumed and "size" not in assumed and workers > inputs.per_node:
         message = (
             "the network was not measured, and the intervals hold only if it has "
-            f"{assumed['bandwidth']}: give --bandwidth, or add the output of nccl-tests or iperf3"
+            f"{assumed['bandwidth']}: give --cluster or --bandwidth, or add the output of nccl-tests or iperf3"
         )
         yield Caveat(message, "W0803", exposed)
-    links = inputs.links()
-    for benchmark in inputs.benchmarks:
-        if benchmark in links.values():
-            yield from (Caveat(message, "W0803") for message in benchmark.warnings)
-        else:
-            yield Caveat(
-                f"{benchmark.source} is within one machine and is not used: give -p per_node=N"
-            )
+    cluster = inputs.cluster
+    yield from (Caveat(message, "W0803") for message in cluster.warnings)
+    if (
+        cluster.node
+        and cluster.node is not cluster.network
+        and inputs.per_node == 1
+        and not cluster.name
+    ):
+        message = f"{cluster.node.source} is within one machine and is not used: give -p per_node=N"
+        yield Caveat(message, "W0803")
     traced = inputs.job.workers if inputs.job else 1
     if inputs.may_be_local() and "bandwidth" not in inputs.params and workers > traced:
         message = (
             "added workers get links as fast as the measured ones; if those were within one "
-            "machine, give -p per_node=N and the --bandwidth between machines"
+            "machine, give --cluster, or -p per_node=N and the --bandwidth between machines"
         )
         yield Caveat(message, "W0803")
 

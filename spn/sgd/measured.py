@@ -6,8 +6,8 @@ import math
 import os
 import re
 from collections.abc import Callable, Collection, Iterator, Sequence
-from itertools import filterfalse
 from dataclasses import dataclass
+from itertools import filterfalse
 from pathlib import Path
 
 import numpy as np
@@ -15,6 +15,7 @@ import numpy as np
 from spn.core.distributions.base import Floats
 from spn.core.errors import DataError, SpnError, closest_match, make_error
 from spn.sgd.mechanism import canonical_name
+from spn.sgd.plan import Plan
 from spn.traces.files import open_sources
 from spn.traces.labels import UNITS
 from spn.traces.readers.csv_rows import numbered_rows
@@ -51,6 +52,11 @@ class Run:
     params: tuple[tuple[str, str], ...]
     value: float
     is_comparable: bool = True  # whether the prediction has the same parameter values
+
+    @property
+    def plan(self) -> Plan:
+        """What was run."""
+        return Plan(self.mechanism, self.workers, self.params)
 
 
 def read_runs(
@@ -112,7 +118,9 @@ def read_runs(
     return [Run(*key, float(np.mean(rates))) for key, rates in repeats.items()], warnings
 
 
-def _read_rows(path: str | os.PathLike[str]) -> tuple[list[str], list[tuple[int, list[str]]], list[str]]:
+def _read_rows(
+    path: str | os.PathLike[str],
+) -> tuple[list[str], list[tuple[int, list[str]]], list[str]]:
     """Return the header, the numbered rows, and warnings about the file."""
     warnings: list[str] = []
     try:
@@ -128,14 +136,14 @@ def _read_rows(path: str | os.PathLike[str]) -> tuple[list[str], list[tuple[int,
     return header, rows, warnings
 
 
-def _read_rate(path: str | os.PathLike[str], line: int, row: dict[str, str], columns: list[str]) -> tuple[int, float]:
+def _read_rate(
+    path: str | os.PathLike[str], line: int, row: dict[str, str], columns: list[str]
+) -> tuple[int, float]:
     """Return the workers of a run and their steps per second, on which all `columns` must agree."""
     try:
         workers = int(row["workers"])
         rates = {
-            n: workers / (float(row[n]) * TIME_COLUMNS[n])
-            if n in TIME_COLUMNS
-            else float(row[n])
+            n: workers / (float(row[n]) * TIME_COLUMNS[n]) if n in TIME_COLUMNS else float(row[n])
             for n in columns
             if row.get(n)
         }

@@ -5,10 +5,10 @@ from __future__ import annotations
 import json
 import math
 import re
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Literal
-from collections.abc import Sequence
 
 import numpy as np
 
@@ -86,7 +86,7 @@ def weighted_rate(volumes: Floats, seconds: Floats, level: float) -> float:
     return float(rates[order][np.searchsorted(np.cumsum(volumes[order]), level * volumes.sum())])
 
 
-def fit_link(volumes: Floats, messages: Floats, seconds: Floats, source: str) -> Link:
+def fit_link(volumes: Floats, messages: Floats, seconds: Floats, source: str) -> Level:
     """Fit ``seconds = messages * delay + volumes / bandwidth`` to transfers without waiting.
 
     The smallest transfers determine the delay and the largest the bandwidth. Both are medians, so
@@ -95,14 +95,14 @@ def fit_link(volumes: Floats, messages: Floats, seconds: Floats, source: str) ->
     bandwidth, sizes = weighted_rate(volumes, seconds, 0.5), volumes / messages
     small, large = sizes <= np.quantile(sizes, 0.25), sizes > sizes.max() / 2
     if sizes[small].max() > sizes.max() / 4:
-        return Link(bandwidth=bandwidth, source=source)
+        return Level(bandwidth=bandwidth, source=source)
     limit = float((seconds / messages)[large].min())
     for _ in range(30):  # each round divides the error by at least 2
         delay = float(np.median(((seconds - volumes / bandwidth) / messages)[small]))
         if not 0 < delay < limit:
-            return Link(bandwidth=weighted_rate(volumes, seconds, 0.5), source=source)
+            return Level(bandwidth=weighted_rate(volumes, seconds, 0.5), source=source)
         bandwidth = weighted_rate(volumes[large], (seconds - messages * delay)[large], 0.5)
-    return Link(bandwidth=bandwidth, latency=delay, source=source)
+    return Level(bandwidth=bandwidth, latency=delay, source=source)
 
 
 def fit_curve(points: Sequence[Sequence[float]], ranks: int, source: str) -> Level:
@@ -114,7 +114,7 @@ def fit_curve(points: Sequence[Sequence[float]], ranks: int, source: str) -> Lev
     return replace(level, size=ranks, curve=curve)
 
 
-def read_benchmark(path: str | Path) -> Link | None:
+def read_benchmark(path: str | Path) -> Level | None:
     """Read the output of nccl-tests or iperf3.
 
     Parameters
@@ -124,7 +124,7 @@ def read_benchmark(path: str | Path) -> Link | None:
 
     Returns
     -------
-    Link or None
+    Level or None
         None if the file is something else.
 
     Raises
@@ -150,7 +150,7 @@ def read_benchmark(path: str | Path) -> Link | None:
     return _read_iperf_text(text, file) if re.search(r"ID\].*Interval\s+Transfer", text) else None
 
 
-def _read_nccl_tests(text: str, columns: list[str], file: Path) -> Link:
+def _read_nccl_tests(text: str, columns: list[str], file: Path) -> Level:
     listed = _NCCL_RANK.findall(text)
     hosts = {rank: host for rank, group, host in listed if group == listed[0][1]}
     groups = len({group for _, group, _ in listed})
@@ -201,7 +201,7 @@ def _read_nccl_tests(text: str, columns: list[str], file: Path) -> Link:
     )
 
 
-def _read_iperf_json(text: str, file: Path) -> Link:
+def _read_iperf_json(text: str, file: Path) -> Level:
     try:
         report = json.loads(text)
         udp = report["start"]["test_start"]["protocol"] == "UDP"
@@ -211,7 +211,7 @@ def _read_iperf_json(text: str, file: Path) -> Link:
     return _iperf_link(bits / 8, file)
 
 
-def _read_iperf_text(text: str, file: Path) -> Link:
+def _read_iperf_text(text: str, file: Path) -> Level:
     # iperf3 uses decimal prefixes for bits and binary ones for bytes.
     rates = [
         float(number)
@@ -227,10 +227,10 @@ def _read_iperf_text(text: str, file: Path) -> Link:
     return replace(link, warnings=(warning,) * (max(rates) > MAX_DISAGREEMENT * min(rates)))
 
 
-def _iperf_link(rate: float, file: Path) -> Link:
+def _iperf_link(rate: float, file: Path) -> Level:
     if not 0 < rate < math.inf:
         raise _error(file, "has no completed TCP test", "run iperf3 -c HOST to the end, without -u")
-    return Link(bandwidth=rate, source=f"iperf3 in {file.name}")
+    return Level(bandwidth=rate, source=f"iperf3 in {file.name}")
 
 
 def _error(file: Path, problem: str, help: str) -> SpnError:

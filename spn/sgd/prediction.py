@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator
 from dataclasses import asdict, dataclass
-from typing import Any, Literal, get_args
+from typing import Any, get_args
 
 from spn.core.expr.dimensions import BANDWIDTH, Dimension
 from spn.core.formatting import count, number, quantity
@@ -15,11 +15,11 @@ from spn.core.table import Align, Column, Table
 from spn.sgd.caveat import Caveat, rank_caveats
 from spn.sgd.configuration import Configuration
 from spn.sgd.measured import Run
+from spn.sgd.network import Origin
 from spn.sgd.profile import Profile
 
 MAX_WARNINGS = 3
 MIN_SHOWN_EFFECT = 0.02  # two runs of a job differ by as much
-Origin = Literal["measured", "given", "fitted", "assumed"]
 
 
 @dataclass(frozen=True, slots=True)

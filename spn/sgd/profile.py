@@ -13,7 +13,7 @@ from spn.core.distributions.base import Floats
 from spn.core.expr.dimensions import DATA, TIME
 from spn.core.formatting import quantity
 from spn.sgd.layout import Layout
-from spn.sgd.network import Link
+from spn.sgd.network import Level
 from spn.sgd.schedule import Schedule, is_gradient
 from spn.sgd.timeline import Step
 from spn.traces.records import Problem
@@ -84,7 +84,7 @@ class Profile:
         Mean seconds from one step to the next, by the step marks or without the profiler.
     settings : dict
         Detected values of model parameters, such as ``bucket`` and ``period``, in base units.
-    link : Link or None
+    link : Level or None
         The network, if data crossed it.
     schedule : Schedule or None
         The collectives, if there are any.
@@ -110,7 +110,7 @@ class Profile:
     frozen: float = 0
     period: float | None = None
     settings: dict[str, float] = field(default_factory=dict)
-    link: Link | None = None
+    link: Level | None = None
     schedule: Schedule | None = None
     overheads: Floats = field(default_factory=lambda: np.zeros(0))
     recording: Recording = field(default_factory=Recording)

@@ -12,7 +12,7 @@ import numpy as np
 from numpy.typing import ArrayLike, NDArray
 
 from spn.core.distributions.base import Floats
-from spn.sgd.network import Link, collective_cost, fit_link, weighted_rate
+from spn.sgd.network import Level, collective_cost, fit_link
 from spn.sgd.timeline import MAX_BURST_GAP_NS, NS, Step, Transfer
 from spn.traces.records import Collective, Flags
 
@@ -195,7 +195,7 @@ def rebucket(schedule: Schedule, overheads: Floats, bucket: float) -> tuple[Sche
     ), splice(overheads, new * overheads[old].sum())
 
 
-def estimate_costs(schedule: Schedule, world: int) -> tuple[Link | None, Floats]:
+def estimate_costs(schedule: Schedule, world: int) -> tuple[Level | None, Floats]:
     """Estimate the network, and the seconds that each collective takes beyond its transfer time.
 
     The duration of a collective is not its service time. Concurrent collectives share the links,
@@ -227,9 +227,13 @@ def estimate_costs(schedule: Schedule, world: int) -> tuple[Link | None, Floats]
     if sized:
         sent, counts, seconds = np.array(sized).T
         link = fit_link(sent, counts, seconds, f"collectives on {ranks} of {world} ranks")
+        link = replace(link, size=world)
         if ranks < world:
-            link = replace(link, bandwidth=weighted_rate(sent, seconds, 0.75), delay=None)
-        modelled = volumes / link.bandwidth + messages * (link.delay or 0.0)
+            # Waiting only lengthens a transfer, so the fastest large one is closest to the truth.
+            rate = (sent / seconds)[sent >= sent.max() / 4].max()
+            source = f"{link.source}; a lower bound, since they may include waiting"
+            link = Level(size=world, bandwidth=float(rate), origin="estimated", source=source)
+        modelled = volumes / link.bandwidth + messages * (link.latency or 0.0)
     excess = []
     for burst, service in bursts:
         slower = np.maximum(service - modelled[burst], 1e-12)

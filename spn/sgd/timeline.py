@@ -19,7 +19,7 @@ from numpy.typing import ArrayLike
 
 from spn.core.distributions.base import Floats
 from spn.traces.classify import GRADIENT
-from spn.traces.intervals import Intervals, clip, covers, length_before, union, without
+from spn.traces.intervals import Intervals, clip, covers, length_before, overlap, union, without
 from spn.traces.records import NO_TIME, Collective, Flags, Ints, Kind, Layer, Trace
 from spn.traces.steps import Steps, launch_times, members
 
@@ -80,6 +80,10 @@ class Step:
     work, background : float
         Time in which the device's main stream was busy, and in which only others were, such as
         those that copy and decode the next batch. Both are 0 without a device.
+    overlap : float
+        Part of ``work`` during which a collective ran on the device.
+    contention : float or None
+        Fraction of such time that the worker's kernels lost, if the trace shows it.
     on_device : bool
         Whether the work ran on an accelerator.
     optimizer : tuple of float
@@ -115,6 +119,8 @@ class Step:
     loading: float = 0.0
     work: float = 0.0
     background: float = 0.0
+    overlap: float = 0.0
+    contention: float | None = None
     on_device: bool = False
     optimizer: tuple[float, float]
     operators: int = 0
@@ -292,6 +298,8 @@ class _Worker:
         self.updates = np.flatnonzero(self.host & (trace.kind == Kind.UPDATE))
         self.server_updates = np.flatnonzero(servers & (trace.kind == Kind.UPDATE))
         self.main_stream = self._find_main_stream()
+        self.collectives = self._union(self.transfers[device[self.transfers]])
+        self.contention = self._measure_contention()
         self.remote = servers
         self.transfer_uses = trace.dependencies[np.isin(trace.dependencies[:, 1], self.transfers)]
         self.backward = self._union(self.host & trace.matching(_BACKWARD))
@@ -510,6 +518,8 @@ class _Worker:
             idle=max(idle, 0.0) if self.on_device else loading,
             loading=loading,
             work=work,
+            overlap=overlap(clip(self.collectives, zero, stop), busy) * NS,
+            contention=self.contention,
             background=busy.length() * NS - work if self.on_device else 0.0,
             on_device=self.on_device,
             optimizer=tuple(local(optimizer).tolist()),
@@ -534,6 +544,32 @@ class _Worker:
         streams = self.trace.thread[self.work]
         busiest = np.bincount(streams, self.trace.duration_ns[self.work], minlength=1).argmax()
         return self._union(self.work[(streams == busiest) & self.on_device])
+
+    def _measure_contention(self) -> float | None:
+        """Compare kernels that ran beside a collective with equal ones that did not.
+
+        Kernels count as equal if they and their neighbours have the same names, as in repeated
+        layers, and the undisturbed ones have about one duration.
+        """
+        start = self.start[self.work]
+        end = self.end[self.work]
+        shared = length_before(self.collectives, end) - length_before(self.collectives, start)
+        if not shared.any():
+            return None
+        names = self.trace.operation[self.work]
+        contexts = np.column_stack([np.roll(names, shift) for shift in range(-3, 4)])
+        kinds = np.unique(contexts, axis=0, return_inverse=True)[1].ravel()
+        durations = end - start
+        lost = compared = 0.0
+        for kind in np.intersect1d(kinds[shared > 0], kinds[shared == 0]):
+            low, usual, high = np.quantile(
+                durations[(kinds == kind) & (shared == 0)], [0.1, 0.5, 0.9]
+            )
+            if high < 1.2 * low:
+                disturbed = (kinds == kind) & (shared > 0)
+                lost += (durations[disturbed] - usual).sum()
+                compared += shared[disturbed].sum()
+        return float(np.clip(lost / compared, 0, 1)) if compared > shared.sum() / 4 else None
 
     def _find_starvation(self) -> Intervals:
         """Return when all work waited for the data loader."""

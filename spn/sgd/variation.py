@@ -14,10 +14,9 @@ from typing import NamedTuple
 import numpy as np
 from scipy import special
 
-from spn.core.distributions.base import Distribution
+from spn.core.distributions.base import Distribution, Floats
 from spn.core.distributions.factory import distribution
 from spn.core.distributions.mixture import Mixture
-from spn.core.distributions.base import Floats
 from spn.sgd.profile import Profile
 from spn.sgd.slow_steps import find_extra_work, find_periodic_steps, find_slow_steps
 from spn.sgd.timeline import NS, Step
@@ -56,6 +55,8 @@ def find_loader(job: Profile) -> Loader | None:
     After a step has waited, the loader's buffer is empty. Between two such steps, it has therefore
     produced exactly what was consumed. A single wait, as at the start of an epoch, shows no rate.
     """
+    if job.layout.pipeline > 1:
+        return None  # The models of pipelines have no loader, so its waits stay in the first stage.
     run = max(job.runs, key=lambda steps: sum(step.loading for step in steps))
     waits = np.array([step.loading for step in run])
     durations = np.array([step.duration for step in run])
@@ -317,7 +318,10 @@ def fit_mixture(seconds: Floats) -> Distribution:
         return float(abs(quantiles - ordered[part]) @ weights[part])
 
     parts = [np.arange(len(ordered))]
-    while len(parts) < MAX_PARTS and sum(misfits := [*map(measure_misfit, parts)]) > MAX_MISFIT * ordered.mean():
+    while (
+        len(parts) < MAX_PARTS
+        and sum(misfits := [*map(measure_misfit, parts)]) > MAX_MISFIT * ordered.mean()
+    ):
         worst = parts.pop(int(np.argmax(misfits)))
         is_fast = ordered[worst] <= ordered[worst[[0, -1]]].mean()
         parts += [worst[is_fast], worst[~is_fast]]

@@ -9,16 +9,19 @@ from dataclasses import dataclass, field
 import numpy as np
 
 from spn.core.distributions.base import Floats
+from spn.core.errors import DataError, make_error
 from spn.sgd.profile import PIPELINES, SERVER_MECHANISMS, Profile, select_training, select_typical
-from spn.sgd.schedule import is_gradient, rebucket
+from spn.sgd.schedule import Schedule, is_gradient, rebucket
 from spn.sgd.timeline import NS, Step, Transfer
-from spn.sgd.variation import add_to_operation, sample_steps, separate_workers
-from spn.traces.records import Collective, Ints
+from spn.sgd.variation import add_to_operation, expected_wait, sample_steps, separate_workers
+from spn.traces.records import Collective, Flags, Ints
 
 MAX_CUTS = 100  # operations of a workload that follows a recorded schedule
 MIN_OPERATION = 2e-3  # of a step
 OTHER_TRAFFIC = 0.1  # of the gradients' bytes or, without sizes, of the step
 SLOW_LINK = 125e6  # bytes/s; traffic that is small even for this link never matters
+CONTENTION = 0.175  # mean of four traces on V100, A800 and H100; see docs/how-to/clusters.md
+SIMILAR_REPLICAS = 0.9  # of the work of the slowest
 MIN_LAYER = 0.15  # of the mean time between gradients; closer ones, such as a bias, share a layer
 Table = dict[
     str, Sequence[float] | Sequence[str]
@@ -91,8 +94,7 @@ def build_workload(
     stages = job.stages if pipeline else [select_training(job.steps)]
     measured = [_measure_layers(steps, job) for steps in stages]
     if pipeline:
-        rows = min(len(times) for times, _ in measured)
-        times = sample_steps(np.hstack([times[:rows] for times, _ in measured]))
+        times = _sample_microbatches(stages, [times for times, _ in measured])
         updates = np.array([sum(np.mean([_update_time(s, job) for s in run]) for run in stages)])
         slowdown = np.ones(1)
     else:
@@ -122,6 +124,48 @@ def build_workload(
     )
 
 
+def _sample_microbatches(stages: Sequence[Sequence[Step]], passes: Sequence[Floats]) -> Floats:
+    """Join the recorded passes of all stages, so that each row follows one micro-batch."""
+    tables = []
+    for steps, times in zip(stages, passes, strict=True):
+        replicas = sorted({step.worker for step in steps})
+        forward = np.hstack([step.forward_times - step.forward_times.mean() for step in steps])
+        by_step = np.split(add_to_operation(times, 0, forward), len(steps))
+        keys = [(replicas.index(step.worker), step.number) for step in steps]
+        tables.append(dict(zip(keys, by_step, strict=True)))
+    runs = defaultdict(list)
+    for key in sorted(set(tables[0]).intersection(*tables)):
+        runs[key[0]].append(np.hstack([table[key] for table in tables]))
+    if not runs:
+        message = "the traces of the pipeline's stages have no step in common"
+        raise make_error(DataError, "E0840", message, help="profile the same steps on all ranks")
+    # Replicas wait for each other, so those that are always faster do not matter.
+    least = SIMILAR_REPLICAS * max(np.mean(run) for run in runs.values())
+    return sample_steps(
+        np.vstack([np.vstack(run) for run in runs.values() if np.mean(run) >= least])
+    )
+
+
+def find_contention(job: Profile) -> float | None:
+    """Return the computation lost per second of overlap with a collective, if it was measured."""
+    measured = [step.contention for step in job.steps if step.contention is not None]
+    return float(np.mean(measured)) if measured else None
+
+
+def choose_contention(job: Profile) -> float:
+    """Return the local time lost per second of overlap. A device that often idles loses less."""
+    measured = find_contention(job)
+    busy = sum(step.work + step.background for step in job.steps)
+    local = sum(step.local - step.loading for step in job.steps)
+    return round((CONTENTION if measured is None else measured) * min(1, busy / max(local, NS)), 3)
+
+
+def _remove_contention(job: Profile, times: Floats, overlap: Floats, affected: Flags) -> Floats:
+    """Shorten the `affected` operations of each step by what the net adds again for `overlap`."""
+    shares = overlap / times[:, affected].sum(axis=1).clip(NS)
+    return np.asarray(times * (1 - choose_contention(job) * np.outer(shares.clip(0, 1), affected)))
+
+
 def _sample_passes(
     job: Profile, passes: Floats, length: float, has_barrier: bool
 ) -> tuple[Floats, Floats, Floats]:
@@ -129,7 +173,10 @@ def _sample_passes(
     steps = select_training(job.steps)
     count = len(passes) // len(steps)
     updates = np.array([step.update for step in steps])
-    times = np.column_stack([passes.reshape(len(steps), count, -1).sum(axis=1), updates])
+    times = passes.reshape(len(steps), count, -1).sum(axis=1)
+    overlap = np.array([step.overlap for step in steps])
+    is_backward = np.arange(times.shape[1]) > 0
+    times = np.column_stack([_remove_contention(job, times, overlap, is_backward), updates])
     times, slowdown = separate_workers(job, times, steps, has_barrier=has_barrier)
     # A slow optimizer delays the next forward pass, which takes over its variation.
     update = times[:, -1].mean()
@@ -337,9 +384,39 @@ def follow_schedule(
     marks = np.column_stack([schedule.issued, schedule.awaited, lengths])
     marks = _rescale_updates(marks, schedule.cycles, update_share)
     times, cuts = _cut(marks[:, :-1], marks[:, -1], MAX_CUTS)
-    times, slowdown = separate_workers(job, times, [cycle[0] for cycle in schedule.cycles])
     after, awaited = cuts.reshape(2, -1)
     after = np.maximum.accumulate(after)
+    operations = np.arange(times.shape[1])[:, None]
+    overlapped = ((after <= operations) & (operations < awaited)).any(axis=1)
+    overlap = np.array([sum(step.overlap for step in cycle) for cycle in schedule.cycles])
+    times = _remove_contention(job, times, overlap, overlapped)
+    times, slowdown = separate_workers(job, times, [cycle[0] for cycle in schedule.cycles])
+    if len(job.runs) < job.workers and overheads.any():
+        # The overheads include the wait for untraced ranks, which the net generates itself.
+        wait = expected_wait(times.sum(axis=1), job.workers / len(job.runs))
+        overheads = overheads * max(0.0, 1 - wait / overheads.sum())
+    table = _tabulate_collectives(job, schedule, size, overheads, after, awaited)
+    count = times.shape[1]
+    return Workload(
+        names=[f"operation {k + 1}" for k in range(count)],
+        times=sample_steps(times),
+        reads=np.zeros(count),
+        writes=np.zeros(count),
+        updates=np.zeros(1),
+        slowdown=slowdown,
+        settings={
+            "collectives": len(table["after"]),
+            "accumulation": 1,
+            "steps_per_cycle": schedule.period,
+        },
+        collectives=table,
+    )
+
+
+def _tabulate_collectives(
+    job: Profile, schedule: Schedule, size: float, overheads: Floats, after: Ints, awaited: Ints
+) -> Table:
+    """Return the table of traced.spn. Collectives between the same operations share a row."""
     reduced = schedule.payloads * schedule.is_gradient
     weights = np.zeros_like(reduced)
     if job.mechanism in ("zero1", "fsdp"):
@@ -377,14 +454,4 @@ def follow_schedule(
         "overhead",
         "calls",
     )
-    count = times.shape[1]
-    return Workload(
-        names=[f"operation {k + 1}" for k in range(count)],
-        times=sample_steps(times),
-        reads=np.zeros(count),
-        writes=np.zeros(count),
-        updates=np.zeros(1),
-        slowdown=slowdown,
-        settings={"collectives": len(rows), "accumulation": 1, "steps_per_cycle": schedule.period},
-        collectives=dict(zip(titles, map(list, zip(*rows, strict=True)), strict=True)),
-    )
+    return dict(zip(titles, map(list, zip(*rows, strict=True)), strict=True))

@@ -166,7 +166,7 @@ def test_benchmark_within_a_node(tmp_path):
 )
 def test_collectives_with_equal_rates(tmp_path, hosts, options):
     link = read_benchmark(write_nccl(tmp_path / "out.txt", hosts, **options))
-    assert (link.bandwidth, link.delay) == pytest.approx((1e9, 1e-5), 0.01)
+    assert (link.bandwidth, link.latency) == pytest.approx((1e9, 1e-5), 0.01)
     assert not link.warnings
 
 
@@ -257,7 +257,7 @@ def test_deadline_during_the_explanation_keeps_the_prediction(monkeypatch):
         budget._deadline.set(0.0)
         budget.check()
 
-    monkeypatch.setattr(import_module("spn.sgd.predict"), "break_down", expire)
+    monkeypatch.setattr(import_module("spn.sgd.diagnosis"), "break_down", expire)
     params = {"compute": 0.1, "size": 1, "spread": 0}
     table = spn.predict(workers=2, params=params, max_seconds=600, seed=1, n_jobs=1)
     assert table["step_time"][0] > 0.1 and "no time was left" in " ".join(table.notes)

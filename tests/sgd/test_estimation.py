@@ -69,7 +69,7 @@ def test_nccl_tests_layouts(tmp_path, old, new):
     assert old in text
     (tmp_path / "out.txt").write_text(text.replace(old, new))
     link = read_benchmark(tmp_path / "out.txt")
-    assert (link.bandwidth, link.delay) == pytest.approx((3e9, 2e-5), rel=0.01)
+    assert (link.bandwidth, link.latency) == pytest.approx((3e9, 2e-5), rel=0.01)
 
 
 @pytest.mark.parametrize("family", ["normal", "exponential", "uniform"])

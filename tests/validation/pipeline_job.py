@@ -39,7 +39,8 @@ class Work(torch.autograd.Function):
 class Block(torch.nn.Linear):
     def forward(self, x):
         length = x[:, :1]  # The first column travels through the stages unchanged.
-        return torch.cat([length, Work.apply(super().forward(x), length[0].item())], dim=1)
+        factor = length[0].nan_to_num().clamp(0, 5).item()  # Shapes are inferred on empty tensors.
+        return torch.cat([length, Work.apply(super().forward(x), factor)], dim=1)
 
 
 dist.init_process_group("gloo")

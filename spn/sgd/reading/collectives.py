@@ -57,12 +57,14 @@ def detect_collectives(job: Profile, groups: Groups, given_size: float | None) -
     elif schedule.payloads[schedule.is_gradient].any() and mechanism != "fsdp":
         settings["bucket"] = _find_bucket(schedule, settings.get("compression", 1))
     link, overheads = estimate_costs(schedule, group)
+    if link and not size:
+        link = replace(link, origin="estimated", source=f"the given size and {link.source}")
     return replace(
         job,
         mechanism=mechanism,
         size=size,
         settings=settings,
-        link=link and replace(link, of_ring=True),
+        link=link,
         schedule=schedule,
         overheads=overheads,
         warnings=tuple(warnings),

@@ -9,7 +9,7 @@ import numpy as np
 
 from spn.core.distributions.base import Floats
 from spn.core.errors import DataError, make_error
-from spn.sgd.network import Link, weighted_rate
+from spn.sgd.network import Level, weighted_rate
 from spn.sgd.profile import Profile, select_typical
 from spn.sgd.reading.groups import Groups
 from spn.sgd.schedule import is_gradient
@@ -104,13 +104,17 @@ def _count_gradient_bytes(step: Step) -> int:
     return int(step.gradient_sizes.clip(0).sum()) or reduced
 
 
-def _measure_stage_link(steps: list[Step]) -> Link | None:
+def _measure_stage_link(steps: list[Step]) -> Level | None:
     """Return the rate of the faster receiving kernels; the others also wait for their peer."""
     kernels = [t for s in steps for t in s.receives if t.size > 0 and "Kernel" in t.name]
     if not kernels:
         return None
     sizes, seconds = np.transpose([(t.size, t.end - t.start) for t in kernels])
-    return Link(bandwidth=weighted_rate(sizes, seconds, 0.9), source="messages between stages")
+    return Level(
+        bandwidth=weighted_rate(sizes, seconds, 0.9),
+        origin="estimated",
+        source="messages between stages, which may include waiting",
+    )
 
 
 def read_named_passes(trace: Trace, groups: Groups, warmup: int | None) -> list[Step]:

@@ -97,6 +97,7 @@ def _scale_step(step: Step, factor: float, wait_factor: float) -> Step:
         # The profiler slows the host, so the device's waits for it shrink first.
         idle=max(0.0, step.idle + local - step.local) if step.on_device else factor * step.idle,
         loading=factor * step.loading,
+        overlap=factor * step.overlap,
         work=factor * step.work,
         background=factor * step.background,
         optimizer=(factor * step.optimizer[0], factor * step.optimizer[1]),

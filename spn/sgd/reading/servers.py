@@ -9,7 +9,7 @@ import numpy as np
 
 from spn.core.errors import DataError, make_error
 from spn.sgd.layout import Layout
-from spn.sgd.network import Link, weighted_rate
+from spn.sgd.network import Level, weighted_rate
 from spn.sgd.profile import Profile
 from spn.sgd.timeline import NS, Step
 from spn.traces.intervals import union
@@ -55,7 +55,11 @@ def detect_server(job: Profile, trace: Trace, world: int, given_size: float | No
         steps=_add_server_updates(job, trace, rate, size),
         mechanism=mechanism,
         settings=job.settings | settings,
-        link=Link(bandwidth=rate, source="transfers from the server"),
+        link=Level(
+            bandwidth=rate,
+            origin="estimated" if warnings else "measured",
+            source="transfers from the server",
+        ),
         warnings=tuple(warnings),
     )
 
