@@ -157,6 +157,8 @@ def choose_contention(job: Profile) -> float:
     measured = find_contention(job)
     busy = sum(step.work + step.background for step in job.steps)
     local = sum(step.local - step.loading for step in job.steps)
+    if measured is None and sum(step.overlap for step in job.steps) > 0.01 * local:
+        return 0.0  # The recorded times contain an unknown loss, and keep it.
     return round((CONTENTION if measured is None else measured) * min(1, busy / max(local, NS)), 3)
 
 
