@@ -5,8 +5,10 @@ from __future__ import annotations
 import json
 import math
 import re
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import Literal
 
 import numpy as np
 
@@ -23,16 +25,44 @@ _IPERF_UDP = re.compile(r"Datagrams|\d/\s*\d+ +\(\S+%\)")  # the column of lost 
 _IPERF_TOTAL = re.compile(r"\[\s*(SUM|\d+)\].*?([\d.]+) ([KMGT]?)(bits|Bytes)/sec.*receiver")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Link:
-    """Payload bandwidth (bytes/s) and latency per message (s, None if unknown) of a network."""
+Origin = Literal["measured", "estimated", "given", "fitted", "assumed"]
 
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Level:
+    """One level of a cluster's network: the links within a node, or those between nodes.
+
+    Attributes
+    ----------
+    size : int
+        Devices that took part in the measurement, or 0 if `bandwidth` is that of a single link.
+    per_node : int
+        Those of them that are known to share a node.
+    bandwidth : float
+        Payload bytes per second in large transfers.
+    latency : float or None
+        Seconds per message.
+    curve : tuple of (float, float)
+        Bytes and seconds of NCCL's all-reduce among `size` devices, in ascending order.
+    origin, source : str
+        How the figures were obtained, and from what.
+    warnings : tuple of str
+        Doubts about them.
+    """
+
+    size: int = 0
+    per_node: int = 1
     bandwidth: float
-    delay: float | None = None
+    latency: float | None = None
+    curve: tuple[tuple[float, float], ...] = ()
+    origin: Origin = "measured"
     source: str
-    within_node: bool = False
-    of_ring: bool = False  # measured by collectives over all devices, not between two nodes
     warnings: tuple[str, ...] = ()
+
+    @property
+    def is_local(self) -> bool:
+        """Whether all devices are known to be in one node."""
+        return self.size == self.per_node
 
 
 def collective_cost(pattern: str, workers: int) -> tuple[float, int]:
@@ -56,7 +86,7 @@ def weighted_rate(volumes: Floats, seconds: Floats, level: float) -> float:
     return float(rates[order][np.searchsorted(np.cumsum(volumes[order]), level * volumes.sum())])
 
 
-def fit_link(volumes: Floats, messages: Floats, seconds: Floats, source: str) -> Link:
+def fit_link(volumes: Floats, messages: Floats, seconds: Floats, source: str) -> Level:
     """Fit ``seconds = messages * delay + volumes / bandwidth`` to transfers without waiting.
 
     The smallest transfers determine the delay and the largest the bandwidth. Both are medians, so
@@ -65,17 +95,26 @@ def fit_link(volumes: Floats, messages: Floats, seconds: Floats, source: str) ->
     bandwidth, sizes = weighted_rate(volumes, seconds, 0.5), volumes / messages
     small, large = sizes <= np.quantile(sizes, 0.25), sizes > sizes.max() / 2
     if sizes[small].max() > sizes.max() / 4:
-        return Link(bandwidth=bandwidth, source=source)
+        return Level(bandwidth=bandwidth, source=source)
     limit = float((seconds / messages)[large].min())
     for _ in range(30):  # each round divides the error by at least 2
         delay = float(np.median(((seconds - volumes / bandwidth) / messages)[small]))
         if not 0 < delay < limit:
-            return Link(bandwidth=weighted_rate(volumes, seconds, 0.5), source=source)
+            return Level(bandwidth=weighted_rate(volumes, seconds, 0.5), source=source)
         bandwidth = weighted_rate(volumes[large], (seconds - messages * delay)[large], 0.5)
-    return Link(bandwidth=bandwidth, delay=delay, source=source)
+    return Level(bandwidth=bandwidth, latency=delay, source=source)
 
 
-def read_benchmark(path: str | Path) -> Link | None:
+def fit_curve(points: Sequence[Sequence[float]], ranks: int, source: str) -> Level:
+    """Describe a level by the bytes and seconds of all-reduces among `ranks` devices."""
+    sizes, seconds = np.transpose(points)
+    volume, messages = collective_cost("all_reduce", ranks)
+    level = fit_link(volume * sizes, np.full(len(sizes), messages), seconds, source)
+    curve = tuple((x, float(np.median(seconds[sizes == x]))) for x in np.unique(sizes).tolist())
+    return replace(level, size=ranks, curve=curve)
+
+
+def read_benchmark(path: str | Path) -> Level | None:
     """Read the output of nccl-tests or iperf3.
 
     Parameters
@@ -85,7 +124,7 @@ def read_benchmark(path: str | Path) -> Link | None:
 
     Returns
     -------
-    Link or None
+    Level or None
         None if the file is something else.
 
     Raises
@@ -111,7 +150,7 @@ def read_benchmark(path: str | Path) -> Link | None:
     return _read_iperf_text(text, file) if re.search(r"ID\].*Interval\s+Transfer", text) else None
 
 
-def _read_nccl_tests(text: str, columns: list[str], file: Path) -> Link:
+def _read_nccl_tests(text: str, columns: list[str], file: Path) -> Level:
     listed = _NCCL_RANK.findall(text)
     hosts = {rank: host for rank, group, host in listed if group == listed[0][1]}
     groups = len({group for _, group, _ in listed})
@@ -141,6 +180,8 @@ def _read_nccl_tests(text: str, columns: list[str], file: Path) -> Link:
         volume, messages = collective_cost("exchange", ranks)
     source = f"nccl-tests on {ranks} ranks in {file.name}"
     link = fit_link(size * volume, np.full(len(size), messages), microseconds * 1e-6, source)
+    if (volume, messages) == costs[0]:
+        link = fit_curve(list(zip(size, microseconds * 1e-6, strict=True)), ranks, source)
     warnings = [
         f"the times in {file.name} are too similar to separate latency from bandwidth, which may "
         "be higher: run nccl-tests with -b 8 -e 1G -f 2"
@@ -156,11 +197,11 @@ def _read_nccl_tests(text: str, columns: list[str], file: Path) -> Link:
             "collective and ranks, keep one"
         )
     return replace(
-        link, within_node=len(set(hosts.values())) == 1, of_ring=True, warnings=tuple(warnings)
+        link, size=ranks, per_node=ranks // len(set(hosts.values())), warnings=tuple(warnings)
     )
 
 
-def _read_iperf_json(text: str, file: Path) -> Link:
+def _read_iperf_json(text: str, file: Path) -> Level:
     try:
         report = json.loads(text)
         udp = report["start"]["test_start"]["protocol"] == "UDP"
@@ -170,7 +211,7 @@ def _read_iperf_json(text: str, file: Path) -> Link:
     return _iperf_link(bits / 8, file)
 
 
-def _read_iperf_text(text: str, file: Path) -> Link:
+def _read_iperf_text(text: str, file: Path) -> Level:
     # iperf3 uses decimal prefixes for bits and binary ones for bytes.
     rates = [
         float(number)
@@ -186,10 +227,10 @@ def _read_iperf_text(text: str, file: Path) -> Link:
     return replace(link, warnings=(warning,) * (max(rates) > MAX_DISAGREEMENT * min(rates)))
 
 
-def _iperf_link(rate: float, file: Path) -> Link:
+def _iperf_link(rate: float, file: Path) -> Level:
     if not 0 < rate < math.inf:
         raise _error(file, "has no completed TCP test", "run iperf3 -c HOST to the end, without -u")
-    return Link(bandwidth=rate, source=f"iperf3 in {file.name}")
+    return Level(bandwidth=rate, source=f"iperf3 in {file.name}")
 
 
 def _error(file: Path, problem: str, help: str) -> SpnError:

@@ -14,7 +14,9 @@ from typing import NamedTuple
 import numpy as np
 from scipy import special
 
-from spn.core.distributions.base import Floats
+from spn.core.distributions.base import Distribution, Floats
+from spn.core.distributions.factory import distribution
+from spn.core.distributions.mixture import Mixture
 from spn.sgd.profile import Profile
 from spn.sgd.slow_steps import find_extra_work, find_periodic_steps, find_slow_steps
 from spn.sgd.timeline import NS, Step
@@ -27,6 +29,8 @@ STRAGGLER_LAG = 5  # median lags behind the fastest rank
 SAMPLES = 512  # least rows of a table of steps
 FEW_STEPS = 20  # too few to estimate the variance of a step to better than a third
 TAIL_STEPS = 5  # slowest steps, whose distances give the scale of the tail
+MAX_MISFIT = 0.01  # of a mixture's expected maxima, relative to its mean
+MAX_PARTS = 8  # of that mixture
 MIN_WINDOWS = 8  # disjoint runs of steps from which their distribution is estimated
 
 
@@ -51,6 +55,8 @@ def find_loader(job: Profile) -> Loader | None:
     After a step has waited, the loader's buffer is empty. Between two such steps, it has therefore
     produced exactly what was consumed. A single wait, as at the start of an epoch, shows no rate.
     """
+    if job.layout.pipeline > 1:
+        return None  # The models of pipelines have no loader, so its waits stay in the first stage.
     run = max(job.runs, key=lambda steps: sum(step.loading for step in steps))
     waits = np.array([step.loading for step in run])
     durations = np.array([step.duration for step in run])
@@ -91,9 +97,10 @@ def find_scheduled_steps(totals: Floats, steps: Sequence[Step]) -> Flags:
     numbers, index = np.unique([step.number for step in steps], return_inverse=True)
     scheduled = find_periodic_steps(_group_maxima(totals, index), numbers)
     scheduled |= np.isin(numbers, find_extra_work(steps))
-    fastest = -_group_maxima(-totals, index)
-    if _groups_differ(totals, index):
-        scheduled |= find_slow_steps(fastest) & (np.bincount(index) > 1)
+    if _groups_differ(totals, index):  # Steps in which three quarters of the ranks are slow.
+        ranks = np.bincount(index)
+        quartiles = totals[np.lexsort((totals, index))][np.cumsum(ranks) - ranks + ranks // 4]
+        scheduled |= find_slow_steps(quartiles) & (ranks > 1)
     return np.asarray(scheduled[index] & ~scheduled.all())
 
 
@@ -134,6 +141,11 @@ def separate_workers(
     if has_barrier:
         extra = _group_maxima(totals, numbers).mean()
         extra -= _group_maxima(totals[usual], numbers[usual]).mean()
+        if len(job.runs) > 1 and not usual.all():
+            pauses = _separate_ranks(times[~usual], workers[~usual], numbers[~usual], has_barrier)
+            delays = _match_quantiles(pauses.times.sum(axis=1) * np.mean(~usual), own.sum(axis=1))
+            own = own * (1 + delays / own.sum(axis=1))[:, None]
+            extra -= expected_wait(delays, len(job.runs))
     slowdown = (slowdown * own.sum(axis=1).mean() + extra) / max(totals.mean(), NS)
     return Separated(_restore_means(own, means), slowdown.round(6))
 
@@ -169,6 +181,16 @@ def _remove_shared(times: Floats, index: Ints) -> Floats:
     own = times - shared[index]
     independent = expected_wait(own.sum(axis=1), len(totals) / len(slowest))
     return _restore_means(own * wait / max(independent, NS), times.mean(axis=0))
+
+
+def _match_quantiles(sample: Floats, totals: Floats) -> Floats:
+    """Return the deviations of a sample from its mean, at the quantile of each total.
+
+    Adding them to the totals adds the waits for the slowest worker, which are linear in quantiles.
+    """
+    levels = (totals.argsort().argsort() + 0.5) / len(totals)
+    matched = np.quantile(sample, levels, method="inverted_cdf")
+    return np.asarray(matched - matched.mean())
 
 
 def _spread_evenly(times: Floats, seconds: Floats) -> Floats:
@@ -278,3 +300,31 @@ def _extend_sample(times: Floats) -> Floats:
     tail = -scale * np.log((np.arange(copies) + 0.5) / copies)
     rows[-copies:] *= 1 + (tail - tail.mean())[:, None] / totals[-1]
     return rows
+
+
+def fit_mixture(seconds: Floats) -> Distribution:
+    """Smooth a sample by a few gamma distributions that keep its expected maxima."""
+    ordered = np.sort(seconds)
+    levels = np.linspace(0, 1, len(ordered) + 1)
+    weights = np.mean([np.diff(levels**workers) for workers in (2, 8, 32, 128)], axis=0)
+
+    def fit_gamma(part: Ints) -> Distribution:
+        mean = ordered[part].mean()
+        cv = round(ordered[part].std() / (mean or 1), 5)
+        return distribution("gamma", mean=float(f"{mean:.6g}"), cv=cv)
+
+    def measure_misfit(part: Ints) -> float:
+        quantiles = fit_gamma(part).quantile((np.arange(len(part)) + 0.5) / len(part))
+        return float(abs(quantiles - ordered[part]) @ weights[part])
+
+    parts = [np.arange(len(ordered))]
+    while (
+        len(parts) < MAX_PARTS
+        and sum(misfits := [*map(measure_misfit, parts)]) > MAX_MISFIT * ordered.mean()
+    ):
+        worst = parts.pop(int(np.argmax(misfits)))
+        is_fast = ordered[worst] <= ordered[worst[[0, -1]]].mean()
+        parts += [worst[is_fast], worst[~is_fast]]
+    if len(parts) == 1:
+        return fit_gamma(parts[0])
+    return Mixture(parts=tuple((len(part) / len(ordered), fit_gamma(part)) for part in parts))
