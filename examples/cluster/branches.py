@@ -18,7 +18,7 @@ import numpy as np
 import tensorflow.compat.v1 as tf
 from cluster import build_network
 
-LAYERS = {"slow": (181, 0.06), "wide": (443, 0.04)}  # width and forward seconds in each branch
+LAYERS = {"slow": (181, 0.12), "wide": (443, 0.04)}  # width and forward seconds in each branch
 DEPTH = 3
 WORKERS = 3
 STEPS = 16
@@ -60,7 +60,8 @@ def build_step(first):
 
 def profile(session, step, file):
     """Write the RunMetadata of several steps to an archive."""
-    options = tf.RunOptions(trace_level=tf.RunOptions.SOFTWARE_TRACE)
+    options = tf.RunOptions(trace_level=tf.RunOptions.FULL_TRACE)
+    session.run(step)
     with tarfile.open(file, "w:gz") as archive:
         for k in range(10):
             metadata = tf.RunMetadata()
@@ -88,15 +89,16 @@ def run_task(rank, namespace, folder, barrier, rates):
             step = build_step(first)
             session = tf.Session(server.target, config=config)
             session.run(tf.global_variables_initializer())
-        for workers in range(WORKERS, 0, -1):
+        barrier.wait()
+        if rank == 0:
+            profile(session, step, folder / f"{first}.tar.gz")
+        for workers in range(1, WORKERS + 1):
             barrier.wait()
             ends = []
             for _ in range(STEPS + 2 * WARM_UP if rank < workers else 0):
                 session.run(step)
                 ends.append(time.monotonic())
             rates.put(STEPS / (ends[WARM_UP + STEPS] - ends[WARM_UP]) if ends else 0.0)
-        if rank == 0:
-            profile(session, step, folder / f"{first}.tar.gz")
     barrier.wait()
 
 
@@ -117,7 +119,7 @@ def main(folder):
             cleanup.callback(tasks[-1].kill)
         print("first,workers,steps_per_s")
         for first in LAYERS:
-            for workers in range(WORKERS, 0, -1):
+            for workers in range(1, WORKERS + 1):
                 print(
                     f"{first},{workers},{sum(rates.get() for _ in range(WORKERS)):.3f}", flush=True
                 )

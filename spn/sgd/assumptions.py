@@ -10,6 +10,7 @@ import numpy as np
 from spn.core.formatting import count
 from spn.core.model import Parameter
 from spn.io.loading import list_own_declarations
+from spn.sgd.cluster import parse_quantity
 from spn.sgd.configuration import NEGLIGIBLE, Configuration
 from spn.sgd.inputs import Inputs
 from spn.sgd.network import Origin
@@ -40,6 +41,11 @@ def list_assumptions(
     """Yield the inputs of the models with their origins. ``fitted`` maps names to remarks."""
     job = inputs.job
     origins = _find_origins(inputs, configurations)
+    if job and job.frozen and "weights" not in inputs.params:
+        is_recorded = "frozen_bytes" in job.recording.sizes
+        origins["weights"] = "measured" if is_recorded else "estimated", "with frozen parameters"
+    for name in origins.keys() & {"size", "per_node", "bandwidth"} if inputs.tensor > 1 else ():
+        origins[name] = origins[name][0], "for one device of each tensor-parallel group"
     origins |= {name: ("fitted", note) for name, note in fitted.items()}
     noted = [name for name, (_, note) in origins.items() if note]
     listed = {}
@@ -61,6 +67,13 @@ def list_assumptions(
             job, configurations[0].mechanism if is_fitted_log else job.mechanism
         )
         _restore_traced_values(job, configurations, listed)
+        # The model holds a group's share of these.
+        for name in listed.keys() & inputs.params.keys() & {"per_node", "bandwidth"}:
+            if inputs.tensor > 1:
+                value = parse_quantity(inputs.params[name], name, parameters[name].kind)
+                listed[name] = Assumption(
+                    name, value, format_quantity(value, parameters[name].dimension), "given"
+                )
     yield from listed.values()
     if job:
         yield from _structural_assumptions(inputs, job, configurations)
@@ -130,7 +143,7 @@ def _remove_overlap(listed: dict[str, Assumption]) -> None:
 
 def _describe_mechanism(job: Profile, mechanism: str) -> Assumption:
     origin: Origin = "measured" if job.schedule or job.workers > 1 else "assumed"
-    note = f"of the trace, with {count(job.logged_workers or job.workers, 'worker')}"
+    note = f"of the trace, with {count(job.logged_workers or job.layout.devices, 'worker')}"
     return Assumption("mechanism", mechanism, mechanism, origin, note)
 
 
@@ -161,6 +174,9 @@ def _list_unusual(parameters: Mapping[str, Parameter]) -> list[str]:
 def _structural_assumptions(
     inputs: Inputs, job: Profile, configurations: Sequence[Configuration]
 ) -> Iterator[Assumption]:
+    if job.layout.devices > max(job.layout.data, job.layout.shard) or job.layout.expert > 1:
+        note = "compute includes the tensor-parallel collectives" if inputs.tensor > 1 else ""
+        yield Assumption("layout", str(job.layout), str(job.layout), "measured", note)
     if job.schedule and any("collectives" in c.tables for c in configurations):
         n, overhead = len(job.schedule.patterns), job.overheads.sum() / job.schedule.period
         yield Assumption(
@@ -192,9 +208,17 @@ def _structural_assumptions(
         yield Assumption(
             "tensor sizes", "equal", "equal", "assumed", "record with record_shapes=True"
         )
+    if job.graph and any("edges" in c.values for c in configurations):
+        n = job.graph.times.shape[1]
+        note = f"in parallel branches; the layers are {', '.join(job.graph.tensors)}"
+        yield Assumption("operations", n, str(n), "measured", note)
     tensors = len(job.steps[0].gradient_sizes)
     layers = min(
-        (len(c.tables["layers"]["forward_time"]) for c in configurations if "layers" in c.tables),
+        (
+            len(c.tables["layers"]["parameter_bytes"])
+            for c in configurations
+            if "layers" in c.tables
+        ),
         default=tensors,
     )
     if layers < tensors:

@@ -26,10 +26,17 @@ from spn.core.source import Source
 from spn.experiments.runner import Point
 from spn.io.loading import Setting, load, overridable_names, parse
 from spn.lang.format import format_source
-from spn.sgd.cluster import CURVE_SIZES, assemble_cluster, parse_quantity
+from spn.sgd.cluster import CURVE_SIZES, parse_quantity
 from spn.sgd.inputs import Inputs
 from spn.sgd.mechanism import Mechanism, Trait, find_mechanism
-from spn.sgd.profile import DEFAULT_BUCKET, Profile, reduces_every_pass, select_typical
+from spn.sgd.profile import (
+    DEFAULT_BUCKET,
+    SERVER_MECHANISMS,
+    OperationGraph,
+    Profile,
+    reduces_every_pass,
+    select_typical,
+)
 from spn.sgd.variation import find_loader, fit_mixture
 from spn.sgd.workload import (
     CONTENTION,
@@ -37,8 +44,10 @@ from spn.sgd.workload import (
     Workload,
     build_workload,
     choose_contention,
+    follow_graph,
     follow_schedule,
 )
+from spn.simulation.options import require
 
 MAX_LAYERS = 32
 MAX_CACHED_WORKERS = 64
@@ -66,7 +75,8 @@ class Configuration:
     """A model file with parameter values, and tables whose columns are array parameters."""
 
     mechanism: str
-    workers: int
+    workers: int  # devices
+    tensor: int = 1  # devices for which each worker of the model stands
     file: Path
     values: dict[str, Setting]
     tables: dict[str, Table] = field(default_factory=dict)
@@ -94,11 +104,13 @@ class Configuration:
 
     def point(self) -> Point:
         """Return the experiment that computes the throughput."""
+        params = self.params
+        workers = params.pop("workers")  # The coordinate counts devices instead.
         return Point(
             {"mechanism": self.mechanism, "workers": self.workers},
-            partial(_load_model, self.file),
-            self.params,
-            transform=keep_throughput,
+            partial(_load_model, self.file, workers=workers),
+            params,
+            transform=partial(keep_throughput, tensor=self.tensor),
         )
 
     def outline(self) -> Configuration:
@@ -133,6 +145,8 @@ class Configuration:
             f'import "{Path(source).as_posix()}"',
             "",
         ]
+        if self.tensor > 1:
+            lines.insert(1, f"/// Each worker is a tensor-parallel group of {self.tensor} devices.")
         others = dict(self.values)
         for p in model.parameters:
             if others.pop(p.name, None) is not None:
@@ -280,14 +294,18 @@ def find_unequal_inputs(inputs: Inputs, pair: tuple[str, str], workers: int) -> 
     return sorted(name for name in names if values[0].get(name) != values[1].get(name))
 
 
-def keep_throughput(model: Model) -> Model:
-    """Drop the measures that a prediction does not report."""
+def keep_throughput(model: Model, tensor: int = 1) -> Model:
+    """Drop the measures that a prediction does not report, and count the steps of all devices."""
     measures = tuple(m for m in model.measures if m.name in ("steps", *LINK_LOADS))
     if not any(m.name == "steps" for m in measures):
         help = (
             "define the steps of all workers per second, as in measure steps = throughput(update)"
         )
         raise make_error(ModelError, "E0201", f"{model.name} has no measure steps", help=help)
+    if tensor > 1:
+        measures = tuple(
+            replace(m, body=tensor * m.body) if m.name == "steps" else m for m in measures
+        )
     return replace(model, measures=measures)
 
 
@@ -312,38 +330,19 @@ def configure(
     job = inputs.job
     if job and is_traced_bucket(job, inputs.params):
         inputs = inputs.with_params({"bucket": job.settings["bucket"]})
-    is_traced = follows_schedule(inputs, mechanism)
-    model = find_mechanism(_TRACED if is_traced else mechanism)
+    tensor = inputs.tensor
+    require(workers % tensor == 0, "workers", f"a multiple of the tensor degree {tensor}", workers)
+    workers //= tensor
+    inputs = inputs.group_devices()
+    model = _choose_model(inputs, mechanism, workers)
     values = _choose_defaults(inputs, model)
     tables: dict[str, Table] = {}
     period = 1.0
     slowest = 1.0
     if job is not None:
-        size = job.size or parse_quantity(inputs.params.get("size", 1), "size", "bytes")
-        values |= {"size": size, **job.settings}
-        share = _update_share(inputs, job, find_mechanism(mechanism), workers)
-        if is_traced:
-            workload, inputs = _follow_recording(inputs, job, size, share)
-            period = float(workload.settings["steps_per_cycle"])
-            tables = _describe_schedule(workload)
-            values |= {**workload.settings, "operations": len(workload.names)}
-        else:
-            chosen = values | dict(inputs.params)
-            period = _count_steps_per_exchange(job, model, chosen)
-            layers, bucket = _choose_resolution(job, model, workers, chosen)
-            if bucket and not (editable or inputs.coarse):
-                layers = min(layers, int(1 / bucket) + 2)
-            has_barrier = period < 2 and Trait.BARRIER in model.traits
-            workload = _build_workload(job, layers, bucket, length=period, has_barrier=has_barrier)
-            values |= workload.settings
-            values["run_length"] = max(1, period * job.settings["accumulation"])
-            tables, settings = _describe_layers(inputs, model, workload, size, bucket)
-            values |= settings
-        values |= _describe_step(inputs, model, workload, share, has_phases=bool(tables))
-        if workers > 1 and (workload.slowdown != 1).any():
-            slowest = float(workload.slowdown.max())
-            if "slowdown" in model.parameters and not {"slowest", "slowdown"} & set(inputs.params):
-                tables["workers"] = {"slowdown": _assign_slowdowns(workload.slowdown, workers)}
+        inputs, tables, period, slowest = _add_workload(
+            values, inputs, mechanism, model, workers, editable
+        )
     if (
         "curve_points" in model.parameters
         and Trait.COLLECTIVES in model.traits
@@ -354,10 +353,13 @@ def configure(
     if "spread" in inputs.params:
         values.pop("step", None)
     omissions = tuple(_list_omissions(inputs, values, slowest, model.parameters))
+    if Trait.SERVER in model.traits:
+        values.pop("shards", None)  # These would be servers.
     values |= inputs.params
     return Configuration(
         mechanism=mechanism,
-        workers=workers,
+        workers=workers * tensor,
+        tensor=tensor,
         file=model.file,
         values={"workers": workers} | {n: v for n, v in values.items() if n in model.parameters},
         tables=tables,
@@ -365,6 +367,95 @@ def configure(
         period=max(1, int(period)),
         omissions=omissions,
     )
+
+
+def _add_workload(
+    values: dict[str, Setting],
+    inputs: Inputs,
+    mechanism: str,
+    model: Mechanism,
+    workers: int,
+    editable: bool,
+) -> tuple[Inputs, dict[str, Table], float, float]:
+    """Add the traced job to `values`.
+
+    Returns the inputs in the model's terms, its tables, the recorded steps between two exchanges,
+    and the slowdown of the slowest worker.
+    """
+    job = inputs.job
+    assert job is not None
+    period = slowest = 1.0
+    values |= _describe_sizes(inputs, job) | job.settings
+    size = float(str(values["size"]))
+    share = _update_share(inputs, job, find_mechanism(mechanism), workers)
+    if model.name == _TRACED:
+        workload, inputs = _follow_recording(inputs, job, size, share)
+        period = float(workload.settings["steps_per_cycle"])
+        tables = _describe_schedule(workload)
+        values |= {**workload.settings, "operations": len(workload.names)}
+        values.pop("weights", None)  # The recorded collectives include frozen parameters.
+    elif job.graph and model.name != mechanism:
+        workload = _follow_graph(job)
+        tables = _describe_graph(job.graph, inputs.params)
+        values |= workload.settings
+    else:
+        chosen = values | dict(inputs.params)
+        period = _count_steps_per_exchange(job, model, chosen)
+        layers, bucket = _choose_resolution(job, model, workers, chosen)
+        if bucket and not (editable or inputs.coarse):
+            layers = min(layers, int(1 / bucket) + 2)
+        has_barrier = period < 2 and Trait.BARRIER in model.traits
+        workload = _build_workload(job, layers, bucket, length=period, has_barrier=has_barrier)
+        values |= workload.settings
+        values["run_length"] = max(1, period * job.settings["accumulation"])
+        tables, settings = _describe_layers(inputs, model, workload, size, bucket)
+        values |= settings
+    values |= _describe_step(inputs, model, workload, share, has_phases=bool(tables))
+    if workers > 1 and (workload.slowdown != 1).any():
+        slowest = float(workload.slowdown.max())
+        if "slowdown" in model.parameters and not {"slowest", "slowdown"} & set(inputs.params):
+            tables["workers"] = {"slowdown": _assign_slowdowns(workload.slowdown, workers)}
+    return inputs, tables, period, slowest
+
+
+def _choose_model(inputs: Inputs, mechanism: str, workers: int) -> Mechanism:
+    """Return the mechanism, or its variant that follows the recorded collectives or branches."""
+    if follows_schedule(inputs, mechanism):
+        return find_mechanism(_TRACED)
+    graph = inputs.job and inputs.job.graph
+    if not graph or mechanism not in SERVER_MECHANISMS or inputs.coarse:
+        return find_mechanism(mechanism)
+    is_small = workers * MAX_SERVER_LAYERS <= MAX_SERVER_SIZE
+    needs_chain = inputs.params.keys() & {"accumulation", "loading", "slow_every"}
+    if needs_chain or not is_small or str(inputs.params.get("overlap")).lower() == "false":
+        return find_mechanism(mechanism)
+    return find_mechanism(f"sgd/traced_{find_mechanism(mechanism).file.name}")
+
+
+def _describe_sizes(inputs: Inputs, job: Profile) -> dict[str, Setting]:
+    """Return the traced bytes of the gradients, and those of all parameters if some are frozen."""
+    given = parse_quantity(inputs.params.get("size", job.size or 1), "size", "bytes")
+    sizes: dict[str, Setting] = {"size": job.size or given}
+    if job.frozen:
+        sizes["weights"] = given + job.frozen
+    return sizes
+
+
+def _describe_graph(graph: OperationGraph, given: Container[str]) -> dict[str, Table]:
+    layers: Table = {
+        "parameter_bytes": graph.reads.tolist(),
+        "gradient_bytes": graph.writes.tolist(),
+        "read_by": (graph.reader + 1).tolist(),
+        "written_by": (graph.writer + 1).tolist(),
+    }
+    if graph.position is not None and "position" not in given:
+        layers["position"] = (graph.position + 1).tolist()
+    edge_from, edge_to = (graph.edges.T + 1).tolist()
+    return {
+        "layers": layers,
+        "operations": {"operation_time": _round(graph.times.mean(axis=0))},
+        "edges": {"edge_from": edge_from, "edge_to": edge_to},
+    }
 
 
 def _follow_recording(
@@ -450,6 +541,7 @@ def _list_omissions(
 
 
 _build_workload = lru_cache(maxsize=16)(build_workload)
+_follow_graph = lru_cache(maxsize=2)(follow_graph)
 _follow_schedule = lru_cache(maxsize=2)(follow_schedule)
 
 
@@ -458,6 +550,8 @@ def follows_schedule(inputs: Inputs, mechanism: str) -> bool:
     job = inputs.job
     if job is None or job.schedule is None or mechanism != job.mechanism or inputs.coarse:
         return False
+    if "shards" in job.settings:
+        return False  # The recorded collectives are of two groups.
     schedule, repeated = job.schedule, reduces_every_pass(job.schedule)
     has_size = job.size or "size" in inputs.params
     if has_size and not schedule.payloads[schedule.is_gradient].any():
@@ -483,11 +577,13 @@ def follows_schedule(inputs: Inputs, mechanism: str) -> bool:
 def _update_share(inputs: Inputs, job: Profile, mechanism: Mechanism, workers: int) -> float:
     """Return the parameters that a worker updates, relative to a traced worker."""
     was_sharded = Trait.SHARDED_OPTIMIZER in find_mechanism(job.mechanism).traits
-    traced_shards = job.workers if was_sharded else 1
+    traced_shards = job.layout.shard if was_sharded else 1
     if Trait.SHARDED_OPTIMIZER not in mechanism.traits:
         return traced_shards
     if "shards" in mechanism.parameters & inputs.params.keys():
         return traced_shards / max(1, parse_quantity(inputs.params["shards"], "shards", "count"))
+    if "shards" in mechanism.parameters & job.settings.keys():
+        return 1.0
     return traced_shards / workers
 
 
@@ -647,13 +743,3 @@ def _describe_buckets(job: Profile, writes: Floats, bucket: float) -> dict[str, 
     tensors = np.maximum(select_typical(job.steps)[0].gradient_sizes, 0.0)
     ratio = count_buckets(tensors) / count_buckets(writes)
     return {"calls_per_bucket": round(ratio, 4)} if ratio > 1 else {}
-
-
-def as_traced(inputs: Inputs, job: Profile) -> Inputs:
-    """Drop the user's changes, but keep the given values that the trace does not determine."""
-    missing = {"size"} if job.size is None else set()
-    if job.link is None:
-        missing |= {"bandwidth", "delay"} if job.size or "size" in inputs.params else set()
-    params = {name: value for name, value in inputs.params.items() if name in missing}
-    cluster = assemble_cluster(None, job.link, (), 1) if job.link else inputs.cluster
-    return replace(inputs, params=params, cluster=cluster)

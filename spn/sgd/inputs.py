@@ -36,8 +36,29 @@ class Inputs:
 
     @property
     def per_node(self) -> int:
-        """The number of workers in a node."""
+        """The number of devices in a node."""
         return _read_per_node(self.params) or self.cluster.per_node
+
+    @property
+    def tensor(self) -> int:
+        """The number of devices that act as one worker."""
+        return self.job.layout.tensor if self.job else 1
+
+    def group_devices(self) -> Inputs:
+        """Return the inputs of a model in which one device stands for its tensor-parallel group.
+
+        The devices of a group in one node send their gradients at the same time, over its link.
+        """
+        if (sharing := min(self.tensor, self.per_node)) == 1:
+            return self
+        params = dict(self.params)
+        if "per_node" in params:
+            params["per_node"] = self.per_node // sharing
+        if "bandwidth" in params:
+            params["bandwidth"] = (
+                parse_quantity(params["bandwidth"], "bandwidth", "bytes/s") / sharing
+            )
+        return replace(self, params=params, cluster=self.cluster.group_devices(self.tensor))
 
     def may_be_local(self) -> bool:
         """Return whether the network between nodes may have been measured within one."""
@@ -74,8 +95,6 @@ def read_inputs(
     assembled = assemble_cluster(
         base, job.link if job else None, benchmarks, _read_per_node(params)
     )
-    if job and "per_node" not in params:
-        assembled = assembled.group_devices(job.layout.tensor)
     return Inputs(job=job, cluster=assembled, params=params)
 
 

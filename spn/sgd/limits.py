@@ -68,7 +68,7 @@ def _check_network(
     ):
         message = f"{cluster.node.source} is within one machine and is not used: give -p per_node=N"
         yield Caveat(message, "W0803")
-    traced = inputs.job.workers if inputs.job else 1
+    traced = inputs.job.layout.devices if inputs.job else 1
     if inputs.may_be_local() and "bandwidth" not in inputs.params and workers > traced:
         message = (
             "added workers get links as fast as the measured ones; if those were within one "

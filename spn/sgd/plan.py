@@ -33,7 +33,7 @@ class Plan:
     mechanism : str
         A bundled mechanism or a model file.
     workers : int
-        Devices, or tensor-parallel groups of them.
+        Devices. Their model has one worker for each tensor-parallel group.
     params : tuple of (str, value)
         Parameters that override the inputs. ``stages`` and ``shards`` divide the workers.
     coarse : bool

@@ -25,20 +25,20 @@ from spn.io.loading import Setting
 from spn.sgd import accuracy, request
 from spn.sgd.assumptions import list_assumptions
 from spn.sgd.cluster import Cluster
-from spn.sgd.configuration import LINK_LOADS, Configuration, align_means, as_traced, find_own_means
+from spn.sgd.configuration import LINK_LOADS, align_means, find_own_means
 from spn.sgd.diagnosis import explain_prediction, local_time, parameter_values
 from spn.sgd.inputs import Inputs, read_inputs
 from spn.sgd.limits import find_caveats
 from spn.sgd.measured import Run, read_runs
 from spn.sgd.plan import Plan, evaluate, list_parameters
-from spn.sgd.prediction import Assumption, Prediction, Replay, format_rate, format_time
+from spn.sgd.prediction import Assumption, Prediction, format_rate, format_time
 from spn.sgd.reading.read import Files
+from spn.sgd.replay import Replay, configure_traced, replay_job
 from spn.sgd.tuning import Tuning, compare_runs, find_logged_run, fit_runs, list_undetermined
 from spn.simulation.options import require
 from spn.solvers import Simulation
 
 FIT = "fit"  # as a parameter value, marks the parameter as unknown
-REPLAY_TOLERANCE = 0.05
 _READER_OPTIONS = ("layout", "mark", "warmup", "step_time", "column", "unit", "pattern")
 
 
@@ -59,7 +59,7 @@ def predict(  # noqa: PLR0913
     """Predict the throughput of distributed training from a profiling trace.
 
     The trace is reduced to a workload, which is combined with a mechanism and a network from the
-    model library and simulated. The traced configuration is always replayed first.
+    model library and simulated. A trace of several workers is replayed first.
 
     Parameters
     ----------
@@ -70,7 +70,7 @@ def predict(  # noqa: PLR0913
         Names such as "all-reduce", "async-ps", "ssp", "fsdp" or "1f1b", or model files. By default
         the traced mechanism.
     workers : int or iterable of int, optional
-        By default the traced number and powers of two up to 64.
+        Numbers of devices. By default the traced number and powers of two up to 64.
     cluster : Cluster or path, optional
         The nodes and their network: a TOML file or a preset, as for :func:`spn.read_cluster`.
     bandwidth : float or str, optional
@@ -89,8 +89,8 @@ def predict(  # noqa: PLR0913
         Receives the prediction as soon as its table is complete, before the explanation.
     **options
         ``seed``, ``precision``, ``max_seconds``, ``n_jobs`` and ``progress`` as for
-        :func:`spn.sweep`; ``mark`` and ``warmup`` as for :func:`spn.traces.steps`; and the options
-        of :func:`spn.read_trace`. ``step_time`` is the time of a step without the profiler, in
+        :func:`spn.sweep`; and the options, such as ``layout``,
+        of :func:`spn.read_profile`. ``step_time`` is the time of a step without the profiler, in
         seconds or as text such as "76 ms".
 
     Returns
@@ -138,9 +138,9 @@ def predict(  # noqa: PLR0913
         if logged and "compute" not in unknown:
             unknown.append("compute")
         tuning = fit_runs(inputs, runs, unknown, plans, context)
-        replay, replayed = _replay(tuning.inputs if logged else inputs, logged, context)
+        replay = replay_job(inputs, context)
         prediction, results = predict_plans(tuning, plans, context, runs, replay)
-        prediction = replace(prediction, replayed=replayed, notes=(*warnings, *prediction.notes))
+        prediction = replace(prediction, notes=(*warnings, *prediction.notes))
         if preview is not None:
             preview(prediction)
         out_of_time = any(isinstance(row.error, budget.TimeLimitError) for row in prediction.rows)
@@ -197,36 +197,12 @@ def _list_plans(
         request.require_step_time(mechanisms, {*params, *(n for r in runs for n, _ in r.params)})
     counts = request.resolve_workers(inputs, mechanisms, workers, runs)
     if job and "size" not in params:
-        asked = [job.workers] if workers is None else counts
+        asked = [job.layout.devices] if workers is None else counts
         if remarks := request.check_size(inputs, mechanisms, asked + [r.workers for r in runs]):
             warnings += remarks
             counts = asked
     warnings += request.check_models(inputs, mechanisms, counts, runs)
     return list(starmap(Plan, product(mechanisms, counts))), runs, warnings
-
-
-def _replay(
-    inputs: Inputs, logged: Run | None, context: Context
-) -> tuple[Replay | None, Configuration | None]:
-    job = inputs.job
-    if job is None:
-        return None, None
-    inputs, origin = (inputs, logged) if logged else (as_traced(inputs, job), job)
-    plan = Plan(origin.mechanism, origin.workers)
-    result = evaluate(inputs, [plan], context).rows[0].result
-    assert result is not None
-    replay = Replay(
-        mechanism=origin.mechanism,
-        workers=origin.workers,
-        steps=max(map(len, job.runs)),
-        as_local_work=job.logged_workers > origin.workers,
-        measured=job.step_time,
-        modelled=origin.workers / result["steps"],
-        measured_local=float(np.mean([s.local + s.server_update for s in job.steps])),
-        modelled_local=local_time(parameter_values(result)),
-        tolerance=float(np.fmax(REPLAY_TOLERANCE, accuracy.sampling_error(job, "duration"))),
-    )
-    return replay, plan.configure(inputs)
 
 
 def predict_plans(
@@ -248,8 +224,8 @@ def predict_plans(
     compared, misfit, warnings = compare_runs(
         inputs, runs if table.complete else (), results, context
     )
-    misfit = max(misfit, abs(replay.error) if replay and replay.workers > 1 else 0.0)
-    observed = max([inputs.job.workers if inputs.job else 1, *(run.workers for run in runs)])
+    misfit = max(misfit, replay.misfit if replay else 0.0)
+    observed = max([inputs.job.layout.devices if inputs.job else 1, *(run.workers for run in runs)])
     with budget.suspended():  # The finished points must not be lost.
         for plan, result in results.items():
             errors = np.hypot(accuracy.Z * misfit, tuning.ambiguity.get(plan, np.zeros(2)))
@@ -263,7 +239,7 @@ def predict_plans(
         prediction = Prediction(
             rows=tuple(rows.values()),
             measure="steps",
-            summary=tuple(_summarise(plan, rows[plan]) for plan in last),
+            summary=tuple(_summarise(plan, rows[plan], inputs.tensor) for plan in last),
             notes=(*tuning.warnings, *warnings, *caveats, *table.notes),
             seed=table.seed,
             complete=table.complete,
@@ -272,6 +248,7 @@ def predict_plans(
             focus=last[0].configure(inputs, editable=True),
             job=inputs.job,
             replay=replay,
+            replayed=inputs.job and configure_traced(inputs, inputs.job),
             assumptions=assumptions,
             runs=compared,
         )
@@ -315,7 +292,9 @@ def _summarise_result(inputs: Inputs, plan: Plan, result: Result) -> accuracy.Ou
         step_time=step_time,
         efficiency=min(float(np.nan_to_num(local_time(values))) / step_time, 1.0),
         load=next((result[name] for name in LINK_LOADS if name in result.measures), 0.0),
-        synchronised=1 if mechanism == "async-ps" else workers // int(values.get("stages", 1)),
+        synchronised=1
+        if mechanism == "async-ps"
+        else workers // inputs.tensor // int(values.get("stages", 1)),
         period=plan.configure(inputs).period,
         is_contended="downlink" in result.measures and mechanism != "sync-ps" and workers > 1,
     )
@@ -347,7 +326,7 @@ def _add_interval(
     return replace(result, measures=measures, notes=notes)
 
 
-def _summarise(plan: Plan, row: Row) -> str:
+def _summarise(plan: Plan, row: Row, tensor: int) -> str:
     workers = plan.workers
     steps = row.measures["steps"]
     summary = (
@@ -356,6 +335,9 @@ def _summarise(plan: Plan, row: Row) -> str:
         f"{format_time(workers / steps.value)} per step."
     )
     # Without this, a pipeline would seem faster than data parallelism by the number of its stages.
-    if row.result and (stages := parameter_values(row.result).get("stages", 1)) > 1:
-        summary += f" Its stages share one batch: {format_rate(steps.value / stages)} batches/s."
+    stages = parameter_values(row.result).get("stages", 1) if row.result else 1
+    if (group := int(stages * tensor)) > 1:
+        summary += (
+            f" {group} workers share each batch: {format_rate(steps.value / group)} batches/s."
+        )
     return summary

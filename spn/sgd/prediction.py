@@ -17,6 +17,7 @@ from spn.sgd.configuration import Configuration
 from spn.sgd.measured import Run
 from spn.sgd.network import Origin
 from spn.sgd.profile import Profile
+from spn.sgd.replay import Replay
 
 MAX_WARNINGS = 3
 MIN_SHOWN_EFFECT = 0.02  # two runs of a job differ by as much
@@ -31,55 +32,6 @@ class Assumption:
     text: str
     origin: Origin
     note: str = ""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Replay:
-    """The traced configuration as recorded and as simulated, in seconds per step.
-
-    ``local`` is the time not blocked by communication. ``tolerance`` is the larger of 5 % and the
-    relative sampling error of the recorded mean. With ``as_local_work``, the logged steps of several
-    workers were replayed on one, because their communication could not be separated.
-    """
-
-    mechanism: str
-    workers: int
-    steps: int
-    measured: float
-    modelled: float
-    measured_local: float
-    modelled_local: float
-    tolerance: float
-    as_local_work: bool = False
-
-    @property
-    def error(self) -> float:
-        """Relative error of the modelled step time."""
-        return self.modelled / self.measured - 1
-
-    @property
-    def ok(self) -> bool:
-        """Whether the model reproduces the trace."""
-        return abs(self.error) <= self.tolerance
-
-    def __str__(self) -> str:
-        setup = f"{self.mechanism}, {count(self.workers, 'worker')}"
-        text = (
-            f"Replay of the trace ({'whole steps taken as local work' if self.as_local_work else setup}, "
-            f"{count(self.steps, 'step')}): "
-            f"{format_time(self.measured)} per step measured, {format_time(self.modelled)} "
-            f"modelled ({_signed(self.error)})."
-        )
-        if self.ok:
-            return text
-        return (
-            "WARNING: the model does not reproduce the trace, so its predictions are doubtful. "
-            f"{text} "
-            f"Local work takes {format_time(self.measured_local)} in the trace and "
-            f"{format_time(self.modelled_local)} in the model; "
-            f"communication and waiting take {format_time(self.measured - self.measured_local)} "
-            f"and {format_time(self.modelled - self.modelled_local)}."
-        )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -119,7 +71,7 @@ class Prediction(ResultTable):
     Attributes
     ----------
     replay : Replay or None
-        Check of the model against the trace.
+        Check of the model against the trace, unless that is of one worker or a log.
     assumptions : tuple of Assumption
         Each input and where it comes from.
     breakdowns : tuple of Breakdown
@@ -194,6 +146,9 @@ class Prediction(ResultTable):
             yield f"Read {self.job.source}"
         if self.replay:
             yield str(self.replay)
+        elif self.job and not self.job.source:
+            steps = f"{count(len(self.job.steps), 'step')} of {format_time(self.job.step_time)}"
+            yield f"Read {steps}. This trace cannot check the model: that needs a timed exchange."
         yield from self._warning_lines(verbose)
         yield self.to_table()
 
@@ -253,6 +208,7 @@ class Prediction(ResultTable):
         ]
         replay = self.replay and asdict(self.replay) | {
             "error": self.replay.error,
+            "unexplained": self.replay.unexplained,
             "ok": self.replay.ok,
         }
         doubts = [str(self.replay)] if self.replay and not self.replay.ok else []
@@ -261,6 +217,7 @@ class Prediction(ResultTable):
         extra = {
             "rows": rows,
             "replay": replay,
+            "traced": self.job and self.job.to_dict(),
             "warnings": doubts + list(map(str, self.caveats)),
             "diagnostics": [
                 {"code": c.code, "message": str(c), "effect": c.effect} for c in self.caveats

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass, field
 from itertools import groupby
+from typing import Any
 
 import numpy as np
 
@@ -157,6 +158,22 @@ class Profile:
     problems: tuple[Problem, ...] = ()
     source: str = ""
     warnings: tuple[str, ...] = ()
+
+    def to_dict(self) -> dict[str, Any]:
+        """Return the main facts, in seconds and bytes."""
+        return {
+            "mechanism": self.mechanism,
+            "workers": self.logged_workers or self.layout.devices,
+            "layout": asdict(self.layout),
+            "steps": max(map(len, self.runs)),
+            "step_time": self.step_time,
+            "size": self.size,
+            "weights": self.weights,
+        }
+
+    def __repr__(self) -> str:
+        steps = f"{len(self.steps)} steps of {quantity(self.step_time, TIME, 4)}"
+        return f"Profile({self.mechanism}, {self.layout}, {steps})"
 
     @property
     def workers(self) -> int:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -116,26 +117,44 @@ def resolve_workers(
 ) -> list[int]:
     """Return the numbers of workers, by default the traced one and powers of two."""
     job = inputs.job
-    traced = (job.logged_workers or job.workers) if job else 1
+    traced = (job.logged_workers or job.layout.devices) if job else 1
     node = inputs.per_node
+    replica = _count_replica(inputs, mechanisms)
     if workers is None:
-        stages = int(job.settings.get("stages", 1)) if job else 1
-        most = 8 if "stages" in list_declared(mechanisms) and stages == 1 else 64
+        most = (
+            8 * replica
+            if "stages" in list_declared(mechanisms) and replica == inputs.tensor
+            else 64
+        )
         powers = {
-            n for i in range(20) if traced // 16 < (n := stages * 2**i) <= max(most, 4 * traced)
+            n for i in range(20) if traced // 16 < (n := replica * 2**i) <= max(most, 4 * traced)
         }
-        return sorted({n - n % node or n for n in (traced, *powers)} | {r.workers for r in runs})
+        whole = math.lcm(node, replica)
+        return sorted({n - n % whole or n for n in (traced, *powers)} | {r.workers for r in runs})
     counts = list(dict.fromkeys(workers)) if isinstance(workers, Iterable) else [workers]
     valid = all(isinstance(n, int | np.integer) and n > 0 for n in counts)
     require(valid and bool(counts), "workers", "positive integers", workers)
+    broken = [n for n in counts if n % replica]
     uneven = [n for n in counts if n > node and n % node]
-    is_range = (
-        len(counts) == max(counts) - min(counts) + 1 > len(uneven)
-    )  # stands for its whole nodes
+    # A range stands for its whole nodes and replicas.
+    is_range = len(counts) == max(counts) - min(counts) + 1 > len({*uneven, *broken})
+    require(
+        is_range or not broken,
+        "workers",
+        f"multiples of {replica}, the devices that hold one copy of the model",
+        broken,
+    )
     require(
         is_range or not uneven, "workers beyond one node", f"multiples of per_node ({node})", uneven
     )
-    return sorted(map(int, set(counts) - set(uneven)))
+    return sorted(map(int, set(counts) - {*uneven, *broken}))
+
+
+def _count_replica(inputs: Inputs, mechanisms: Sequence[str]) -> int:
+    """Return the number of devices by which the job grows, keeping its traced layout."""
+    kept = list_declared(mechanisms) & {"stages", "shards"} - inputs.params.keys()
+    settings = inputs.job.settings if inputs.job else {}
+    return inputs.tensor * math.prod(int(settings.get(name, 1)) for name in kept)
 
 
 def check_size(inputs: Inputs, mechanisms: Sequence[str], counts: Sequence[int]) -> list[str]:
@@ -148,7 +167,7 @@ def check_size(inputs: Inputs, mechanisms: Sequence[str], counts: Sequence[int])
     ):
         return []
     is_changed = list(mechanisms) != [job.mechanism] or (job.workers > 1 and inputs.params)
-    if is_changed or set(counts) - {1, job.workers}:
+    if is_changed or set(counts) - {inputs.tensor, job.layout.devices}:
         message = "the trace does not record the size of the gradients"
         raise make_error(DataError, "E0840", message, help=_SIZE_ADVICE)
     return [
@@ -238,7 +257,7 @@ def _warn_own_nodes(inputs: Inputs, mechanisms: Sequence[str]) -> Iterator[str]:
         return
     for mechanism in mechanisms:
         with suppress(ModelError):  # The table reports an invalid configuration.
-            model = configure(replace(inputs, coarse=True), mechanism, 1).load()
+            model = configure(replace(inputs, coarse=True), mechanism, inputs.tensor).load()
             yield from [
                 f"{mechanism} has {p.value} workers in a node, but measurements are used for the "
                 f"links within nodes only if you give -p per_node={p.value}"

@@ -457,3 +457,25 @@ def _tabulate_collectives(
         "calls",
     )
     return dict(zip(titles, map(list, zip(*rows, strict=True)), strict=True))
+
+
+def follow_graph(job: Profile) -> Workload:
+    """Describe the parallel branches of a server's worker, for ``models/library/graph.spn``."""
+    graph = job.graph
+    assert graph is not None
+    count = graph.times.shape[1]
+    return Workload(
+        names=[f"operation {k + 1}" for k in range(count)],
+        times=graph.times / graph.parallelism,
+        reads=np.bincount(graph.reader, graph.reads, count).astype(float),
+        writes=np.bincount(graph.writer, graph.writes, count).astype(float),
+        updates=np.array([step.server_update for step in job.steps]),
+        settings={
+            "layers": len(graph.tensors),
+            "operations": count,
+            "edges": len(graph.edges),
+            "threads": graph.threads,
+            "parallelism": max(1.0, round(graph.parallelism, 5)),
+            "order": "random" if graph.position is None else "listed",
+        },
+    )

@@ -47,6 +47,16 @@ def check_recording(trace: Trace, job: Profile, has_timeline: bool) -> list[str]
             "no optimizer call was recorded, so gradients are taken to be exchanged in every "
             "profiler step: if they are accumulated for longer, set -p accumulation=N"
         )
+    elif (
+        has_gradients
+        and job.layout.replicas > job.layout.shard == 1
+        and job.schedule
+        and not any(s.update for s in job.steps)
+    ):
+        warnings.append(
+            "no step runs the optimizer, so its time and any sharding are unknown: record later steps, "
+            f"or give -p update=TIME, and --layout shard={job.workers} if it is sharded"
+        )
     if select_typical(job.steps)[0].early_updates:
         warnings.append(
             "the optimizer runs between the backward passes of a profiler step, but they are "

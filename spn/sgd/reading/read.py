@@ -173,7 +173,7 @@ def _read_steps(
         return Profile(steps=steps, period=float(np.mean([s.duration for s in steps]))), groups
     if mark is None and (table := read_table_steps(trace, warmup)):
         steps, warnings = convert_table(table, warmup)
-        workers = groups.complete().workers if groups.degrees else count_logged_workers(trace)
+        workers = groups.complete().devices if groups.degrees else count_logged_workers(trace)
         logged = 0 if table.is_local else workers
         source = describe_source(trace, table)
         return Profile(
