@@ -621,7 +621,9 @@ def _count_steps_per_exchange(
 ) -> float:
     """Return the work between two exchanges, in recorded steps."""
     steps = 1.0
-    if "accumulation" in mechanism.parameters and Trait.SHARDED_PARAMETERS not in mechanism.traits:
+    if mechanism.traits & {Trait.SHARDED_PARAMETERS, Trait.PIPELINE}:
+        return 1 / job.settings["accumulation"]  # Every pass communicates.
+    if "accumulation" in mechanism.parameters:
         steps = (
             parse_quantity(values["accumulation"], "accumulation", "count")
             / job.settings["accumulation"]

@@ -78,8 +78,8 @@ class Step:
     loading : float
         Part of ``local`` in which all work waited for a prefetching data loader.
     work, background : float
-        Time in which the device's main stream was busy, and in which only others were, such as
-        those that copy and decode the next batch. Both are 0 without a device.
+        Time of the step's kernels on the main stream, and the device's other busy time, as for
+        copying and decoding the next batch. Both are 0 without a device.
     overlap : float
         Part of ``work`` during which a collective ran on the device.
     contention : float or None
@@ -481,7 +481,7 @@ class _Worker:
         zero, stop = self.reach(np.array([begin, end]))
         waits = clip(self.blocked, zero, stop)
         busy = clip(self.busy, zero, stop)
-        work = clip(self.main_stream, zero, stop).length() * NS
+        work = self._union(self._within(self.main_stream, begin, end)).length() * NS
         loading = clip(self.starved, zero, stop).length() * NS
 
         def local(times: Ints) -> Floats:
@@ -539,11 +539,11 @@ class _Worker:
             blocked=tuple(map(tuple, blocked[blocked[:, 0] < blocked[:, 1]].tolist())),
         )
 
-    def _find_main_stream(self) -> Intervals:
-        """Return when the device's busiest stream was working."""
+    def _find_main_stream(self) -> Ints:
+        """Return the work on the device's busiest stream."""
         streams = self.trace.thread[self.work]
         busiest = np.bincount(streams, self.trace.duration_ns[self.work], minlength=1).argmax()
-        return self._union(self.work[(streams == busiest) & self.on_device])
+        return np.asarray(self.work[(streams == busiest) & self.on_device])
 
     def _measure_contention(self) -> float | None:
         """Compare kernels that ran beside a collective with equal ones that did not.
@@ -560,13 +560,14 @@ class _Worker:
         contexts = np.column_stack([np.roll(names, shift) for shift in range(-3, 4)])
         kinds = np.unique(contexts, axis=0, return_inverse=True)[1].ravel()
         durations = end - start
+        is_disturbed = 4 * shared > durations  # A briefer overlap drowns in noise.
         lost = compared = 0.0
-        for kind in np.intersect1d(kinds[shared > 0], kinds[shared == 0]):
+        for kind in np.intersect1d(kinds[is_disturbed], kinds[shared == 0]):
             low, usual, high = np.quantile(
                 durations[(kinds == kind) & (shared == 0)], [0.1, 0.5, 0.9]
             )
             if high < 1.2 * low:
-                disturbed = (kinds == kind) & (shared > 0)
+                disturbed = (kinds == kind) & is_disturbed
                 lost += (durations[disturbed] - usual).sum()
                 compared += shared[disturbed].sum()
         return float(np.clip(lost / compared, 0, 1)) if compared > shared.sum() / 4 else None

@@ -147,7 +147,19 @@ def separate_workers(
             own = own * (1 + delays / own.sum(axis=1))[:, None]
             extra -= expected_wait(delays, len(job.runs))
     slowdown = (slowdown * own.sum(axis=1).mean() + extra) / max(totals.mean(), NS)
-    return Separated(_restore_means(own, means), slowdown.round(6))
+    return Separated(_restore_means(own * _find_own_share(job, own), means), slowdown.round(6))
+
+
+def _find_own_share(job: Profile, times: Floats) -> float:
+    """Return how much of the variation of a lone traced rank can be independent of its peers.
+
+    If they varied independently, it would wait for the slowest. A rank that hardly waits either
+    shares its variation with them, or already contains that wait in its local time.
+    """
+    if len(job.runs) > 1 or job.workers == 1 or not job.schedule or job.schedule.period > 1:
+        return 1.0
+    blocked = float(np.mean([step.duration - step.local for step in job.steps]))
+    return min(1.0, blocked / max(expected_wait(times.sum(axis=1), job.workers), NS))
 
 
 def _separate_ranks(times: Floats, workers: Ints, numbers: Ints, has_barrier: bool) -> Separated:

@@ -235,13 +235,13 @@ def _other_transfers(step: Step, job: Profile) -> list[Transfer]:
 
 def _measure_layers(steps: Sequence[Step], job: Profile) -> tuple[Floats, Floats]:
     """Return each pass's forward time and backward time by layer, and the bytes of each layer."""
-    gradients = [_gradients(step) for step in steps]
+    gradients = [_gradients(step, job) for step in steps]
     candidates = select_typical(steps)
-    ((shape, _),) = Counter(_gradients(step)[0].shape for step in candidates).most_common(1)
-    typical = next(step for step in candidates if _gradients(step)[0].shape == shape)
+    ((shape, _),) = Counter(_gradients(step, job)[0].shape for step in candidates).most_common(1)
+    typical = next(step for step in candidates if _gradients(step, job)[0].shape == shape)
     usual, sizes = (
-        np.column_stack([typical.backward, _gradients(typical)[0]]),
-        _gradients(typical)[1],
+        np.column_stack([typical.backward, _gradients(typical, job)[0]]),
+        _gradients(typical, job)[1],
     )
     rows = []
     for step, (ready, _) in zip(steps, gradients, strict=True):
@@ -263,10 +263,14 @@ def _measure_layers(steps: Sequence[Step], job: Profile) -> tuple[Floats, Floats
     return np.hstack([times[:, :1], by_layer]), np.add.reduceat(sizes, starts)[::-1]
 
 
-def _gradients(step: Step) -> tuple[Floats, Floats]:
+def _gradients(step: Step, job: Profile) -> tuple[Floats, Floats]:
     """Return completion times of shape (passes, tensors) and relative sizes, as far as recorded."""
-    buckets = [t for t in step.transfers if is_gradient(t, step) and t.size > 0]
-    issued, payloads = np.array([(t.issued, t.size) for t in buckets]).reshape(-1, 2).T
+    sizes = [t.size for t in step.transfers]
+    if job.schedule and job.size is None and len(sizes) == len(job.schedule.payloads):
+        sizes = job.schedule.payloads.tolist()  # shares of a given size
+    transfers = zip(step.transfers, sizes, strict=True)
+    buckets = [(t.issued, size) for t, size in transfers if is_gradient(t, step) and size > 0]
+    issued, payloads = np.array(buckets).reshape(-1, 2).T
     if (step.gradient_sizes > 0).any():
         return step.gradient_times, np.maximum(step.gradient_sizes, 0.0)
     if not step.gradient_times.size:

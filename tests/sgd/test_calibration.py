@@ -91,7 +91,7 @@ def test_model_without_means(tmp_path, header, passes):
 def test_whole_steps_have_the_batch_of_all_passes(tmp_path):
     settings = spn.calibrate(write_job(tmp_path, passes=4)).settings()
     del settings["accumulation"]  # as on the command line, since the model lacks it
-    result = spn.solve(spn.load("sgd/ring.spn", params=settings))
+    result = spn.solve(spn.load("intro/ring.spn", params=settings))
     assert result["examples"] == pytest.approx(4 * 32 * result["steps"])
 
 
@@ -117,7 +117,7 @@ def test_passes_add_up_to_the_mean_and_variance_of_a_step(tmp_path):
     passes = np.random.default_rng(0).gamma(25, 0.01, (40, 4))
     calibration, times = spn.calibrate(write_trace(tmp_path / "t.json", passes)), passes.sum(axis=1)
     (tmp_path / "p.spn").write_text(str(calibration))
-    model = spn.load("sgd/ring.spn", params=read_settings(tmp_path / "p.spn"))
+    model = spn.load("intro/ring.spn", params=read_settings(tmp_path / "p.spn"))
     values = {p.name: float(p.value) for p in model.parameters}
     assert values["compute"] == pytest.approx(times.mean(), 1e-3)
     assert values["spread"] == pytest.approx(times.std() / times.mean(), 0.12)
@@ -247,7 +247,7 @@ def test_distribution_keeps_its_mean_without_the_other_settings(tmp_path):
     (tmp_path / "a.csv").write_text("duration_ms\n" + "40\n60\n" * 20)
     step = spn.calibrate(tmp_path / "a.csv").settings()["step"]
     for params, mean in (({}, 0.05), ({"compute": 0.2}, 0.2)):
-        model = spn.load("sgd/async_ps.spn", step=step, **params)
+        model = spn.load("intro/async_ps.spn", step=step, **params)
         (train,) = (t for t in model.net.transitions if t.name == "train")
         assert train.distribution.mean() == pytest.approx(mean, rel=1e-6)
 
@@ -296,7 +296,7 @@ def test_given_distributions_set_the_local_time(step):
 def test_settings_suit_predictions_and_comparisons():
     settings = spn.calibrate(ROOT / "examples/training_trace.json.gz").settings()
     assert "W0202" not in str(spn.predict(workers=2, params=settings, **QUICK))
-    models = ["sgd/ring.spn", "sgd/async_ps.spn"]
+    models = ["intro/ring.spn", "intro/async_ps.spn"]
     table = spn.compare(models, {"workers": [1]}, params=settings, guarantees=False, n_jobs=1)
     assert all(row.result for row in table.rows)
 

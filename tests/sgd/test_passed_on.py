@@ -63,7 +63,7 @@ def test_fit_in_a_model_keeps_the_sample_size(table: str, freeze: bool) -> None:
 
 def test_hand_written_value_without_effect(tmp_path: Path) -> None:
     (path := tmp_path / "p.spn").write_text("param compute : time = 1 s\ndist step = det(0.1 s)")
-    model = check_overrides(spn.load("sgd/ring.spn", params=read_settings(path)))
+    model = check_overrides(spn.load("intro/ring.spn", params=read_settings(path)))
     assert ["compute has no effect" in w.message for w in model.warnings] == [True]
 
 
@@ -162,7 +162,7 @@ def test_freezing_again_keeps_the_smallest_sample(table: str, earlier: int, expe
 
 def test_uncertainty_names_the_fits_that_it_omits(table: str) -> None:
     step = spn.fit(TIMES, "gamma", samples=0).distribution
-    model = spn.load("sgd/ring.spn", step=step, apply=f'fit("{table}", family = gamma)')
+    model = spn.load("intro/ring.spn", step=step, apply=f'fit("{table}", family = gamma)')
     result = spn.sweep(model, {}, uncertainty=20, seed=1, n_jobs=1)
     assert result.converged and "omit the uncertainty of step," in str(result)
 
@@ -182,10 +182,10 @@ def test_calibrated_values_that_a_model_does_not_get(
 ) -> None:
     file = tmp_path / "params.spn"
     file.write_text(f"param recorded_steps : count = 80  param compute : time = 0.1 s  {line}")
-    result = spn.solve(spn.load("sgd/ring.spn", params=read_settings(file) | given))
+    result = spn.solve(spn.load("intro/ring.spn", params=read_settings(file) | given))
     notes = " ".join(note for note in result.notes if "W0202" in note)
     assert message in notes if message else not notes
-    unrolled = spn.parse(unroll_model("sgd/ring.spn", params=read_settings(file) | given)[1])
+    unrolled = spn.parse(unroll_model("intro/ring.spn", params=read_settings(file) | given)[1])
     assert spn.solve(unrolled)["steps"] == pytest.approx(result["steps"])
 
 
@@ -223,7 +223,7 @@ def test_a_new_step_replaces_an_exported_table(table: str) -> None:
 
 
 def test_a_parameter_that_only_an_expectation_uses() -> None:
-    model = spn.load("sgd/async_ps.spn", apply="det(12 ms)", update="500 ms")
+    model = spn.load("intro/async_ps.spn", apply="det(12 ms)", update="500 ms")
     assert "update has no effect" in check_overrides(model).warnings[-1].message
     assert not check_overrides(model, is_tested=True).warnings
 
@@ -253,7 +253,7 @@ def test_mechanisms_on_different_networks(table: str, is_given: bool) -> None:
 
 
 def test_sweep_of_a_calibrated_value(table: str) -> None:
-    text = 'import "sgd/ring.spn"  sweep compute in [100 ms, 1 s]'
+    text = 'import "intro/ring.spn"  sweep compute in [100 ms, 1 s]'
     model = spn.parse(text, params=spn.calibrate(table).settings(), workers=1)
     assert list(spn.sweep(model)["steps"]) == pytest.approx([10, 1], rel=1e-4)
     assert "W0202" not in str(spn.sweep(model))
@@ -261,11 +261,11 @@ def test_sweep_of_a_calibrated_value(table: str) -> None:
 
 
 def test_declarations_without_effect_in_every_analysis(table: str) -> None:
-    Path("typo.spn").write_text('import "sgd/ring.spn"  param bandwith : bytes/s = 1 Gbit/s')
+    Path("typo.spn").write_text('import "intro/ring.spn"  param bandwith : bytes/s = 1 Gbit/s')
     Path("own.spn").write_text('import "typo.spn"  param slow_factor : number = 5')
     for result in (
         spn.solve(spn.load("own.spn")),
-        spn.compare(["own.spn", "sgd/ring.spn"], guarantees=False, n_jobs=1),
+        spn.compare(["own.spn", "intro/ring.spn"], guarantees=False, n_jobs=1),
         spn.predict(table, mechanism="own.spn", workers=4, params=JOB, **QUICK),
     ):
         assert "bandwith is not used" in str(result)
@@ -282,7 +282,7 @@ def test_edit_without_effect_in_an_export(table: str, mechanism: str) -> None:
 
 def test_constant_that_becomes_a_parameter() -> None:
     assert not check_overrides(
-        spn.parse('import "sgd/async_server.spn"  param needed : count = 1')
+        spn.parse('import "sgd/async_ps.spn"  param needed : count = 1')
     ).warnings
 
 

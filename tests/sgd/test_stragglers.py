@@ -172,7 +172,7 @@ def test_periodic_slow_optimizer(tmp_path: Path, ranks: int, usual: float):
     (path := tmp_path / "t.csv").write_text("\n".join(["step,rank,compute_s,optimizer_s", *rows]))
     assert predict_step_time(path) == pytest.approx(0.15 + usual, rel=0.02)
     params = spn.calibrate(path).settings() | {"size": 1, "delay": 0, "workers": 8}
-    result = spn.solve(spn.load("sgd/ring.spn", params=params))
+    result = spn.solve(spn.load("intro/ring.spn", params=params))
     assert result["round"] == pytest.approx(0.15 + usual, rel=0.02)
 
 
@@ -225,10 +225,10 @@ def test_a_subset_of_unequal_ranks_is_reported(tmp_path: Path, workers: int):
 def test_model_that_cannot_have_a_slow_rank(tmp_path: Path, slowest: float):
     path = write_table(tmp_path, np.tile([0.2, 0.2, 0.2, slowest], (50, 1)))
     prediction = spn.predict(
-        path, mechanism="all-reduce,sgd/ring.spn", workers=4, params={"size": 1}, seed=1, n_jobs=1
+        path, mechanism="all-reduce,intro/ring.spn", workers=4, params={"size": 1}, seed=1, n_jobs=1
     )
     assert prediction["step_time"][0] == pytest.approx(slowest, rel=0.01)
-    warning = "sgd/ring.spn has no parameter for a rank that is 18% slower"
+    warning = "intro/ring.spn has no parameter for a rank that is 18% slower"
     assert (warning in str(prediction.notes)) == (slowest > 0.2)
     assert "ring.spn" not in str(prediction.changes)
 

@@ -120,6 +120,10 @@ PARAMETER_SERVER = {
     "PyTorch server, BBR": [cluster_series(m, congestion="bbr") for m in SERVERS],
 }
 ALL = DATA_PARALLEL | SHARDED | PARAMETER_SERVER
+ALL["ZeRO-1 and FSDP, from the plain trace"] = [
+    _gloo("zero1", "plain_w1", mechanism="zero1", **_WIRE),
+    _gloo("fsdp2", "plain_w1", mechanism="fsdp", **_WIRE),
+]
 ALL["PyTorch server and DDP, CUBIC, from the plain trace"] = [
     cluster_series(m, "plain", "50 Mbit/s") for m in (*SERVERS, "all-reduce")
 ]
