@@ -11,10 +11,11 @@ import math
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
+from spn.core.net.folding import Unfoldable
 from spn.core.errors import Diagnostic, closest_match
 from spn.core.expr.dimensions import NUMBER, Dimension
 from spn.core.expr.evaluate import UndefinedError, arithmetic
-from spn.core.expr.nodes import ONE, Atom, Exact, Node, Tokens, places_of, reject_numbers, walk
+from spn.core.expr.nodes import ONE, Atom, Exact, Node, Tokens, places_of, rebuild_expression, reject_numbers, walk
 from spn.core.net.model import INFINITE, ArcKind, Net, Timed
 from spn.core.source import Span
 
@@ -180,7 +181,7 @@ def expressions_in(atom: Node) -> tuple[Node, ...]:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Measure:
+class Measure(Unfoldable):
     """A named performance measure.
 
     Parameters
@@ -213,7 +214,7 @@ class Measure:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Expectation:
+class Expectation(Unfoldable):
     """An assertion ``expect left == right within tolerance``, checked by ``spn test``.
 
     ``op`` is one of ``== < <= > >=``. The tolerance applies to ``==`` and is relative to ``right``
@@ -336,6 +337,13 @@ def reject_passage_rewards(measures: Iterable[Measure]) -> list[Diagnostic]:
 def atoms(body: Node) -> tuple[Atom, ...]:
     """Return the distinct atoms of a measure, in order of appearance."""
     return tuple(dict.fromkeys(n for n in walk(body) if isinstance(n, Atom)))
+
+
+def map_atoms(body: Node, change: Callable[[Atom], Node]) -> Node:
+    """Return a copy of a measure with `change` applied to each atom."""
+    if isinstance(body, Atom):
+        return change(body)
+    return rebuild_expression(body, lambda child: map_atoms(child, change))
 
 
 def measure_rewards(body: Node, net: Net) -> tuple[Reward, ...]:

@@ -11,6 +11,7 @@ from itertools import tee
 from types import MappingProxyType
 from typing import Any
 
+from spn.core.net.folding import Unfoldable
 from spn.core import budget
 from spn.core.display import NotebookDisplay
 from spn.core.distributions.deterministic import Deterministic
@@ -20,7 +21,7 @@ from spn.core.expr.nodes import Exact, Node, Tokens, exact
 from spn.core.expr.text import name as quote
 from spn.core.formatting import join_names
 from spn.core.measure import Average, Expectation, Measure, Throughput, check_measures
-from spn.core.net.model import Net
+from spn.core.net.model import Net, count_nodes
 from spn.core.source import Source, Span
 
 RECORDED_STEPS = "recorded_steps"  # the parameter in which generated files state their sample size
@@ -57,7 +58,7 @@ class Parameter:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Property:
+class Property(Unfoldable):
     """A qualitative property of the reachable markings.
 
     ``claim`` is always, invariant, live, bounded, deadlock_free, reversible, home or leads.
@@ -194,11 +195,7 @@ class Model(NotebookDisplay):
 
     def __repr__(self) -> str:
         """Summarise the size, parameters, measures and warnings."""
-        sizes = (
-            (len(self.net.places), "place"),
-            (len(self.net.transitions), "transition"),
-            (len(self.net.links), "link"),
-        )
+        sizes = zip(count_nodes(self.net), ("place", "transition", "link"), strict=True)
         contents = ", ".join(f"1 {what}" if n == 1 else f"{n} {what}s" for n, what in sizes if n)
         lines = [f"model {self.name}: {contents or 'empty'}"]
         if self.parameters:
@@ -209,6 +206,28 @@ class Model(NotebookDisplay):
         if self.measures:
             lines.append(f"measures: {', '.join(m.name for m in self.measures)}")
         return "\n".join([*lines, *(f"warning: {w.message}" for w in self.warnings)])
+
+
+def get_folded(model: Model) -> Model | None:
+    """Return the model with one representative for each class of replicas.
+
+    Its ``net.folding`` lists the classes; see :mod:`spn.core.net.folding`. The result is None if
+    the file has no interchangeable replicas, or if a part of the model was replaced by hand.
+    """
+    parts: dict[str, Any] = {
+        name: tuple(part.folded for part in getattr(model, name))
+        for name in ("measures", "properties", "expectations")
+    }
+    if model.net.folded is None or not all(map(all, parts.values())):
+        return None
+    return replace(model, net=model.net.folded, **parts)
+
+
+def _are_equal(first: Model, second: Model) -> bool:
+    """Compare two models, without unfolding them if both are folded."""
+    if (one := get_folded(first)) and (other := get_folded(second)):
+        return one == other and one.net.folding == other.net.folding
+    return count_nodes(first.net) == count_nodes(second.net) and first == second
 
 
 def declare_sample_size(size: int) -> str:
@@ -269,14 +288,16 @@ class Override:
         others = {n: v for n, v in self.settings.items() if n != self.name}
         is_swept = any(self.name in s.names for s in self.model.sweeps)
         with suppress(ModelError):
-            if len(self.model.net.transitions) > LARGE_NET and self._affects_default_size():
+            net = self.model.net.folded or self.model.net
+            if len(net.transitions) > LARGE_NET and self._affects_default_size():
                 return True
             for other in [self.build(others)] if own else self._build_probes(others):
                 expected = (other if self.is_tested else self.model).expectations
                 sweeps = (self.model if is_swept else other).sweeps
-                if self.model != replace(
+                aligned = replace(
                     other, parameters=self.model.parameters, expectations=expected, sweeps=sweeps
-                ):
+                )
+                if not _are_equal(self.model, aligned):
                     return True
             return None if own & {(p.name, p.value) for p in other.parameters} else False
         return True
@@ -390,8 +411,7 @@ def validate_model(model: object) -> Model:
         raise TypeError(
             f"expected a Model (from spn.load, spn.parse or spn.Model), got {type(model).__name__}"
         )
-    problems = check_measures(model.measures, model.net)
-    if problems:
+    if not get_folded(model) and (problems := check_measures(model.measures, model.net)):
         raise ModelError(*problems)
     return model
 

@@ -17,7 +17,7 @@ from itertools import repeat
 from operator import attrgetter, is_
 from typing import Any
 
-from spn.core.model import Model
+from spn.core.model import Model, get_folded
 from spn.core.net.model import Net, cached_by_net, immediate_transitions, timed_transitions
 from spn.core.result import Provenance
 from spn.core.version import __version__
@@ -45,6 +45,7 @@ def provenance(model: Model, options: Mapping[str, Any], seed: int | None = None
 
 def digest(model: Model) -> str:
     """Return the hexadecimal SHA-256 of the net, measures and unit mode."""
+    model = get_folded(model) or model
     text = canonical((_net_text(model.net), model.measures, model.unitless))
     return hashlib.sha256(text.encode()).hexdigest()
 
@@ -63,7 +64,8 @@ def _net_text(net: Net) -> str:
         if name != "arcs"
     ]
     order = [t.name for t in net.transitions], [len(t.arcs) for t in net.transitions]
-    return canonical((replace(net, places=(), transitions=()), order, columns))
+    classes = net.folding.classes if net.folding else ()
+    return canonical((replace(net, places=(), transitions=()), order, columns, *classes))
 
 
 def canonical(value: object) -> str:

@@ -89,7 +89,7 @@ from spn.io.plain import (
 )
 from spn.io.xml import Element
 from spn.io.xml import parse as parse_xml
-from spn.structural.symmetry.trees import map_expression
+from spn.core.expr.nodes import map_expression
 
 _OPERATORS = frozenset({BinaryOp.ADD, BinaryOp.SUB, BinaryOp.MUL, BinaryOp.DIV, BinaryOp.POW})
 KINDS = {"INPUT": ArcKind.INPUT, "OUTPUT": ArcKind.OUTPUT, "INHIBITOR": ArcKind.INHIBITOR}

@@ -57,7 +57,7 @@ from spn.io.importer import (
 )
 from spn.io.xml import Element
 from spn.io.xml import parse as parse_xml
-from spn.structural.symmetry.trees import map_expression
+from spn.core.expr.nodes import map_expression
 
 MAX_MARKINGS = 5_000  # searched for a tie; a larger net is assumed to have one
 _DISTRIBUTIONS: Mapping[str, Callable[[Callable[[str], Exact]], Distribution]] = {

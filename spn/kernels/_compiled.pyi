@@ -16,7 +16,7 @@ from spn.kernels.markov import sweep as sweep
 from spn.kernels.markov import transpose_jumps as transpose_jumps
 from spn.kernels.markov import unbalance as unbalance
 from spn.kernels.markov import uniformise as uniformise
-from spn.kernels.max_plus import advance_cycles as advance_cycles
+from spn.kernels.max_plus import Recursion as Recursion
 from spn.kernels.net import NetTables as NetTables
 from spn.kernels.sampling import apply_erfc as apply_erfc
 from spn.kernels.sampling import sample as sample

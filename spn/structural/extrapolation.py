@@ -21,7 +21,8 @@ def flag_extrapolation(model: Model, sample_sizes: Iterable[int]) -> Model:
     workers = next((int(p.value) for p in model.parameters if p.name == "workers"), 0)
     if not workers:
         return model
-    used = {id(t.distribution): t.distribution for t in timed_transitions(model.net)}
+    net = model.net.folded or model.net
+    used = {id(t.distribution): t.distribution for t in timed_transitions(net)}
     listed = (leaf.distribution.sample_size for d in used.values() for leaf in leaves(d))
     size = min(filter(None, (*sample_sizes, *listed)), default=0)
     limit = largest_supported_group(size)

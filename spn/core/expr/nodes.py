@@ -8,8 +8,8 @@ is 0. Constants are stored as fractions where possible.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator
-from dataclasses import dataclass, field
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from fractions import Fraction
 from numbers import Real
@@ -386,3 +386,26 @@ def has_power(node: Node) -> bool:
 def constant(node: Node) -> Exact | None:
     """Return the value of a Number node, or None. The tree is not folded first."""
     return node.value if isinstance(node, Number) else None
+
+
+def rebuild_expression(node: Node, change: Callable[[Node], Node]) -> Node:
+    """Return a copy of a node with ``change`` applied to its children."""
+    match node:
+        case Unary(operand=x):
+            return replace(node, operand=change(x))
+        case Binary(left=a, right=b):
+            return replace(node, left=change(a), right=change(b))
+        case Conditional(test=c, then=a, otherwise=b):
+            return replace(node, test=change(c), then=change(a), otherwise=change(b))
+        case Call(arguments=arguments):
+            return replace(node, arguments=tuple(change(a) for a in arguments))
+    return node
+
+
+def map_expression(node: Node, leaf: Callable[[Tokens], Node]) -> Node:
+    """Return a copy of a tree with ``leaf`` applied to every token count."""
+    return (
+        leaf(node)
+        if isinstance(node, Tokens)
+        else rebuild_expression(node, lambda c: map_expression(c, leaf))
+    )

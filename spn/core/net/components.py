@@ -5,6 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 
+from collections.abc import Callable
+from dataclasses import replace
+from spn.core.expr.nodes import Number
 from spn.core.expr.nodes import ONE, Node, places_of
 from spn.core.net.joint import correlated_rows
 from spn.core.net.model import Immediate, Net, Transition, cached_by_net
@@ -49,6 +52,18 @@ def list_expressions(t: Transition) -> list[Node]:
     if not isinstance(t, Immediate):
         nodes += [t.speed, t.scale] + ([] if t.transfer is None else [t.transfer.share])
     return nodes
+
+
+def map_expressions(t: Transition, change: Callable[[Node], Node]) -> Transition:
+    """Return a transition with `change` applied to the expressions that are not constant."""
+    if all(isinstance(node, Number) for node in list_expressions(t)):
+        return t
+    arcs = tuple(replace(a, multiplicity=change(a.multiplicity)) for a in t.arcs)
+    guard = None if t.guard is None else change(t.guard)
+    if not isinstance(t, Immediate):
+        transfer = t.transfer and replace(t.transfer, share=change(t.transfer.share))
+        t = replace(t, speed=change(t.speed), scale=change(t.scale), transfer=transfer)
+    return replace(t, arcs=arcs, guard=guard, weight=change(t.weight))
 
 
 def _neighbours(t: Transition) -> Iterator[Name]:

@@ -6,6 +6,8 @@ These are used for rewards and distance functions, and are tested against
 
 from __future__ import annotations
 
+from spn.core.net.folding import Aggregate
+from spn.core.expr.nodes import places_of
 from spn.core.expr.nodes import (
     ONE,
     Binary,
@@ -55,7 +57,12 @@ def _enabling_terms(t: Transition, net: Net) -> list[Node]:
 def whenever_enabled(condition: Node, transition: str, net: Net) -> Node:
     """Return the expression "if the named transition is enabled, the condition holds"."""
     t = next(t for t in net.transitions if t.name == transition)
-    return Binary(BinaryOp.OR, Unary(UnaryOp.NOT, enabling_condition(t, net)), condition)
+    terms = _enabling_terms(t, net)
+    if net.folding and transition not in net.folding.owners:  # It needs all replicas.
+        for k, term in enumerate(terms):
+            for place in places_of(term) & net.folding.owners.keys():
+                terms[k] = Aggregate(BinaryOp.AND, net.folding.owners[place], term)
+    return Binary(BinaryOp.OR, Unary(UnaryOp.NOT, _conjunction(terms)), condition)
 
 
 def clock_count_expression(t: Timed, net: Net) -> Node:

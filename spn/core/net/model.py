@@ -14,6 +14,7 @@ from fractions import Fraction
 from functools import wraps
 from typing import Literal, TypeVar
 
+from spn.core.net.folding import Folding, Unfoldable
 from spn.core.distributions.base import Distribution
 from spn.core.expr.nodes import ONE, Exact, Node, as_node
 from spn.core.source import Span
@@ -187,7 +188,7 @@ class Instance:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Net:
+class Net(Unfoldable):
     """An immutable stochastic Petri net, usually created with :class:`NetBuilder`.
 
     Attributes
@@ -202,6 +203,8 @@ class Net:
         Each transition holds its own arcs.
     replicas, instances : tuple
         The arrays and component instances of the source model. Ignored in comparisons.
+    folding : Folding or None
+        Set only in ``net.folded``, where a node may stand for many replicas.
 
     Examples
     --------
@@ -215,6 +218,7 @@ class Net:
     transitions: tuple[Transition, ...] = ()
     replicas: tuple[Replicas, ...] = field(default=(), compare=False, repr=False)
     instances: tuple[Instance, ...] = field(default=(), compare=False, repr=False)
+    folding: Folding | None = field(default=None, compare=False, repr=False)
     span: Span | None = field(default=None, compare=False, repr=False)
 
 
@@ -236,6 +240,15 @@ def cached_by_net(function: Callable[[Net], T]) -> Callable[[Net], T]:
         return value
 
     return lookup
+
+
+def count_nodes(net: Net) -> tuple[int, ...]:
+    """Return the numbers of places, transitions and links, without unfolding the net."""
+    net = net.folded or net
+    kinds = (net.places, net.transitions, net.links)
+    if net.folding is None:
+        return tuple(map(len, kinds))
+    return tuple(sum(net.folding.count(node.name) for node in nodes) for nodes in kinds)
 
 
 def initial_marking(net: Net) -> Marking:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from fractions import Fraction
 
 import numpy as np
@@ -21,7 +21,7 @@ from spn.core.distributions.joint import Column, SharedDraw, columns_of
 from spn.core.distributions.leaves import leaves
 from spn.core.distributions.random import Words
 from spn.core.distributions.uniform import Uniform
-from spn.core.expr.nodes import constant
+from spn.core.expr.nodes import Exact, constant
 from spn.core.net.model import Timed, Transition
 from spn.simulation.common_random_numbers import Key, choice_words
 from spn.simulation.estimators.convergence.facts import INDICES
@@ -90,77 +90,87 @@ def _read_delay(transition: Transition) -> Delay:
     return Delay(distribution, scale, shift)
 
 
+@dataclass(slots=True)
 class Pool:
-    """Operations of width 1 that draw from one distribution, each in one of some named draws."""
+    """The `size` draws that one stream provides in a cycle. With `rows`, each selects a table row."""
 
-    def __init__(self, distribution: Distribution, uses: Sequence[tuple[str, int, Delay]]) -> None:
-        names, replicas, delays = zip(*uses, strict=True)
-        self.distribution = distribution
-        self.names, self.draws = np.unique(names, return_inverse=True)
-        self.replicas = np.array(replicas)
-        self.scales = np.array([delay.scale for delay in delays])
-        self.shifts = np.array([delay.shift for delay in delays])
-        self.tables = [
-            (k, np.array(delay.distribution.values, dtype=np.float64))
-            for k, delay in enumerate(delays)
-            if type(delay.distribution) is Column
-        ]
+    name: str
+    distribution: Distribution
+    rows: int
+    size: int = 0
+    offsets: dict[str, int] = field(default_factory=dict)  # by transition or shared draw
+
+    def reserve(self, user: str, width: int) -> int:
+        """Return the position of the first draw of a transition or shared draw."""
+        if user not in self.offsets:
+            self.offsets[user] = self.size
+            self.size += width
+        return self.offsets[user]
 
     def draw(self, streams: Streams, cycles: int) -> Floats:
-        """Return the delays of the operations in seconds, shape (cycles, operations)."""
-        draws = streams.draw(f"pool {self.names[0]}", self.distribution, cycles * len(self.names))
-        values = draws.reshape(cycles, -1)[:, self.draws]
-        for k, table in self.tables:  # The draw selects a row of a joint distribution.
-            values[:, k] = table[(values[:, k] * len(table)).astype(np.intp)]
-        return np.asarray(self.shifts + self.scales * values)
+        """Return the draws of the next cycles, shape (cycles, size)."""
+        values = streams.draw(self.name, self.distribution, cycles * self.size)
+        if self.rows:
+            values = np.minimum(values * self.rows, self.rows - 1)
+        return values.reshape(cycles, -1)
 
 
 class DelaySampler:
-    """Draws the delay of every replica of every operation."""
+    """Draws the random numbers of each cycle.
+
+    Replica k of operation v takes ``shifts[v] + scales[v] * x`` seconds, where x is the draw number
+    ``draw_offsets[v] + k``. In a joint distribution, that draw selects x from the column that
+    starts at ``tables[table_offsets[v]]``. Offsets that do not apply are -1.
+    """
 
     def __init__(self, graph: PrecedenceGraph) -> None:
-        self._constants = np.zeros(graph.offsets[-1])
-        self._separate: list[tuple[Operation, int, list[Delay]]] = []
-        pools = defaultdict(list)
-        for operation, offset in zip(graph.operations, graph.offsets.tolist(), strict=False):
-            delays = [_read_delay(t) for t in operation.branches]
-            delay = delays[0]
-            source = delay.distribution
-            if isinstance(source, Deterministic) and all(x == delay for x in delays):
-                seconds = delay.shift + delay.scale * source.mean()
-                self._constants[offset : offset + operation.width] = seconds
-            elif operation.width > 1 or operation.choice:
-                self._separate.append((operation, offset, delays))
-            elif isinstance(source, Column):
-                marginal = source.marginal if isinstance(source, SharedDraw) else UNIFORM
-                pools["", marginal].append((f"row {source.row}", offset, delay))
-            else:
-                family = INDICES.sub("", operation.name)
-                pools[family, source].append((operation.name, offset, delay))
-        self._pools = [Pool(distribution, uses) for (_, distribution), uses in pools.items()]
-        if not (self._pools or self._separate):
+        delays = [_read_delay(v.transition) for v in graph.operations]
+        self.scales = np.array([delay.scale for delay in delays])
+        self.shifts = np.array([delay.shift for delay in delays])
+        self.draw_offsets = np.full(len(delays), -1, dtype=np.int64)
+        self.table_offsets = self.draw_offsets.copy()
+        self._pools: dict[tuple[str, Distribution, int], Pool] = {}
+        members = defaultdict(list)
+        # Unlike the order of computation, that of the names is the same in similar nets.
+        for k, operation in sorted(enumerate(graph.operations), key=lambda item: item[1].name):
+            source = delays[k].distribution
+            if isinstance(source, Deterministic):
+                self.shifts[k] += self.scales[k] * source.mean()
+                continue
+            user = f"row {source.row}" if isinstance(source, Column) else operation.name
+            pool = self._find_pool(user, source)
+            self.draw_offsets[k] = pool.reserve(user, operation.width)
+            members[pool.name].append(k)
+        self.size = 0
+        for pool in self._pools.values():
+            self.draw_offsets[members[pool.name]] += self.size
+            self.size += pool.size
+        if not self.size:
             raise NoRecursionError("no delay is random")
+        self.tables = self._join_columns(delays)
+
+    def _find_pool(self, user: str, source: Distribution) -> Pool:
+        rows = 0
+        if isinstance(source, SharedDraw):
+            source = source.marginal
+        elif isinstance(source, Column):
+            rows = len(source.values)
+            source = UNIFORM
+        key = INDICES.sub("", user), source, rows
+        return self._pools.setdefault(key, Pool(user, source, rows))
+
+    def _join_columns(self, delays: Sequence[Delay]) -> Floats:
+        """Set the table offsets, and return the values of all distinct columns."""
+        values: list[Exact] = []
+        offsets: dict[int, int] = {}
+        for k, delay in enumerate(delays):
+            if type(column := delay.distribution) is Column:
+                if id(column.values) not in offsets:
+                    offsets[id(column.values)] = len(values)
+                    values += column.values
+                self.table_offsets[k] = offsets[id(column.values)]
+        return np.array(values, dtype=np.float64)
 
     def draw(self, streams: Streams, cycles: int) -> Floats:
-        """Return the delays of the next cycles in seconds, shape (cycles, replicas)."""
-        seconds = np.tile(self._constants, (cycles, 1))
-        for pool in self._pools:
-            seconds[:, pool.replicas] = pool.draw(streams, cycles)
-        choices: dict[Operation, list[Positions]] = {}
-        for operation, offset, delays in self._separate:
-            count = cycles * operation.width
-            if (choice := operation.choice) is None:
-                values = _draw_delay(streams, operation.name, delays[0], count)
-            else:
-                if choice not in choices:
-                    choices[choice] = streams.choose(choice.name, choice.probabilities(), count)
-                values = np.empty(count)
-                for k, positions in enumerate(choices[choice]):
-                    name = operation.branches[k].name
-                    values[positions] = _draw_delay(streams, name, delays[k], len(positions))
-            seconds[:, offset : offset + operation.width] = values.reshape(cycles, -1)
-        return seconds
-
-
-def _draw_delay(streams: Streams, name: str, delay: Delay, count: int) -> Floats:
-    return delay.shift + delay.scale * streams.draw(name, delay.distribution, count)
+        """Return the draws of the next cycles, shape (cycles, size)."""
+        return np.hstack([pool.draw(streams, cycles) for pool in self._pools.values()])

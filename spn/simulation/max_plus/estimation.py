@@ -10,6 +10,9 @@ from typing import Any
 import numpy as np
 
 from spn import kernels
+from spn.core.expr.linear import linear_form
+from spn.core.expr.nodes import Number
+from spn.core.measure import Reward, RunningClocks, TimeAverage
 from spn.core.expr.nodes import constant
 from spn.core.measure import FiringRate
 from spn.core.net.model import transition_index
@@ -26,49 +29,40 @@ from spn.simulation.max_plus.graph import NoRecursionError, PrecedenceGraph
 from spn.simulation.streams import EngineChoice
 
 RUNS = 16
-MIN_WARM_UP = 2  # cycles
 FIRST_FIRINGS = 2**12  # of a warm-up; fewer would cost about as much time
-BLOCK = 2**19  # delays that are drawn at a time
+BLOCK = 2**19  # firings that are computed at a time
 
 
-class Run:
-    """One trajectory. ``history`` has the latest end of each operation after some cycles."""
-
-    def __init__(self, graph: PrecedenceGraph, streams: Streams) -> None:
-        self.graph = graph
-        self.streams = streams
-        self.cycles = 0
-        self.history: dict[int, Floats] = {}
-        depth = graph.lags.max() + 1
-        self._ends = np.zeros((depth, graph.offsets[-1]))
-        self._latest = np.zeros((depth, len(graph.operations)))
-        self._row_starts = np.zeros((depth, graph.rows.max() + 2))
-
-    def advance(self, cycles: int, sampler: DelaySampler, control: Control) -> None:
-        """Continue until the run has this many cycles."""
-        block = math.ceil(BLOCK / self.graph.offsets[-1])
-        while self.cycles < cycles:
-            # The collector plans for the limit on firings, which must not lose the first sample.
-            if control.interrupted or control.seconds() > control.max_seconds:
-                raise SimulationStoppedError
-            control.tick()
-            delays = sampler.draw(self.streams, min(block, cycles - self.cycles))
-            overtaken = kernels.advance_cycles(
-                self.graph, delays, self._ends, self._latest, self._row_starts, self.cycles
-            )
-            if overtaken >= 0:
-                name = self.graph.operations[overtaken].name
-                raise NoRecursionError(f"jobs of different cycles meet at {name}")
-            control.count(delays.size)
-            self.cycles += len(delays)
-        self.history.setdefault(cycles, self._latest[(cycles - 1) % len(self._latest)].copy())
-
-
-class Runs:
-    """Collects independent runs, whose length doubles and whose first quarter is a warm-up.
+class State:
+    """What the kernel keeps of a run.
 
     Attributes
     ----------
+    ends : ndarray
+        The ends of recent cycles, laid out as the graph describes.
+    row_starts : ndarray, shape (2, shared draws)
+        The latest start that used each draw, in even and in odd cycles.
+    waits : ndarray, shape (edges,)
+        The mean seconds that the tokens of a cycle spent on each edge that ``is_measured``, summed
+        over the cycles.
+    """
+
+    def __init__(self, graph: PrecedenceGraph, rewards: Floats) -> None:
+        self.ends = np.zeros(graph.offsets[-1])
+        self.row_starts = np.zeros((2, (graph.rows + graph.widths).max()))
+        self.waits = np.zeros(len(graph.sources))
+        self.is_measured = rewards[:, 2:].any(axis=0).astype(np.int64)
+
+
+class Runs:
+    """Collects independent runs, whose first quarter is a warm-up.
+
+    Longer runs start anew, so that only one run at a time needs memory.
+
+    Attributes
+    ----------
+    rewards : ndarray, shape (rewards, 2 + edges)
+        The reward per second, per cycle, and per second of waiting on each edge.
     cycles : int
         The measured cycles of all runs in the last sample.
     bias : float
@@ -78,34 +72,21 @@ class Runs:
     def __init__(
         self, graph: PrecedenceGraph, rewards: Floats, seed: int, control: Control
     ) -> None:
-        """`rewards` are the totals per cycle."""
+        self.graph = graph
         self.rewards = rewards
+        self.seed = seed
         self.control = control
         self.sampler = DelaySampler(graph)
-        self.runs = [Run(graph, Streams((seed, k))) for k in range(RUNS)]
-        shortest = max(MIN_WARM_UP * graph.lags.max(), FIRST_FIRINGS / graph.offsets[-1])
+        self.firings_per_cycle = int(graph.widths.sum())
         # With powers of two, similar nets measure the same cycles, which keeps them paired.
-        self.warm_up = 2 ** math.ceil(math.log2(shortest))
+        self.warm_up = _round_up(max(2 * graph.lags.max() - 1, FIRST_FIRINGS / self.firings_per_cycle))
         self.cycles = 0
         self.bias = 0.0
+        self._sample: Sample | None = None
 
     def extend(self) -> None:
-        """Simulate the planned cycles."""
-        for run in self.runs:
-            for multiple in (1, 2, 4):
-                run.advance(multiple * self.warm_up, self.sampler, self.control)
-
-    def grow(self, factors: Sequence[float]) -> bool:
-        """Plan runs of twice the length; return False if the limit on firings does not allow it."""
-        self.warm_up *= 2
-        return 2 * self.control.firings < self.control.max_firings
-
-    def sample(self) -> Sample | None:
-        """Return one row per run, or None if the planned cycles are incomplete."""
-        if self.runs[-1].cycles < 4 * self.warm_up:
-            return None
-        starts = np.array([run.history[self.warm_up] for run in self.runs])
-        ends = np.array([run.history[4 * self.warm_up] for run in self.runs])
+        """Simulate runs of the planned length."""
+        starts, ends, waits = map(np.array, zip(*map(self._run, range(RUNS)), strict=True))
         durations = ends.max(axis=1) - starts.max(axis=1)
         if not (np.isfinite(durations).all() and durations.all()):
             raise NoRecursionError("a run took no time, or an infinite time")
@@ -116,8 +97,9 @@ class Runs:
         self.bias = math.hypot(mismatch, error) - error
         measured = 3 * self.warm_up
         self.cycles = RUNS * measured
-        rows = np.column_stack([durations, np.tile(measured * self.rewards, (RUNS, 1))])
-        return Sample(
+        totals = np.column_stack([durations, np.full(RUNS, measured), waits])
+        rows = np.column_stack([durations, totals @ self.rewards.T])
+        self._sample = Sample(
             rows=rows,
             each=rows,
             streams=RUNS,
@@ -127,9 +109,52 @@ class Runs:
             exposure=float(durations.sum()),
         )
 
+    def _run(self, number: int) -> tuple[Floats, Floats, Floats]:
+        """Return each operation's latest end before and after the measured cycles, and the waits."""
+        state = State(self.graph, self.rewards)
+        recursion = kernels.Recursion(self.graph, self.sampler, state)
+        streams = Streams((self.seed, number))
+        self._advance(recursion, streams, 0, self.warm_up)
+        starts = np.maximum.reduceat(state.ends, self.graph.offsets[:-1])
+        state.waits[:] = 0.0
+        self._advance(recursion, streams, self.warm_up, 4 * self.warm_up)
+        return starts, np.maximum.reduceat(state.ends, self.graph.offsets[:-1]), state.waits
+
+    def _advance(self, recursion: kernels.Recursion, streams: Streams, start: int, stop: int) -> None:
+        control = self.control
+        block = math.ceil(BLOCK / self.firings_per_cycle)
+        for cycle in range(start, stop, block):
+            # The collector plans for the limit on firings, which must not lose the first sample.
+            if control.interrupted or control.seconds() > control.max_seconds:
+                raise SimulationStoppedError
+            control.tick()
+            draws = self.sampler.draw(streams, min(block, stop - cycle))
+            if (overtaken := recursion.advance(draws, cycle)) >= 0:
+                name = self.graph.operations[overtaken].name
+                raise NoRecursionError(f"jobs of different cycles meet at {name}")
+            control.count(len(draws) * self.firings_per_cycle)
+
+    def grow(self, factors: Sequence[float]) -> bool:
+        """Plan longer runs; return False if the limit on firings does not allow them."""
+        self.warm_up *= _round_up(max(factors))
+        planned = RUNS * 4 * self.warm_up * self.firings_per_cycle
+        return self.control.firings + planned <= self.control.max_firings
+
+    def sample(self) -> Sample | None:
+        """Return one row for each of the last complete runs."""
+        return self._sample
+
+
+def _round_up(value: float) -> int:
+    """Return the next power of two."""
+    return 1 << math.ceil(math.log2(value))
+
 
 class MaxPlusEstimation(Estimation):
-    """Estimates functions of long-run throughputs. Any step may raise NoRecursionError."""
+    """Estimates throughputs, utilisations and mean token counts. The net may be folded.
+
+    Any step may raise NoRecursionError.
+    """
 
     @cached_property
     def _precedence(self) -> PrecedenceGraph:
@@ -137,25 +162,39 @@ class MaxPlusEstimation(Estimation):
 
     @cached_property
     def _firings(self) -> Floats:
-        """The mean firings of each transition in a cycle."""
-        index = transition_index(self.model.net)
-        firings = np.zeros(len(index))
-        for operation in self._precedence.operations:
-            for t, probability in zip(operation.branches, operation.probabilities(), strict=True):
-                firings[index[t.name]] = operation.width * probability
-        return firings
+        """The firings of each transition in a cycle, for all its replicas together."""
+        widths = {v.name: v.width for v in self._precedence.operations}
+        return np.array([widths[t.name] for t in self.model.net.transitions], dtype=np.float64)
 
     def _set_up(self, engine: EngineChoice) -> None:
         self.graph = None
         self.proofs = ValueRanges(None, closed=True)
-        index = transition_index(self.model.net)
-        columns = []
-        for reward in self.rewards:
-            if not (isinstance(reward, FiringRate) and constant(reward.value) == 1):
-                raise NoRecursionError("a measure needs more than long-run throughputs")
-            columns.append(index[reward.transition])
+        rewards = np.zeros((len(self.rewards), 2 + len(self._precedence.sources)))
+        for reward, row in zip(self.rewards, rewards, strict=True):
+            self._express(reward, row)
         self.reason = "long-run averages, by independent runs of the max-plus recursion"
-        self._runs = Runs(self._precedence, self._firings[columns], self.options.seed, self.control)
+        self._runs = Runs(self._precedence, rewards, self.options.seed, self.control)
+
+    def _express(self, reward: Reward, row: Floats) -> None:
+        """Fill a row of ``Runs.rewards``. Averages follow from Little's law."""
+        net = self.model.net
+        places = self._precedence.places
+        form = linear_form(reward.value) if isinstance(reward, TimeAverage) else None
+        match reward:
+            case FiringRate(value=Number()) | RunningClocks():
+                i = transition_index(net)[reward.transition]
+                firings = 1 if net.folding else self._firings[i]
+                if isinstance(reward, FiringRate):
+                    row[1] = firings * float(constant(reward.value) or 0)
+                else:
+                    row[1] = firings * self.facts.mean_delays[i]
+            case TimeAverage() if form and form[0].keys() <= places.keys():
+                row[0] = form[1]
+                for place, coefficient in form[0].items():
+                    edge, tokens = places[place]
+                    row[2 + edge] = coefficient * tokens
+            case _:
+                raise NoRecursionError("a measure needs more than throughputs and mean token counts")
 
     def _sample(self) -> Outcome | None:
         return self._collect(self._runs)
@@ -177,24 +216,6 @@ class MaxPlusEstimation(Estimation):
         yield from check_tails(facts, counters, sample.exposure)
         measures = frozenset(self.functions)
         yield Problem(Severity.MINOR, "", measures, self._runs.bias)
-        # Only the branches of choices can be rare events.
-        index = transition_index(self.model.net)
-        branches = [
-            index[t.name] for v in self._precedence.operations if v.choice for t in v.branches
-        ]
-        pooled = facts.pool(firings)
-        rare = [i for i in branches if pooled[i] < MIN_FIRINGS]
-        share = min(1.0, counters[Counter.CLOCK_TIME, rare].sum() / sample.exposure)
-        if share > facts.negligible:
-            longest = max(rare, key=lambda i: counters[Counter.CLOCK_TIME, i])
-            message = (
-                f"{facts.family_name(longest)} fired too rarely to know its effect; {RUN_LONGER}"
-            )
-            yield Problem(
-                Severity.UNSAMPLED, message, measures, share, MIN_FIRINGS / pooled[longest]
-            )
-        else:
-            yield Problem(Severity.MINOR, "", measures, share)
 
     def _describe_method(self) -> str:
         return "max-plus recursion"

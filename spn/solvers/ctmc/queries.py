@@ -46,7 +46,7 @@ from spn.solvers.markov.passage import Passage as Chain
 from spn.solvers.markov.transient import StiffnessError, transient_solution
 from spn.statespace import StateSpace
 from spn.statespace.space import Floats
-from spn.structural.symmetry.trees import rebuild_expression
+from spn.core.expr.nodes import rebuild_expression
 from spn.structural.token_delay import check_token_delays
 
 ROUNDING = 2e-15  # relative error of a computed term, which a subtraction can expose

@@ -48,7 +48,7 @@ from spn.core.net.model import (
 )
 from spn.structural.symmetry.facts import Keys, expression, is_total, operands
 from spn.structural.symmetry.groups import Group, Part
-from spn.structural.symmetry.trees import map_expression, rebuild_expression
+from spn.core.expr.nodes import map_expression, rebuild_expression
 
 MAX_LOCAL = 1_000  # local states of a replica
 

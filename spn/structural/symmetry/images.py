@@ -10,7 +10,7 @@ from spn.core.expr.nodes import Node, Tokens
 from spn.core.measure import FiringRate, LinkRate, Reward, RunningClocks, TimeAverage
 from spn.structural.symmetry.facts import Keys, Name, expression
 from spn.structural.symmetry.groups import Group
-from spn.structural.symmetry.trees import map_expression
+from spn.core.expr.nodes import map_expression
 
 MAX_IMAGES = 10_000
 
