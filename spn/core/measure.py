@@ -11,11 +11,21 @@ import math
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from spn.core.net.folding import Unfoldable
 from spn.core.errors import Diagnostic, closest_match
 from spn.core.expr.dimensions import NUMBER, Dimension
 from spn.core.expr.evaluate import UndefinedError, arithmetic
-from spn.core.expr.nodes import ONE, Atom, Exact, Node, Tokens, places_of, rebuild_expression, reject_numbers, walk
+from spn.core.expr.nodes import (
+    ONE,
+    Atom,
+    Exact,
+    Node,
+    Tokens,
+    places_of,
+    rebuild_expression,
+    reject_numbers,
+    walk,
+)
+from spn.core.net.folding import Unfoldable
 from spn.core.net.model import INFINITE, ArcKind, Net, Timed
 from spn.core.source import Span
 

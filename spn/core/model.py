@@ -11,7 +11,6 @@ from itertools import tee
 from types import MappingProxyType
 from typing import Any
 
-from spn.core.net.folding import Unfoldable
 from spn.core import budget
 from spn.core.display import NotebookDisplay
 from spn.core.distributions.deterministic import Deterministic
@@ -21,6 +20,7 @@ from spn.core.expr.nodes import Exact, Node, Tokens, exact
 from spn.core.expr.text import name as quote
 from spn.core.formatting import join_names
 from spn.core.measure import Average, Expectation, Measure, Throughput, check_measures
+from spn.core.net.folding import Unfoldable
 from spn.core.net.model import Net, count_nodes
 from spn.core.source import Source, Span
 

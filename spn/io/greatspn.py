@@ -42,6 +42,7 @@ from spn.core.expr.nodes import (
     Unary,
     constant,
     exact,
+    map_expression,
     places_of,
     walk,
 )
@@ -89,7 +90,6 @@ from spn.io.plain import (
 )
 from spn.io.xml import Element
 from spn.io.xml import parse as parse_xml
-from spn.core.expr.nodes import map_expression
 
 _OPERATORS = frozenset({BinaryOp.ADD, BinaryOp.SUB, BinaryOp.MUL, BinaryOp.DIV, BinaryOp.POW})
 KINDS = {"INPUT": ArcKind.INPUT, "OUTPUT": ArcKind.OUTPUT, "INHIBITOR": ArcKind.INHIBITOR}

@@ -45,7 +45,7 @@ from spn.lang.distributions import Fitted, Resolver
 from spn.lang.elaborate import elaborate
 from spn.lang.include import Reader, resolve_includes
 from spn.lang.overrides import Setting, names
-from spn.lang.parameters import Declared, Given
+from spn.lang.parameters import Given
 from spn.lang.parse import parse as parse_text
 from spn.structural.extrapolation import flag_extrapolation
 
@@ -54,7 +54,6 @@ LANGUAGE = "spn"  # format key of the model language
 STDIN = Path("/dev/stdin")  # the path that means standard input, on every system
 
 __all__ = [
-    "Declared",
     "Given",
     "Setting",
     "elaborate_file",
@@ -426,7 +425,6 @@ def _build_model(
             *_list_redeclarations(file, base, settings, model),
         ),
         variant=partial(_variant, file, name, base, settings),
-        overridable=names(resolve_includes(file, files)),
         resample=partial(_build_model, file, name, base, settings) if files.sample_sizes else None,
         reader=partial(_parse_query, file, name, base, settings),
     )

@@ -30,7 +30,17 @@ from spn.core.distributions.exponential import Exponential
 from spn.core.distributions.factory import distribution
 from spn.core.errors import DataError, ModelError, SemanticsError, make_error
 from spn.core.expr.evaluate import fold
-from spn.core.expr.nodes import ONE, Conditional, Exact, Node, Number, Tokens, constant, places_of
+from spn.core.expr.nodes import (
+    ONE,
+    Conditional,
+    Exact,
+    Node,
+    Number,
+    Tokens,
+    constant,
+    map_expression,
+    places_of,
+)
 from spn.core.model import Model
 from spn.core.net import semantics
 from spn.core.net.model import (
@@ -57,7 +67,6 @@ from spn.io.importer import (
 )
 from spn.io.xml import Element
 from spn.io.xml import parse as parse_xml
-from spn.core.expr.nodes import map_expression
 
 MAX_MARKINGS = 5_000  # searched for a tie; a larger net is assumed to have one
 _DISTRIBUTIONS: Mapping[str, Callable[[Callable[[str], Exact]], Distribution]] = {

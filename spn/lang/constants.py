@@ -1,181 +1,299 @@
-"""Fast evaluation of the indices and constants of a large model.
-
-An expression is compiled to a closure once, and integers stay Python integers. Anything unusual,
-including every error, is left to the general evaluator, which also reports it.
-"""
+"""The parameters, arrays and functions of a file. Elements and calls are evaluated on demand."""
 
 from __future__ import annotations
 
-import operator
-from collections.abc import Callable, Mapping
-from fractions import Fraction
-from functools import partial
+import math
+import re
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from typing import Any
 
-from spn.core.expr.evaluate import binary, function
-from spn.core.expr.nodes import BinaryOp, Function, UnaryOp
+import numpy as np
+
+from spn.core import budget
+from spn.core.distributions.base import Floats
+from spn.core.expr.nodes import exact
+from spn.core.model import Parameter
 from spn.lang import ast
-from spn.lang.lower import Values
-from spn.lang.units import UNITS
+from spn.lang.arithmetic import Scalar, to_scalar
+from spn.lang.compose import arguments_of
+from spn.lang.evaluate import Evaluator, Frame, Index, InvalidValueError, Value, format_index
+from spn.lang.keywords import quoted
+from spn.lang.parameters import bind_parameter, check_value, type_problem
+from spn.lang.replicas import NotSymmetricError, find_distinct, map_members
+from spn.lang.scope import EvaluationError, Module, Report
 
-Variables = Mapping[str, int]
-Closure = Callable[[Variables], Any]
-MAX_INTEGER = 2**53
-MAX_BITS = 900  # keeps a value within 1e-300 to 1e300
-
-_OPERATORS: dict[BinaryOp, Callable[[Any, Any], Any]] = {
-    BinaryOp.ADD: operator.add,
-    BinaryOp.SUB: operator.sub,
-    BinaryOp.MUL: operator.mul,
-    BinaryOp.IDIV: operator.floordiv,
-    BinaryOp.MOD: operator.mod,
-    BinaryOp.DIV: Fraction,
-    BinaryOp.EQ: operator.eq,
-    BinaryOp.NE: operator.ne,
-    BinaryOp.LT: operator.lt,
-    BinaryOp.LE: operator.le,
-    BinaryOp.GT: operator.gt,
-    BinaryOp.GE: operator.ge,
-    BinaryOp.AND: lambda a, b: bool(a and b),
-    BinaryOp.OR: lambda a, b: bool(a or b),
-    BinaryOp.POW: lambda a, b: _rational(binary(BinaryOp.POW, Fraction(a), Fraction(b))),
-}
+SHORT_ARRAY = 64  # elements; a parameter up to this length is checked even if it is not used
 
 
-def format_index(index: tuple[int, ...]) -> str:
-    """Return a suffix such as ``[2,3]``."""
-    return str([*index]).replace(" ", "") if index else ""
+def define_constants(
+    home: Module, given: Mapping[str, Any], report: Report
+) -> tuple[Frame, list[Parameter]]:
+    """Evaluate the valid ``param``, ``let`` and ``require`` statements of a file.
+
+    Returns the frame of its top level, and its scalar parameters. A failed requirement raises
+    EvaluationError, since later errors would follow from it.
+    """
+    evaluator = Evaluator(report)
+    frame = Frame(home.scope, {})
+    parameters: list[Parameter] = []
+    for s in home.valid:
+        if isinstance(s, ast.Require):
+            _check_requirement(s, parameters, frame, evaluator)
+        if not isinstance(s, ast.Param):
+            continue
+        name = s.name.text
+        with suppress(EvaluationError):
+            if s.index or s.derived:
+                frame.values[name] = define_constant(s, given.get(name), frame, evaluator)
+            else:
+                parameters.append(
+                    bind_parameter(
+                        s,
+                        given.get(name),
+                        lambda x, what: evaluator.number(x, frame, what),
+                        report,
+                        home.scope.unitless,
+                    )
+                )
+                frame.values[name] = to_scalar(parameters[-1].value)
+    return frame, parameters
 
 
-class ConstantEvaluator:
-    """Evaluator of rational expressions outside components."""
-
-    def __init__(self, values: Values) -> None:
-        self._values = values
-        # The node is kept so that no other gets its id.
-        self._closures: dict[int, tuple[ast.Expr | ast.Step, Closure]] = {}
-
-    def evaluate(self, node: ast.Expr, variables: Variables) -> int | Fraction | None:
-        """Return the value in base units, or None if the general evaluator is needed."""
-        if (entry := self._closures.get(id(node))) is None:
-            entry = self._closures[id(node)] = node, self._compile(node, variables)
-        try:
-            value = entry[1](variables)
-        except (LookupError, ArithmeticError):
-            return None
-        if isinstance(value, int) and -MAX_INTEGER < value < MAX_INTEGER:
-            return +value  # a bool becomes an int
-        bits = max(value.numerator.bit_length(), value.denominator.bit_length())
-        return _rational(value) if bits < MAX_BITS else None
-
-    def index(self, step: ast.Step, variables: Variables) -> tuple[int, ...]:
-        """Return the indices of a step, or () if the general evaluator is needed."""
-        if (entry := self._closures.get(id(step))) is None:
-            entry = self._closures[id(step)] = step, self._compile_index(step, variables)
-        try:
-            index: tuple[int, ...] = entry[1](variables)
-        except (LookupError, ArithmeticError):
-            return ()
-        return index
-
-    def _compile_index(self, step: ast.Step, variables: Variables) -> Closure:
-        names = [i.text if isinstance(i, ast.Name) and not i.path else "" for i in step.indices]
-        if len(names) > 1 and all(n in variables and n not in UNITS for n in names):
-            return operator.itemgetter(*names)
-        indices = [
-            operator.itemgetter(name)
-            if name in variables and name not in UNITS
-            else _memoise(_integral(self._compile(i, variables)), i, variables)
-            for i, name in zip(step.indices, names, strict=True)
-        ]
-        match indices:  # a comprehension would cost as much as the indices themselves
-            case [a]:
-                return lambda v: (a(v),)
-            case [a, b]:
-                return lambda v: (a(v), b(v))
-            case [a, b, c]:
-                return lambda v: (a(v), b(v), c(v))
-            case [a, b, c, d]:
-                return lambda v: (a(v), b(v), c(v), d(v))
-            case [a, b, c, d, e]:
-                return lambda v: (a(v), b(v), c(v), d(v), e(v))
-        return lambda v: tuple([i(v) for i in indices])
-
-    def _compile(self, node: ast.Expr, variables: Variables) -> Closure:
-        compile_ = partial(self._compile, variables=variables)
-        match node:
-            case ast.Number() | ast.Truth() | ast.Quantity():
-                unit = UNITS[node.unit.text][1] if isinstance(node, ast.Quantity) else 1
-                value = _rational(node.value * unit)
-                return lambda _: value
-            case ast.Name(text=text, path=()) if text not in UNITS:
-                return operator.itemgetter(text) if text in variables else self._lookup(text, None)
-            case ast.Name(path=(step,)):
-                lookup = self._lookup(step.text, self._compile_index(step, variables))
-                return _memoise(lookup, node, variables)
-            case ast.Unary(op=UnaryOp.NOT):
-                operand = compile_(node.operand)
-                return lambda v: not operand(v)
-            case ast.Binary():
-                apply = _OPERATORS[node.op]
-                left = compile_(node.left)
-                right = compile_(node.right)
-                return lambda v: apply(left(v), right(v))
-            case ast.Conditional():
-                test, then, otherwise = map(compile_, (node.test, node.then, node.otherwise))
-                return lambda v: then(v) if test(v) else otherwise(v)
-            case ast.Call(function=ast.Name(text="min" | "max" as name), arguments=[x, y]):
-                pick = min if name == "min" else max
-                a = compile_(x.value)
-                b = compile_(y.value)
-                return lambda v: pick(a(v), b(v))
-            case ast.Call(function=ast.Name(text="min" | "max" | "ceil" | "floor" as name)):
-                kind = Function(name)
-                arguments = [compile_(a.value) for a in node.arguments]
-                return lambda v: function(kind, [a(v) for a in arguments])
-        return lambda _: _rational(None)
-
-    def _lookup(self, name: str, indices: Closure | None) -> Closure:
-        known: dict[tuple[int, ...], int | Fraction] = {}
-
-        def lookup(variables: Variables) -> int | Fraction:
-            index = indices(variables) if indices else ()
-            if index not in known:
-                flat = name + format_index(index)
-                binding = self._values.constants.get(flat)
-                known[index] = _rational(binding[0] if binding else self._values.numbers[flat])
-            return known[index]
-
-        return lookup
+def define_constant(s: ast.Param, given: Any, frame: Frame, evaluator: Evaluator) -> object:
+    """Return the value of a ``let``, an Array or a UserFunction."""
+    if s.default is None and given is None:
+        evaluator.report.error("E0411", f"{quoted(s.name.text)} needs a value", s.name.span)
+        raise EvaluationError
+    if s.formals:
+        return UserFunction(s, frame)
+    try:
+        if s.index:
+            return Array(s, frame, given, evaluator)
+        assert s.default is not None
+        return _check(
+            evaluator.compute(s.default, frame, s.name.text), s, s.default, frame, evaluator
+        )
+    except InvalidValueError as error:
+        raise evaluator.report_invalid(error, s.name.text) from None
 
 
-def _memoise(compute: Closure, node: ast.Expr, variables: Variables) -> Closure:
-    """Evaluate an expression once for all replicas that agree on the variables in it."""
-    used = variables.keys() & {n.text for n in ast.walk(node) if isinstance(n, ast.Name)}
-    if len(used) == len(variables):
-        return compute
-    key = operator.itemgetter(*used) if used else lambda _: ()
-    known = dict[object, object]()
+def _check_requirement(
+    s: ast.Require, parameters: Sequence[Parameter], frame: Frame, evaluator: Evaluator
+) -> None:
+    """Report a requirement that fails, with the values of the counts that it names."""
+    if evaluator.compute(s.condition, frame, "a requirement"):
+        return
+    message = f"invalid configuration: {s.message.value}"
+    counts = {p.name: p.value for p in parameters if p.kind == "count"}
+    if named := [f"{n} = {counts[n]}" for n in re.findall(r"\w+", message) if n in counts]:
+        message += f", got {', '.join(named)}"
+    evaluator.report.error("E0401", message, s.condition.span, label="checked here")
+    raise EvaluationError
 
-    def lookup(variables: Variables) -> object:
-        if (value := known.get(key(variables))) is None:
-            value = known[key(variables)] = compute(variables)
+
+def _check(value: Value, s: ast.Param, node: ast.Expr, frame: Frame, evaluator: Evaluator) -> Value:
+    """Return a constant or an element after checking its type and range."""
+    if type(value) is np.ndarray:
+        for member in find_distinct(value)[0]:
+            _check(member, s, node, frame, evaluator)
         return value
-
-    return lookup
-
-
-def _integral(compute: Closure) -> Closure:
-    def integer(variables: Variables) -> int:
-        value = compute(variables)
-        if value.denominator != 1 or abs(value) > MAX_INTEGER:
-            raise ArithmeticError
-        return int(value)
-
-    return integer
+    value = evaluator.settle(value, node.span, frame)
+    low = s.low and evaluator.compute(s.low, frame, s.name.text)
+    high = s.high and evaluator.compute(s.high, frame, s.name.text)
+    # After one error, further invalid constants are usually its consequences.
+    report = Report() if s.derived and evaluator.report.errors else evaluator.report
+    check_value(value, s, (low, high), report, node.span, f"{float(value):g}")
+    return value
 
 
-def _rational(value: object) -> int | Fraction:
-    if not isinstance(value, int | Fraction):
-        raise ArithmeticError
-    return value.numerator if value.denominator == 1 else value
+def check_type(value: Value, type_: ast.Expr, node: ast.Expr, name: str, owner: str = "") -> None:
+    """Raise InvalidValueError if an argument or result `name` does not have its declared type."""
+    kind = "".join(type_.span.text.split())
+    for member in find_distinct(value)[0] if type(value) is np.ndarray else [value]:
+        if problem := type_problem(member, kind):
+            what = " of ".join(map(quoted, filter(None, (name, owner))))
+            raise InvalidValueError("E0401", f"{what} = {float(member):g} is {problem}", node.span)
+
+
+class UserFunction:
+    """A ``let`` with parameters, which remembers its results."""
+
+    def __init__(self, statement: ast.Param, home: Frame) -> None:
+        self.statement = statement
+        self.home = home
+        self._results: dict[tuple[Scalar | None, ...], Scalar] = {}
+        self._arguments: dict[int, list[ast.Expr | None]] = {}  # of each call, by position
+
+    def call(self, call: ast.Call, caller: Frame, evaluator: Evaluator) -> Value:
+        """Evaluate a call, whose arguments are constants."""
+        if id(call) not in self._arguments:
+            pairs = arguments_of(call, self.statement, evaluator.report)
+            self._arguments[id(call)] = [a.value if a else None for _, a in pairs]
+        nodes = self._arguments[id(call)]
+        given = tuple([node and evaluator.evaluate(node, caller) for node in nodes])
+        if np.ndarray in map(type, given):
+            return self._apply(nodes, given, caller, evaluator)
+        if (result := self._results.get(given)) is None:
+            result = self._apply(nodes, given, self.home, evaluator)
+            result = self._results[given] = evaluator.settle(result, call.span, caller)
+        return result
+
+    def _apply(
+        self,
+        nodes: Sequence[ast.Expr | None],
+        given: Sequence[Value],
+        caller: Frame,
+        evaluator: Evaluator,
+    ) -> Value:
+        budget.check()
+        s = self.statement
+        bound: dict[str, Value] = {}
+        frame = Frame(self.home.scope, self.home.values, bound, caller.replicas)
+        for formal, argument, value in zip(s.formals, nodes, given, strict=True):
+            node = argument or formal.default
+            assert node is not None
+            name = formal.name.text
+            bound[name] = value if argument else evaluator.evaluate(node, frame)
+            check_type(bound[name], formal.type, node, name, s.name.text)
+        assert s.default is not None
+        result = evaluator.evaluate(s.default, frame)
+        check_type(result, s.type, s.default, s.name.text)
+        return result
+
+
+class Array:
+    """An array of constants. Its elements are listed, given by the caller, or follow a formula."""
+
+    def __init__(self, s: ast.Param, home: Frame, given: Any, evaluator: Evaluator) -> None:
+        self.statement = s
+        self.home = home
+        self._elements: dict[Index, Scalar] = {}
+        self._formula: ast.Expr | None = None  # of the elements that are not yet known
+        if given is not None:
+            self._assign(given, evaluator)
+            return
+        assert s.default is not None
+        is_recursive = any(n.path and n.path[0].text == s.name.text for n in ast.names(s.default))
+        first = s.index[0]
+        is_short = (
+            isinstance(first, ast.Range) and len(evaluator.bounds(first, home)) <= SHORT_ARRAY
+        )
+        is_checked = is_short and (s.low is not None or not s.derived)
+        if not (is_recursive or is_checked or isinstance(s.default, ast.ListOf)):
+            self._formula = s.default
+            return
+        own = Frame(home.scope, {**home.values, s.name.text: self})
+        for index, node, frame in list_definitions(s, s.default, own, evaluator):
+            budget.check()
+            value = evaluator.compute(node, frame, s.name.text + format_index(index))
+            self._elements[index] = _check(value, s, node, frame, evaluator)
+
+    def _assign(self, given: Floats, evaluator: Evaluator) -> None:
+        """Take the elements from an array, or one number for all of them."""
+        s = self.statement
+        limits = [name.text for end in (s.low, s.high) if end for name in ast.names(end)]
+        first = s.index[0]
+        elements: list[tuple[Index, Frame]]
+        if isinstance(first, ast.Range) and not s.index[1:] and first.variable.text not in limits:
+            elements = [((i,), self.home) for i in evaluator.bounds(first, self.home)]
+        else:
+            elements = evaluator.elements(s.index, self.home)
+        if given.ndim:
+            lengths = [given[0].size] * len(given) if given.size else []
+            _check_shape(s, given.shape, lengths, [i for i, _ in elements], evaluator.report)
+        checked: dict[tuple[float, int], Scalar] = {}
+        numbers = np.resize(given, len(elements)).tolist()
+        for (index, frame), number in zip(elements, numbers, strict=True):
+            if (key := (number, id(frame))) not in checked:
+                checked[key] = _check(to_scalar(exact(number)), s, s.name, frame, evaluator)
+            self._elements[index] = checked[key]
+
+    def get(
+        self, index: tuple[Value, ...], name: ast.Name, caller: Frame, evaluator: Evaluator
+    ) -> Value:
+        """Return an element, or one for each member of a class."""
+        if np.ndarray not in map(type, index):
+            if index not in self._elements:
+                self._elements[index] = self._compute(index, name, self.home, evaluator)
+            return self._elements[index]
+        if self._formula:
+            return self._compute(index, name, caller, evaluator)
+        try:
+            return map_members(lambda *own: self._elements[own], *index)
+        except KeyError as error:
+            raise self._describe_missing(error.args[0], name) from None
+
+    def _compute(
+        self, index: tuple[Value, ...], name: ast.Name, caller: Frame, evaluator: Evaluator
+    ) -> Value:
+        if self._formula is None:
+            raise self._describe_missing(index, name)
+        frame = Frame(self.home.scope, self.home.values, replicas=caller.replicas)
+        for slot, i in zip(self.statement.index, index, strict=True):
+            if isinstance(slot, ast.Range):
+                bounds = evaluator.bounds(slot, frame)
+                exists = (bounds.start <= i) & (i < bounds.stop) & (i % 1 == 0)
+                frame = frame.bind(slot.variable.text, i)
+            else:
+                exists = i == evaluator.integer(slot, frame, "an index")
+            if exists is not True and not np.all(exists):
+                raise self._describe_missing(index, name)
+        value = evaluator.evaluate(self._formula, frame)
+        return _check(value, self.statement, self._formula, frame, evaluator)
+
+    def _describe_missing(self, index: tuple[Value, ...], name: ast.Name) -> InvalidValueError:
+        for i, node in zip(index, name.path[0].indices, strict=True):
+            if np.ndim(i) == 0 and i % 1:
+                return InvalidValueError(
+                    "E0402", f"an index is not an integer: {float(i):g}", node.span
+                )
+        message = f"there is no value {self.statement.name.text}{format_index(index)}"
+        help = "check the range; in its own array, an element can use only earlier ones"
+        return InvalidValueError("E0430", message, name.span, help)
+
+
+def list_definitions(
+    s: ast.Param | ast.Dist, node: ast.Expr, frame: Frame, evaluator: Evaluator
+) -> list[tuple[Index, ast.Expr, Frame]]:
+    """Return each element's index, definition and frame; a list defines them in order."""
+    if not isinstance(node, ast.ListOf):
+        return [(index, node, inner) for index, inner in evaluator.elements(s.index, frame)]
+    elements = evaluator.elements(s.index, frame)
+    if any(inner.replicas is not frame.replicas for _, inner in elements):
+        raise NotSymmetricError
+    lengths = [len(ast.list_items(row)) for row in node.items]
+    indices = [index for index, _ in elements]
+    _check_shape(s, ast.list_shape(node) or (0, 0), lengths, indices, evaluator.report)
+    return [(i, x, inner) for (i, inner), x in zip(elements, ast.list_items(node), strict=True)]
+
+
+def _check_shape(
+    s: ast.Param | ast.Dist,
+    shape: tuple[int, ...],
+    lengths: list[int],
+    indices: Sequence[Index],
+    report: Report,
+) -> None:
+    """Check that a nested list, whose rows have these `lengths`, fits the indices of its array."""
+    if sum(lengths) != len(indices):
+        problem = f"must have {len(indices)} values, got {sum(lengths)}"
+        help = f"give one for each {', '.join(slot.span.text for slot in s.index)}"
+    elif len(shape) > 1 and (problem := _compare_rows(shape, lengths, indices)):
+        help = "give one row for each value of the first index"
+    else:
+        return
+    report.error("E0430", f"{quoted(s.name.text)} {problem}", s.name.span, help=help)
+    raise EvaluationError
+
+
+def _compare_rows(shape: tuple[int, ...], lengths: list[int], indices: Sequence[Index]) -> str:
+    sizes = [len({*axis}) for axis in zip(*indices, strict=True)]
+    if math.prod(sizes) != len(indices):  # A range depends on an earlier index.
+        needed = list(Counter(index[0] for index in indices).values())
+        return "" if lengths == needed else f"must have rows of lengths {needed}, got {lengths}"
+    if [n for n in shape if n != 1] == [n for n in sizes if n != 1]:
+        return ""
+    actual = " × ".join(map(str, shape)) if all(shape) else "rows of different lengths"
+    return f"must have {' × '.join(map(str, sizes))} values, got {actual}"

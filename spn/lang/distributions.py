@@ -6,12 +6,11 @@ distributions (mix, shift, scale) and those read from files (fit, empirical) are
 
 from __future__ import annotations
 
-import itertools
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Hashable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
-from typing import Protocol, TypeVar
+from typing import Any, Protocol, TypeVar
 
 from spn.core.distributions import arithmetic
 from spn.core.distributions.base import ZERO, Distribution, Floats
@@ -33,10 +32,11 @@ from spn.core.expr.dimensions import DATA, NUMBER, TIME, Dimension
 from spn.core.expr.nodes import Exact, Node, Number
 from spn.lang import ast, joint
 from spn.lang.distribution_files import check_file, file_arguments, unify_dimensions
+from spn.lang.evaluate import Frame
 from spn.lang.infer import Context, Inference, describe_dimension
 from spn.lang.keywords import COMBINATORS, quoted
-from spn.lang.lower import EvaluationError, Values, constant, lower_and_fold
-from spn.lang.scope import Kind, Report
+from spn.lang.lower import Lowering
+from spn.lang.scope import EvaluationError, Kind, Report
 from spn.lang.units import suggest_unit
 
 T = TypeVar("T")
@@ -457,55 +457,54 @@ def _build_cached(family: str, /, **arguments: Argument) -> Distribution:
 class Distributions:
     """Builder of checked distributions, which records declarations, fits and warnings."""
 
-    values: Values
+    evaluator: Lowering
+    frame: Frame  # of the statement that is being built
     report: Report
     resolver: Resolver
+    data: dict[int, Any]  # what each call has read from a file, with its warnings
     declared: dict[str, Distribution] = field(default_factory=dict)
-    sizes: dict[str, tuple[int, int]] = field(default_factory=dict)
     fits: list[str] = field(default_factory=list)
     warnings: list[Diagnostic] = field(default_factory=list)
     # Joint tables by row name.
     tables: dict[str, Mapping[str, Column]] = field(default_factory=dict)
-    # Shared draws, and the numbers that tell their uses apart.
-    draws: dict[str, tuple[Distribution, Iterator[int]]] = field(default_factory=dict)
+    draws: dict[str, Distribution] = field(default_factory=dict)  # the shared ones
+    _draws_named: int = 0
     _uses: Counter[str] = field(default_factory=Counter)  # transitions by shared draw
-    _built: dict[int, tuple[ast.Expr, Distribution]] = field(default_factory=dict)
+    _built: dict[Hashable, Distribution] = field(default_factory=dict)
+    # The leaves and the depth of each composite. It is kept so that no other gets its id.
+    _sizes: dict[int, tuple[int, int, Distribution]] = field(default_factory=dict)
     _scaled: dict[tuple[int, tuple[int, int]], Distribution] = field(default_factory=dict)
-    _read_tables: dict[int, tuple[ast.Call, Mapping[str, Column]]] = field(default_factory=dict)
+    _read_tables: dict[Hashable, Mapping[str, Column]] = field(default_factory=dict)
 
     def build(self, node: ast.Expr, what: str) -> Distribution:
         """Evaluate a distribution, or report an error and raise EvaluationError."""
-        if id(node) in self._built:
-            return self._built[id(node)][1]
+        node = self.evaluator.choose(node, self.frame)
+        key = self.evaluator.identify(node, self.frame)
+        if key in self._built:
+            return self._built[key]
+        draws_named = self._draws_named
         distribution = self._build(node, what)
-        if not (
-            self.draws and columns_of(distribution)
-        ):  # each use of a shared draw is a new column
-            self._built[id(node)] = node, distribution
+        if draws_named == self._draws_named:  # Each use of a shared draw is a new column.
+            self._built[key] = distribution
         return distribution
 
     def _build(self, node: ast.Expr, what: str) -> Distribution:
-        parts, nesting = self.size(node)
-        if parts > MAX_PARTS or nesting > MAX_NESTING:
-            self.report.error(
-                "E0409", f"{what}: too many distributions inside distributions", node.span
-            )
-            raise EvaluationError
-        if isinstance(node, ast.Name) and node.path:
+        if isinstance(node, ast.Name) and node.path[1:]:
             return self._column(node, what)
-        if isinstance(node, ast.Name) and node.text in self.draws:
-            marginal, uses = self.draws[node.text]
-            return SharedDraw(row=node.text, column=f"use{next(uses)}", marginal=marginal)
-        if isinstance(node, ast.Name) and node.text in self.declared:
-            return self.declared[node.text]
+        if name := self.evaluator.names.find_distribution(node, self.frame):
+            if name in self.draws:
+                self._draws_named += 1
+                column = f"use{self._uses[name] + 1}"
+                return SharedDraw(row=name, column=column, marginal=self.draws[name])
+            if name not in self.declared:
+                raise EvaluationError
+            return self.declared[name]
         if not isinstance(node, ast.Call) or node.function.text not in DISTRIBUTIONS:
             return self._try_build(
                 node,
-                lambda: build_distribution(
-                    FAMILIES["det"], {"value": constant(node, self.values, self.report, what)}
-                ),
+                lambda: build_distribution(FAMILIES["det"], {"value": self._number(node, what)}),
             )
-        return self._call(node, what)
+        return self._limit_size(self._call(node, what), node, what)
 
     def count_use(self, distribution: Distribution) -> Distribution:
         """Make a transition's distribution one use of each shared draw, however often it names it."""
@@ -513,6 +512,8 @@ class Distributions:
         if not (rows := {c.row for c in columns if c.row in self.draws}):
             return distribution
         self._uses.update(rows)
+        if all(c.column == f"use{self._uses[c.row]}" for c in columns):
+            return distribution
 
         def rename(d: Distribution) -> Distribution:
             match d:
@@ -530,27 +531,28 @@ class Distributions:
 
     def declare(self, name: str, node: ast.Expr, override: Distribution | None) -> None:
         """Evaluate a ``dist`` declaration, unless the caller supplies an ``override``."""
+        node = self.evaluator.choose(node, self.frame)
+        alias = self.evaluator.names.find_distribution(node, self.frame)
         if override is None and isinstance(node, ast.Call) and node.function.text == joint.TABLE:
             self.tables[name] = {
                 c: distribution.of(name) for c, distribution in self._table(node).items()
             }
-        elif override is None and isinstance(node, ast.Name) and node.text in self.tables:
+        elif override is None and alias is not None and alias in self.tables:
             self.tables[name] = {
-                c: distribution.of(name) for c, distribution in self.tables[node.text].items()
+                c: distribution.of(name) for c, distribution in self.tables[alias].items()
             }
         elif override is None and isinstance(node, ast.Call) and node.function.text == "shared":
             distribution = self._independent(node.arguments[0].value, quoted(name))
             if arithmetic.constant_value(distribution) is not None:
                 self.declared[name] = distribution
             else:
-                self.draws[name] = distribution, itertools.count(1)
+                self.draws[name] = distribution
         else:
-            self.sizes[name] = self.size(node)
             self.declared[name] = override or self.build(node, quoted(name))
 
     def _table(self, node: ast.Call) -> Mapping[str, Column]:
         """Load the columns of a joint table, once per expression."""
-        if id(node) not in self._read_tables:
+        if (key := self.evaluator.identify(node, self.frame)) not in self._read_tables:
             if joint.from_file(node):
                 file, options = file_arguments(node)
                 columns = self._read(node, lambda: self.resolver.rows(file, options))
@@ -560,11 +562,8 @@ class Distributions:
                     for a in node.arguments
                     if a.name is not None
                 }
-            self._read_tables[id(node)] = (
-                node,
-                self._try_build(node, lambda: joint_distributions("", columns)),
-            )
-        return self._read_tables[id(node)][1]
+            self._read_tables[key] = self._try_build(node, lambda: joint_distributions("", columns))
+        return self._read_tables[key]
 
     def _evaluate_list(self, node: ast.Expr) -> tuple[Exact, ...]:
         return (
@@ -574,7 +573,8 @@ class Distributions:
         )
 
     def _column(self, node: ast.Name, what: str) -> Distribution:
-        table, name = (step.text for step in node.path)
+        table = self.evaluator.names.find_table(node, self.frame)
+        name = node.path[1].text
         if table in self.declared:
             self.report.error(
                 "E0416",
@@ -592,6 +592,7 @@ class Distributions:
 
     def rate(self, node: ast.Expr, what: str) -> Node | None:
         """Return the rate of ``exp(rate = ...)`` if it depends on the marking, else None."""
+        node = self.evaluator.choose(node, self.frame)
         if (
             not isinstance(node, ast.Call)
             or FAMILIES.get(node.function.text) is not FAMILIES["exp"]
@@ -601,20 +602,25 @@ class Distributions:
             (a for a in node.arguments if a.name is not None and a.name.text == "rate"), None
         )
         tree = (
-            lower_and_fold(argument.value, self.values, self.report, f"the rate of {what}")
+            self.evaluator.expression(argument.value, self.frame, f"the rate of {what}")
             if argument
             else None
         )
         return None if isinstance(tree, Number) else tree
 
-    def size(self, node: ast.Expr) -> tuple[int, int]:
-        """Return the number of components of a distribution and their nesting depth."""
-        if isinstance(node, ast.Name):
-            return self.sizes.get(node.text, (1, 1))
-        if not isinstance(node, ast.Call) or node.function.text not in ("mix", "shift", "scale"):
-            return 1, 1
-        inner = [self.size(a.value) for a in node.arguments]
-        return sum(n for n, _ in inner), 1 + max(depth for _, depth in inner)
+    def _limit_size(self, d: Distribution, node: ast.Expr, what: str) -> Distribution:
+        """Return a distribution unless it has too many components, or nests them too deeply."""
+        if isinstance(d, Mixture | Scaled | Shifted):
+            parts = [part for _, part in d.parts] if isinstance(d, Mixture) else [d.distribution]
+            counts, depths, _ = zip(
+                *(self._sizes.get(id(x), (1, 1, x)) for x in parts), strict=True
+            )
+            self._sizes[id(d)] = sum(counts), 1 + max(depths), d
+            if sum(counts) > MAX_PARTS or max(depths) >= MAX_NESTING:
+                message = f"{what}: too many distributions inside distributions"
+                self.report.error("E0409", message, node.span)
+                raise EvaluationError
+        return d
 
     def _call(self, node: ast.Call, what: str) -> Distribution:
         name = node.function.text
@@ -737,7 +743,7 @@ class Distributions:
         return value
 
     def _number(self, node: ast.Expr, what: str) -> Exact:
-        return constant(node, self.values, self.report, what)
+        return self.evaluator.number(node, self.frame, what)
 
     def _try_build(self, node: ast.Expr, build: Callable[[], T]) -> T:
         try:
@@ -768,14 +774,17 @@ class Distributions:
 
     def _read(self, node: ast.Call, read: Callable[[], T]) -> T:
         try:
-            data = read()
+            if id(node) not in self.data:
+                self.data[id(node)] = read(), list(self.resolver.warnings)
         except SpnError as e:
             for d in e.diagnostics:
                 self.report.error(d.code, d.message, node.span, help=d.help, notes=d.notes)
             raise EvaluationError from None
+        data: T
+        data, warnings = self.data[id(node)]
         self.warnings += [
             Diagnostic(code="W0402", message=w, span=node.span, severity=Severity.WARNING)
-            for w in (data.warnings if isinstance(data, Fitted) else self.resolver.warnings)
+            for w in (data.warnings if isinstance(data, Fitted) else warnings)
         ]
         self.resolver.warnings.clear()
         return data

@@ -10,12 +10,11 @@ from fractions import Fraction
 from spn.core.distributions.families import FAMILIES
 from spn.core.errors import closest_match
 from spn.core.expr.dimensions import DATA, NUMBER, RATE, TIME, Dimension
-from spn.core.expr.evaluate import fold
-from spn.core.expr.nodes import COMPARISONS, BinaryOp, Number, UnaryOp
+from spn.core.expr.nodes import COMPARISONS, BinaryOp, UnaryOp
 from spn.core.source import Span
 from spn.lang import ast
+from spn.lang.arithmetic import calculate
 from spn.lang.keywords import COMBINATORS, FUNCTIONS, MEASURES, REDUCTIONS, quoted
-from spn.lang.lower import Values, lower
 from spn.lang.scope import Kind, Report, Scope, Symbol
 from spn.lang.units import MAX_POWER, UNITS, suggest_unit
 
@@ -655,19 +654,21 @@ def excerpt(node: ast.Expr) -> str:
 
 def _literal(node: ast.Expr) -> Fraction | None:
     """Return the exact value of an expression of literals, or None."""
-    stack: list[ast.Expr] = [node]
-    while stack:
-        top = stack.pop()
-        if not isinstance(top, ast.Number | ast.Unary | ast.Binary):
-            return None
-        stack.extend(ast.children(top))
+    if isinstance(node, ast.Number):
+        return node.value
+    if not isinstance(node, ast.Unary | ast.Binary):
+        return None
+    operands = list(map(_literal, ast.children(node)))
+    if None in operands or node.op is UnaryOp.NOT:
+        return None
     try:
-        folded = fold(lower(node, Values()))
+        if isinstance(node, ast.Unary):
+            value = calculate(BinaryOp.SUB, 0, *operands)
+        else:
+            value = calculate(node.op, *operands)
     except ArithmeticError:
         return None
-    return (
-        folded.value if isinstance(folded, Number) and isinstance(folded.value, Fraction) else None
-    )
+    return None if isinstance(value, float) else Fraction(value)
 
 
 def is_constant(node: ast.Expr, scope: Scope) -> bool:

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+import math
+from collections.abc import Callable
 from fractions import Fraction
 from numbers import Integral, Real
 
 from spn.core.errors import ModelError
-from spn.core.expr.dimensions import NUMBER, Dimension
+from spn.core.expr.dimensions import NUMBER
 from spn.core.expr.nodes import Exact, exact
 from spn.core.model import FileSetting, Parameter
 from spn.core.source import Source, Span
@@ -15,81 +16,45 @@ from spn.lang import ast
 from spn.lang.check import Checker, kind_of
 from spn.lang.infer import Context, Type
 from spn.lang.keywords import quoted
-from spn.lang.lower import EvaluationError, Values, constant
 from spn.lang.parse import parse_constant
-from spn.lang.scope import Report, Scope
+from spn.lang.scope import EvaluationError, Report, Scope
 
 # A number in base units, or model source such as "10 Gbit/s".
 Given = int | float | Fraction | str | bool
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Declared:
-    """A parameter declaration, with its optional default and range in base units."""
-
-    name: str
-    kind: str
-    dimension: Dimension = NUMBER
-    default: Exact | None = None
-    low: Exact | None = None
-    high: Exact | None = None
-    text: str = ""
-    doc: str = ""
-    span: Span | None = field(default=None, compare=False, repr=False)
+Evaluate = Callable[[ast.Expr, str], Exact]  # takes a constant and its description
 
 
-def evaluate_declaration(
-    p: ast.Param, values: Values, report: Report, dimension: Dimension
-) -> Declared:
-    """Evaluate a default and range, or report an error and raise EvaluationError."""
-    low, high = _range(p, values, report)
-    default = None
+def bind_parameter(
+    p: ast.Param, override: Given | None, evaluate: Evaluate, report: Report, unitless: bool
+) -> Parameter:
+    """Give a parameter its override or default, or report an error and raise EvaluationError."""
+    low, high = _range(p, evaluate, report)
     if p.default is not None:
-        default = constant(p.default, values, report, _what(p))
-        check_value(default, p, (low, high), report, p.default.span)
-    return Declared(
+        value = evaluate(p.default, _what(p))
+        text = p.default.span.text
+        check_value(value, p, (low, high), report, p.default.span)
+    elif override is None:
+        name = quoted(p.name.text)
+        message = f"parameter {name} has no default, so it must be given"
+        report.error("E0411", message, p.name.span, help=f"give it a value: {name} = …")
+        raise EvaluationError
+    if override is not None:
+        value = _convert_override(override, p, evaluate, report, unitless)
+        text = str(override)
+        check_value(value, p, (low, high), report, None, text)
+    return Parameter(
         name=p.name.text,
         kind=_kind(p),
-        dimension=dimension,
-        default=default,
+        value=value,
+        dimension=NUMBER if unitless else (kind_of(p.type) or Type()).dimension,
         low=low,
         high=high,
-        text=p.default.span.text if p.default is not None else "",
-        doc=p.doc,
-        span=p.span,
-    )
-
-
-def bind_value(
-    d: Declared, p: ast.Param, override: Given | None, report: Report, unitless: bool
-) -> Parameter:
-    """Bind a parameter to its override or default, or report and raise EvaluationError."""
-    value = d.default
-    text = d.text
-    if override is not None:
-        value = _convert_override(override, p, report, unitless)
-        text = str(override)
-        check_value(value, p, (d.low, d.high), report, None, text)
-    if value is None:
-        name = quoted(d.name)
-        report.error(
-            "E0411",
-            f"parameter {name} has no default, so it must be given",
-            p.name.span,
-            help=f"give it a value: {name} = …",
-        )
-        raise EvaluationError
-    return Parameter(
-        name=d.name,
-        kind=d.kind,
-        value=value,
-        dimension=d.dimension,
-        low=d.low,
-        high=d.high,
         given=override is not None,
         fixed=override is not None and not isinstance(override, FileSetting),
         text=text,
-        doc=d.doc,
+        doc=p.doc,
         span=p.span,
     )
 
@@ -102,12 +67,10 @@ def _kind(p: ast.Param) -> str:
     return "".join(p.type.span.text.split())
 
 
-def _range(p: ast.Param, values: Values, report: Report) -> tuple[Exact | None, Exact | None]:
+def _range(p: ast.Param, evaluate: Evaluate, report: Report) -> tuple[Exact | None, Exact | None]:
     if p.low is None or p.high is None:
         return None, None
-    low, high = (
-        constant(end, values, report, f"the range of {_what(p)}") for end in (p.low, p.high)
-    )
+    low, high = (evaluate(end, f"the range of {_what(p)}") for end in (p.low, p.high))
     if low > high:
         report.error(
             "E0401",
@@ -119,7 +82,9 @@ def _range(p: ast.Param, values: Values, report: Report) -> tuple[Exact | None, 
     return low, high
 
 
-def _convert_override(override: Given, p: ast.Param, report: Report, unitless: bool) -> Exact:
+def _convert_override(
+    override: Given, p: ast.Param, evaluate: Evaluate, report: Report, unitless: bool
+) -> Exact:
     """Convert an override to a number in base units."""
     words = [word.text for word in ast.choices(p.type)]
     if words and isinstance(override, str):
@@ -130,7 +95,7 @@ def _convert_override(override: Given, p: ast.Param, report: Report, unitless: b
             raise EvaluationError
         return Fraction(words.index(word))
     if isinstance(override, str):
-        return _from_text(override, p, report, unitless)
+        return _from_text(override, p, evaluate, report, unitless)
     if isinstance(override, Integral):
         return Fraction(int(override))
     if isinstance(override, Fraction):
@@ -146,7 +111,9 @@ def _convert_override(override: Given, p: ast.Param, report: Report, unitless: b
     raise EvaluationError
 
 
-def _from_text(text: str, p: ast.Param, report: Report, unitless: bool) -> Exact:
+def _from_text(
+    text: str, p: ast.Param, evaluate: Evaluate, report: Report, unitless: bool
+) -> Exact:
     try:
         node = parse_constant(Source(f"<{p.name.text}>", text))
     except ModelError as e:
@@ -167,7 +134,7 @@ def _from_text(text: str, p: ast.Param, report: Report, unitless: bool) -> Exact
     )
     if not valid:
         raise EvaluationError
-    return constant(node, Values(), report, _what(p))
+    return evaluate(node, _what(p))
 
 
 def check_value(
@@ -200,7 +167,7 @@ def check_value(
 
 def type_problem(value: Exact, kind: str) -> str:
     """Return why a value is invalid for a parameter type, or ""."""
-    if value - value != 0:
+    if isinstance(value, float) and not math.isfinite(value):
         return "not finite"
     match kind:
         case _ if kind.startswith("[") and value not in range(kind.count(",") + 1):

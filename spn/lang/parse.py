@@ -27,6 +27,7 @@ from spn.core.net.model import ArcKind
 from spn.core.resources import cache_folder, grammar
 from spn.core.source import Source, Span
 from spn.lang import ast, syntax_errors
+from spn.lang.arithmetic import LONG_CHAIN
 from spn.lang.scan import open_braces
 
 MAX_DEPTH = 100  # of an expression
@@ -36,7 +37,6 @@ MAX_DIGITS = 400  # of a number, written out
 MAX_ERRORS = 20  # syntax errors reported in one run
 CACHE_SIZE = 64  # a sweep elaborates the same few files repeatedly
 _COMMENT_OR_NOT = re.compile(r"//[^\n]*|/\*[\s\S]*?\*/|`[^`\n]+`|\"[^\"\n]*\"|\s+|[\s\S]")
-LONG_CHAIN = 32  # operands; a longer sum or product becomes a balanced tree
 
 _LOCK = threading.Lock()
 

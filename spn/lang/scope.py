@@ -15,7 +15,6 @@ from typing import TypeVar
 from spn.core.distributions.families import FAMILIES
 from spn.core.errors import Diagnostic, closest_match
 from spn.core.expr.dimensions import Dimension
-from spn.core.expr.nodes import Exact
 from spn.core.source import Span
 from spn.lang import ast
 from spn.lang.keywords import COMBINATORS, FUNCTIONS, MEASURES, quoted
@@ -40,6 +39,10 @@ T = TypeVar("T")
 VALUES = (Kind.PARAM, Kind.DIST, Kind.MEASURE)
 
 
+class EvaluationError(Exception):
+    """A value that an expression needs could not be computed; the reason is already reported."""
+
+
 @dataclass(slots=True)
 class Report:
     """Error collector; ``patience`` limits the total work spent on spelling suggestions."""
@@ -48,6 +51,7 @@ class Report:
     patience: int = 200_000
     # Its text identifies the current replica. Each error is reported for its first replica only.
     instance: object = ""
+    has_skipped: bool = False  # a statement, which an error must explain
     _seen: set[tuple[str, Span]] = field(default_factory=set)
 
     def nearest(self, name: str, candidates: Collection[str]) -> str | None:
@@ -122,14 +126,12 @@ class Component:
 
 @dataclass(slots=True)
 class Module:
-    """A file with its scope, imports and parameter values (None where invalid)."""
+    """A file with its scope, its imports and the statements that passed their checks."""
 
     file: ast.File
     scope: Scope
     libraries: Mapping[str, Module] = field(default_factory=dict)
-    numbers: dict[str, tuple[Exact, Dimension] | None] = field(default_factory=dict)
-    # The results of each valid function, by its arguments.
-    calls: dict[str, dict[tuple[int, ...], Exact]] = field(default_factory=dict)
+    valid: list[ast.Statement] = field(default_factory=list)
 
 
 @dataclass(slots=True)

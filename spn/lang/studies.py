@@ -7,16 +7,16 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from fractions import Fraction
 
-from spn.core.expr.dimensions import NUMBER
 from spn.core.expr.nodes import Exact
 from spn.core.measure import Delay, Horizon, Passage, Quantile, Special
 from spn.core.model import Parameter
 from spn.lang import ast
-from spn.lang.expand import Expander, Frame
+from spn.lang.arithmetic import LARGEST
+from spn.lang.constants import define_constant
+from spn.lang.evaluate import Evaluator, Frame
 from spn.lang.keywords import quoted
-from spn.lang.lower import LARGEST, EvaluationError, Values, constant
 from spn.lang.parameters import check_value
-from spn.lang.scope import Module, Report
+from spn.lang.scope import EvaluationError, Module, Report
 from spn.lang.units import is_unit
 
 MAX_POINTS = 10_000  # of a sweep
@@ -30,6 +30,7 @@ class SweepEvaluator:
     """Evaluator of alternative parameter values, given declarations and current values."""
 
     home: Module
+    given: Mapping[str, object]
     parameters: Mapping[str, Parameter]
     report: Report
 
@@ -38,25 +39,24 @@ class SweepEvaluator:
         """The parameter declarations of the main file."""
         return [s for s in self.home.file.statements if isinstance(s, ast.Param)]
 
-    def value(self, name: str, node: ast.Expr, values: Values) -> Exact:
+    def value(self, name: str, node: ast.Expr, frame: Frame) -> Exact:
         """Evaluate and validate a parameter value, or report and raise EvaluationError."""
-        value = self._evaluate(node, values, f"a value of {quoted(name)}")
+        value = self._evaluate(node, frame, f"a value of {quoted(name)}")
         self._validate(name, value, node)
         return value
 
-    def settings(self, where: Iterable[ast.Setting], values: Values) -> dict[str, Exact]:
+    def settings(self, where: Iterable[ast.Setting], frame: Frame) -> dict[str, Exact]:
         """Evaluate a ``where`` clause. As in a sweep, a value may depend on earlier ones."""
         given: dict[str, Exact] = {}
         for s in where:
             current = (
-                self._apply_overrides(given, values) if given and _has_names(s.value) else values
+                self._apply_overrides(given, frame) if given and _has_names(s.value) else frame
             )
             given[s.name.text] = self.value(s.name.text, s.value, current)
         return given
 
-    def _evaluate(self, node: ast.Expr, values: Values, what: str) -> Exact:
-        expanded = Expander(values, self.report).expr(node, Frame(scope=self.home.scope))
-        return constant(expanded, values, self.report, what)
+    def _evaluate(self, node: ast.Expr, frame: Frame, what: str) -> Exact:
+        return Evaluator(self.report).number(node, frame, what)
 
     def _validate(self, name: str, value: Exact, node: ast.Expr) -> None:
         statement = next((p for p in self.statements if p.name.text == name), None)
@@ -74,11 +74,11 @@ class SweepEvaluator:
         )
         check_value(value, statement, (low, high), self.report, node.span)
 
-    def points(self, sweep: ast.Sweep, values: Values) -> tuple[Point, ...]:
+    def points(self, sweep: ast.Sweep, frame: Frame) -> tuple[Point, ...]:
         """Return all sweep points, last axis fastest. An axis may depend on earlier ones."""
         grid: list[Point] = [()]
         for k, axis in enumerate(sweep.axes):
-            grid = self._product(sweep, axis, grid, [a.name.text for a in sweep.axes[:k]], values)
+            grid = self._product(sweep, axis, grid, [a.name.text for a in sweep.axes[:k]], frame)
         if not grid:
             self.report.error(
                 "E0421",
@@ -95,16 +95,16 @@ class SweepEvaluator:
         axis: ast.Axis,
         points: list[Point],
         names: list[str],
-        values: Values,
+        frame: Frame,
     ) -> list[Point]:
         longer: list[Point] = []
         parameter = self.parameters.get(axis.name.text)
         depends = names and any(_has_names(end) for end in (axis.low, axis.high) if end)
-        fixed = None if depends else self._axis_values(axis, values)
+        fixed = None if depends else self._axis_values(axis, frame)
         for point in points:
             along = (
                 self._axis_values(
-                    axis, self._apply_overrides(dict(zip(names, point, strict=True)), values)
+                    axis, self._apply_overrides(dict(zip(names, point, strict=True)), frame)
                 )
                 if fixed is None
                 else fixed
@@ -124,29 +124,32 @@ class SweepEvaluator:
         inside = [p for p in longer if axis.high is not None and p[-1] == parameter.value]
         return inside or [(*point, parameter.value) for point in points]
 
-    def _apply_overrides(self, overrides: Mapping[str, Exact], values: Values) -> Values:
+    def _apply_overrides(self, overrides: Mapping[str, Exact], frame: Frame) -> Frame:
         """Apply overrides and re-evaluate the defaults of the other parameters."""
-        changed = replace(values, numbers=dict(values.numbers), constants={})
-        expander = Expander(changed, self.report)
+        changed = replace(frame, values={})
+        evaluator = Evaluator(self.report)
         for p in self.statements:
             name = p.name.text
-            parameter = self.parameters.get(p.name.text)
             if name in overrides:
-                changed.numbers[name] = overrides[name]
+                changed.values[name] = overrides[name]
+            elif name not in frame.values:
+                continue
             elif p.index or p.derived:
-                expander.define(p, self.home, NUMBER)
-            elif parameter is not None and not parameter.given and p.default is not None:
-                changed.numbers[name] = self._evaluate(
+                changed.values[name] = define_constant(p, self.given.get(name), changed, evaluator)
+            elif name in self.given or p.default is None:
+                changed.values[name] = frame.values[name]
+            else:
+                changed.values[name] = evaluator.compute(
                     p.default, changed, f"parameter {quoted(name)}"
                 )
         return changed
 
-    def _axis_values(self, axis: ast.Axis, values: Values) -> list[Exact]:
+    def _axis_values(self, axis: ast.Axis, frame: Frame) -> list[Exact]:
         name = axis.name.text
         if axis.high is None:
             items = axis.low.items if isinstance(axis.low, ast.ListOf) else ()
-            return [self.value(name, item, values) for item in items]
-        low, high = (self._integer(name, end, values) for end in (axis.low, axis.high))
+            return [self.value(name, item, frame) for item in items]
+        low, high = (self._integer(name, end, frame) for end in (axis.low, axis.high))
         if high - low >= MAX_POINTS:
             span = axis.low.span.to(axis.high.span)
             self.report.error(
@@ -161,8 +164,8 @@ class SweepEvaluator:
             self._validate(name, Fraction(high), axis.high)
         return [Fraction(v) for v in range(low, high + 1)]
 
-    def _integer(self, name: str, node: ast.Expr, values: Values) -> int:
-        value = self._evaluate(node, values, f"the range of {quoted(name)}")
+    def _integer(self, name: str, node: ast.Expr, frame: Frame) -> int:
+        value = self._evaluate(node, frame, f"the range of {quoted(name)}")
         if value != math.floor(value):
             help = f"list the values: {quoted(name)} in [0.5, 1, 2]"
             self.report.error(

@@ -6,27 +6,34 @@ parameters are omitted and listed in a comment.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import fields, is_dataclass, replace
+from collections.abc import Mapping, Sequence
+from dataclasses import fields, replace
 from fractions import Fraction
+from functools import partial, reduce
 from typing import Any
 
 from spn.core.expr.dimensions import NUMBER, Dimension
 from spn.core.expr.evaluate import UndefinedError, binary
-from spn.core.expr.nodes import LOGICAL, BinaryOp, UnaryOp
+from spn.core.expr.nodes import LOGICAL, BinaryOp
 from spn.core.model import RECORDED_STEPS, Parameter, declare_sample_size
 from spn.core.source import Source
 from spn.lang import ast
+from spn.lang.arithmetic import chain
+from spn.lang.build import Builder, Instantiation
+from spn.lang.check import kind_of
 from spn.lang.distributions import Resolver
-from spn.lang.elaborate import flat
-from spn.lang.expand import TARGETS
+from spn.lang.evaluate import MAX_STATEMENTS, MAX_TERMS, REDUCTIONS, Frame
+from spn.lang.expand import Element
 from spn.lang.format import format_source
 from spn.lang.include import Reader
+from spn.lang.infer import Type
+from spn.lang.lower import TARGETS
 from spn.lang.overrides import Setting
+from spn.lang.scope import Kind
+from spn.lang.template import check_file
 from spn.lang.units import UNITS
 from spn.lang.write import decimal, write
 
-_CONDITIONS = ("always", "home", "leads")  # claims of conditions
 _ARITHMETIC = frozenset(
     {
         BinaryOp.ADD,
@@ -49,21 +56,20 @@ def unroll_file(
     reader: Reader | None = None,
 ) -> str:
     """Return the formatted text of the expanded model, or raise ModelError."""
-    expanded, model = flat(file, name=name, given=given, resolver=resolver, reader=reader)
-    retained = [
-        s
-        for s in expanded
-        if not isinstance(s, ast.Param | ast.Sweep) and not (isinstance(s, ast.Expect) and s.where)
-    ]
+    builder = Builder(Instantiation(check_file(file, given, reader), name, given, resolver)).run()
+    model = builder.model()
+    writer = _Writer(builder)
+    retained: list[ast.Statement] = []
+    dropped: list[ast.Statement] = []
+    for element in builder.expander.elements:
+        s = element.statement
+        if isinstance(s, ast.Sweep) or (isinstance(s, ast.Expect) and s.where):
+            dropped.append(s)
+        else:
+            retained.append(writer.write_out(element))
     if model.unitless:
         retained.insert(0, ast.UnitsNone(span=file.statements[0].span))
-    retained.sort(key=_section)
-    values = _Values(model.parameters, expanded, resolver)
-    plain = ast.File(
-        source=file.source, statements=tuple(values.substitute(s) for s in retained), doc=file.doc
-    )
-    retained_ids = set(map(id, retained))
-    dropped = [s for s in expanded if id(s) not in retained_ids and not isinstance(s, ast.Param)]
+    plain = replace(file, statements=tuple(sorted(retained, key=_section)))
     sizes = [
         declare_sample_size(int(p.value)) for p in model.parameters if p.name == RECORDED_STEPS
     ]
@@ -94,114 +100,149 @@ def _head(file: ast.File, parameters: Sequence[Parameter], dropped: Sequence[ast
 
 
 _NO_VALUES = frozenset(
-    {
-        "span",
-        "doc",
-        "name",
-        "place",
-        "over",
-        "names",
-        "given",
-        "function",
-        "first",
-        "second",
-        "unit",
-        "claim",
-        "path",
-    }
+    {"span", "doc", "name", "names", "function", "unit", "claim", "order", "index"}
 )
+_REFERENCES = {"place": Kind.PLACE} | dict.fromkeys(("given", "first", "second"), Kind.TRANSITION)
 
 
-class _Values:
-    """Substitution of parameter values, in base units.
+class _Writer:
+    """Copies statements with full names, and with values in base units.
 
     An inexact value such as a square root is replaced with its defining expression, so that it
     evaluates to the same digits.
     """
 
-    def __init__(
-        self,
-        parameters: Sequence[Parameter],
-        statements: Iterable[ast.Statement],
-        resolver: Resolver,
-    ) -> None:
-        self.resolver = resolver
-        self.replacements: dict[str, ast.Expr] = {}
-        defaults = {s.name.text: s.default for s in statements if isinstance(s, ast.Param)}
-        for p in parameters:
-            default = defaults.get(p.name)
-            if isinstance(p.value, float) and default is not None and not p.given:
-                self.replacements[p.name] = self.substitute(default)
-            else:
-                assert p.span is not None
-                self.replacements[p.name] = ast.Value(p.value, p.dimension, p.span)
+    def __init__(self, builder: Builder) -> None:
+        self.source = builder.source
+        self.expander = builder.expander
+        self.evaluator = builder.evaluator
+        self.evaluator.terms_left = MAX_TERMS
+        self.evaluator.statements_left = MAX_STATEMENTS
+        self.names = builder.evaluator.names
+        self.declarations: dict[int, ast.Param | ast.Formal] = {}  # by the id of their name
+        for module in (self.source.template.home, *self.source.template.libraries):
+            for s in module.file.statements:
+                if isinstance(s, ast.Param):
+                    self.declarations[id(s.name)] = s
+                elif isinstance(s, ast.Component):
+                    self.declarations |= {id(formal.name): formal for formal in s.formals}
 
-    def substitute(self, node: Any) -> Any:
-        """Substitute parameters in a node and fold the resulting constants."""
+    def write_out(self, element: Element) -> Any:
+        """Return an element as a statement of its own."""
+        s, frame, name, doc = element
+        if isinstance(s, ast.Transition):
+            plain = self.transition(s, frame, name)
+        else:
+            plain = self.substitute(s, frame)
+        if name:
+            plain = replace(plain, name=ast.Name(name, s.span), index=())
+        return (
+            ast.Places(items=(plain,), span=s.span, doc=doc) if isinstance(s, ast.Place) else plain
+        )
+
+    def transition(self, s: ast.Transition, frame: Frame, name: str) -> Any:
+        wiring = self.expander.wire(s, frame, name)
+        arcs = (
+            ast.ArcItem(
+                kind=a.kind,
+                factors=self.substitute(a.factors, a.frame),
+                place=ast.Name(a.place, a.span),
+                span=a.span,
+            )
+            for a in wiring.arcs
+        )
+        clauses = []
+        for word, parts in wiring.clauses.items():
+            op = BinaryOp.AND if word == "when" else BinaryOp.MUL
+            values = [self.substitute(clause, own).value for clause, own in parts]
+            clauses.append(
+                replace(parts[0][0], value=reduce(partial(ast.Binary, op, span=s.span), values))
+            )
+        if resets := tuple(ast.Name(other, s.span) for other in wiring.resets):
+            clauses.append(ast.Clause(word="resets", names=resets, span=s.span))
+        return replace(
+            s,
+            arcs=tuple(arcs),
+            distribution=self.substitute(s.distribution, frame),
+            over=tuple(ast.Name(link, s.span) for link in wiring.links),
+            clauses=tuple(clauses),
+        )
+
+    def substitute(self, node: Any, frame: Frame) -> Any:
+        """Substitute names and values in a node, and fold the resulting constants."""
+        node = self.evaluator.choose(node, frame)
         match node:
             case tuple():
-                return tuple(self.substitute(part) for part in node)
-            case ast.Name(text=text, path=()) if text in self.replacements:
-                return self.replacements[text]
-            case ast.Unary(op=UnaryOp.NOT, operand=operand, span=span):
-                return ast.Unary(UnaryOp.NOT, self.condition(operand), span)
-            case ast.Binary(op=op, left=left, right=right, span=span) if op in LOGICAL:
-                return ast.Binary(op, self.condition(left), self.condition(right), span)
-            case ast.Binary(op=op, left=left, right=right, span=span):
-                return _fold_binary(
-                    ast.Binary(op, self.substitute(left), self.substitute(right), span)
-                )
-            case ast.Conditional(test=test, then=then, otherwise=otherwise, span=span):
-                return ast.Conditional(
-                    self.condition(test), self.substitute(then), self.substitute(otherwise), span
-                )
-            case ast.Clause(word="when", value=value) if value is not None:
-                return replace(node, value=self.condition(value))
-            case ast.Until(condition=condition):
-                return replace(self.substitute_children(node), condition=self.condition(condition))
-            case ast.Property(claim=claim, arguments=arguments) if claim.text in _CONDITIONS:
-                return replace(node, arguments=tuple(self.condition(a) for a in arguments))
+                return tuple(self.substitute(part, frame) for part in node)
+            case ast.Name():
+                return self.name(node, frame)
+            case ast.Reduction():
+                return self.reduction(node, frame)
+            case ast.Call() if function := frame.scope.function(node):
+                return self.value(node, function, frame)
+            case ast.Call() if node.function.text in TARGETS:
+                target = ast.Name(self.evaluator.find_target(node, frame), node.span)
+                return replace(node, arguments=(ast.Argument(target, node.span),))
             case ast.Argument(name=None, value=ast.Text() as file):
-                return replace(node, value=replace(file, value=self.resolver.locate(file)))
-            case ast.Call(function=function) if function.text in TARGETS:
-                return node
-            case ast.Call(
-                function=ast.Name(text="P"), arguments=(ast.Argument(value=value) as first, *rest)
-            ):
-                inside = value if isinstance(value, ast.Until) else None
-                argument = self.substitute(inside) if inside is not None else self.condition(value)
-                return replace(
-                    node, arguments=(replace(first, value=argument), *self.substitute(tuple(rest)))
+                return replace(node, value=replace(file, value=self.source.resolver.locate(file)))
+        if type(node).__module__ != ast.__name__:
+            return node
+        changed = {}
+        for name in {f.name for f in fields(node)} - _NO_VALUES:
+            part = getattr(node, name)
+            if part and name in _REFERENCES:
+                changed[name] = ast.Name(
+                    self.names.resolve(_REFERENCES[name], part, frame), part.span
                 )
-        return (
-            self.substitute_children(node)
-            if is_dataclass(node) and type(node).__module__ == ast.__name__
-            else node
-        )
+            else:
+                changed[name] = self.substitute(part, frame)
+        plain = replace(node, **changed)
+        return _fold_binary(plain) if isinstance(plain, ast.Binary) else plain
 
-    def substitute_children(self, node: Any) -> Any:
-        return replace(
-            node,
-            **{
-                f.name: self.substitute(getattr(node, f.name))
-                for f in fields(node)
-                if f.name not in _NO_VALUES
-            },
-        )
-
-    def condition(self, node: ast.Expr) -> ast.Expr:
-        """Substitute in a condition, writing Boolean parameters as true or false."""
-        expanded: ast.Expr = self.substitute(node)
-        if isinstance(expanded, ast.Value):
-            return ast.Truth(bool(expanded.value), node.span)
-        if isinstance(node, ast.Conditional):
-            return ast.Conditional(
-                self.condition(node.test),
-                self.condition(node.then),
-                self.condition(node.otherwise),
-                node.span,
+    def name(self, node: ast.Name, frame: Frame) -> ast.Expr:
+        if node.text in UNITS and not node.in_quotes:
+            return node
+        if node.text in frame.indices:
+            return ast.Value(Fraction(frame.indices[node.text]), NUMBER, node.span)
+        if node.path[1:]:
+            table = replace(node.path[0], text=self.names.find_table(node, frame))
+            return replace(
+                node, text=f"{table.text}.{node.path[1].text}", path=(table, node.path[1])
             )
-        return expanded
+        symbol = frame.scope.values.get(node.path[0].text if node.path else node.text)
+        if symbol is None:  # the word of an option
+            return node
+        if symbol.kind is Kind.PARAM:
+            return self.value(node, self.declarations[id(symbol.name)], frame)
+        return ast.Name(self.names.resolve(symbol.kind, node, frame), node.span)
+
+    def value(self, node: ast.Expr, declaration: ast.Param | ast.Formal, frame: Frame) -> ast.Expr:
+        name = declaration.name.text
+        value = self.evaluator.number(node, frame, name)
+        kind = kind_of(declaration.type) or Type()
+        if kind.condition:
+            return ast.Truth(bool(value), node.span)
+        is_default = (
+            frame.look_up(node) is not None and not frame.prefix and name not in self.source.given
+        )
+        if isinstance(value, float) and is_default:
+            default: ast.Expr = self.substitute(declaration.default, self.source.frame)
+            return default
+        return ast.Value(value, NUMBER if frame.scope.unitless else kind.dimension, node.span)
+
+    def reduction(self, node: ast.Reduction, frame: Frame) -> Any:
+        op = REDUCTIONS[node.function.text]
+        terms = [self.substitute(node.body, x) for x in self.evaluator.terms(node.ranges, frame)]
+        if not terms:
+            return (
+                ast.Truth(op is BinaryOp.AND, node.span)
+                if op in LOGICAL
+                else ast.Number(Fraction(0), node.span)
+            )
+        if isinstance(op, BinaryOp):
+            return chain(lambda a, b: _fold_binary(ast.Binary(op, a, b, node.span)), terms)
+        arguments = tuple(ast.Argument(term, node.span) for term in terms)
+        return ast.Call(node.function, arguments, node.span) if terms[1:] else terms[0]
 
 
 def _fold_binary(node: ast.Binary) -> ast.Expr:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
 from functools import partial
 from os import PathLike
@@ -14,7 +15,7 @@ from spn.core.errors import AnalysisError, SpnError, closest_match, make_error
 from spn.core.formatting import join_names
 from spn.core.keywords import strict_keywords
 from spn.core.measure import Delay, Quantile, Reward, Sojourn, atoms
-from spn.core.model import Model, check_overrides, shadowing_notes, validate_model
+from spn.core.model import Model, check_overrides, get_folded, shadowing_notes, validate_model
 from spn.core.provenance import digest, provenance
 from spn.core.result import Result, with_missing
 from spn.simulation.checkpoint import Identity, identity, open_checkpoint, read_seed
@@ -56,6 +57,8 @@ from spn.simulation.streams import EngineChoice, Simulator, fresh_seed
 from spn.structural.constant_measures import substitute_constant_averages
 from spn.structural.cyclic_counters import wrap_cyclic_counters
 from spn.structural.lint import lint_built_model
+from spn.structural.symmetry.counts import NotFoldableError
+from spn.structural.symmetry.tokens import average_over_replicas, is_marked_graph, reduce_replicas
 from spn.structural.token_delay import expand_mean_delays, is_mean
 
 
@@ -167,12 +170,8 @@ def simulate(  # noqa: PLR0913
     }
     option_notes = (
         *shadowing_notes(validate_model(model), given),
-        *_find_window_notes(model, horizon),
+        *_find_window_notes(get_folded(model) or model, horizon),
     )
-    model = substitute_constant_averages(expand_mean_delays(model))
-    unsupported = list(check_measures_supported(model))
-    if unsupported:
-        raise AnalysisError(*unsupported)
     check_types(
         whole={"seed": seed, "replications": replications, "n_jobs": n_jobs},
         real={
@@ -217,13 +216,15 @@ def simulate(  # noqa: PLR0913
         backend=backend,
     )
     estimate = partial(_estimate, options=options, until=until, engine=engine)
-    wrapped = wrap_cyclic_counters(model)
+    control = make_control(max_seconds=max_seconds, max_firings=max_firings)
     try:
-        result = _estimate_each_kind(wrapped, estimate, make_control, max_seconds, max_firings)
+        result = _estimate_folded(model, control, options, until, engine) or _estimate_each_kind(
+            _prepare(model, options), estimate, make_control, max_seconds, max_firings
+        )
     finally:
         if store is not None:
             store.record.write()
-    if wrapped is not model and result.provenance:
+    if result.provenance:
         result = replace(result, provenance=replace(result.provenance, digest=digest(model)))
     notes = (
         *option_notes,
@@ -231,6 +232,34 @@ def simulate(  # noqa: PLR0913
         *(store.notes(done=result.converged) if store is not None else ()),
     )
     return replace(result, notes=(*result.notes, *notes)).with_warnings(model.warnings)
+
+
+def _estimate_folded(
+    model: Model,
+    control: Control,
+    options: SimulationOptions,
+    until: Callable[[Estimates], bool] | None,
+    engine: EngineChoice,
+) -> Result | None:
+    """Run the max-plus recursion on the folded net, or return None if it does not apply."""
+    folded = get_folded(model)
+    if folded and _may_use_recursion(options, control, engine) and is_marked_graph(folded.net):
+        with suppress(NoRecursionError, NotFoldableError):
+            return MaxPlusEstimation(
+                average_over_replicas(folded), options, control, until, engine
+            ).result()
+    return None
+
+
+def _prepare(model: Model, options: SimulationOptions) -> Model:
+    """Return an equivalent model for the estimators, or raise AnalysisError."""
+    if options.horizon is None and (folded := get_folded(model)):
+        model = reduce_replicas(folded) or model
+    model = substitute_constant_averages(expand_mean_delays(model))
+    unsupported = list(check_measures_supported(model))
+    if unsupported:
+        raise AnalysisError(*unsupported)
+    return wrap_cyclic_counters(model)
 
 
 def _estimate_each_kind(
@@ -281,7 +310,8 @@ def _estimate(
     engine: EngineChoice,
 ) -> Result:
     """Estimate measures of one kind."""
-    if kind == LONG_RUN and engine == "auto" and _may_use_recursion(model, options, control):
+    has_joins = any(count_inputs(t) > 1 for t in model.net.transitions)
+    if kind == LONG_RUN and has_joins and _may_use_recursion(options, control, engine):
         try:
             return MaxPlusEstimation(model, options, control, until, engine).result()
         except NoRecursionError:
@@ -310,13 +340,13 @@ def _estimate(
     return replace(result, details={**result.details, **totals}, seconds=control.seconds())
 
 
-def _may_use_recursion(model: Model, options: SimulationOptions, control: Control) -> bool:
-    """Return whether the net synchronises jobs, and no option asks for the event simulator."""
+def _may_use_recursion(options: SimulationOptions, control: Control, engine: EngineChoice) -> bool:
+    """Return whether no option asks for the event simulator."""
     own_plan = (options.horizon, options.replications, options.warmup)
     return (
         all(x is None for x in (*own_plan, control.record, control.backend))
         and options.estimator != REGENERATIVE
-        and any(count_inputs(t) > 1 for t in model.net.transitions)
+        and engine == "auto"
     )
 
 

@@ -7,6 +7,7 @@ from itertools import islice
 from spn.core.errors import MAX_REASONS, Diagnostic
 from spn.core.model import Model
 from spn.core.net.joint import correlated_rows
+from spn.core.net.model import Net
 from spn.structural.token_identity import find_distinct_tokens
 
 CODE = "E0684"
@@ -25,6 +26,11 @@ def check_independence(model: Model) -> list[Diagnostic]:
         )
         help = "simulate, or solve the net with one token if the tokens are independent"
         return [Diagnostic(code="E0685", message=message, span=clocked.place.span, help=help)]
+    return check_correlation(model.net)
+
+
+def check_correlation(net: Net) -> list[Diagnostic]:
+    """Return a diagnostic for transitions that share a draw or a row of a table."""
     reasons = (
         Diagnostic(
             code=CODE,
@@ -34,7 +40,7 @@ def check_independence(model: Model) -> list[Diagnostic]:
             help="simulate, or give each of them a distribution of its own, such as "
             "empirical(…) or fit(…), to leave their correlation out",
         )
-        for row in correlated_rows(model.net)
+        for row in correlated_rows(net)
         for t in row.transitions
     )
     return list(islice(reasons, MAX_REASONS))

@@ -30,7 +30,7 @@ from spn.core.distributions.triangular import Triangular
 from spn.core.errors import AnalysisError
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import constant, exact, has_power
-from spn.core.model import Model, Property
+from spn.core.model import Model, Property, get_folded
 from spn.core.net import semantics
 from spn.core.net.joint import correlated_rows
 from spn.core.net.model import (
@@ -38,6 +38,7 @@ from spn.core.net.model import (
     Memory,
     Net,
     Timed,
+    count_nodes,
     disable_transitions,
     initial_marking,
     timed_transitions,
@@ -52,12 +53,15 @@ from spn.statespace.extremes import avoid_tiny_draws, favour_extremes, favour_wi
 from spn.statespace.fairness import preserves_liveness
 from spn.statespace.packing import pack_markings
 from spn.statespace.properties import SAFETY, GraphChecker, Monitor, Verdict, decide
+from spn.statespace.replicas import prove_for_replicas
 from spn.statespace.space import TINY_SPEED, Graph, Ints, Limits
 from spn.statespace.unboundedness import path_to, sequence
 from spn.statespace.witness import FULL_SUPPORT
+from spn.structural.symmetry.tokens import is_large
 from spn.structural.token_identity import find_distinct_tokens
 
 DEFAULT_SECONDS = 30.0  # for all properties of a model, unless a time limit is set
+MAX_UNFOLDED = 10_000  # nodes of a folded net that are written out to check a property
 SCHEDULE_WORK = 200_000  # timed states times (transitions + clocks)
 SHORT_RUNS_WORK = 500_000  # firings times transitions
 SHORTEST_RUN = 10  # firings per transition
@@ -476,11 +480,20 @@ def _simulate_run(
 
 def property_results(model: Model, limits: Limits) -> dict[str, PropertyResult]:
     """Return the result for each property, by name."""
-    verdicts = check_properties(model.net, model.properties, limits)
-    return {
-        p.name: _property_result(model, p, v)
-        for p, v in zip(model.properties, verdicts, strict=True)
-    }
+    verdicts: dict[str, Verdict] = {}
+    if is_large(model.net) and (folded := get_folded(model)):
+        for p in folded.properties:
+            if sum(count_nodes(model.net)) > MAX_UNFOLDED:
+                reason = "there are too many replicas to check; try fewer"
+                verdicts[p.name] = Verdict(holds=None, reason=reason)
+            with suppress(budget.TimeLimitError), budget.limit(DEFAULT_SECONDS), budget.share(0.25):
+                if proof := prove_for_replicas(folded, p):
+                    verdicts[p.name] = proof
+    if rest := [p for p in model.properties if p.name not in verdicts]:
+        verdicts |= zip(
+            (p.name for p in rest), check_properties(model.net, rest, limits), strict=True
+        )
+    return {p.name: _property_result(model, p, verdicts[p.name]) for p in model.properties}
 
 
 def _property_result(model: Model, p: Property, v: Verdict) -> PropertyResult:

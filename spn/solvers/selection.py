@@ -20,8 +20,9 @@ from spn.core.errors import (
 )
 from spn.core.keywords import check_keywords
 from spn.core.measure import Measure
-from spn.core.model import Model, check_overrides, validate_model
-from spn.core.net.model import ArcKind, Net, timed_transitions
+from spn.core.model import Model, check_overrides, get_folded, validate_model
+from spn.core.net.model import ArcKind, Net, count_nodes, timed_transitions
+from spn.core.provenance import digest
 from spn.core.result import Result, with_missing
 from spn.solvers import components, counters, joint, simulation, truncation
 from spn.solvers.base import Solver, check_choice
@@ -44,6 +45,7 @@ from spn.statespace.bounded_search import max_concurrent_clocks
 from spn.structural.bounds import bounds
 from spn.structural.constant_measures import substitute_constant_averages
 from spn.structural.lint import lint_built_model
+from spn.structural.symmetry.tokens import reduce_replicas
 from spn.structural.token_delay import expand_mean_delays
 
 # State limit for properties and verification. Measures use `state_limit`.
@@ -149,15 +151,48 @@ def solve(
 def solve_measures(model: Model, method: str | Solver, options: Mapping[str, Any]) -> Result | None:
     """Run the first stage of :func:`solve`. Return None if the model has only properties."""
     solver_type = resolve_method(method, options)
-    model = substitute_constant_averages(expand_mean_delays(validate_model(model)))
-    if model.properties and not model.measures:
+    if validate_model(model).properties and not model.measures:
         return None
     with budget.share(MEASURES_SHARE if model.properties else 1):
         check_precise_for(model, options)
         check_targets(options)
-        return counters.solve_reduced(
-            model, options, lambda reduced, own: _dispatch(reduced, solver_type, own)
+        folded = get_folded(model)
+        if folded and solver_type is Simulation:
+            return with_notes(
+                replace(Simulation(**options).solve(model), reason="requested"), folded, options
+            )
+        keeps_replicas = options.get("horizon") or "lump" in options
+        reduced = model if keeps_replicas else without_replicas(model)
+        if folded and reduced is model and not solver_type and (reasons := _rule_out_exact(folded)):
+            sampling = _select_options(options, SIMULATION_OPTIONS)
+            result = simulation.compute(
+                model, reason=f"{_summarise(reasons)}: simulated", **sampling
+            )
+            return with_notes(result, folded, options)
+        result = counters.solve_reduced(
+            substitute_constant_averages(expand_mean_delays(reduced)),
+            options,
+            lambda part, own: _dispatch(part, solver_type, own),
         )
+    if folded and result.provenance:
+        result = replace(result, provenance=replace(result.provenance, digest=digest(model)))
+    return result
+
+
+def without_replicas(model: Model) -> Model:
+    """Return the model with tokens for its replicas if that is exact, and otherwise itself."""
+    folded = get_folded(model)
+    reduced = folded and reduce_replicas(folded)
+    return substitute_constant_averages(reduced) if reduced else model
+
+
+def _rule_out_exact(folded: Model) -> list[Diagnostic]:
+    """Return why it is pointless to write out all replicas for the exact methods."""
+    if reasons := joint.check_correlation(folded.net):
+        return reasons
+    if count_nodes(folded.net)[1] <= MANY_TRANSITIONS:
+        return []
+    return [Diagnostic(code="E0602", message="there are too many replicas that cannot be counted")]
 
 
 def add_properties(result: Result | None, model: Model, options: Mapping[str, Any]) -> Result:
@@ -284,7 +319,7 @@ def solve_exactly(
 
     Raises AnalysisError if simulation is no alternative either.
     """
-    model = counters.drop_unmeasured(expand_mean_delays(model))
+    model = counters.drop_unmeasured(expand_mean_delays(without_replicas(model)))
     can_simulate = math.isfinite(budget.remaining()) and not Simulation().check(model)
     try:
         with budget.share(0.5 if can_simulate else 1):

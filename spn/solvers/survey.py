@@ -19,7 +19,12 @@ from spn.solvers.counters import drop_unmeasured, solve_reduced
 from spn.solvers.ctmc import solver as ctmc
 from spn.solvers.methods import METHODS
 from spn.solvers.mrp import solver as mrp
-from spn.solvers.selection import exact_candidates, partial_candidates, run_requested
+from spn.solvers.selection import (
+    exact_candidates,
+    partial_candidates,
+    run_requested,
+    without_replicas,
+)
 from spn.solvers.simulation import Simulation
 from spn.solvers.state_classes import solver as stateclasses
 from spn.statespace.space import Limits
@@ -72,7 +77,7 @@ def methods(model: Model) -> tuple[Applicability, ...]:
     ModelError, SemanticsError
         If the model itself is invalid.
     """
-    model = drop_unmeasured(validate_model(model))
+    model = drop_unmeasured(without_replicas(validate_model(model)))
     return tuple(_assess(solver(), model) for solver in METHODS.values())
 
 
@@ -112,7 +117,7 @@ def predict_method(model: Model, survey: Sequence[Applicability]) -> tuple[str, 
 
     The prediction can be wrong if a method gives up during the computation.
     """
-    model = drop_unmeasured(model)
+    model = drop_unmeasured(without_replicas(model))
     rejected = {o.name for o in survey if not o.applies}
     for solver in exact_candidates(model):
         if solver.name not in rejected:
@@ -237,6 +242,7 @@ def verify(
     """
     if not result.measures:
         return _unverified_table("there are no measures to compare")
+    model = without_replicas(model)
     reason = "no other method applies"
     passed_over = ""
     related: ResultTable | None = None  # agreement of a method that shares code with the first

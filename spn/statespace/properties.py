@@ -119,7 +119,7 @@ def decide(
     for i, p in enumerate(properties):
         with suppress(budget.TimeLimitError), budget.share(0.5):
             budget.check()
-            if (proof := _by_structure(net, p)) is not None:
+            if (proof := decide_by_structure(net, p)) is not None:
                 verdicts[i] = replace(proof, untimed=proof.holds)
     if not undecided():
         return tuple(verdicts)
@@ -483,7 +483,7 @@ def _condition(p: Property) -> Node:
 # --- by the structure -----------------------------------------------------------------------------
 
 
-def _by_structure(net: Net, p: Property) -> Verdict | None:
+def decide_by_structure(net: Net, p: Property) -> Verdict | None:
     """Decide a property by structural analysis, or return None. The net may be unbounded."""
     if p.claim in ("bounded", "deadlock_free", "live") and (graph := precedence_graph(net)):
         if p.claim == "bounded":

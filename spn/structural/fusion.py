@@ -18,17 +18,39 @@ from dataclasses import replace
 from fractions import Fraction
 
 from spn.core.distributions.base import Distribution
-from spn.core.distributions.families import Deterministic, Empirical, Scaled
+from spn.core.distributions.families import Empirical, Scaled
 from spn.core.distributions.joint import Column, SharedDraw, columns_of
 from spn.core.expr.evaluate import fold
 from spn.core.expr.linear import linear_form
-from spn.core.expr.nodes import ONE, Atom, BinaryOp, Exact, Node, Number, Tokens, as_node, balanced_tree, map_expression, places_of, rebuild_expression
+from spn.core.expr.nodes import (
+    ONE,
+    Atom,
+    BinaryOp,
+    Exact,
+    Node,
+    Number,
+    Tokens,
+    as_node,
+    balanced_tree,
+    map_expression,
+    places_of,
+    rebuild_expression,
+)
 from spn.core.measure import Average, Throughput, Utilisation, atoms, map_atoms
 from spn.core.model import Model
-from spn.core.net.components import list_expressions, map_expressions
-from spn.core.net.folding import Aggregate, assume_equal_markings
+from spn.core.net.components import map_expressions
 from spn.core.net.joint import JointDraw, rows
-from spn.core.net.model import FLUSH, INFINITE, INPUT, OUTPUT, Arc, Immediate, Net, Timed, Transition, cached_by_net, immediate_transitions
+from spn.core.net.model import (
+    FLUSH,
+    INFINITE,
+    INPUT,
+    OUTPUT,
+    Arc,
+    Net,
+    Timed,
+    Transition,
+    immediate_transitions,
+)
 
 ZERO = as_node(0)
 
@@ -42,7 +64,6 @@ def _require(condition: object) -> None:
         raise _NotFusableError
 
 
-@cached_by_net
 class _Graph:
     """The transitions that fill, flush and otherwise use each place, once for each arc."""
 
@@ -52,10 +73,21 @@ class _Graph:
         self.producers = defaultdict[str, list[Transition]](list)
         self.flushers = defaultdict[str, list[Transition]](list)
         self.users = defaultdict[str, list[Transition]](list)
+        conditions = [t.guard for t in net.transitions if t.guard is not None]
+        conditions += [
+            a.multiplicity for t in net.transitions for a in t.arcs if a.kind is not OUTPUT
+        ]
+        self.guarded = {place for node in conditions for place in places_of(node)}
         roles = {OUTPUT: self.producers, FLUSH: self.flushers}
         for t in net.transitions:
             for arc in t.arcs:
                 roles.get(arc.kind, self.users)[arc.place].append(t)
+
+    def read_edge(self, place: str) -> tuple[Transition, Transition]:
+        """Return the only producer and the only user of a place that starts empty."""
+        _require(len(self.producers[place]) == len(self.users[place]) == 1)
+        _require(not self.places[place].initial)
+        return self.producers[place][0], self.users[place][0]
 
     def read_step(self, t: Transition) -> tuple[list[str], list[str]]:
         """Return the inputs and outputs of a transition that moves single tokens without a rival."""
@@ -67,46 +99,78 @@ class _Graph:
         return inputs, [a.place for a in t.arcs if a.kind is OUTPUT]
 
 
-def has_only_averages(model: Model) -> bool:
-    """Return whether all measures are long-run averages that the rules can rewrite."""
-    used = (a for m in model.measures for a in atoms(m.body))
-    return all(isinstance(a, Average | Throughput | Utilisation) for a in used)
-
-
-def skip_immediates(model: Model) -> Model:
-    """Remove the immediate transitions that only pass a token on. The net may be folded."""
-    for t in immediate_transitions(model.net):
-        with suppress(_NotFusableError):
-            model = _skip_immediate(model, t.name)
-    return model
+def is_persistent(net: Net) -> bool:
+    """Return whether no firing can disable another transition or change what it does."""
+    graph = _Graph(net)
+    arcs = (a for t in net.transitions for a in t.arcs)
+    return (
+        all(t.guard is None and not t.resets for t in net.transitions)
+        and all(a.kind in (INPUT, OUTPUT) and isinstance(a.multiplicity, Number) for a in arcs)
+        and all(len(graph.users[p.name]) <= 1 and p.capacity is None for p in net.places)
+    )
 
 
 def fuse_series(model: Model) -> Model:
-    """Apply all rules to a net in which tokens stand for replicas."""
-    model = skip_immediates(model)
+    """Apply all rules to a model whose measures are throughputs, utilisations and averages."""
+    observed = {a.given for m in model.measures for a in atoms(m.body) if isinstance(a, Average)}
+    immediates = immediate_transitions(model.net)
+    is_order_free = is_persistent(model.net) and observed.isdisjoint(t.name for t in immediates)
+    model = _edit(model, map(_add_outputs, model.net.transitions), (), ())
+    if is_order_free:
+        model = _edit(model, (replace(t, weight=ONE) for t in immediates), (), ())
+        for place in model.net.places:
+            with suppress(_NotFusableError):
+                model = _drop_implicit(model, place.name)
+    for t in immediates:
+        with suppress(_NotFusableError):
+            model = _skip_immediate(model, t.name, is_order_free)
     for row in rows(model.net):
         with suppress(_NotFusableError):
             model = _fuse_parts(model, row)
-    for t in immediate_transitions(model.net):
+    for t in immediate_transitions(model.net) if is_order_free else ():
         with suppress(_NotFusableError):
             model = _fuse_server(model, t.name)
     return model
 
 
-def _skip_immediate(model: Model, name: str) -> Model:
+def _add_outputs(t: Transition) -> Transition:
+    """Combine parallel output arcs."""
+    outputs = defaultdict(list)
+    for arc in t.arcs:
+        if arc.kind is OUTPUT:
+            outputs[arc.place].append(arc.multiplicity)
+    totals = (
+        Arc(kind=OUTPUT, place=place, multiplicity=fold(balanced_tree(BinaryOp.ADD, tokens)))
+        for place, tokens in outputs.items()
+    )
+    return replace(t, arcs=(*(a for a in t.arcs if a.kind is not OUTPUT), *totals))
+
+
+def _drop_implicit(model: Model, place: str) -> Model:
+    """Remove the place in which a job waits while its request is served and answered."""
+    graph = _Graph(model.net)
+    first, last = graph.read_edge(place)
+    for request in graph.read_step(first)[1]:
+        with suppress(_NotFusableError):
+            service = graph.read_edge(request)[1]
+            for reply in set(graph.read_step(service)[1]) & set(graph.read_step(last)[0]):
+                graph.read_edge(reply)
+                _require(place not in (request, reply))
+                pending = Tokens(request) + Tokens(reply)
+                return _substitute(_edit(model, (), (), [place]), place, pending)
+    return model
+
+
+def _skip_immediate(model: Model, name: str, is_order_free: bool) -> Model:
     """Let the transitions before an immediate one put their tokens behind it."""
     graph = _Graph(model.net)
     inputs, outputs = graph.read_step(graph.transitions[name])
     _require(len(inputs) == 1 and inputs[0] not in outputs)
     (place,) = inputs
-    changed = {place, *outputs}
-    owners = model.net.folding.owners if model.net.folding else {}
-    _require(len({owners.get(node) for node in (name, *changed)}) == 1)
     producers = {t.name: t for t in graph.producers[place]}
     # If nothing else can happen in the same instant, nobody sees the order of the firings.
     is_alone = all(_only_fills(t, place, graph) for t in producers.values())
-    if graph.places[place].initial or not is_alone:
-        _require(not _is_watched(model, name, changed))
+    _require(is_order_free or (is_alone and not graph.places[place].initial))
 
     firings: list[Node] = [ZERO]
     transitions = []
@@ -114,40 +178,24 @@ def _skip_immediate(model: Model, name: str) -> Model:
         arcs = [a for a in t.arcs if a.place != place]
         for arc in (a for a in t.arcs if a.place == place and a.kind is OUTPUT):
             arcs += [replace(arc, place=output) for output in outputs]
-            is_constant = isinstance(arc.multiplicity, Number)
-            tokens = arc.multiplicity if is_constant else Average(arc.multiplicity, t.name)
-            firings.append(tokens * Throughput(t.name))
+            firings.append(arc.multiplicity * Throughput(t.name))
         transitions.append(replace(t, arcs=tuple(arcs)))
     model = _replace_firings(model, name, balanced_tree(BinaryOp.ADD, firings[1:] or firings))
     model = _edit(model, transitions, [name], [place])
     model = _add_tokens(model, outputs, graph.places[place].initial)
-    return _rewrite(model, lambda node: _substitute(node, place, ZERO))
+    return _substitute(model, place, ZERO)
 
 
 def _only_fills(t: Transition, place: str, graph: _Graph) -> bool:
     """Return whether a timed transition enables nothing but the consumer of a place."""
     with suppress(_NotFusableError):
-        has_guards = any(u.guard is not None for u in graph.transitions.values())
-        return isinstance(t, Timed) and graph.read_step(t)[1] == [place] and not has_guards
+        inputs, outputs = graph.read_step(t)
+        return (
+            isinstance(t, Timed)
+            and outputs == [place]
+            and graph.guarded.isdisjoint(inputs + outputs)
+        )
     return False
-
-
-def _is_watched(model: Model, name: str, places: set[str]) -> bool:
-    """Return whether other immediates, or averages over their firings, can tell the places apart."""
-    others = {t.name: t for t in immediate_transitions(model.net) if t.name != name}
-    used = (a for m in model.measures for a in atoms(m.body))
-    nodes = [a.value for a in used if isinstance(a, Average) and a.given in others]
-    for t in others.values():
-        nodes += list_expressions(t)
-        touched = {(a.kind, a.place) for a in t.arcs if a.kind is not OUTPUT and a.place in places}
-        if touched and touched != {(FLUSH, place) for place in places}:
-            return True
-    with suppress(_NotFusableError):
-        for node in nodes:
-            _require(len(places) == 2 or not _read_places(node) & places)
-            _merge_places(node, min(places), max(places))
-        return False
-    return True
 
 
 def _fuse_parts(model: Model, row: JointDraw) -> Model:
@@ -186,9 +234,8 @@ def _follow_parts(t: Transition, graph: _Graph) -> list[Timed]:
             _require(len(inputs) == len(columns) == 1)
             _require(all(columns != columns_of(u.distribution) for u in chain))
             chain.append(t)
-            _require(len(outputs) == 1 and not graph.places[outputs[0]].initial)
-            _require(len(graph.producers[outputs[0]]) == len(graph.users[outputs[0]]) == 1)
-            t = graph.users[outputs[0]][0]
+            _require(len(outputs) == 1)
+            _, t = graph.read_edge(outputs[0])
     return chain
 
 
@@ -219,20 +266,25 @@ def _fuse_server(model: Model, name: str) -> Model:
     inputs, outputs = graph.read_step(graph.transitions[name])
     _require(len(inputs) == 2 and len(outputs) == 1)
     (busy,) = outputs
-    _require(len(graph.producers[busy]) == len(graph.users[busy]) == 1)
-    (work,) = graph.users[busy]
+    _, work = graph.read_edge(busy)
     queue, idle = inputs if graph.producers[inputs[1]] == [work] else inputs[::-1]
     servers = graph.places[idle].initial
     if not isinstance(work, Timed) or not 0 < servers <= float(work.servers):
         raise _NotFusableError
     _require(graph.producers[idle] == [work] and graph.read_step(work)[0] == [busy])
-    _require(not graph.places[busy].initial)
-    _require(not any(graph.flushers[place] for place in (queue, idle, busy)))
     _require(all(Utilisation(work.name) not in atoms(m.body) for m in model.measures))
     fused = replace(work, arcs=(Arc(kind=INPUT, place=queue), *work.arcs), servers=servers)
     model = _replace_firings(model, name, Throughput(work.name))
     model = _edit(model, [fused], [name], [idle, busy])
-    model = _rewrite(model, lambda node: _substitute(node, idle, servers - Tokens(busy)))
+    model = _substitute(model, idle, servers - Tokens(busy))
+
+    def count_leaving_job(atom: Atom) -> Node:
+        if not (servers == 1 and isinstance(atom, Average) and atom.given == work.name):
+            return atom
+        known = {busy: ONE, queue: Tokens(queue) + Tokens(busy) - 1}
+        return replace(atom, value=map_expression(atom.value, lambda x: known.get(x.place, x)))
+
+    model = map_measures(model, count_leaving_job)
     return _absorb(model, busy, queue, servers * Utilisation(work.name))
 
 
@@ -318,8 +370,6 @@ def simplify_average(atom: Atom) -> Node:
 
 def _merge_places(node: Node, place: str, target: str) -> Node:
     """Remove `place` from an expression that depends only on its sum with `target`."""
-    if isinstance(node, Aggregate):
-        return replace(node, body=_merge_places(node.body, place, target))
     if (form := linear_form(node)) is None:
         return rebuild_expression(node, lambda child: _merge_places(child, place, target))
     weights, offset = form
@@ -334,13 +384,8 @@ def _merge_places(node: Node, place: str, target: str) -> Node:
     return balanced_tree(BinaryOp.ADD, terms)
 
 
-def _substitute(node: Node, place: str, value: Node) -> Node:
-    if isinstance(node, Aggregate):
-        return replace(node, body=_substitute(node.body, place, value))
-    if node == Tokens(place):
-        return value
-    return rebuild_expression(node, lambda child: _substitute(child, place, value))
+def _substitute(model: Model, place: str, value: Node) -> Model:
+    def replace_tokens(tokens: Tokens) -> Node:
+        return value if tokens.place == place else tokens
 
-
-def _read_places(node: Node) -> frozenset[str]:
-    return places_of(assume_equal_markings(node))
+    return _rewrite(model, lambda node: fold(map_expression(node, replace_tokens)))

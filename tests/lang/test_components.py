@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from spn.core.errors import DataError, ModelError, render
 from spn.core.net.model import Member, Replicas
 from spn.io.loading import load, parse
-from spn.lang.expand import MAX_STATEMENTS
+from spn.lang.evaluate import MAX_STATEMENTS
 
 HEAD = """
 param n : count = 3
@@ -461,7 +461,7 @@ def test_parameters_of_an_imported_file_need_defaults(tmp_path: Path) -> None:
             main='import "lib.spn" as L use L.c x',
         )
     )
-    assert "lib.spn:1:7: error[E0411]: k needs a value" in text
+    assert "lib.spn:1:7: error[E0411]: parameter k has no default" in text
 
 
 def test_units_agree_across_an_import(tmp_path: Path) -> None:

@@ -15,7 +15,7 @@ from enum import StrEnum
 from spn.core.source import Span
 from spn.lang import ast
 from spn.lang.compose import kind_of_formal
-from spn.lang.expand import TARGETS
+from spn.lang.lower import TARGETS
 from spn.lang.scope import Kind
 from spn.lang.units import is_unit
 

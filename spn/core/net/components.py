@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 
-from collections.abc import Callable
-from dataclasses import replace
-from spn.core.expr.nodes import Number
-from spn.core.expr.nodes import ONE, Node, places_of
+from spn.core.expr.nodes import ONE, Node, Number, places_of
 from spn.core.net.joint import correlated_rows
 from spn.core.net.model import Immediate, Net, Transition, cached_by_net
 

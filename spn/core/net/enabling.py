@@ -6,8 +6,6 @@ These are used for rewards and distance functions, and are tested against
 
 from __future__ import annotations
 
-from spn.core.net.folding import Aggregate
-from spn.core.expr.nodes import places_of
 from spn.core.expr.nodes import (
     ONE,
     Binary,
@@ -21,7 +19,9 @@ from spn.core.expr.nodes import (
     balanced_tree,
     call,
     conditional,
+    places_of,
 )
+from spn.core.net.folding import Aggregate
 from spn.core.net.model import INFINITE, Arc, ArcKind, Net, Timed, Transition
 
 MAX_CLOCKS = 2**31  # stands for infinitely many servers

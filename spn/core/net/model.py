@@ -14,9 +14,9 @@ from fractions import Fraction
 from functools import wraps
 from typing import Literal, TypeVar
 
-from spn.core.net.folding import Folding, Unfoldable
 from spn.core.distributions.base import Distribution
 from spn.core.expr.nodes import ONE, Exact, Node, as_node
+from spn.core.net.folding import Folding, Unfoldable
 from spn.core.source import Span
 
 INFINITE: Literal["inf"] = "inf"

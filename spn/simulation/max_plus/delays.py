@@ -25,7 +25,7 @@ from spn.core.expr.nodes import Exact, constant
 from spn.core.net.model import Timed, Transition
 from spn.simulation.common_random_numbers import Key, choice_words
 from spn.simulation.estimators.convergence.facts import INDICES
-from spn.simulation.max_plus.graph import NoRecursionError, Operation, PrecedenceGraph
+from spn.simulation.max_plus.graph import NoRecursionError, PrecedenceGraph
 
 UNIFORM = Uniform(low=0.0, high=1.0)
 INSTANT = Deterministic(value=Fraction(0))

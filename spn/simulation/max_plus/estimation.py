@@ -11,17 +11,14 @@ import numpy as np
 
 from spn import kernels
 from spn.core.expr.linear import linear_form
-from spn.core.expr.nodes import Number
-from spn.core.measure import Reward, RunningClocks, TimeAverage
-from spn.core.expr.nodes import constant
-from spn.core.measure import FiringRate
+from spn.core.measure import FiringRate, Reward, RunningClocks, TimeAverage
 from spn.core.net.model import transition_index
 from spn.simulation.common_random_numbers import describe_replications
 from spn.simulation.control import Control, SimulationStoppedError
 from spn.simulation.engines.protocol import Counter, Floats
 from spn.simulation.estimators.base import Estimation
 from spn.simulation.estimators.batch_means import Outcome, Sample
-from spn.simulation.estimators.convergence.facts import MIN_FIRINGS, RUN_LONGER, Problem, Severity
+from spn.simulation.estimators.convergence.facts import Problem, Severity
 from spn.simulation.estimators.convergence.tails import check_moments, check_tails
 from spn.simulation.estimators.value_ranges import ValueRanges
 from spn.simulation.max_plus.delays import DelaySampler, Streams
@@ -79,7 +76,9 @@ class Runs:
         self.sampler = DelaySampler(graph)
         self.firings_per_cycle = int(graph.widths.sum())
         # With powers of two, similar nets measure the same cycles, which keeps them paired.
-        self.warm_up = _round_up(max(2 * graph.lags.max() - 1, FIRST_FIRINGS / self.firings_per_cycle))
+        self.warm_up = _round_up(
+            max(2 * graph.lags.max() - 1, FIRST_FIRINGS / self.firings_per_cycle)
+        )
         self.cycles = 0
         self.bias = 0.0
         self._sample: Sample | None = None
@@ -120,7 +119,9 @@ class Runs:
         self._advance(recursion, streams, self.warm_up, 4 * self.warm_up)
         return starts, np.maximum.reduceat(state.ends, self.graph.offsets[:-1]), state.waits
 
-    def _advance(self, recursion: kernels.Recursion, streams: Streams, start: int, stop: int) -> None:
+    def _advance(
+        self, recursion: kernels.Recursion, streams: Streams, start: int, stop: int
+    ) -> None:
         control = self.control
         block = math.ceil(BLOCK / self.firings_per_cycle)
         for cycle in range(start, stop, block):
@@ -177,24 +178,31 @@ class MaxPlusEstimation(Estimation):
 
     def _express(self, reward: Reward, row: Floats) -> None:
         """Fill a row of ``Runs.rewards``. Averages follow from Little's law."""
-        net = self.model.net
-        places = self._precedence.places
-        form = linear_form(reward.value) if isinstance(reward, TimeAverage) else None
+        graph = self._precedence
+        places = graph.places
+        form = linear_form(reward.value) if isinstance(reward, TimeAverage | FiringRate) else None
         match reward:
-            case FiringRate(value=Number()) | RunningClocks():
-                i = transition_index(net)[reward.transition]
-                firings = 1 if net.folding else self._firings[i]
-                if isinstance(reward, FiringRate):
-                    row[1] = firings * float(constant(reward.value) or 0)
-                else:
-                    row[1] = firings * self.facts.mean_delays[i]
+            case FiringRate(transition=name) if form and (
+                not form[0] or form[0].keys() <= graph.list_empty_places(name)
+            ):
+                row[1] = self._count_own_firings(name) * form[1]
+            case RunningClocks(transition=name):
+                delay = self.facts.mean_delays[transition_index(self.model.net)[name]]
+                row[1] = self._count_own_firings(name) * delay
             case TimeAverage() if form and form[0].keys() <= places.keys():
                 row[0] = form[1]
                 for place, coefficient in form[0].items():
                     edge, tokens = places[place]
                     row[2 + edge] = coefficient * tokens
             case _:
-                raise NoRecursionError("a measure needs more than throughputs and mean token counts")
+                raise NoRecursionError(
+                    "a measure needs more than throughputs and mean token counts"
+                )
+
+    def _count_own_firings(self, transition: str) -> float:
+        """Return the firings in a cycle; in a folded net, those of one replica."""
+        net = self.model.net
+        return 1.0 if net.folding else float(self._firings[transition_index(net)[transition]])
 
     def _sample(self) -> Outcome | None:
         return self._collect(self._runs)

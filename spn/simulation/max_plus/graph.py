@@ -7,17 +7,17 @@ or tokens.
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from graphlib import CycleError, TopologicalSorter
 
 import numpy as np
 
-from spn.core.net.folding import Folding
 from spn.core.distributions.joint import columns_of
 from spn.core.expr.nodes import ONE, constant
-from spn.core.net.model import INPUT, OUTPUT, Immediate, Net, Timed, Transition
+from spn.core.net.folding import Folding
+from spn.core.net.model import INPUT, OUTPUT, Net, Timed, Transition
 from spn.structural.incidence import constant as multiplicity
 from spn.structural.marked_graph import is_strongly_connected
 
@@ -47,6 +47,8 @@ class Operation:
 
 class PrecedenceGraph:
     """The operations of a net in an order in which they can be computed.
+
+    A folded net must stand for a marked graph.
 
     Attributes
     ----------
@@ -99,6 +101,28 @@ class PrecedenceGraph:
         if self.widths.astype(float) @ self.depths > MAX_STORED_TIMES:
             raise NoRecursionError("the net has too many tokens")
         self.offsets = np.append(0, np.cumsum(self.widths * self.depths))
+
+    def list_empty_places(self, transition: str) -> set[str]:
+        """Return places that are empty whenever a transition fires.
+
+        They lie on a circuit with a single token, which is then in the transition's input.
+        """
+        if any(tokens != 1 for _, tokens in self.places.values()):
+            return set()
+        targets = np.repeat(np.arange(len(self.widths)), np.diff(self.indptr))
+        v = [operation.name for operation in self.operations].index(transition)
+        # The fewest tokens on a path from the transition, and on a path to it.
+        distances = np.full((2, len(self.widths)), 2)
+        distances[:, v] = 0
+        previous = None
+        while (total := distances.sum()) != previous:
+            previous = total
+            np.minimum.at(distances[0], targets, distances[0, self.sources] + self.lags)
+            np.minimum.at(distances[1], self.sources, distances[1, targets] + self.lags)
+        tokens = distances[0, self.sources] + self.lags + distances[1, targets]
+        return {
+            p for p, (edge, _) in self.places.items() if tokens[edge] == 1 and targets[edge] != v
+        }
 
 
 def _read_transition(transition: Transition) -> Operation:
@@ -163,11 +187,6 @@ def _replicate(operations: Sequence[Operation], folding: Folding) -> None:
     if all(v.name in folding.owners for v in operations):
         raise NoRecursionError("the replicas do not wait for each other")
     for v in operations:
-        owner = folding.owners.get(v.name)
-        if v.width > 1:
-            raise NoRecursionError(f"{v.name} fires several times in a cycle")
-        if owner and owner.count > 1 and not folding.owners.keys() >= {*v.inputs, *v.outputs}:
-            raise NoRecursionError(f"the replicas of {v.name} share a place")
         v.width = folding.count(v.name)
 
 

@@ -22,6 +22,7 @@ from spn.core.expr.nodes import (
     Node,
     as_node,
     children,
+    rebuild_expression,
     walk,
 )
 from spn.core.formatting import DIGITS
@@ -46,7 +47,6 @@ from spn.solvers.markov.passage import Passage as Chain
 from spn.solvers.markov.transient import StiffnessError, transient_solution
 from spn.statespace import StateSpace
 from spn.statespace.space import Floats
-from spn.core.expr.nodes import rebuild_expression
 from spn.structural.token_delay import check_token_delays
 
 ROUNDING = 2e-15  # relative error of a computed term, which a subtraction can expose

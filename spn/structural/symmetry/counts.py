@@ -32,6 +32,8 @@ from spn.core.expr.nodes import (
     Tokens,
     balanced_tree,
     children,
+    map_expression,
+    rebuild_expression,
 )
 from spn.core.measure import FiringRate, LinkRate, Reward, TimeAverage
 from spn.core.net import semantics
@@ -48,7 +50,6 @@ from spn.core.net.model import (
 )
 from spn.structural.symmetry.facts import Keys, expression, is_total, operands
 from spn.structural.symmetry.groups import Group, Part
-from spn.core.expr.nodes import map_expression, rebuild_expression
 
 MAX_LOCAL = 1_000  # local states of a replica
 
@@ -89,7 +90,7 @@ def fold_replicas(
     ``late`` names the immediates added by phase expansion. They are local and have the lowest
     priorities, so states in which only they can fire are eliminated.
     """
-    return _Folder(net, group, late).result(rewards)
+    return Folder(net, group, len(group.parts), late).result(rewards)
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,12 +104,14 @@ class _Move:
     after: int
 
 
-class _Folder:
-    def __init__(self, net: Net, group: Group, late: frozenset[str]) -> None:
+class Folder:
+    """Finds the local states of the first replica of a group, and counts `n` replicas in them."""
+
+    def __init__(self, net: Net, group: Group, n: int, late: frozenset[str] = frozenset()) -> None:
         self.net = net
         self.group = group
         self.late = late
-        self.n = len(group.parts)
+        self.n = n
         self.part: Part = group.parts[0]
         self.place = {
             p: (i, k) for i, part in enumerate(group.parts) for k, p in enumerate(part.places)
@@ -171,14 +174,15 @@ class _Folder:
         while at < len(self.states):
             budget.check()
             m = self.states[at]
-            passing = any(
-                isinstance(t, Immediate)
-                and self._is_local(t, at)
-                and semantics.enabling_degree(rules, i, m)
+            enabled = (
+                t
                 for i, t in enumerate(self.own)
+                if isinstance(t, Immediate) and semantics.enabling_degree(rules, i, m)
             )
+            # What a replica can do on its own comes before all lower priorities.
+            urgency = max((t.priority for t in enabled if self._is_local(t, at)), default=0)
             for i, t in enumerate((*self.own, *self.touching)):
-                if passing and isinstance(t, Timed):
+                if urgency > (0 if isinstance(t, Timed) else t.priority):
                     continue
                 degree = semantics.enabling_degree(rules, i, m)
                 if degree == 0 or (i < len(self.own) and self._guard_is_false(t, at)):
@@ -191,11 +195,15 @@ class _Folder:
                     local.transitions[i], dict(zip(self.part.places, m, strict=True))
                 )
                 self.moves[t.name][at] = _Move(degree if is_limited else math.inf, number[after])
+            self._check_state(at)
             at += 1
             if len(self.states) > MAX_LOCAL:
                 raise NotFoldableError(
                     f"a replica of {self.group.family} has more than {MAX_LOCAL:,} local states"
                 )
+
+    def _check_state(self, s: int) -> None:
+        """Accept the moves from a local state, since exponential clocks have no memory."""
 
     # --- local states that take no time
 
@@ -365,7 +373,7 @@ class _Folder:
                 terms.append(self._counts(x, own))
         for group in patterns.values():
             terms += self._operands(op, group, own)
-        return _combine(op, terms)
+        return combine(op, terms)
 
     def _pattern(self, node: Node, member: int) -> int:
         def naming(name: tuple[str, str]) -> object:
@@ -437,12 +445,13 @@ class _Folder:
         ordered = sorted(values, reverse=op is Function.MIN)
         node: Node = Number(ordered[0])
         for v in ordered[1:]:
-            node = Conditional(_is_positive(_combine(BinaryOp.ADD, values[v])), Number(v), node)
+            node = Conditional(_is_positive(combine(BinaryOp.ADD, values[v])), Number(v), node)
         return node
 
     # --- the net
 
     def result(self, rewards: Iterable[Reward]) -> Folded:
+        """Return the net with counters, and the rewards in terms of it."""
         taken = {t.name for t in self.net.transitions}
         own = set(self.place)
         transitions: list[Transition] = []
@@ -537,7 +546,7 @@ class _Folder:
             for a in t.arcs
             if a.place not in self.place
         )
-        if t not in self.touching:
+        if t.name not in self.moves:
             return replace(changed, arcs=shared)
         moves = self.moves[t.name]
         # Unless it takes from the replicas, only its shared inputs limit its clocks.
@@ -553,7 +562,7 @@ class _Folder:
                 changed, arcs=(*self._arcs(s, self._then(move), Number(Fraction(self.n))), *shared)
             )
         blocked = [Tokens(self.names[s]) for s in range(len(self.states)) if s not in moves]
-        free = _is_zero(_combine(BinaryOp.ADD, blocked)) if blocked else None
+        free = _is_zero(combine(BinaryOp.ADD, blocked)) if blocked else None
         if guard is None:
             guard = free
         elif free is not None:
@@ -608,7 +617,7 @@ class _Folder:
             body = self.counts(v, s)
             if body != _ZERO:
                 parts.append(_times(Tokens(name), body))
-        return _combine(BinaryOp.ADD, parts) if parts else _ZERO
+        return combine(BinaryOp.ADD, parts) if parts else _ZERO
 
     def _of_first(self, v: Node) -> Node:
         """Rewrite an expression about one replica to refer to the first."""
@@ -664,7 +673,7 @@ def _has_input(t: Transition, marking: Mapping[str, int]) -> bool:
     return any(a.kind is ArcKind.INPUT and evaluate(a.multiplicity, marking) for a in t.arcs)
 
 
-def _combine(op: BinaryOp | Function, nodes: Sequence[Node]) -> Node:
+def combine(op: BinaryOp | Function, nodes: Sequence[Node]) -> Node:
     """Combine operands with an associative operator, as a balanced tree."""
     if isinstance(op, Function):
         return nodes[0] if len(nodes) == 1 else Call(op, tuple(nodes))

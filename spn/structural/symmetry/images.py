@@ -6,11 +6,10 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from spn.core import budget
-from spn.core.expr.nodes import Node, Tokens
+from spn.core.expr.nodes import Node, Tokens, map_expression
 from spn.core.measure import FiringRate, LinkRate, Reward, RunningClocks, TimeAverage
 from spn.structural.symmetry.facts import Keys, Name, expression
 from spn.structural.symmetry.groups import Group
-from spn.core.expr.nodes import map_expression
 
 MAX_IMAGES = 10_000
 
