@@ -31,22 +31,19 @@ from spn.core.model import (
 from spn.core.result import Estimate, Result
 from spn.core.result_table import ResultTable, Row
 from spn.experiments.runner import Context, run
-from spn.io.loading import Setting, list_own_declarations
+from spn.io.loading import Setting
 from spn.sgd import accuracy
+from spn.sgd.assumptions import list_assumptions
 from spn.sgd.configuration import (
     DEFAULT_BANDWIDTH,
     LINK_LOADS,
     Configuration,
     align_means,
     as_traced,
-    canonical_name,
     configure,
     find_own_means,
     find_unequal_inputs,
     keep_throughput,
-    list_mechanisms,
-    mechanism_file,
-    parameter_names,
 )
 from spn.sgd.diagnosis import (
     break_down,
@@ -56,10 +53,13 @@ from spn.sgd.diagnosis import (
     try_mechanisms,
     try_parameters,
 )
-from spn.sgd.inputs import Files, Inputs, read_inputs
-from spn.sgd.job import SERVER_MECHANISMS, Job
+from spn.sgd.inputs import Inputs, read_inputs
+from spn.sgd.limits import find_caveats
 from spn.sgd.measured import NOISE, Run, fit_parameters, read_runs
+from spn.sgd.mechanism import Trait, canonical_name, find_mechanism, list_mechanisms
 from spn.sgd.prediction import Prediction, Replay, format_quantity, format_rate, format_time
+from spn.sgd.profile import SERVER_MECHANISMS, Profile
+from spn.sgd.reading.read import Files
 from spn.simulation.options import require
 from spn.solvers import Simulation
 
@@ -69,7 +69,7 @@ MAX_AMBIGUITY = 1.2  # ratio between predictions that fit the measured runs equa
 MAX_TRIAL_FIRINGS = 1_000_000  # for each of the many variants that a fit tries
 ADVICE_EFFORT = 16  # firings for a change, relative to a trial or to the longest predicted run
 _SIMULATION = Simulation(estimator="batches")  # measured durations leave no regeneration
-_READER_OPTIONS = ("mark", "warmup", "step_time", "column", "unit", "pattern")
+_READER_OPTIONS = ("layout", "mark", "warmup", "step_time", "column", "unit", "pattern")
 _SIZE_ADVICE = (
     "give the bytes of all gradients, as in -p size=100MB, or record backward() with "
     "record_shapes=True"
@@ -208,14 +208,14 @@ def predict(  # noqa: PLR0913
 def _require_step_time(mechanisms: Sequence[str], given: set[str]) -> None:
     """Reject a prediction that would rest on the example time of a library model."""
     for mechanism in mechanisms:
-        names = parameter_names(mechanism) & {"compute", "step", "step_time"}
-        if names and not names & {*given, *list_own_declarations(mechanism_file(mechanism))}:
+        names = find_mechanism(mechanism).parameters & {"compute", "step", "step_time"}
+        if names and not names & {*given, *find_mechanism(mechanism).own_declarations}:
             help = f"give a trace or a log, or the time on one device, as in -p {min(names)}=300ms"
             raise make_error(DataError, "E0840", "the time of a step is unknown", help=help)
 
 
 def _resolve_mechanisms(
-    mechanism: str | os.PathLike[str] | Sequence[str] | None, job: Job | None
+    mechanism: str | os.PathLike[str] | Sequence[str] | None, job: Profile | None
 ) -> list[str]:
     if mechanism is None:
         return [job.mechanism if job else "all-reduce"]
@@ -244,7 +244,7 @@ class _Predictor:
     simulated: dict[tuple[str, int], Result] = field(default_factory=dict)
 
     def declared(self) -> set[str]:
-        return {name for m in self.mechanisms for name in parameter_names(m)}
+        return {name for m in self.mechanisms for name in find_mechanism(m).parameters}
 
     def check_parameters(self, params: Mapping[str, Setting]) -> None:
         declared, job = self.declared(), self.inputs.job
@@ -252,10 +252,10 @@ class _Predictor:
             if name not in declared:
                 message = f"{name} is not a parameter of {' or '.join(self.mechanisms)}"
                 help = suggest(name, declared)
-                if owners := [m for m in list_mechanisms() if name in parameter_names(m)]:
+                if owners := [m for m in list_mechanisms() if name in find_mechanism(m).parameters]:
                     help = f"it belongs to other mechanisms, such as {join_names(owners[:3])}"
                 raise make_error(ModelError, "E0212", message, help=help)
-            if lacking := [m for m in self.mechanisms if name not in parameter_names(m)]:
+            if lacking := [m for m in self.mechanisms if name not in find_mechanism(m).parameters]:
                 self.warnings.append(
                     f"there is no parameter {name} in {', '.join(lacking)}, so it affects only the "
                     "other mechanisms"
@@ -273,12 +273,12 @@ class _Predictor:
                 message = f"{name} has no effect with one worker per node"
                 raise make_error(ModelError, "E0212", message, help="add -p per_node=N")
         for mechanism in self.mechanisms if self.inputs.job else ():
-            if not {"compute", "step"} & parameter_names(mechanism):
+            if not {"compute", "step"} & find_mechanism(mechanism).parameters:
                 message = (
                     f"{mechanism} has no parameter compute or step, so it cannot use the trace"
                 )
-                raise make_error(ModelError, "E0212", message, help='import "library/workers.spn"')
-            if "step" not in (names := parameter_names(mechanism)):
+                raise make_error(ModelError, "E0212", message, help='import "library/worker.spn"')
+            if "step" not in (names := find_mechanism(mechanism).parameters):
                 self.warnings.append(
                     f"{mechanism} gets only the mean{' and the cv' * ('spread' in names)} of the "
                     "traced steps, but the cost of a barrier depends on their distribution: declare "
@@ -341,7 +341,11 @@ class _Predictor:
                 with suppress(ModelError):  # The table reports an invalid configuration.
                     is_given = name in params and not isinstance(params[name], FileSetting)
                     # A size also scales the recorded collectives, before any model is built.
-                    if is_given and name in parameter_names(m) and not (job and name == "size"):
+                    if (
+                        is_given
+                        and name in find_mechanism(m).parameters
+                        and not (job and name == "size")
+                    ):
                         yield Override(name, params, partial(build, m, n), build(m, n, params))
 
         families = dict.fromkeys(family(m) for m, *_ in cases)
@@ -357,7 +361,7 @@ class _Predictor:
     def warn_replaced(self, workers: int) -> None:
         """Warn about the declarations in a user's model that measurements take the place of."""
         for mechanism in self.mechanisms:
-            if own := list_own_declarations(mechanism_file(mechanism)):
+            if own := find_mechanism(mechanism).own_declarations:
                 measured = configure(self.inputs, mechanism, workers).replaced_names
                 measured -= {"workers", *self.inputs.params}
                 if "step" in self.inputs.params:
@@ -410,7 +414,7 @@ class _Predictor:
             job
             and job.size is None
             and not has_size
-            and not all("stages" in parameter_names(m) for m in self.mechanisms)
+            and not all(Trait.PIPELINE in find_mechanism(m).traits for m in self.mechanisms)
         ):
             changed = self.mechanisms != [job.mechanism] or (traced > 1 and self.inputs.params)
             if changed or (workers is not None and set(counts) - {1, traced}) or self.runs:
@@ -460,13 +464,10 @@ class _Predictor:
         self.replayed = configure(inputs, origin.mechanism, origin.workers)
         result = self.run([self.replayed]).rows[0].result
         assert result is not None
-        trace = self.inputs.trace
-        # A table without start times may pool the steps of all ranks.
-        ranks = len(np.unique(trace.rank)) if trace and not trace.timed().any() else 1
         return Replay(
             mechanism=origin.mechanism,
             workers=origin.workers,
-            steps=max(map(len, job.runs)) if job.runs[1:] else math.ceil(len(job.steps) / ranks),
+            steps=max(map(len, job.runs)),
             as_local_work=job.logged_workers > origin.workers,
             measured=job.step_time,
             modelled=origin.workers / result["steps"],
@@ -495,7 +496,7 @@ class _Predictor:
     def undetermined(self) -> list[str]:
         """Return the main parameters that neither the trace nor the user has set."""
         job, names = self.inputs.job, ["bandwidth"]
-        used = {name for r in self.runs for name in parameter_names(r.mechanism)}
+        used = {name for r in self.runs for name in find_mechanism(r.mechanism).parameters}
         if (
             "algorithm" not in used
             and "stages" not in used
@@ -594,7 +595,12 @@ class _Predictor:
         with budget.suspended():  # The finished points must not be lost.
             rows = tuple(
                 _add_interval(
-                    row, self.inputs, observed, error, self.ambiguity.get(_key(row), np.zeros(2))
+                    row,
+                    self.inputs,
+                    configurations[_key(row)],
+                    observed,
+                    error,
+                    self.ambiguity.get(_key(row), np.zeros(2)),
                 )
                 for row in table.rows
             )
@@ -615,18 +621,19 @@ class _Predictor:
         means = find_own_means(self.inputs, focus.mechanism, focus.workers)
         parameters |= {name: replace(parameters[name], value=mean) for name, mean in means.items()}
         assumptions = tuple(
-            accuracy.list_assumptions(
-                self.inputs.with_params(means), largest, parameters, self.fitted
-            )
+            list_assumptions(self.inputs.with_params(means), largest, parameters, self.fitted)
         )
-        smallest = min(_key(row)[1] for row in rows)
+        outcomes = {
+            c: _summarise_result(self.inputs, c, self.simulated[c.mechanism, c.workers])
+            for c in largest
+        }
         return Prediction(
             rows=rows,
             measure="steps",
             summary=tuple(_summarise(row) for row in last.values()),
             notes=(
                 *self.warnings,
-                *accuracy.find_caveats(self.inputs, assumptions, largest, smallest),
+                *find_caveats(self.inputs, assumptions, outcomes),
                 *table.notes,
             ),
             seed=table.seed,
@@ -670,7 +677,7 @@ class _Predictor:
                 if (
                     focus.workers == 1
                     or not last[focus.mechanism][1].converged
-                    or "fine" not in parameter_names(focus.mechanism)
+                    or not find_mechanism(focus.mechanism).traits
                     or (job and job.size is None and "size" not in self.inputs.params)
                 ):
                     return prediction
@@ -678,7 +685,7 @@ class _Predictor:
                 if (
                     job
                     and "bucket" in job.settings
-                    and "bucket" in parameter_names(focus.mechanism)
+                    and Trait.BUCKETS in find_mechanism(focus.mechanism).traits
                 ):
                     values.setdefault("bucket", job.settings["bucket"])
                 known = {m: r for (m, n), r in self.simulated.items() if n == focus.workers}
@@ -724,7 +731,31 @@ def _key(row: Row) -> tuple[str, int]:
     return str(row.coordinates["mechanism"]), int(row.coordinates["workers"])
 
 
-def _add_interval(row: Row, inputs: Inputs, observed: int, error: float, ambiguity: Floats) -> Row:
+def _summarise_result(
+    inputs: Inputs, configuration: Configuration, result: Result
+) -> accuracy.Outcome:
+    mechanism = configuration.mechanism
+    workers = configuration.workers
+    values = parameter_values(result) | find_own_means(inputs, mechanism, workers)
+    step_time = workers / result["steps"]
+    return accuracy.Outcome(
+        step_time=step_time,
+        efficiency=min(float(np.nan_to_num(local_time(values))) / step_time, 1.0),
+        load=next((result[name] for name in LINK_LOADS if name in result.measures), 0.0),
+        synchronised=1 if mechanism == "async-ps" else workers // int(values.get("stages", 1)),
+        period=configuration.period,
+        is_contended="downlink" in result.measures and mechanism != "sync-ps" and workers > 1,
+    )
+
+
+def _add_interval(
+    row: Row,
+    inputs: Inputs,
+    configuration: Configuration,
+    observed: int,
+    error: float,
+    ambiguity: Floats,
+) -> Row:
     """Replace the simulation's confidence interval by a prediction interval."""
     if row.result is None:
         return row
@@ -736,23 +767,14 @@ def _add_interval(row: Row, inputs: Inputs, observed: int, error: float, ambigui
             row.coordinates,
             error=make_error(ModelError, "E0404", "the model completes no steps", help=help),
         )
-    job, values = inputs.job, parameter_values(row.result) | find_own_means(inputs, *_key(row))
-    efficiency = min(local_time(values) * value / workers, 1.0)
-    contended = row.measures.get("downlink") if _key(row)[0] != "sync-ps" and workers > 1 else None
-    width = accuracy.relative_half_width(
-        job,
-        efficiency,
-        max(0.0, math.log2(workers / observed)),
-        error,
-        contended.value if contended else 0.0,
-        1 if _key(row)[0] == "async-ps" else workers,
+    outcome = _summarise_result(inputs, configuration, row.result)
+    efficiency = outcome.efficiency or math.nan
+    noise = math.hypot(accuracy.Z * error, (simulated.half_width or 0.0) / value)
+    doublings = max(0.0, math.log2(workers / observed))
+    ends = accuracy.bound_step_time(
+        inputs.job, outcome, doublings, np.hypot(noise, ambiguity[::-1])
     )
-    below, above = np.hypot(math.hypot(width, (simulated.half_width or 0.0) / value), ambiguity)
-    load = next((row.measures[name] for name in LINK_LOADS if name in row.measures), None)
-    if job:
-        busy = max(efficiency, load.value if load else 0.0)
-        above = math.hypot(above, accuracy.hidden_host_time(job, workers / value, busy))
-    low, high = value * math.exp(-below), value * math.exp(above)
+    high, low = (workers / seconds for seconds in ends)
 
     def estimate(centre: float, ends: tuple[float, float], unit: str) -> Estimate:
         return Estimate(
@@ -771,8 +793,8 @@ def _add_interval(row: Row, inputs: Inputs, observed: int, error: float, ambigui
         ),
         "efficiency": Estimate(value=efficiency, kind="approximate", method="predict"),
     }
-    if load:
-        measures["link_load"] = Estimate(value=load.value, kind="approximate", method="predict")
+    if outcome.load:
+        measures["link_load"] = Estimate(value=outcome.load, kind="approximate", method="predict")
     notes = tuple(  # the others concern the simulator
         n for n in row.result.notes if n.startswith("warning[") or not row.result.converged
     )

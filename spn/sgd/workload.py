@@ -5,22 +5,14 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from functools import lru_cache
 
 import numpy as np
 
 from spn.core.distributions.base import Floats
-from spn.sgd.job import PIPELINES, SERVER_MECHANISMS, Job, select_training, select_typical
+from spn.sgd.profile import PIPELINES, SERVER_MECHANISMS, Profile, select_training, select_typical
 from spn.sgd.schedule import is_gradient, rebucket
-from spn.sgd.stragglers import find_update_excess, separate_phase, separate_workers
 from spn.sgd.timeline import NS, Step, Transfer
-from spn.sgd.variation import (
-    Variation,
-    fit_variation,
-    group_effects,
-    restore_means,
-    sums_keep_maxima,
-)
+from spn.sgd.variation import add_to_operation, sample_steps, separate_workers
 from spn.traces.records import Collective, Ints
 
 MAX_CUTS = 100  # operations of a workload that follows a recorded schedule
@@ -28,7 +20,9 @@ MIN_OPERATION = 2e-3  # of a step
 OTHER_TRAFFIC = 0.1  # of the gradients' bytes or, without sizes, of the step
 SLOW_LINK = 125e6  # bytes/s; traffic that is small even for this link never matters
 MIN_LAYER = 0.15  # of the mean time between gradients; closer ones, such as a bias, share a layer
-Table = dict[str, list[str]]  # columns of cells in the model language
+Table = dict[
+    str, Sequence[float] | Sequence[str]
+]  # columns in base units, or in the model language
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
@@ -39,8 +33,8 @@ class Workload:
     ----------
     names : list of str
         Labels for the exported table.
-    times : Variation
-        Durations.
+    times : ndarray, shape (samples, operations)
+        Seconds in equally likely passes.
     reads, writes : ndarray, shape (operations,)
         Relative sizes of the parameters that each operation needs and the gradients it completes.
     updates : ndarray, shape (steps,)
@@ -54,7 +48,7 @@ class Workload:
     """
 
     names: list[str]
-    times: Variation
+    times: Floats
     reads: Floats
     writes: Floats
     updates: Floats
@@ -64,25 +58,25 @@ class Workload:
 
 
 def build_workload(
-    job: Job,
+    job: Profile,
     max_layers: int,
     bucket: float | None = None,
     *,
-    equal_passes: bool = False,
+    length: float = 1.0,
     has_barrier: bool = True,
 ) -> Workload:
     """Describe a job's computation for the mechanisms of the library.
 
     Parameters
     ----------
-    job : Job
+    job : Profile
         The traced job.
     max_layers : int
         Neighbouring layers are merged down to this number.
     bucket : float, optional
         Bucket size as a fraction of all gradients. Merging keeps the bucket boundaries if it can.
-    equal_passes : bool, default False
-        Describe the mean pass of a step, instead of passes that are drawn independently.
+    length : float, default 1
+        Recorded steps that one draw stands for, such as the period of local SGD.
     has_barrier : bool, default True
         Whether the workers wait for each other in every step.
 
@@ -94,25 +88,15 @@ def build_workload(
     if job.mechanism in SERVER_MECHANISMS and not job.steps[0].gradient_times.size:
         return _from_messages(job, 2 * max_layers, has_barrier)
     pipeline = job.mechanism in PIPELINES
-    stages = job.runs if pipeline else [select_training(job.steps)]
+    stages = job.stages if pipeline else [select_training(job.steps)]
     measured = [_measure_layers(steps, job) for steps in stages]
-    rows = min(len(times) for times, _ in measured)
-    parts, slowdown = [times for times, _ in measured], np.ones(1)
-    count = min(map(len, stages))
-    updates = np.sum(
-        [[_update_time(s, job) + s.server_update for s in run[:count]] for run in stages], axis=0
-    )
-    if not pipeline:
-        # The model's workers differ only in their passes, which a slow optimizer delays.
-        excess = find_update_excess(np.array([s.update for s in stages[0]]), stages[0])
-        parts[0][:, 0] += excess.repeat(rows // count) * count / rows
-        updates -= excess
-        parts[0], slowdown = separate_workers(parts[0], stages[0], has_barrier=has_barrier)
-        if equal_passes:
-            parts[0] = parts[0].reshape(len(stages[0]), -1, parts[0].shape[1]).mean(axis=1)
-    times = np.hstack(
-        [_vary_passes(x, len(run))[:rows] for x, run in zip(parts, stages, strict=True)]
-    )
+    if pipeline:
+        rows = min(len(times) for times, _ in measured)
+        times = sample_steps(np.hstack([times[:rows] for times, _ in measured]))
+        updates = np.array([sum(np.mean([_update_time(s, job) for s in run]) for run in stages)])
+        slowdown = np.ones(1)
+    else:
+        times, updates, slowdown = _sample_passes(job, measured[0][0], length, has_barrier)
     # Each stage has a column for its forward pass and one for the backward pass of each layer. The
     # forward pass is divided among the layers in proportion to their backward times.
     unit, mean = np.eye(times.shape[1]), times.mean(axis=0)
@@ -129,16 +113,33 @@ def build_workload(
     layers = range(1, len(sizes) + 1)
     return Workload(
         names=[f"forward {i}" for i in layers] + [f"backward {i}" for i in reversed(layers)],
-        times=fit_variation(times).combine(weights),
+        times=times @ weights.T,
         reads=np.append(sizes, 0 * sizes),
         writes=np.append(0 * sizes, sizes[::-1]),
-        updates=separate_phase(updates, stages[0][:count]),
+        updates=updates,
         slowdown=slowdown,
         settings={"layers": len(layers), **_detect_order(job)},
     )
 
 
-def _detect_order(job: Job) -> dict[str, str]:
+def _sample_passes(
+    job: Profile, passes: Floats, length: float, has_barrier: bool
+) -> tuple[Floats, Floats, Floats]:
+    """Return the `times`, `updates` and `slowdown` of a workload, given its recorded passes."""
+    steps = select_training(job.steps)
+    count = len(passes) // len(steps)
+    updates = np.array([step.update for step in steps])
+    times = np.column_stack([passes.reshape(len(steps), count, -1).sum(axis=1), updates])
+    times, slowdown = separate_workers(job, times, steps, has_barrier=has_barrier)
+    # A slow optimizer delays the next forward pass, which takes over its variation.
+    update = times[:, -1].mean()
+    times = add_to_operation(times[:, :-1], 0, times[:, -1] - update)
+    slowdown = 1 + (slowdown - 1) * (1 + update / max(times.sum(axis=1).mean(), NS))
+    server_updates = np.array([step.server_update for step in steps])
+    return sample_steps(times, length) / count, update + server_updates, slowdown.clip(0.001)
+
+
+def _detect_order(job: Profile) -> dict[str, str]:
     """Return whether a server's worker overlaps transfers, and in which order it pulls."""
     used = [t.finished for t in job.steps[0].transfers if t.pattern is Collective.RECV]
     if job.mechanism not in SERVER_MECHANISMS:
@@ -154,18 +155,18 @@ def _shares(values: Floats) -> Floats:
     return values / values.sum() if values.sum() > 0 else np.full(len(values), 1 / len(values))
 
 
-def _update_time(step: Step, job: Job) -> float:
+def _update_time(step: Step, job: Profile) -> float:
     if job.mechanism in PIPELINES:  # all that a stage does once per step
         return float(step.local - step.gradient_times.max(initial=0.0))
     return step.update
 
 
-def other_communication(step: Step, job: Job) -> float:
+def other_communication(step: Step, job: Profile) -> float:
     """Return the seconds blocked by collectives that any mechanism needs, such as all-to-all."""
     return min(sum(t.blocked for t in _other_transfers(step, job)), step.duration - step.local)
 
 
-def has_other_traffic(job: Job) -> bool:
+def has_other_traffic(job: Profile) -> bool:
     """Return whether those collectives load the network noticeably beside the gradients."""
     sizes = [[t.size for t in _other_transfers(step, job)] for step in job.steps]
     if all(size >= 0 for row in sizes for size in row):
@@ -175,7 +176,7 @@ def has_other_traffic(job: Job) -> bool:
     return bool(blocked > OTHER_TRAFFIC * job.step_time)
 
 
-def _other_transfers(step: Step, job: Job) -> list[Transfer]:
+def _other_transfers(step: Step, job: Profile) -> list[Transfer]:
     if job.schedule is None or job.workers == 1:
         return []
     sharded = job.mechanism in ("zero1", "fsdp")
@@ -183,7 +184,7 @@ def _other_transfers(step: Step, job: Job) -> list[Transfer]:
     return [t for t in step.transfers if not is_gradient(t, step) and t.pattern not in replaced]
 
 
-def _measure_layers(steps: Sequence[Step], job: Job) -> tuple[Floats, Floats]:
+def _measure_layers(steps: Sequence[Step], job: Profile) -> tuple[Floats, Floats]:
     """Return each pass's forward time and backward time by layer, and the bytes of each layer."""
     gradients = [_gradients(step) for step in steps]
     candidates = select_typical(steps)
@@ -211,45 +212,6 @@ def _measure_layers(steps: Sequence[Step], job: Job) -> tuple[Floats, Floats]:
     starts = np.flatnonzero(np.append(True, gaps[1:] > MIN_LAYER * gaps.mean()))
     by_layer = np.add.reduceat(times[:, 1:], starts, axis=1)[:, ::-1]
     return np.hstack([times[:, :1], by_layer]), np.add.reduceat(sizes, starts)[::-1]
-
-
-def _vary_passes(times: Floats, steps: int) -> Floats:
-    """Widen the times of passes, shape (passes, operations), so that independent ones add up to the
-    variance of a step.
-
-    The forward time is already a mean over the passes of a step. The others are replaced by theirs
-    if the passes of a step are correlated.
-    """
-    passes = len(times) // steps
-    if passes == 1:
-        return times
-    is_correlated = np.ptp(group_effects(times[:, 1:].sum(axis=1), np.arange(len(times)) // passes))
-    widened, columns = times.copy(), slice(None if is_correlated else 1)
-    means = times[:, columns].reshape(steps, passes, -1).mean(axis=1).repeat(passes, axis=0)
-    widened[:, columns] = restore_means(means * np.sqrt(passes), means.mean(axis=0))
-    backward = times[:, 1:].sum(axis=1) - times[:, 1:].sum(axis=1).mean()
-    of_step = backward.reshape(steps, passes).mean(axis=1).repeat(passes)
-    if not is_correlated and of_step.any():
-        # The part of the forward time that follows the backward time does so in each pass.
-        forward = times[:, 0].mean()
-        slope = (times[:, 0] - forward) @ of_step / (of_step @ of_step)
-        slope = np.clip(slope, 0, times[:, 0].sum() / times[:, 1:].sum())
-        rest = (times[:, 0] - slope * of_step) * np.sqrt(passes)
-        widened[:, 0] = restore_means(rest + slope * backward, forward)
-    return widened
-
-
-@lru_cache(maxsize=2)
-def has_dependent_passes(job: Job) -> bool:
-    """Return whether sums of independent passes would miss the expected maxima of the steps."""
-    steps = select_training(job.steps)
-    if job.settings["accumulation"] == 1 or job.mechanism in PIPELINES or len(steps) < 2:
-        return False
-    times = separate_workers(_measure_layers(steps, job)[0], steps)[0]
-    passes = _vary_passes(times, len(steps)).sum(axis=1)
-    return not sums_keep_maxima(
-        passes, len(passes) // len(steps), times.reshape(len(steps), -1).sum(axis=1)
-    )
 
 
 def _gradients(step: Step) -> tuple[Floats, Floats]:
@@ -302,7 +264,7 @@ def _cut(events: Floats, lengths: Floats, limit: int) -> tuple[Floats, Ints]:
     return np.diff(np.sort(marks[:, cuts], axis=1)), nearest
 
 
-def _from_messages(job: Job, limit: int, has_barrier: bool) -> Workload:
+def _from_messages(job: Profile, limit: int, has_barrier: bool) -> Workload:
     """Cut the steps of a server's worker where it uses a received tensor or sends one."""
     messages = [sorted(step.transfers, key=lambda t: (t.pattern, t.name)) for step in job.steps]
     ((names, _),) = Counter(tuple(t.name for t in row) for row in messages).most_common(1)
@@ -322,18 +284,25 @@ def _from_messages(job: Job, limit: int, has_barrier: bool) -> Workload:
     events[:, pulled] -= events[:, pulled].min(axis=1, keepdims=True)
     events[:, ~pulled] += (lengths - events[:, ~pulled].max(axis=1, initial=0.0))[:, None]
     times, cuts = _cut(events, lengths, limit)
-    times, slowdown = separate_workers(times, steps, has_barrier=has_barrier)
+    times, slowdown = separate_workers(job, times, steps, has_barrier=has_barrier)
     count = times.shape[1]
     arrivals = {
         tuple(np.argsort([t.end for t in row if t.pattern is Collective.RECV])) for row in messages
     }
+    reads = np.bincount(np.minimum(cuts, count - 1), sizes * pulled, count)
+    writes = np.bincount(np.maximum(cuts - 1, 0), sizes * ~pulled, count)
+    # The forward pass ends with the last use of parameters. Empty operations fill the shorter pass.
+    forward = int(np.flatnonzero(reads).max(initial=0)) + 1
+    layers = max(forward, count - forward)
+    gap = [forward] * (2 * layers - count)
+    reads = np.insert(reads, gap, 0)
+    writes = np.insert(writes, gap, 0)
+    writes[layers] += writes[:layers].sum()
     return Workload(
-        names=[f"operation {k + 1}" for k in range(count)],
-        times=fit_variation(times),
-        reads=np.bincount(np.minimum(cuts, count - 1), sizes * pulled, count).astype(float),
-        writes=np.bincount(np.maximum(cuts - 1, 0), sizes * ~pulled, count).astype(float)
-        if not pulled.all()
-        else np.eye(count)[-1],
+        names=[f"operation {k + 1}" for k in range(2 * layers)],
+        times=np.insert(sample_steps(times), gap, 0, axis=1),
+        reads=reads.astype(float) if reads.any() else np.eye(2 * layers)[0],
+        writes=writes.astype(float) if writes.any() else np.eye(2 * layers)[-1],
         updates=np.array([step.server_update for step in steps]),
         slowdown=slowdown,
         settings={"order": "random"} if len(arrivals) > 2 else {},
@@ -353,7 +322,7 @@ def _rescale_updates(times: Floats, cycles: Sequence[Sequence[Step]], factor: fl
 
 
 def follow_schedule(
-    job: Job, size: float, bucket: float | None = None, update_share: float = 1.0
+    job: Profile, size: float, bucket: float | None = None, update_share: float = 1.0
 ) -> Workload:
     """Describe a job as it ran, in cycles of steps cut where collectives start or are awaited.
 
@@ -368,7 +337,7 @@ def follow_schedule(
     marks = np.column_stack([schedule.issued, schedule.awaited, lengths])
     marks = _rescale_updates(marks, schedule.cycles, update_share)
     times, cuts = _cut(marks[:, :-1], marks[:, -1], MAX_CUTS)
-    times, slowdown = separate_workers(times, [cycle[0] for cycle in schedule.cycles])
+    times, slowdown = separate_workers(job, times, [cycle[0] for cycle in schedule.cycles])
     after, awaited = cuts.reshape(2, -1)
     after = np.maximum.accumulate(after)
     reduced = schedule.payloads * schedule.is_gradient
@@ -411,7 +380,7 @@ def follow_schedule(
     count = times.shape[1]
     return Workload(
         names=[f"operation {k + 1}" for k in range(count)],
-        times=fit_variation(times),
+        times=sample_steps(times),
         reads=np.zeros(count),
         writes=np.zeros(count),
         updates=np.zeros(1),

@@ -11,9 +11,10 @@ from itertools import pairwise
 import numpy as np
 
 from spn.core.formatting import count
-from spn.sgd.configuration import Configuration, parameter_names
-from spn.sgd.job import Job
+from spn.sgd.configuration import Configuration
+from spn.sgd.mechanism import Trait, find_mechanism
 from spn.sgd.prediction import Prediction
+from spn.sgd.profile import Profile
 from spn.simulation.timeline import record_activities, write_timeline
 from spn.traces.intervals import union
 from spn.viz.chart import Axis, Chart, Series
@@ -23,7 +24,7 @@ from spn.viz.plot import table_charts
 SHOWN_STEPS = 3
 Lanes = dict[str, list[list[float]]]  # starts and ends in seconds
 _LANES = ("compute", "forward", "backward", "optimizer", "communication")
-_TRANSFERS = ("collective", "pull", "push", "send")  # transitions of the library
+_TRANSFERS = ("run", "send", "arrive", "all_reduce", "average", "pull", "push")
 
 
 def save_timeline(prediction: Prediction, path: str | os.PathLike[str]) -> None:
@@ -76,11 +77,12 @@ def format_report(prediction: Prediction, command: str) -> str:
             title="Throughput prediction",
             charts=[scaling_chart(prediction)],
             sections=sections,
+            verbose=True,
         )
     )
 
 
-def _timelines(prediction: Prediction, job: Job, replayed: Configuration) -> Iterator[Chart]:
+def _timelines(prediction: Prediction, job: Profile, replayed: Configuration) -> Iterator[Chart]:
     steps = max(SHOWN_STEPS, job.schedule.period if job.schedule else 1)
     horizon = min(steps, len(job.runs[0])) * job.step_time
     seed = prediction.seed or 0
@@ -93,7 +95,7 @@ def _timelines(prediction: Prediction, job: Job, replayed: Configuration) -> Ite
     yield _span_chart(title, _simulate_lanes(focus, horizon, seed), horizon)
 
 
-def _measure_lanes(job: Job, steps: int, phases: Collection[str]) -> Lanes:
+def _measure_lanes(job: Profile, steps: int, phases: Collection[str]) -> Lanes:
     """Return the recorded spans, with local work divided into the phases that the model has."""
     lanes: Lanes = defaultdict(list)
     for run in job.runs:
@@ -113,19 +115,19 @@ def _measure_lanes(job: Job, steps: int, phases: Collection[str]) -> Lanes:
 
 def _simulate_lanes(configuration: Configuration, horizon: float, seed: int) -> Lanes:
     model = configuration.load()
-    operations = ["forward", *configuration.tables.get("operations", {}).get("name", [])]
-    staged = "stages" in parameter_names(configuration.mechanism)
-    by_layer = operations[-1].startswith("backward") and not staged
+    staged = Trait.PIPELINE in find_mechanism(configuration.mechanism).traits
+    by_layer = "layers" in configuration.tables and not staged
     lanes: Lanes = defaultdict(list)
     for fired, start, end in zip(*record_activities(model, 2 * horizon, seed, 10**6), strict=True):
-        name = model.net.transitions[fired].name
+        # The last part of worker[1].forward[2] is forward.
+        name = model.net.transitions[fired].name.rpartition(".")[2].partition("[")[0]
         lane = "compute"
-        if name.startswith(_TRANSFERS):
+        if name in _TRANSFERS:
             lane = "communication"
-        elif name.startswith("optimize"):
+        elif name == "optimize":
             lane = "optimizer"
-        elif name.startswith("run[") and by_layer:
-            lane = operations[int(name.split(",")[1])].split()[0]
+        elif name in ("forward", "backward") and by_layer:
+            lane = name
         if end > start:
             lanes[lane].append([start, end])
     return lanes
