@@ -15,6 +15,7 @@ from spn.cli.inputs import model_files, usage_error
 from spn.cli.terminal import echo, print_diagnostics, print_json
 from spn.core.errors import DataError, Diagnostic, ModelError, closest_match, make_error
 from spn.core.formatting import count
+from spn.core.net.model import count_nodes
 from spn.core.resources import read_error_catalogue
 from spn.core.source import position
 
@@ -61,10 +62,11 @@ class Check(ModelCommand):
         else:
             diagnostics = model.warnings
             size = f" ({_describe_size(model)})"
+            places, transitions, _ = count_nodes(model.net)
             record |= {
                 "ok": True,
-                "places": len(model.net.places),
-                "transitions": len(model.net.transitions),
+                "places": places,
+                "transitions": transitions,
                 "parameters": len(model.parameters),
                 "measures": [m.name for m in model.measures],
             }
@@ -90,15 +92,16 @@ class Check(ModelCommand):
 
 
 def _describe_size(model: Model) -> str:
+    places, transitions, links = count_nodes(model.net)
     parts = {
-        "place": model.net.places,
-        "transition": model.net.transitions,
-        "link": model.net.links,
-        "parameter": model.parameters,
-        "measure": model.measures,
-        "expectation": model.expectations,
+        "place": places,
+        "transition": transitions,
+        "link": links,
+        "parameter": len(model.parameters),
+        "measure": len(model.measures),
+        "expectation": len(model.expectations),
     }
-    return ", ".join(count(len(items), noun) for noun, items in parts.items() if items) or "empty"
+    return ", ".join(count(items, noun) for noun, items in parts.items() if items) or "empty"
 
 
 def diagnostic_record(d: Diagnostic) -> dict[str, Any]:

@@ -88,9 +88,13 @@ def describe_range_problem(value: Scalar) -> str:
         return "is out of range: infinite" if math.isinf(value) else ""
     if abs(value.numerator) < LARGEST > value.denominator:
         return ""
-    if abs(value) > LARGEST:
+    if abs(value.numerator) > LARGEST * value.denominator:
         return "is out of range: above 1e300"
-    return "is out of range: below 1e-300" if abs(value) * LARGEST < 1 else ""
+    return (
+        "is out of range: below 1e-300"
+        if abs(value.numerator) * LARGEST < value.denominator
+        else ""
+    )
 
 
 def limit_precision(value: Scalar) -> Scalar:

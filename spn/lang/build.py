@@ -27,6 +27,7 @@ from spn.core.measure import (
     Sojourn,
     Utilisation,
     atoms,
+    expressions_in,
 )
 from spn.core.model import Model, Property, Sweep
 from spn.core.net.check import check as check_net
@@ -356,7 +357,7 @@ class Builder:
         """Return the node count and depth of an expression after inlining measures."""
         if id(node) in self.sizes:
             return self.sizes[id(node)]
-        below = [self._extent(c) for c in children(node)]
+        below = [self._extent(c) for c in expressions_in(node) or children(node)]
         return 1 + sum(n for n, _ in below), 1 + max((d for _, d in below), default=0)
 
     # --- transitions

@@ -100,8 +100,8 @@ def _check(value: Value, s: ast.Param, node: ast.Expr, frame: Frame, evaluator: 
             _check(member, s, node, frame, evaluator)
         return value
     value = evaluator.settle(value, node.span, frame)
-    low = s.low and evaluator.compute(s.low, frame, s.name.text)
-    high = s.high and evaluator.compute(s.high, frame, s.name.text)
+    low = evaluator.compute(s.low, frame, s.name.text) if s.low else None
+    high = evaluator.compute(s.high, frame, s.name.text) if s.high else None
     # After one error, further invalid constants are usually its consequences.
     report = Report() if s.derived and evaluator.report.errors else evaluator.report
     check_value(value, s, (low, high), report, node.span, f"{float(value):g}")
@@ -132,7 +132,7 @@ class UserFunction:
             pairs = arguments_of(call, self.statement, evaluator.report)
             self._arguments[id(call)] = [a.value if a else None for _, a in pairs]
         nodes = self._arguments[id(call)]
-        given = tuple([node and evaluator.evaluate(node, caller) for node in nodes])
+        given = tuple([evaluator.evaluate(node, caller) if node else None for node in nodes])
         if np.ndarray in map(type, given):
             return self._apply(nodes, given, caller, evaluator)
         if (result := self._results.get(given)) is None:

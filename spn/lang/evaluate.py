@@ -262,7 +262,7 @@ class Evaluator:
             if (total := sum(map(len, ranges))) > self.statements_left:
                 self.charge(total, slot.span)
             found = [
-                ((*head, getattr(i, "label", i)), outer.bind(slot.variable.text, i))
+                ((*head, i if isinstance(i, int) else i.label), outer.bind(slot.variable.text, i))
                 for (head, outer), members in zip(found, ranges, strict=True)
                 for i in members
             ]

@@ -281,7 +281,7 @@ def _fuse_server(model: Model, name: str) -> Model:
     def count_leaving_job(atom: Atom) -> Node:
         if not (servers == 1 and isinstance(atom, Average) and atom.given == work.name):
             return atom
-        known = {busy: ONE, queue: Tokens(queue) + Tokens(busy) - 1}
+        known: dict[str, Node] = {busy: ONE, queue: Tokens(queue) + Tokens(busy) - 1}
         return replace(atom, value=map_expression(atom.value, lambda x: known.get(x.place, x)))
 
     model = map_measures(model, count_leaving_job)

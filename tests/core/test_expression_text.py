@@ -27,7 +27,7 @@ from spn.core.expr.nodes import (
 )
 from spn.core.expr.text import decimal, name, to_text
 from spn.core.source import Source
-from spn.lang.lower import Values, lower
+from spn.lang import ast
 from spn.lang.parse import parse_constant
 
 PLACES = ("a", "queue", "worker 1", "in", "größe", "_x9")
@@ -35,7 +35,24 @@ a, b, c = tokens("a"), tokens("b"), tokens("c")
 
 
 def read(text: str) -> Node:
-    return lower(parse_constant(Source("<text>", text)), Values())
+    return convert(parse_constant(Source("<text>", text)))
+
+
+def convert(node: ast.Expr) -> Node:
+    """Convert a syntax tree without evaluating its constants."""
+    if isinstance(node, ast.Marking):
+        return Tokens(node.place.text)
+    parts = tuple(map(convert, ast.children(node)))
+    match node:
+        case ast.Unary():
+            return Unary(node.op, *parts)
+        case ast.Binary():
+            return Binary(node.op, *parts)
+        case ast.Conditional():
+            return Conditional(*parts)
+        case ast.Call():
+            return Call(Function(node.function.text), parts)
+    return Number(Fraction(node.value))
 
 
 decimals = st.builds(lambda n, k: Fraction(n, 10**k), st.integers(0, 10**6), st.integers(0, 9))

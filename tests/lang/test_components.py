@@ -535,7 +535,9 @@ BOMBS = {
 
 
 @pytest.mark.parametrize("title", BOMBS)
-def test_too_many_replicas_are_rejected(title: str) -> None:
+def test_too_many_replicas_are_rejected(title: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("spn.lang.evaluate.MAX_STATEMENTS", 5000)
+    monkeypatch.setattr("spn.lang.evaluate.MAX_TERMS", 5000)
     with pytest.raises(ModelError) as e:
         parse(BOMBS[title])
     assert {d.code for d in e.value.diagnostics} == {"E0431"}

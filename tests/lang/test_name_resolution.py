@@ -187,8 +187,6 @@ def test_every_use_of_a_later_array_is_checked(component: str, array: str) -> No
         spn.parse(f"component c{component}  use c w[i in 1..3](x[i + 1])  {array}")
 
 
-
-
 @pytest.mark.parametrize(
     "statement",
     [

@@ -219,8 +219,6 @@ def test_the_straggler_is_one_of_the_workers():
     assert spn.solve(model)["step_time"] == pytest.approx(2 + 2 * 3 + 1)
 
 
-
-
 @pytest.mark.parametrize(("period", "warns"), [("0s", True), ("1s", False)])
 def test_a_parameter_without_effect_is_reported(capsys, period, warns):
     main(
@@ -242,8 +240,6 @@ def test_different_workers_can_be_last_at_each_bucket(workers, update, shape):
     step = f"gamma(mean = compute, cv = {shape**-0.5})"
     estimate = solve("overlap", workers=workers, update=update, step=step, size=8, bandwidth=100)
     check(estimate, end.mean(), 0.007 * end.mean())
-
-
 
 
 def test_a_large_barrier_needs_few_rounds():
@@ -276,7 +272,14 @@ def test_a_loader_works_during_communication(loading, expected):
 
 def test_update_overlaps_a_collective_that_ends_with_the_step():
     """The all-reduce takes 150 ms, during which the update of 100 ms runs."""
-    params = {"operations": 2, "duration": [18, 10], "compute": 0.28, "after": 1, "size": "100 MB", "bandwidth": "1 GB/s"}
+    params = {
+        "operations": 2,
+        "duration": [18, 10],
+        "compute": 0.28,
+        "after": 1,
+        "size": "100 MB",
+        "bandwidth": "1 GB/s",
+    }
     check(solve("traced", **params, **CONSTANT), 0.18 + 0.15)
 
 
@@ -313,5 +316,3 @@ def test_colocated_servers_share_the_core():
     network = {"oversubscription": 4, "bandwidth": "1 GB/s", "size": "100 MB", **IDEAL}
     estimate = solve("async_ps", "steps", shards=4, colocated=True, compute=0.01, **network)
     assert estimate.low <= 1 / 0.15
-
-

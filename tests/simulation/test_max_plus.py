@@ -10,7 +10,9 @@ import numpy as np
 import pytest
 
 import spn
+from spn.core.distributions.phases import Phases
 from spn.experiments.paired import linear_combination
+from tests.lang.test_folding import compare_with_unfolded
 
 RECURSION = "max-plus recursion"
 BARRIER = """units none  param n : count = 8  param exchange : number = 0.5
@@ -18,8 +20,6 @@ BARRIER = """units none  param n : count = 8  param exchange : number = 0.5
     timed work : idle -> done ~ step servers inf
     timed reduce : n*done -> n*idle ~ det(exchange)
     measure steps = throughput(work)"""
-VARIANTS = {"variants": 2, "frequency": [0.9, 0.1], "layers": 2, "cv": 0.2}
-VARIANTS["duration"] = [[1, 3], [1, 1], [2, 2], [2, 6]]
 WITHOUT_RACES = """all_reduce overlap tree halving_doubling hierarchical zero1 fsdp local_sgd diloco
     traced gpipe 1f1b interleaved zero_bubble"""
 
@@ -67,13 +67,20 @@ def test_random_marked_graph(seed: int) -> None:
 
 @pytest.mark.parametrize("name", WITHOUT_RACES.split())
 def test_library_model(name: str) -> None:
-    assert compare_engines(spn.load(f"sgd/{name}.spn", spread=0.3)) == RECURSION
+    is_pipeline = name in ("gpipe", "1f1b", "interleaved", "zero_bubble")
+    layout = {"workers": 6, "stages": 2, "microbatches": 2} if is_pipeline else {}
+    model = spn.load(f"sgd/{name}.spn", spread=0.3, slowest=1.2, **layout)
+    assert compare_with_unfolded(model, "simulate").details["method"] == RECURSION
 
 
-@pytest.mark.parametrize("name", ["all_reduce", "fsdp", "1f1b"])
-@pytest.mark.parametrize("slowest", [1, 1.2])
-def test_steps_with_variants(name: str, slowest: float) -> None:
-    assert compare_engines(spn.load(f"sgd/{name}.spn", slowest=slowest, **VARIANTS)) == RECURSION
+@pytest.mark.parametrize("name", ["all_reduce", "fsdp"])
+def test_phases_and_data_loader(name: str) -> None:
+    total = spn.distribution("lognormal", mean=0.18, cv=0.4)
+    step = Phases(total=total, examples=np.array([[1, 1, 2, 2], [9, 1, 2, 2.0]]))
+    text = f"""import "sgd/{name}.spn"
+        measure ready = E(sum(#worker[i].loader.full - #worker[i].idle for i in 1..workers))"""
+    model = spn.parse(text, layers=2, step=step, loading=0.3, prepare="exp(mean = 0.3 s)")
+    assert compare_with_unfolded(model).details["method"] == RECURSION
 
 
 @pytest.mark.parametrize(

@@ -231,8 +231,6 @@ def test_infinite_variance_of_a_combined_delay_is_reported(delay: str) -> None:
     assert any("infinite variance" in note for note in result.notes)
 
 
-
-
 def test_class_behind_a_race_that_cannot_be_won_is_not_reported() -> None:
     model = spn.parse("""units none  place p = 1, won, lost  measure x = throughput(fast)
         timed fast : p -> won ~ det(2) speed 4

@@ -51,7 +51,11 @@ def test_against_an_independent_simulator(name, rule):
     step = Step(0, operations, [(1, 0), (3, 0)], [(2, 0, (1,)), (2, 0, (2,))], [(0.5, 0, (0, 1))])
     expected = Cluster(step, 3, 1, 2, 2, slowest=1.7, **rule).run(5000) / 5000
     params = {"workers": 3, "slowest": 1.7, "compute": 6, "size": 4, "bandwidth": 2}
-    check(solve(name, "steps", apply="det(0.5 s)", spread=0, **params, **FINE, **IDEAL), expected, 3 / 5000)
+    check(
+        solve(name, "steps", apply="det(0.5 s)", spread=0, **params, **FINE, **IDEAL),
+        expected,
+        3 / 5000,
+    )
 
 
 @pytest.mark.parametrize(("name", "workers"), [("local_sgd", 1024), ("backup_workers", 256)])

@@ -47,7 +47,10 @@ def test_parameter_server_with_measured_durations() -> None:
     """An independent simulation gave 10.506 +- 0.03/s. False-alarm probability below 1e-4."""
     params = {"workers": 8, "step": "empirical([170 ms, 180 ms, 200 ms])", "apply": "det(12 ms)"}
     result = spn.simulate(
-        spn.load("intro/async_ps.spn", params=params), seed=1, precision=0.005, precise_for=["steps"]
+        spn.load("intro/async_ps.spn", params=params),
+        seed=1,
+        precision=0.005,
+        precise_for=["steps"],
     )
     assert result.converged
     assert result["steps"] == pytest.approx(10.506, rel=0.015)

@@ -178,9 +178,7 @@ def test_stale_synchronous_workers_use_up_their_credit() -> None:
     of 2,000 s).
     """
     params = {"workers": 2, "bound": 100, "slowest": 1.2, "sharing": "ideal"}
-    result = spn.simulate(
-        spn.load("sgd/ssp.spn", params=params), seed=1, precise_for=["steps"]
-    )
+    result = spn.simulate(spn.load("sgd/ssp.spn", params=params), seed=1, precise_for=["steps"])
     assert result.converged
     assert result["steps"] == pytest.approx(3.852, rel=0.01)
 
