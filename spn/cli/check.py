@@ -101,7 +101,7 @@ def _describe_size(model: Model) -> str:
         "measure": len(model.measures),
         "expectation": len(model.expectations),
     }
-    return ", ".join(count(items, noun) for noun, items in parts.items() if items) or "empty"
+    return ", ".join(count(n, noun) for noun, n in parts.items() if n) or "empty"
 
 
 def diagnostic_record(d: Diagnostic) -> dict[str, Any]:

@@ -67,7 +67,7 @@ def elaborate(
     source = Instantiation(check_file(file, given, reader), name, given, resolver)
     unfolding = _Unfolding(source)
     with _pause_collection():
-        folded = None if source.errors else _fold(source)
+        folded = _fold(source)
         if folded is None:
             builder, model = unfolding.built
             return replace(model, warnings=builder.warnings(model.net))

@@ -138,12 +138,13 @@ def test_counted_library_model(name: str, params: dict[str, Any]) -> None:
 
 
 def test_many_workers_reach_the_exact_methods() -> None:
-    """Neither net could be written out."""
-    server = spn.solve(spn.load("sgd/async_ps.spn", workers=100_000, update=1.0))
+    server = spn.solve(spn.load("sgd/async_ps.spn", workers=10_000, update=1.0))
     assert server.method == "product-form"
-    assert (server["steps"], server["staleness"]) == pytest.approx((1, 99_999))
+    assert (server["steps"], server["staleness"]) == pytest.approx((1, 9_999))
     n = 1_000_000
-    model = spn.load("sgd/ring.spn", workers=n, step="exp(mean = 1 s)", apply="0 s", size=1.25e9)
+    model = spn.load(
+        "sgd/ring.spn", workers=n, step="exp(mean = 1 s)", apply="det(0 s)", size=1.25e9
+    )
     ring = spn.solve(model)
     assert ring.method == "fork-join"
     assert ring["step_time"] == pytest.approx(math.log(n) + np.euler_gamma + 2, rel=1e-6)

@@ -82,8 +82,12 @@ def tabulate(scores, baselines):
     for label, workers, measured, estimate, formulas in scores:
         errors.append(np.array([estimate.value, *formulas]) / measured - 1)
         covered += estimate.low <= measured <= estimate.high
-        times = f"{1e3 * estimate.value:.0f} ({1e3 * estimate.low:.0f} to {1e3 * estimate.high:.0f})"
-        rows.append((label, workers, f"{1e3 * measured:.4g}", times, *(f"{e:+z.1%}" for e in errors[-1])))
+        times = (
+            f"{1e3 * estimate.value:.0f} ({1e3 * estimate.low:.0f} to {1e3 * estimate.high:.0f})"
+        )
+        rows.append(
+            (label, workers, f"{1e3 * measured:.4g}", times, *(f"{e:+z.1%}" for e in errors[-1]))
+        )
     means = (f"{error:.1%}" for error in np.abs(errors).mean(axis=0))
     rows.append(("mean absolute error", "", "", f"{covered} of {len(rows)} covered", *means))
     return ("trace", "workers", "measured", "predicted", "error", *baselines), rows
