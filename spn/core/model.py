@@ -288,8 +288,7 @@ class Override:
         others = {n: v for n, v in self.settings.items() if n != self.name}
         is_swept = any(self.name in s.names for s in self.model.sweeps)
         with suppress(ModelError):
-            net = self.model.net.folded or self.model.net
-            if len(net.transitions) > LARGE_NET and self._affects_default_size():
+            if count_nodes(self.model.net)[1] > LARGE_NET and self._affects_default_size():
                 return True
             for other in [self.build(others)] if own else self._build_probes(others):
                 expected = (other if self.is_tested else self.model).expectations

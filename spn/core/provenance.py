@@ -17,6 +17,7 @@ from itertools import repeat
 from operator import attrgetter, is_
 from typing import Any
 
+from spn.core.distributions.joint import ColumnValues
 from spn.core.model import Model, get_folded
 from spn.core.net.model import Net, cached_by_net, immediate_transitions, timed_transitions
 from spn.core.result import Provenance
@@ -77,6 +78,8 @@ def _serialise(value: object, known: dict[int, tuple[object, str]]) -> str:
     """Return the text of a value. ``known`` holds the tuples and dataclasses seen, by id."""
     if type(value) in _PLAIN:
         return repr(value)
+    if isinstance(value, ColumnValues):
+        return value.digest
     if id(value) in known:
         return known[id(value)][1]
     if (names := _equality_fields(type(value))) is not None:

@@ -49,6 +49,7 @@ from spn.core.net.model import (
     Transfer,
     Transition,
 )
+from spn.core.resources import is_bundled
 from spn.core.source import Span
 from spn.lang import ast
 from spn.lang.check import display_unit
@@ -506,7 +507,9 @@ class Builder:
             transitions = tuple(map_expressions(t, assume_equal_markings) for t in net.transitions)
             net = replace(net, transitions=transitions)
             varying = varying | {p.name for p in net.places if p.initial}
-        hints = SourceHints(servers=self.explicit_servers, varying=varying)
+        # Default servers are costly to check, and the tests do that for the bundled models.
+        bundled = {t.name for t in net.transitions if t.span and is_bundled(t.span.source)}
+        hints = SourceHints(servers=self.explicit_servers | bundled, varying=varying)
         found = (
             *warn_isolated(self.file, net),
             *self.source.template.warnings,

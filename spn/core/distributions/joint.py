@@ -13,10 +13,14 @@ one sample from any distribution.
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import cached_property
 from itertools import pairwise
 from typing import ClassVar
+
+import numpy as np
 
 from spn.core.distributions.base import Distribution, Floats, Style
 from spn.core.distributions.empirical import Empirical
@@ -24,6 +28,20 @@ from spn.core.distributions.family import assign, cumulative, not_negative
 from spn.core.distributions.leaves import leaves
 from spn.core.distributions.random import Source
 from spn.core.expr.nodes import Exact
+
+
+class ColumnValues(tuple[Exact, ...]):
+    """The values of a column, which many transitions and nets share."""
+
+    @cached_property
+    def floats(self) -> Floats:
+        """The values as an array."""
+        return np.array(self, dtype=np.float64)
+
+    @cached_property
+    def digest(self) -> str:
+        """The hexadecimal SHA-256 of that array."""
+        return hashlib.sha256(self.floats.astype("<f8").tobytes()).hexdigest()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -41,7 +59,7 @@ class Column(Distribution):
     family: ClassVar[str] = "joint"
 
     def __post_init__(self) -> None:
-        assign(self, marginal=Empirical(values=self.values))
+        assign(self, values=ColumnValues(self.values), marginal=Empirical(values=self.values))
 
     def mean(self) -> float:
         return self.marginal.mean()
@@ -157,6 +175,8 @@ def joint(row: str, columns: Mapping[str, Sequence[Exact]]) -> dict[str, Column]
 def make_column(row: str, name: str, values: tuple[Exact, ...], marginal: Distribution) -> Column:
     """Return a column whose marginal distribution is already known, without copying either."""
     column = object.__new__(Column)
+    if not isinstance(values, ColumnValues):
+        values = ColumnValues(values)
     assign(column, row=row, column=name, values=values, marginal=marginal, sample_size=0)
     return column
 

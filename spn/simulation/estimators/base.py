@@ -133,7 +133,7 @@ class Estimation:
         self.options = options
         self.control = control
         self.until = until
-        terms = {m.name: size for m in model.measures if (size := magnitude(m.body)) is not None}
+        terms = self._list_magnitudes()
         self.rewards = collect_rewards(
             [*(m.body for m in model.measures), *terms.values(), *self._list_extra_terms()], model
         )
@@ -167,6 +167,11 @@ class Estimation:
 
     def _simulator(self, engine: EngineChoice) -> Simulator:
         return Simulator(self.model.net, self.rewards, self.options.seed, self.control, engine)
+
+    def _list_magnitudes(self) -> dict[str, Node]:
+        """Return the size of the terms in each measure that has a sum, in which they may cancel."""
+        sizes = {m.name: magnitude(m.body) for m in self.model.measures}
+        return {name: size for name, size in sizes.items() if size is not None}
 
     def _list_extra_terms(self) -> Iterable[Node]:
         """Return what the run must observe besides the measures."""

@@ -17,11 +17,11 @@ from numpy.typing import NDArray
 from spn import kernels
 from spn.core.distributions.base import Distribution, Floats
 from spn.core.distributions.deterministic import Deterministic
-from spn.core.distributions.joint import Column, SharedDraw, columns_of
+from spn.core.distributions.joint import Column, ColumnValues, SharedDraw, columns_of
 from spn.core.distributions.leaves import leaves
 from spn.core.distributions.random import Words
 from spn.core.distributions.uniform import Uniform
-from spn.core.expr.nodes import Exact, constant
+from spn.core.expr.nodes import constant
 from spn.core.net.model import Timed, Transition
 from spn.simulation.common_random_numbers import Key, choice_words
 from spn.simulation.estimators.convergence.facts import INDICES
@@ -161,15 +161,18 @@ class DelaySampler:
 
     def _join_columns(self, delays: Sequence[Delay]) -> Floats:
         """Set the table offsets, and return the values of all distinct columns."""
-        values: list[Exact] = []
+        columns = [np.zeros(0)]
         offsets: dict[int, int] = {}
+        size = 0
         for k, delay in enumerate(delays):
-            if type(column := delay.distribution) is Column:
-                if id(column.values) not in offsets:
-                    offsets[id(column.values)] = len(values)
-                    values += column.values
-                self.table_offsets[k] = offsets[id(column.values)]
-        return np.array(values, dtype=np.float64)
+            column = delay.distribution
+            if isinstance(column, Column) and isinstance(values := column.values, ColumnValues):
+                if id(values) not in offsets:
+                    offsets[id(values)] = size
+                    columns.append(values.floats)
+                    size += len(values)
+                self.table_offsets[k] = offsets[id(values)]
+        return np.concatenate(columns)
 
     def draw(self, streams: Streams, cycles: int) -> Floats:
         """Return the draws of the next cycles, shape (cycles, size)."""

@@ -11,6 +11,7 @@ import numpy as np
 
 from spn import kernels
 from spn.core.expr.linear import linear_form
+from spn.core.expr.nodes import Node
 from spn.core.measure import FiringRate, Reward, RunningClocks, TimeAverage
 from spn.core.net.model import transition_index
 from spn.simulation.common_random_numbers import describe_replications
@@ -212,6 +213,12 @@ class MaxPlusEstimation(Estimation):
 
     def _may_vary(self, p: object, value: float) -> bool:
         return False  # Every operation runs in every cycle.
+
+    def _may_pause(self, p: object) -> bool:
+        return False  # The rule on tails covers the long delays that were not drawn.
+
+    def _list_magnitudes(self) -> dict[str, Node]:
+        return {}  # They may need the mean of an absolute value.
 
     def _apply_rules(self, sample: Outcome) -> Iterator[Problem]:
         facts = self.facts

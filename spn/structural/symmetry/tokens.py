@@ -105,11 +105,8 @@ def average_over_replicas(folded: Model) -> Model:
             value = assume_equal_markings(atom.value)
             ops = {node.op for node in walk(atom.value) if isinstance(node, Aggregate)}
             is_own = folded.net.folding and atom.given in folded.net.folding.owners
-            if (form := linear_form(value)) and ops <= {BinaryOp.ADD} and not (ops and is_own):
-                if atom.given:
-                    return replace(atom, value=value)
-                means = (weight * Average(Tokens(place)) for place, weight in form[0].items())
-                return combine(BinaryOp.ADD, [Number(form[1]), *means])
+            if linear_form(value) and ops <= {BinaryOp.ADD} and not (ops and is_own):
+                return replace(atom, value=value)
         raise NotFoldableError("a measure is not a linear average")
 
     return map_measures(folded, rewrite)
