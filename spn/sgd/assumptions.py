@@ -157,6 +157,11 @@ def _restore_traced_values(
         traced = float(np.mean([step.update + step.server_update for step in job.steps]))
         note = "on a traced worker; sharding divides it"
         listed["update"] = Assumption("update", traced, format_time(traced), "measured", note)
+    for values in (c.values for c in configurations if "edges" in c.values):
+        order = str(values["order"])
+        compute = parse_quantity(values["compute"], "compute", "time")
+        listed["order"] = replace(listed["order"], value=order, text=order)
+        listed["compute"] = replace(listed["compute"], value=compute, text=format_time(compute))
     if "size" in measured and job.size is None:
         listed["size"] = Assumption("size", "unknown", "unknown", "assumed", "not recorded")
 

@@ -77,7 +77,7 @@ class OperationGraph:
     parallelism : float
         Time of all operations, relative to that of a step which waits for no transfer.
     tensors : list of str
-        Names of the parameters, in the order of their first use.
+        Names of the parameters, first those on which the longest computation depends.
     reader, writer : ndarray, shape (k,)
         The operation that waits for each pull, and for which each push waits.
     reads, writes : ndarray, shape (k,)

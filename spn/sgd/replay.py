@@ -6,7 +6,8 @@ from dataclasses import dataclass, replace
 
 import numpy as np
 
-from spn.core.formatting import count, duration
+from spn.core.expr.dimensions import TIME
+from spn.core.formatting import count, quantity
 from spn.experiments.runner import Context
 from spn.sgd.accuracy import sampling_error
 from spn.sgd.cluster import assemble_cluster
@@ -70,8 +71,8 @@ class Replay:
         gap = "unexplained" if self.unexplained >= 0 else "too much"
         text = (
             f"Replay{'' if self.ok else ' FAILED'} ({self.mechanism}, {count(self.workers, 'worker')}, "
-            f"{count(self.steps, 'step')}): {duration(self.measured)} per step measured, "
-            f"{duration(self.modelled)} modelled, {abs(self.unexplained) * 1e3:,.1f} ms "
+            f"{count(self.steps, 'step')}): {quantity(self.measured, TIME, 3)} per step measured, "
+            f"{quantity(self.modelled, TIME, 3)} modelled, {abs(self.unexplained) * 1e3:,.1f} ms "
             f"({100 * abs(self.error):.1f} %) {gap}."
         )
         if self.ok and self.waiting < self.tolerance * self.measured:
@@ -79,7 +80,7 @@ class Replay:
         if self.ok:
             return text
         if self.overhead > self.unexplained / 2 > 0:
-            return f"{text} Predictions add {duration(self.overhead)} to the collectives on any network."
+            return f"{text} Predictions add {quantity(self.overhead, TIME, 3)} to the collectives on any network."
         return f"{text} Predictions may be off by as much."
 
 

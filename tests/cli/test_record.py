@@ -93,7 +93,7 @@ def test_given_step_time_keeps_the_network(tmp_path):
     # Without the gap, a step has 130 ms of work and 160 ms of communication.
     corrected = predict(files, workers=2, seed=1, explain=False, step_time="290 ms")
     assert corrected["step_time"][0] == pytest.approx(0.29, rel=0.005)
-    assert corrected.replay.modelled_local == pytest.approx(0.13, rel=1e-3)
+    assert corrected.job.steps[0].local == pytest.approx(0.13, rel=1e-3)
 
 
 def test_warning_about_likely_overhead(spn):

@@ -225,7 +225,7 @@ def test_time_between_marks(tmp_path):
                 event |= {"ts": event["ts"] + 50e3, "dur": event["dur"] - 50e3}
 
     file = edit(write_job(tmp_path, gap=51)[0], shorten)
-    assert "50.0 ms per step pass between" in spn.calibrate(file).warnings[0]
+    assert spn.read_profile(file).step_time == pytest.approx(0.181, rel=1e-3)
 
 
 def test_batch_does_not_change_a_prediction(table: Path):

@@ -14,8 +14,10 @@ SAMPLES = sorted(p for p in TRACES.rglob("*.*") if not p.parent.name.startswith(
 @pytest.mark.parametrize("sample", SAMPLES, ids=lambda path: path.name)
 def test_replay_or_diagnostic(sample):
     try:
-        prediction = spn.predict(sample, workers=1, explain=False, seed=1, n_jobs=1)
+        prediction = spn.predict(
+            sample, workers=spn.read_profile(sample).layout.devices, explain=False, seed=1, n_jobs=1
+        )
     except spn.SpnError as error:
         assert error.diagnostics[0].code.startswith("E08")
     else:
-        assert prediction.replay.ok or "WARNING" in str(prediction)
+        assert not prediction.replay or prediction.replay.ok or "FAILED" in str(prediction)

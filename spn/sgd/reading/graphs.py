@@ -90,20 +90,19 @@ def _merge_operations(
     rest = np.mean([step.local for step in steps]) - busy * NS / len(parts)
     times[:, np.argmax([s[0].bit_count() + s[1].bit_count() for s in order])] += max(0.0, rest)
     mean = times.mean(axis=0)
-    start = np.zeros(len(order))
-    for n in range(len(order)):
-        start[n] = (start + mean)[precedes[:, n]].max(initial=0.0)
+    end = _add_longest_paths(mean, precedes)
+    remaining = _add_longest_paths(mean[::-1], precedes.T[::-1, ::-1])[::-1]
     threads = round(float(np.median([count for _, count in measured])))
     reader = np.array([order.index(s) for s in readers])
     writer = np.array([order.index(s) for s in writers])
-    by_use = np.argsort(start[reader], kind="stable")
-    by_completion = np.argsort(-(start + mean)[writer], kind="stable")
+    by_use = np.argsort(-remaining[reader], kind="stable")
+    by_completion = np.argsort(-end[writer], kind="stable")
     pulls = [pulls[k] for k in by_use]
     return OperationGraph(
         times=times,
         edges=np.argwhere(precedes & ~(precedes @ precedes)),
         threads=threads,
-        parallelism=min(threads, float(mean.sum() / (start + mean).max())),
+        parallelism=min(threads, float(mean.sum() / end.max())),
         tensors=[group[0].removeprefix("RecvTensor ") for group in pulls],
         reader=reader[by_use],
         writer=writer[by_completion],
@@ -155,6 +154,14 @@ def _find_first(blocks: set[Signature], side: int, k: int) -> Signature:
     common = reduce(and_, (s[side] for s in related)) if related else 1 << k
     opposite = reduce(or_, (s[1 - side] for s in related), 0)
     return (opposite, common) if side else (common, opposite)
+
+
+def _add_longest_paths(times: Floats, precedes: Flags) -> Floats:
+    """Return the earliest end of each operation, given them in topological order."""
+    end = times.copy()
+    for n in range(len(end)):
+        end[n] += end[precedes[:, n]].max(initial=0.0)
+    return end
 
 
 def _precedes(a: Signature, b: Signature) -> bool:
