@@ -78,13 +78,13 @@ def _serialise(value: object, known: dict[int, tuple[object, str]]) -> str:
     """Return the text of a value. ``known`` holds the tuples and dataclasses seen, by id."""
     if type(value) in _PLAIN:
         return repr(value)
-    if isinstance(value, ColumnValues):
-        return value.digest
     if id(value) in known:
         return known[id(value)][1]
     if (names := _equality_fields(type(value))) is not None:
         parts = [f"({name!r},{_serialise(getattr(value, name), known)},)," for name in names]
         text = f"{type(value).__name__}({''.join(parts)})"
+    elif isinstance(value, ColumnValues):
+        return value.digest
     elif isinstance(value, tuple | list):
         if value and all(map(is_, value, repeat(value[0]))):
             parts = [_serialise(value[0], known)] * len(value)
@@ -95,8 +95,6 @@ def _serialise(value: object, known: dict[int, tuple[object, str]]) -> str:
             texts = {key: _serialise(item, known) for key, item in distinct.items()}
             parts = list(map(texts.__getitem__, map(id, value)))
         text = f"({','.join([*parts, ''])})"
-    elif isinstance(value, Enum):
-        return str(value.value)
     elif isinstance(value, Fraction):
         return f"{value.numerator}/{value.denominator}"
     elif isinstance(value, Mapping):
@@ -121,7 +119,9 @@ def _equality_fields(kind: type) -> tuple[str, ...] | None:
 
 
 def _number(value: object) -> str:
-    """Serialise a float exactly, or an array as a tuple."""
+    """Serialise a member of an enumeration, a float exactly, or an array as a tuple."""
+    if isinstance(value, Enum):
+        return str(value.value)
     listed = getattr(value, "tolist", None)
     if listed is not None and not isinstance(value, float):
         return canonical(tuple(listed()) if isinstance(listed(), list) else listed())

@@ -17,6 +17,9 @@ from contextlib import suppress
 from dataclasses import replace
 from fractions import Fraction
 
+import numpy as np
+from spn.core.net.model import cached_by_net
+from spn.core.distributions.phases import interpolate_quantiles
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.families import Empirical, Scaled
 from spn.core.distributions.joint import Column, SharedDraw, columns_of
@@ -99,9 +102,14 @@ class _Graph:
         return inputs, [a.place for a in t.arcs if a.kind is OUTPUT]
 
 
+@cached_by_net
+def _get_graph(net: Net) -> _Graph:
+    return _Graph(net)
+
+
 def is_persistent(net: Net) -> bool:
     """Return whether no firing can disable another transition or change what it does."""
-    graph = _Graph(net)
+    graph = _get_graph(net)
     arcs = (a for t in net.transitions for a in t.arcs)
     return (
         all(t.guard is None and not t.resets for t in net.transitions)
@@ -148,7 +156,7 @@ def _add_outputs(t: Transition) -> Transition:
 
 def _drop_implicit(model: Model, place: str) -> Model:
     """Remove the place in which a job waits while its request is served and answered."""
-    graph = _Graph(model.net)
+    graph = _get_graph(model.net)
     first, last = graph.read_edge(place)
     for request in graph.read_step(first)[1]:
         with suppress(_NotFusableError):
@@ -163,7 +171,7 @@ def _drop_implicit(model: Model, place: str) -> Model:
 
 def _skip_immediate(model: Model, name: str, is_order_free: bool) -> Model:
     """Let the transitions before an immediate one put their tokens behind it."""
-    graph = _Graph(model.net)
+    graph = _get_graph(model.net)
     inputs, outputs = graph.read_step(graph.transitions[name])
     _require(len(inputs) == 1 and inputs[0] not in outputs)
     (place,) = inputs
@@ -202,7 +210,7 @@ def _fuse_parts(model: Model, row: JointDraw) -> Model:
     """Replace each series of transitions that takes all parts of a shared draw with one delay."""
     names = [t.name for t in row.transitions]
     while names:
-        graph = _Graph(model.net)
+        graph = _get_graph(model.net)
         chain = max((_follow_parts(graph.transitions[name], graph) for name in names), key=len)
         _require(len(chain) == len(row.columns))
         _require({c.row for t in chain for c in columns_of(t.distribution)} == {row.name})
@@ -256,13 +264,15 @@ def _add_parts(chain: Sequence[Timed]) -> Distribution:
     if isinstance(draw := columns[0], SharedDraw):
         total = sum(factors, Fraction(0))
         return draw.marginal if total == 1 else Scaled(distribution=draw.marginal, by=total)
+    if draw.atoms() is None:
+        return interpolate_quantiles(np.array(factors, dtype=float) @ [c.values for c in columns])
     scaled = ([f * value for value in c.values] for f, c in zip(factors, columns, strict=True))
     return Empirical(values=tuple(map(sum, zip(*scaled, strict=True))))
 
 
 def _fuse_server(model: Model, name: str) -> Model:
     """Turn "take one of k tokens, work, return it" into one transition with k servers."""
-    graph = _Graph(model.net)
+    graph = _get_graph(model.net)
     inputs, outputs = graph.read_step(graph.transitions[name])
     _require(len(inputs) == 2 and len(outputs) == 1)
     (busy,) = outputs

@@ -175,7 +175,7 @@ def dominates(first: Net, second: Net) -> bool:
     if dict(map(_operation, first.transitions)) != dict(map(_operation, second.transitions)):
         return False
     return all(
-        (u, tokens) in strong[t] or _implies(strong, t, u, tokens)
+        (u, tokens) in strong[t] or has_path(strong, t, u, tokens)
         for t, out in weak.items()
         for u, tokens in out
     )
@@ -185,7 +185,8 @@ def _operation(t: Transition) -> tuple[str, object]:
     return t.name, (t.distribution, t.servers, t.speed, t.scale) if isinstance(t, Timed) else None
 
 
-def _implies(graph: Precedence, source: str, target: str, tokens: int) -> bool:
+def has_path(graph: Precedence, source: str, target: str, tokens: int) -> bool:
+    """Return whether a path with at most this many tokens leads from `source` to `target`."""
     budget.check()
     for name, distance in _token_distances(graph, source):
         if name == target or distance > tokens:

@@ -11,6 +11,8 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
 
+from spn.core.expr.nodes import constant
+from spn.structural.symmetry.windows import number_rounds
 from spn.core.distributions.joint import columns_of
 from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import (
@@ -117,6 +119,8 @@ def count_replicas(model: Model, *, is_timed: bool = True) -> Model:
 
     Unless `is_timed`, the result preserves only the firing sequences and the properties.
     """
+    if is_large(model.net):  # A few replicas have fewer nodes than all their rounds.
+        model = number_rounds(model)
     assert model.net.folding is not None
     for replicas in model.net.folding.classes:
         counter = _ClassCounter(model.net, replicas, is_timed)
@@ -201,9 +205,10 @@ class _ClassCounter(Folder):
         return rebuild_expression(node, lambda child: self._counts(child, own))
 
     def finish(self, t: Transition) -> Transition:
-        """Let a transition reset the copies of those that it names."""
+        """Let a transition reset the copies of those that it names, and drop its empty arcs."""
         names = (copy for name in t.resets for copy, _ in self.copies.get(name, [(name, 0)]))
-        return replace(t, resets=tuple(names)) if t.resets else t
+        arcs = tuple(a for a in t.arcs if constant(a.multiplicity) != 0)
+        return replace(t, resets=tuple(names), arcs=arcs)
 
     def rewrite_atom(self, atom: Atom) -> Node:
         """Express a measure over the counts. That of one replica is the mean over all."""
