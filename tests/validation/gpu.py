@@ -91,3 +91,25 @@ def tabulate(scores, baselines):
     means = (f"{error:.1%}" for error in np.abs(errors).mean(axis=0))
     rows.append(("mean absolute error", "", "", f"{covered} of {len(rows)} covered", *means))
     return ("trace", "workers", "measured", "predicted", "error", *baselines), rows
+
+
+def time_all_reduce(size, workers, **options):
+    """Return the predicted seconds of one all-reduce."""
+    params = {"compute": 1e-9, "spread": 0, "size": size}
+    return predict((), workers, params=params, **options)["step_time"]
+
+
+def score_collectives(file):
+    """Compare the preset of two GH200 nodes, and a line through its ends, with more nodes."""
+    import pandas as pd
+
+    runs = pd.read_csv(file, comment="#")
+    seconds = runs.pivot_table("out_of_place_us", "bytes", "nodes") / 1e6
+    nodes = seconds.columns[2:].to_numpy()
+    rows = []
+    for size in (2**23, 2**25, 2**27, 2**30):
+        curve = time_all_reduce(size, 4 * nodes, cluster="gh200-slingshot")
+        line = (nodes - 1) * seconds[2][8] + 2 * (1 - 1 / nodes) * size * seconds[2][2**31] / 2**31
+        errors = np.transpose([curve, line] / seconds.loc[size, nodes].to_numpy() - 1)
+        rows.append((f"{size // 2**20} MiB", *(f"{a:+z.0%} ({b:+z.0%})" for a, b in errors)))
+    return ("size", *(f"{n} nodes" for n in nodes)), rows
