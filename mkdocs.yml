@@ -67,6 +67,7 @@ nav:
       - how-to/solve.md
       - how-to/compare.md
       - how-to/traces.md
+      - how-to/clusters.md
       - how-to/fitting.md
       - how-to/visualise.md
       - how-to/python.md

@@ -110,7 +110,8 @@ def recording_error(job: Profile, outcome: Outcome) -> float:
     error = sampling_error(job, "local")
     if math.isnan(error):
         return Z * SINGLE_STEP_ERROR * outcome.efficiency
-    error *= outcome.efficiency
+    if job.mechanism not in PIPELINES:  # A bubble grows with the work, unlike a transfer.
+        error *= outcome.efficiency
     times = np.sort(list_own_times(job))
     times /= times.mean()
     group = min(outcome.synchronised, max(2, largest_supported_group(len(times))), len(times))

@@ -10,7 +10,8 @@ import numpy as np
 from spn.core.formatting import count
 from spn.core.model import Parameter
 from spn.io.loading import list_own_declarations
-from spn.sgd.configuration import NEGLIGIBLE, Configuration
+from spn.sgd.cluster import parse_quantity
+from spn.sgd.configuration import NEGLIGIBLE, Configuration, is_traced_bucket
 from spn.sgd.inputs import Inputs
 from spn.sgd.network import Origin
 from spn.sgd.prediction import Assumption, format_quantity, format_time
@@ -61,6 +62,10 @@ def list_assumptions(
             job, configurations[0].mechanism if is_fitted_log else job.mechanism
         )
         _restore_traced_values(job, configurations, listed)
+        if is_traced_bucket(job, inputs.params):
+            given = inputs.params["bucket"]
+            bucket = parse_quantity(given, "bucket", "bytes")
+            listed["bucket"] = Assumption("bucket", bucket, str(given), "given", "as traced")
     yield from listed.values()
     if job:
         yield from _structural_assumptions(inputs, job, configurations)
@@ -94,6 +99,10 @@ def _find_origins(inputs: Inputs, configurations: Sequence[Configuration]) -> di
             origins[name] = level.origin, level.source
     if inputs.cluster.per_node > 1:
         origins["per_node"] = "given" if inputs.cluster.name else "measured", ""
+    if any("network" in c.tables for c in configurations):
+        for prefix, level in inputs.cluster.levels.items():
+            if level.curve and f"{prefix}delay" in origins:
+                origins[f"{prefix}delay"] = level.origin, "collectives follow the measured curve"
     if inputs.cluster.contention is not None:
         origins["contention"] = "given", inputs.cluster.name
     elif any(c.values.get("contention") for c in configurations):

@@ -93,6 +93,12 @@ def _check_mechanism(
     if follows_schedule(Inputs(job=job), name):
         message = f"these settings replace the recorded collectives by the library's {name}"
         yield Caveat(f"{message}, which the replay does not check", "W0804", 1 - outcome.efficiency)
+    if configuration.values.get("backend") == "gloo" and configuration.workers > 1:
+        message = (
+            f"the trace has no GPU, so {name} is modelled as over gloo, but without its hooks and "
+            f"copies: trace two ranks of {name}, or set -p backend=nccl"
+        )
+        yield Caveat(message, "W0804")
     if has_other_traffic(job):
         message = (
             f"the job also has large collectives that are not gradients: for {name} they keep their "

@@ -52,7 +52,8 @@ def write_job(
 ):  # fmt: skip
     """Write the steps of each rank, with unrelated clocks, and return the files.
 
-    The host loads data for `gap` ms, and the last rank's forward pass takes `late` ms longer.
+    The host loads data for `gap` ms, or a list of them by step.
+    The last rank's forward pass takes `late` ms longer.
     In every third step, a transfer takes `stall` ms longer, and an `evaluation` comes first.
     If `sharded`, the optimizer runs between a reduce-scatter and an all-gather.
     A `call` is a collective without a kernel for each bucket, as NCCL has with one rank.
@@ -73,7 +74,7 @@ def write_job(
     for number, file in enumerate(files):
         rank, delay, done = Rank(1e6 + 777.0 * number), late * (number == workers - 1), 0.0
         for step in range(steps):
-            start, rank.host = rank.host, rank.host + gap
+            start, rank.host = rank.host, rank.host + (gap[step] if isinstance(gap, list) else gap)
             if evaluation and step % 3 == 2:
                 rank.compute("aten::linear", evaluation)
             for remaining in reversed(range(passes)):

@@ -23,10 +23,14 @@ ROOT = Path(__file__).parents[2]
 QUICK = {"explain": False, "n_jobs": 1, "seed": 1}
 
 
+def find_model(name):
+    return "intro/ring.spn" if name == "ring" else f"sgd/{name}.spn"
+
+
 def solve(model, calibration, **params):
     """Return the step time of a library model with two workers and 250 MB/s."""
     params = calibration.settings() | {"workers": 2, "bandwidth": 250e6} | params
-    return 2 / spn.solve(spn.load(f"sgd/{model}.spn", params=params))["steps"]
+    return 2 / spn.solve(spn.load(find_model(model), params=params))["steps"]
 
 
 def edit(file, change):
@@ -107,7 +111,7 @@ def test_whole_steps_have_the_batch_of_all_passes(tmp_path):
 def test_accumulation_replaces_the_traced_passes(tmp_path, model, params, passes):
     calibration = spn.calibrate(write_job(tmp_path, passes=4))
     assert solve(model, calibration, **params) == pytest.approx(step_time(2, passes=passes), 1e-3)
-    loaded = spn.load(f"sgd/{model}.spn", params=calibration.settings() | params)
+    loaded = spn.load(find_model(model), params=calibration.settings() | params)
     result = spn.solve(loaded)
     assert result["examples"] == pytest.approx(32 * passes * result["steps"])
     assert "W0405" not in [warning.code for warning in loaded.warnings]

@@ -67,7 +67,9 @@ def test_contention_counts_unless_the_network_is_the_limit(tmp_path, bandwidth, 
     """Three of four buckets overlap the backward pass."""
     params = {"bucket": "10 MB", "bandwidth": bandwidth}
     prediction = predict(write_job(tmp_path), workers=2, params=params)
-    assert prediction["step_time"][0] == pytest.approx(step_time(2, 4, bandwidth=bandwidth) + lost, 0.002)
+    assert prediction["step_time"][0] == pytest.approx(
+        step_time(2, 4, bandwidth=bandwidth) + lost, 0.002
+    )
     assert inputs_of(prediction)["contention"] == (0.175, "assumed")
 
 
@@ -108,7 +110,9 @@ def test_a_micro_batch_keeps_its_length_on_all_stages():
 
 
 def test_only_the_three_largest_warnings_are_printed(tmp_path):
-    prediction = predict(write_job(tmp_path, steps=2, sparse=True), params={"size": "4 GB"}, workers=8)
+    prediction = predict(
+        write_job(tmp_path, steps=2, sparse=True), params={"size": "4 GB"}, workers=8
+    )
     diagnostics = prediction.to_dict()["diagnostics"]
     assert str(prediction).count("warning[") == 3 < len(diagnostics)
     assert diagnostics[0]["code"] == "W0803"  # The assumed network takes nearly all of the step.

@@ -12,7 +12,7 @@ from pathlib import Path
 import numpy as np
 
 import spn
-from tests.validation import public_models, published, recordings
+from tests.validation import gpu, public_models, published, recordings
 from tests.validation.recordings import cluster_series
 
 HERE = Path(__file__).parent
@@ -133,6 +133,11 @@ def replay():
 
 
 SECTIONS = {f.__name__: f for f in (accuracy, mean_value_analysis, contention, order, replay)}
+SECTIONS["gpu"] = lambda: table(*gpu.tabulate(gpu.score_pairs(), ["mean + ring", "median + ring"]))
+SECTIONS["pipelines"] = lambda: table(*gpu.tabulate(gpu.score_pipelines(), ["formula"]))
+SECTIONS["collectives"] = lambda: table(
+    *gpu.score_collectives(published.DATA / "nccl_allreduce_gh200.csv")
+)
 SECTIONS["published"] = published.render
 SECTIONS["models"] = public_models.render
 
