@@ -11,7 +11,11 @@ from spn.core.formatting import count
 from spn.core.model import Parameter
 from spn.io.loading import list_own_declarations
 from spn.sgd.cluster import parse_quantity
+<<<<<<< HEAD
 from spn.sgd.configuration import NEGLIGIBLE, Configuration, is_traced_bucket
+=======
+from spn.sgd.configuration import NEGLIGIBLE, Configuration
+>>>>>>> next
 from spn.sgd.inputs import Inputs
 from spn.sgd.network import Origin
 from spn.sgd.prediction import Assumption, format_quantity, format_time
@@ -41,6 +45,11 @@ def list_assumptions(
     """Yield the inputs of the models with their origins. ``fitted`` maps names to remarks."""
     job = inputs.job
     origins = _find_origins(inputs, configurations)
+    if job and job.frozen and "weights" not in inputs.params:
+        is_recorded = "frozen_bytes" in job.recording.sizes
+        origins["weights"] = "measured" if is_recorded else "estimated", "with frozen parameters"
+    for name in origins.keys() & {"size", "per_node", "bandwidth"} if inputs.tensor > 1 else ():
+        origins[name] = origins[name][0], "for one device of each tensor-parallel group"
     origins |= {name: ("fitted", note) for name, note in fitted.items()}
     noted = [name for name, (_, note) in origins.items() if note]
     listed = {}
@@ -62,10 +71,20 @@ def list_assumptions(
             job, configurations[0].mechanism if is_fitted_log else job.mechanism
         )
         _restore_traced_values(job, configurations, listed)
+<<<<<<< HEAD
         if is_traced_bucket(job, inputs.params):
             given = inputs.params["bucket"]
             bucket = parse_quantity(given, "bucket", "bytes")
             listed["bucket"] = Assumption("bucket", bucket, str(given), "given", "as traced")
+=======
+        # The model holds a group's share of these.
+        for name in listed.keys() & inputs.params.keys() & {"per_node", "bandwidth"}:
+            if inputs.tensor > 1:
+                value = parse_quantity(inputs.params[name], name, parameters[name].kind)
+                listed[name] = Assumption(
+                    name, value, format_quantity(value, parameters[name].dimension), "given"
+                )
+>>>>>>> next
     yield from listed.values()
     if job:
         yield from _structural_assumptions(inputs, job, configurations)
@@ -93,16 +112,7 @@ def _find_origins(inputs: Inputs, configurations: Sequence[Configuration]) -> di
             origins["spread"] = "assumed", "coefficient of variation of compute"
     origins["sharing"] = "assumed", ""
     origins["backend"] = "assumed", "gloo for a trace without a GPU"
-    for name in inputs.cluster.list_rates():
-        level = inputs.cluster.node if name.startswith("local_") else inputs.cluster.network
-        if level and (inputs.per_node > 1 or not name.startswith("local_")):
-            origins[name] = level.origin, level.source
-    if inputs.cluster.per_node > 1:
-        origins["per_node"] = "given" if inputs.cluster.name else "measured", ""
-    if any("network" in c.tables for c in configurations):
-        for prefix, level in inputs.cluster.levels.items():
-            if level.curve and f"{prefix}delay" in origins:
-                origins[f"{prefix}delay"] = level.origin, "collectives follow the measured curve"
+    origins |= _describe_cluster(inputs)
     if inputs.cluster.contention is not None:
         origins["contention"] = "given", inputs.cluster.name
     elif any(c.values.get("contention") for c in configurations):
@@ -111,6 +121,21 @@ def _find_origins(inputs: Inputs, configurations: Sequence[Configuration]) -> di
             origins["contention"] = "measured", "compute lost per overlap"
     for name in inputs.params:
         origins[name] = "given", "taken as the payload rate" if name == "bandwidth" else ""
+    return origins
+
+
+def _describe_cluster(inputs: Inputs) -> dict[str, tuple[Origin, str]]:
+    cluster = inputs.cluster
+    origins: dict[str, tuple[Origin, str]] = {}
+    if cluster.per_node > 1:
+        origins["per_node"] = "given" if cluster.name else "measured", ""
+    for prefix, level in cluster.levels.items():
+        if prefix and inputs.per_node == 1:
+            continue
+        origins[f"{prefix}bandwidth"] = level.origin, level.source
+        if level.latency is not None:
+            note = "collectives follow the measured curve" if level.curve else level.source
+            origins[f"{prefix}delay"] = level.origin, note
     return origins
 
 
@@ -139,7 +164,7 @@ def _remove_overlap(listed: dict[str, Assumption]) -> None:
 
 def _describe_mechanism(job: Profile, mechanism: str) -> Assumption:
     origin: Origin = "measured" if job.schedule or job.workers > 1 else "assumed"
-    note = f"of the trace, with {count(job.logged_workers or job.workers, 'worker')}"
+    note = f"of the trace, with {count(job.logged_workers or job.layout.devices, 'worker')}"
     return Assumption("mechanism", mechanism, mechanism, origin, note)
 
 
@@ -153,6 +178,11 @@ def _restore_traced_values(
         traced = float(np.mean([step.update + step.server_update for step in job.steps]))
         note = "on a traced worker; sharding divides it"
         listed["update"] = Assumption("update", traced, format_time(traced), "measured", note)
+    for values in (c.values for c in configurations if "edges" in c.values):
+        order = str(values["order"])
+        compute = parse_quantity(values["compute"], "compute", "time")
+        listed["order"] = replace(listed["order"], value=order, text=order)
+        listed["compute"] = replace(listed["compute"], value=compute, text=format_time(compute))
     if "size" in measured and job.size is None:
         listed["size"] = Assumption("size", "unknown", "unknown", "assumed", "not recorded")
 
@@ -170,6 +200,9 @@ def _list_unusual(parameters: Mapping[str, Parameter]) -> list[str]:
 def _structural_assumptions(
     inputs: Inputs, job: Profile, configurations: Sequence[Configuration]
 ) -> Iterator[Assumption]:
+    if job.layout.devices > max(job.layout.data, job.layout.shard) or job.layout.expert > 1:
+        note = "compute includes the tensor-parallel collectives" if inputs.tensor > 1 else ""
+        yield Assumption("layout", str(job.layout), str(job.layout), "measured", note)
     if job.schedule and any("collectives" in c.tables for c in configurations):
         n, overhead = len(job.schedule.patterns), job.overheads.sum() / job.schedule.period
         yield Assumption(
@@ -201,9 +234,17 @@ def _structural_assumptions(
         yield Assumption(
             "tensor sizes", "equal", "equal", "assumed", "record with record_shapes=True"
         )
+    if job.graph and any("edges" in c.values for c in configurations):
+        n = job.graph.times.shape[1]
+        note = f"in parallel branches; the layers are {', '.join(job.graph.tensors)}"
+        yield Assumption("operations", n, str(n), "measured", note)
     tensors = len(job.steps[0].gradient_sizes)
     layers = min(
-        (len(c.tables["layers"]["forward_time"]) for c in configurations if "layers" in c.tables),
+        (
+            len(c.tables["layers"]["parameter_bytes"])
+            for c in configurations
+            if "layers" in c.tables
+        ),
         default=tensors,
     )
     if layers < tensors:

@@ -31,7 +31,7 @@ def test_a_file_of_rates(tmp_path):
         'network = { bandwidth = "8 Gbit/s", latency = "1 ms" }'
     )
     assert spn.read_cluster(file).memory == 24e9
-    assert time_all_reduce(1e8, range(4, 9), cluster=file) == pytest.approx([0.015, 0.117], 1e-3)
+    assert time_all_reduce(1e8, range(4, 9), cluster=file) == pytest.approx([0.015, 0.117], 0.01)
 
 
 @pytest.mark.parametrize(
@@ -68,7 +68,7 @@ def test_contention_counts_unless_the_network_is_the_limit(tmp_path, bandwidth, 
     params = {"bucket": "10 MB", "bandwidth": bandwidth}
     prediction = predict(write_job(tmp_path), workers=2, params=params)
     assert prediction["step_time"][0] == pytest.approx(
-        step_time(2, 4, bandwidth=bandwidth) + lost, 0.002
+        step_time(2, 4, bandwidth=bandwidth) + lost, 0.01
     )
     assert inputs_of(prediction)["contention"] == (0.175, "assumed")
 

@@ -10,7 +10,7 @@ from spn.core.errors import DataError, make_error
 from spn.sgd.profile import PIPELINES, Profile, select_training, select_typical
 from spn.sgd.timeline import Step, merge_gradients
 from spn.traces.classify import GRADIENT
-from spn.traces.records import Trace
+from spn.traces.records import INPUT_GRADIENTS, ZERO_DURATION, Trace
 
 
 def check_one_model(trace: Trace, job: Profile) -> None:
@@ -27,6 +27,10 @@ def check_one_model(trace: Trace, job: Profile) -> None:
 def check_recording(trace: Trace, job: Profile, has_timeline: bool) -> list[str]:
     """Return warnings about what the trace may misrepresent."""
     warnings = trace.warnings()
+    if (
+        job.mechanism in PIPELINES
+    ):  # A stage computes the gradient of its input for the previous one.
+        warnings = [w for w in warnings if not w.startswith((INPUT_GRADIENTS, ZERO_DURATION))]
     timed = {
         *np.unique(trace.part[trace.timed()]).tolist(),
         *trace.mark_part[trace.mark_duration_ns > 0].tolist(),
@@ -42,6 +46,16 @@ def check_recording(trace: Trace, job: Profile, has_timeline: bool) -> list[str]
         warnings.append(
             "no optimizer call was recorded, so gradients are taken to be exchanged in every "
             "profiler step: if they are accumulated for longer, set -p accumulation=N"
+        )
+    elif (
+        has_gradients
+        and job.layout.replicas > job.layout.shard == 1
+        and job.schedule
+        and not any(s.update for s in job.steps)
+    ):
+        warnings.append(
+            "no step runs the optimizer, so its time and any sharding are unknown: record later steps, "
+            f"or give -p update=TIME, and --layout shard={job.workers} if it is sharded"
         )
     if select_typical(job.steps)[0].early_updates:
         warnings.append(
