@@ -11,11 +11,7 @@ from spn.core.formatting import count
 from spn.core.model import Parameter
 from spn.io.loading import list_own_declarations
 from spn.sgd.cluster import parse_quantity
-<<<<<<< HEAD
 from spn.sgd.configuration import NEGLIGIBLE, Configuration, is_traced_bucket
-=======
-from spn.sgd.configuration import NEGLIGIBLE, Configuration
->>>>>>> next
 from spn.sgd.inputs import Inputs
 from spn.sgd.network import Origin
 from spn.sgd.prediction import Assumption, format_quantity, format_time
@@ -71,12 +67,10 @@ def list_assumptions(
             job, configurations[0].mechanism if is_fitted_log else job.mechanism
         )
         _restore_traced_values(job, configurations, listed)
-<<<<<<< HEAD
         if is_traced_bucket(job, inputs.params):
             given = inputs.params["bucket"]
             bucket = parse_quantity(given, "bucket", "bytes")
             listed["bucket"] = Assumption("bucket", bucket, str(given), "given", "as traced")
-=======
         # The model holds a group's share of these.
         for name in listed.keys() & inputs.params.keys() & {"per_node", "bandwidth"}:
             if inputs.tensor > 1:
@@ -84,7 +78,6 @@ def list_assumptions(
                 listed[name] = Assumption(
                     name, value, format_quantity(value, parameters[name].dimension), "given"
                 )
->>>>>>> next
     yield from listed.values()
     if job:
         yield from _structural_assumptions(inputs, job, configurations)
