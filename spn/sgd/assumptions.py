@@ -11,7 +11,7 @@ from spn.core.formatting import count
 from spn.core.model import Parameter
 from spn.io.loading import list_own_declarations
 from spn.sgd.cluster import parse_quantity
-from spn.sgd.configuration import NEGLIGIBLE, Configuration
+from spn.sgd.configuration import NEGLIGIBLE, Configuration, is_traced_bucket
 from spn.sgd.inputs import Inputs
 from spn.sgd.network import Origin
 from spn.sgd.prediction import Assumption, format_quantity, format_time
@@ -67,6 +67,10 @@ def list_assumptions(
             job, configurations[0].mechanism if is_fitted_log else job.mechanism
         )
         _restore_traced_values(job, configurations, listed)
+        if is_traced_bucket(job, inputs.params):
+            given = inputs.params["bucket"]
+            bucket = parse_quantity(given, "bucket", "bytes")
+            listed["bucket"] = Assumption("bucket", bucket, str(given), "given", "as traced")
         # The model holds a group's share of these.
         for name in listed.keys() & inputs.params.keys() & {"per_node", "bandwidth"}:
             if inputs.tensor > 1:
@@ -101,12 +105,7 @@ def _find_origins(inputs: Inputs, configurations: Sequence[Configuration]) -> di
             origins["spread"] = "assumed", "coefficient of variation of compute"
     origins["sharing"] = "assumed", ""
     origins["backend"] = "assumed", "gloo for a trace without a GPU"
-    for name in inputs.cluster.list_rates():
-        level = inputs.cluster.node if name.startswith("local_") else inputs.cluster.network
-        if level and (inputs.per_node > 1 or not name.startswith("local_")):
-            origins[name] = level.origin, level.source
-    if inputs.cluster.per_node > 1:
-        origins["per_node"] = "given" if inputs.cluster.name else "measured", ""
+    origins |= _describe_cluster(inputs)
     if inputs.cluster.contention is not None:
         origins["contention"] = "given", inputs.cluster.name
     elif any(c.values.get("contention") for c in configurations):
@@ -115,6 +114,21 @@ def _find_origins(inputs: Inputs, configurations: Sequence[Configuration]) -> di
             origins["contention"] = "measured", "compute lost per overlap"
     for name in inputs.params:
         origins[name] = "given", "taken as the payload rate" if name == "bandwidth" else ""
+    return origins
+
+
+def _describe_cluster(inputs: Inputs) -> dict[str, tuple[Origin, str]]:
+    cluster = inputs.cluster
+    origins: dict[str, tuple[Origin, str]] = {}
+    if cluster.per_node > 1:
+        origins["per_node"] = "given" if cluster.name else "measured", ""
+    for prefix, level in cluster.levels.items():
+        if prefix and inputs.per_node == 1:
+            continue
+        origins[f"{prefix}bandwidth"] = level.origin, level.source
+        if level.latency is not None:
+            note = "collectives follow the measured curve" if level.curve else level.source
+            origins[f"{prefix}delay"] = level.origin, note
     return origins
 
 

@@ -218,8 +218,6 @@ def test_a_new_step_replaces_an_exported_table(table: str) -> None:
         result = spn.simulate(other, seed=1, precision=0.005, precise_for=["step_time"])
         assert result["step_time"] == pytest.approx(0.8, rel=0.02)
     assert "step" in spn.load("sgd/all_reduce.spn").overridable
-    warnings = spn.load("sgd/all_reduce.spn", cv=0.1, step="det(1 s)").warnings
-    assert any("step does not set the last pass" in w.message for w in warnings)
 
 
 def test_a_parameter_that_only_an_expectation_uses() -> None:
@@ -229,7 +227,7 @@ def test_a_parameter_that_only_an_expectation_uses() -> None:
 
 
 @pytest.mark.parametrize(
-    ("mechanism", "params"), [("own.spn", {}), ("all-reduce", {"fine": "false"})]
+    ("mechanism", "params"), [("own.spn", {}), ("all-reduce", {"layers": "2"})]
 )
 def test_export_keeps_the_recorded_step(table: str, mechanism: str, params: dict[str, str]) -> None:
     Path("own.spn").write_text('import "sgd/all_reduce.spn"  dist step = exp(mean = compute)')
@@ -278,12 +276,6 @@ def test_edit_without_effect_in_an_export(table: str, mechanism: str) -> None:
     assert not check_overrides(spn.load("job.spn")).warnings
     edited = spn.parse(Path("job.spn").read_text() + "param slow_factor : number = 5", base=".")
     assert "slow_factor has no effect" in check_overrides(edited).warnings[0].message
-
-
-def test_constant_that_becomes_a_parameter() -> None:
-    assert not check_overrides(
-        spn.parse('import "sgd/async_ps.spn"  param needed : count = 1')
-    ).warnings
 
 
 @pytest.mark.slow

@@ -11,6 +11,7 @@ import numpy as np
 
 from spn.core.errors import DataError, make_error
 from spn.core.formatting import count
+from spn.sgd.caveat import Caveat
 from spn.sgd.profile import RECORDED_SIZES, Profile, Recording
 from spn.sgd.schedule import find_schedule
 from spn.sgd.timeline import NS, Step
@@ -120,9 +121,12 @@ def _warn_overhead(job: Profile, trace: Trace) -> Iterator[str]:
         return  # A busy device hides a slow host.
     options = [name for name in ("with_stack", "profile_memory") if trace.parts[0].about.get(name)]
     cost = DETAILED_OPERATOR_COST if options else OPERATOR_COST
-    if cost * len(starts) > MAX_OVERHEAD * np.ptp(starts) * NS:
+    effect = min(1.0, cost * len(starts) / max(np.ptp(starts) * NS, NS))
+    if effect > MAX_OVERHEAD:
         causes = ", ".join(["many short operators", *options])
-        yield (
+        yield Caveat(
             f"the profiler probably slowed this job ({causes}): give the time of a step without "
-            "the profiler as --step-time, or use spn record"
+            "the profiler as --step-time, or use spn record",
+            "W0801",
+            effect,
         )

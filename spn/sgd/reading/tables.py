@@ -8,6 +8,7 @@ import numpy as np
 
 from spn.core.errors import DataError, make_error
 from spn.core.formatting import count, join_names
+from spn.sgd.caveat import Caveat
 from spn.sgd.slow_steps import find_level_change, is_smoothed
 from spn.sgd.timeline import NS, Step
 from spn.traces.readers.table_roles import GROUP_RATIO
@@ -68,11 +69,12 @@ def check_level(times: Ints, numbers: Ints) -> list[str]:
         return []
     before, after = (np.median(part) * NS for part in np.split(times, [start]))
     start += len(numbers) - len(times)
-    return [
+    message = (
         f"the step time changes from about {before:.3g} s to {after:.3g} s at step "
         f"{numbers[start]}, which the model mistakes for random variation: keep only the later "
         f"steps with --warmup {start}, or give a recording of one steady phase"
-    ]
+    )
+    return [Caveat(message, "W0801", abs(after - before) / max(before, after))]
 
 
 def _find_offset(run: Run, first: Run) -> int:
