@@ -314,6 +314,11 @@ class Override:
     def _affects_default_size(self) -> bool:
         """Return whether the parameter matters while all counts are close to their defaults."""
         counts = {p.name for p in self.model.parameters if p.kind == "count"} & {*self.settings}
+        if counts == {self.name} and self.model.net.folded:  # Its default may give a larger net.
+            larger = {p.name: p.value + 1 for p in self.model.parameters if p.name == self.name}
+            return count_nodes(self.build({**self.settings, **larger}).net) != count_nodes(
+                self.model.net
+            )
         if counts <= {self.name}:  # Nothing smaller can be built, or the plain test is small.
             return False
         settings = {n: v for n, v in self.settings.items() if n not in counts}

@@ -17,6 +17,8 @@ from itertools import repeat
 from operator import attrgetter, is_
 from typing import Any
 
+import numpy as np
+
 from spn.core.distributions.joint import ColumnValues
 from spn.core.model import Model, get_folded
 from spn.core.net.model import Net, cached_by_net, immediate_transitions, timed_transitions
@@ -122,6 +124,8 @@ def _number(value: object) -> str:
     """Serialise a member of an enumeration, a float exactly, or an array as a tuple."""
     if isinstance(value, Enum):
         return str(value.value)
+    if isinstance(value, np.ndarray) and value.size > MAX_TEXT:
+        return f"{value.shape}{hashlib.sha256(value.astype('<f8').tobytes()).hexdigest()}"
     listed = getattr(value, "tolist", None)
     if listed is not None and not isinstance(value, float):
         return canonical(tuple(listed()) if isinstance(listed(), list) else listed())

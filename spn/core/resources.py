@@ -10,7 +10,7 @@ import re
 import stat
 import tempfile
 from contextlib import suppress
-from functools import cache
+from functools import cache, lru_cache
 from pathlib import Path
 
 from spn.core.errors import DataError, make_error
@@ -35,6 +35,7 @@ def folder(name: str) -> Path:
     )
 
 
+@lru_cache(maxsize=256)
 def is_bundled(source: Source) -> bool:
     """Return whether a file belongs to the models of this installation."""
     return Path(source.name).is_relative_to(folder("models"))

@@ -53,7 +53,6 @@ from spn.core.resources import is_bundled
 from spn.core.source import Span
 from spn.lang import ast
 from spn.lang.check import display_unit
-from spn.lang.constants import define_constants
 from spn.lang.distributions import Distributions, Resolver
 from spn.lang.evaluate import Frame, ModelTooLargeError
 from spn.lang.expand import Element, ExpandedArc, Expander, Wiring
@@ -65,7 +64,7 @@ from spn.lang.scope import EvaluationError, Kind, Report
 from spn.lang.studies import SweepEvaluator, check_query
 from spn.lang.template import Template
 from spn.lang.unused import warn_isolated
-from spn.structural.lint import SourceHints, lint_net
+from spn.structural.lint import SourceHints, check_dead_nodes, lint_net
 
 MAX_TOKENS = 2**53
 MAX_NODES = 200_000  # per measure, after inlining other measures
@@ -84,9 +83,10 @@ class Instantiation:
         self.resolver = resolver
         self.data: dict[int, Any] = {}  # read from files
         report = Report(list(template.errors))
+        *libraries, own = template.constants
         try:
-            self.homes = {id(x): define_constants(x, {}, report)[0] for x in template.libraries}
-            self.frame, self.parameters = define_constants(template.home, self.given, report)
+            self.homes = {id(x.home): x.evaluate({}, report)[0] for x in libraries}
+            self.frame, self.parameters = own.evaluate(self.given, report)
         except (EvaluationError, ModelTooLargeError):
             raise ModelError(*report.errors) from None
         self.homes[id(template.home)] = self.frame
@@ -507,13 +507,13 @@ class Builder:
             transitions = tuple(map_expressions(t, assume_equal_markings) for t in net.transitions)
             net = replace(net, transitions=transitions)
             varying = varying | {p.name for p in net.places if p.initial}
-        # Default servers are costly to check, and the tests do that for the bundled models.
-        bundled = {t.name for t in net.transitions if t.span and is_bundled(t.span.source)}
-        hints = SourceHints(servers=self.explicit_servers | bundled, varying=varying)
+        # The tests examine the bundled models. Only a deadlock can result from their parameters.
+        lint = check_dead_nodes if net.folding and is_bundled(self.file.source) else lint_net
+        hints = SourceHints(servers=self.explicit_servers, varying=varying)
         found = (
             *warn_isolated(self.file, net),
             *self.source.template.warnings,
-            *lint_net(net, hints),
+            *lint(net, hints),
             *self.distributions.warnings,
         )
         return tuple(deduplicate(found))

@@ -5,8 +5,7 @@ from __future__ import annotations
 import math
 import re
 from collections import Counter
-from collections.abc import Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Hashable, Mapping, Sequence
 from typing import Any
 
 import numpy as np
@@ -24,45 +23,77 @@ from spn.lang.parameters import bind_parameter, check_value, type_problem
 from spn.lang.replicas import NotSymmetricError, find_distinct, map_members
 from spn.lang.scope import EvaluationError, Module, Report
 
+MAX_KNOWN = 1000  # values that a file remembers
 SHORT_ARRAY = 64  # elements; a parameter up to this length is checked even if it is not used
 
 
-def define_constants(
-    home: Module, given: Mapping[str, Any], report: Report
-) -> tuple[Frame, list[Parameter]]:
-    """Evaluate the valid ``param``, ``let`` and ``require`` statements of a file.
+class Constants:
+    """The valid ``param``, ``let`` and ``require`` statements of a file.
 
-    Returns the frame of its top level, and its scalar parameters. A failed requirement raises
-    EvaluationError, since later errors would follow from it.
+    A value is reused as long as its inputs stay the same. In a sweep over the bandwidth, the sizes
+    of the buckets are computed once.
     """
-    evaluator = Evaluator(report)
-    frame = Frame(home.scope, {})
-    parameters: list[Parameter] = []
-    for s in home.valid:
-        if isinstance(s, ast.Require):
-            _check_requirement(s, parameters, frame, evaluator)
-        if not isinstance(s, ast.Param):
-            continue
-        name = s.name.text
-        with suppress(EvaluationError):
-            if s.index or s.derived:
-                frame.values[name] = define_constant(s, given.get(name), frame, evaluator)
-            else:
-                parameters.append(
-                    bind_parameter(
-                        s,
-                        given.get(name),
-                        lambda x, what: evaluator.number(x, frame, what),
-                        report,
-                        home.scope.unitless,
-                    )
-                )
-                frame.values[name] = to_scalar(parameters[-1].value)
-    return frame, parameters
+
+    def __init__(self, home: Module) -> None:
+        self.home = home
+        statements = (s for s in home.valid if isinstance(s, ast.Param | ast.Require))
+        self._inputs = [(s, _list_inputs(s)) for s in statements]
+        self._known: dict[Hashable, object] = {}
+
+    def evaluate(self, given: Mapping[str, Any], report: Report) -> tuple[Frame, list[Parameter]]:
+        """Return the frame of the file's top level, and its scalar parameters.
+
+        A failed requirement raises EvaluationError, since later errors would follow from it.
+        """
+        if len(self._known) > MAX_KNOWN:
+            self._known = {}
+        known = self._known
+        evaluator = Evaluator(report)
+        frame = Frame(self.home.scope, {})
+        parameters: list[Parameter] = []
+        for s, inputs in self._inputs:
+            if isinstance(s, ast.Require):
+                _check_requirement(s, parameters, frame, evaluator)
+                continue
+            name = s.name.text
+            key = id(s), *map(_identify, (given.get(name), *map(frame.values.get, inputs)))
+            try:
+                if (value := known.get(key)) is None:
+                    value = known[key] = define_constant(s, given.get(name), frame, evaluator)
+            except EvaluationError:
+                continue
+            if isinstance(value, Parameter):
+                parameters.append(value)
+                value = to_scalar(value.value)
+            frame.values[name] = value
+        return frame, parameters
+
+
+def _list_inputs(s: ast.Statement) -> set[str]:
+    """Return the names of the values and functions in a statement."""
+    nodes = (node for root in ast.expressions(s) for node in ast.walk(root))
+    names = (node.function if isinstance(node, ast.Call) else node for node in nodes)
+    return {n.path[0].text if n.path else n.text for n in names if isinstance(n, ast.Name)}
+
+
+def _identify(value: object) -> Hashable:
+    if value is None or type(value) in (int, Array, UserFunction):
+        return value
+    if isinstance(value, np.ndarray):
+        return value.shape, value.tobytes()
+    return type(value), repr(value)
 
 
 def define_constant(s: ast.Param, given: Any, frame: Frame, evaluator: Evaluator) -> object:
-    """Return the value of a ``let``, an Array or a UserFunction."""
+    """Return a Parameter, the value of a ``let``, an Array or a UserFunction."""
+    if not (s.index or s.derived):
+        return bind_parameter(
+            s,
+            given,
+            lambda x, what: evaluator.number(x, frame, what),
+            evaluator.report,
+            frame.scope.unitless,
+        )
     if s.default is None and given is None:
         evaluator.report.error("E0411", f"{quoted(s.name.text)} needs a value", s.name.span)
         raise EvaluationError
@@ -110,7 +141,7 @@ def _check(value: Value, s: ast.Param, node: ast.Expr, frame: Frame, evaluator: 
 
 def check_type(value: Value, type_: ast.Expr, node: ast.Expr, name: str, owner: str = "") -> None:
     """Raise InvalidValueError if an argument or result `name` does not have its declared type."""
-    kind = "".join(type_.span.text.split())
+    kind = type_.text if type(type_) is ast.Name else "".join(type_.span.text.split())
     for member in find_distinct(value)[0] if type(value) is np.ndarray else [value]:
         if problem := type_problem(member, kind):
             what = " of ".join(map(quoted, filter(None, (name, owner))))
@@ -123,7 +154,7 @@ class UserFunction:
     def __init__(self, statement: ast.Param, home: Frame) -> None:
         self.statement = statement
         self.home = home
-        self._results: dict[tuple[Scalar | None, ...], Scalar] = {}
+        self._results: dict[Hashable, Scalar] = {}
         self._arguments: dict[int, list[ast.Expr | None]] = {}  # of each call, by position
 
     def call(self, call: ast.Call, caller: Frame, evaluator: Evaluator) -> Value:
@@ -135,9 +166,12 @@ class UserFunction:
         given = tuple([evaluator.evaluate(node, caller) if node else None for node in nodes])
         if np.ndarray in map(type, given):
             return self._apply(nodes, given, caller, evaluator)
-        if (result := self._results.get(given)) is None:
+        key = tuple(
+            [(type(x), x and x.as_integer_ratio()) for x in given]
+        )  # Fractions hash slowly.
+        if (result := self._results.get(key)) is None:
             result = self._apply(nodes, given, self.home, evaluator)
-            result = self._results[given] = evaluator.settle(result, call.span, caller)
+            result = self._results[key] = evaluator.settle(result, call.span, caller)
         return result
 
     def _apply(

@@ -9,6 +9,7 @@ from spn.core.errors import SpnError
 from spn.core.source import Source
 from spn.lang import ast
 from spn.lang.compose import Composition, sort_components
+from spn.lang.constants import Constants
 from spn.lang.include import Reader, resolve_includes
 from spn.lang.infer import Type
 from spn.lang.libraries import Libraries, transitive_imports
@@ -29,6 +30,8 @@ class Template:
         The statements, with those of included files and with the overrides given as text.
     home, libraries : Module
         The file's declarations, and those of the files that it imports under a name.
+    constants : list of Constants
+        Those of the libraries, and last those of the file.
     types : dict
         The type of each parameter and measure.
     errors, warnings : list of Diagnostic
@@ -46,6 +49,7 @@ class Template:
         for library in self.libraries:
             _check(library, report, is_library=True)
         self.types = _check(self.home, report, is_library=False)
+        self.constants = [Constants(module) for module in (*self.libraries, self.home)]
         self.errors = report.errors
         self.warnings = [] if self.errors else list(warn_unused(self.file, self.home.scope))
         self.candidates = list_candidates(self.home.valid)

@@ -50,7 +50,6 @@ from spn.sgd.workload import (
 from spn.simulation.options import require
 
 MAX_LAYERS = 32
-MAX_CACHED_WORKERS = 64
 MAX_PIPELINE_LAYERS = 128
 COARSE_LAYERS = 12
 MAX_SERVER_LAYERS = 8
@@ -213,7 +212,7 @@ def _format_examples(phases: Phases) -> str:
 
 
 def _load_model(file: Path, /, **params: Setting) -> Model:
-    """Build a model. A prediction needs the same one several times, so small ones are kept."""
+    """Build a model. A prediction needs the same one several times, so the last few are kept."""
     # Text in quotes names a data file, which may change like a user's model.
     is_plain = all(
         isinstance(x, Hashable)
@@ -221,8 +220,7 @@ def _load_model(file: Path, /, **params: Setting) -> Model:
         and not isinstance(x, FileSetting)
         for x in params.values()
     )
-    is_small = int(str(params.get("workers", 1))) <= MAX_CACHED_WORKERS
-    if is_plain and is_small and file.is_relative_to(folder("models")):
+    if is_plain and file.is_relative_to(folder("models")):
         return _load_cached(file, **params)
     return load(file, params=params)
 
@@ -269,7 +267,9 @@ def _find_misaligned(
         coarse = configure(replace(inputs, coarse=True), mechanism, workers)
         probe = f'import "{coarse.file.resolve().as_posix()}"\ntimed `<probe>` : -> ~ {name}'
         model = parse(probe, params=coarse.params)
-        (timed,) = (t for t in timed_transitions(model.net) if t.name == "<probe>")
+        (timed,) = (
+            t for t in timed_transitions(model.net.folded or model.net) if t.name == "<probe>"
+        )
         mean = timed.distribution.mean()
         (declared_mean,) = (float(p.value) for p in model.parameters if p.name == parameter)
         if math.isfinite(mean) and not math.isclose(mean, declared_mean, rel_tol=1e-3):

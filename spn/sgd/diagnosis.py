@@ -34,6 +34,7 @@ from spn.sgd.prediction import Breakdown, Change, Prediction, format_quantity
 from spn.sgd.profile import PIPELINES, Profile
 from spn.sgd.variation import list_loader_waits
 from spn.sgd.workload import has_other_traffic
+from spn.simulation.estimators.base import PRECISION, Estimates
 from spn.simulation.timeline import record_activities, step_transitions
 
 Simulate = Callable[[Sequence[Plan]], list[Result | None]]  # None if invalid
@@ -51,6 +52,7 @@ MAX_CHANGES = 4
 SAMPLED_STEPS = 2000
 MAX_SAMPLE_FIRINGS = 2_000_000
 MAX_UNFOLDED = 256
+MAX_SHARDED_WORKERS = 64  # With several servers, each worker has links of its own to simulate.
 
 
 def parameter_values(result: Result) -> dict[str, float]:
@@ -71,18 +73,21 @@ def explain_prediction(
     """Add where the time goes with the most workers, and which changes would help."""
     longest = max(result.details.get("firings", 0) for result in results.values())
     max_firings = ADVICE_EFFORT * max(MAX_TRIAL_FIRINGS, longest)
-    simulate = partial(try_plans, inputs, context=context, max_firings=max_firings)
     predicted = dict(
         zip(results, (row.result for row in prediction.rows if row.result), strict=True)
     )
     last = {plan.mechanism: plan for plan in results}.values()
+    precision = context.options.get("precision") or PRECISION
+    until = partial(_is_resolved, [results[plan]["steps"] for plan in last], precision)
+    trial_context = replace(context, options={"until": until, **context.options})
+    simulate = partial(try_plans, inputs, context=trial_context, max_firings=max_firings)
     cases = {p: predicted[p] for p in last if not math.isnan(predicted[p]["efficiency"])}
     try:
         with budget.limit(None):  # turns the deadline into an error here
             prediction = replace(
                 prediction, breakdowns=break_down(inputs, cases, simulate, context)
             )
-            trials = _try_changes(inputs, prediction.focus, results, simulate)
+            trials = _try_changes(inputs, prediction, results, simulate)
             changes, unconverged = select_changes(trials)
     except budget.TimeLimitError:
         return replace(
@@ -96,10 +101,18 @@ def explain_prediction(
     return replace(prediction, changes=changes, notes=notes)
 
 
+def _is_resolved(baselines: Sequence[float], precision: float, estimates: Estimates) -> bool:
+    """Return whether a trial is precise enough. A large change needs to be known only to a tenth."""
+    steps = estimates["steps"]
+    change = min(abs(steps.value - baseline) for baseline in baselines)
+    return (steps.error or 0.0) <= max(precision * steps.value, min(change, steps.value / 2) / 10)
+
+
 def _try_changes(
-    inputs: Inputs, focus: Configuration, results: Mapping[Plan, Result], simulate: Simulate
+    inputs: Inputs, prediction: Prediction, results: Mapping[Plan, Result], simulate: Simulate
 ) -> Iterator[Trial]:
     job = inputs.job
+    focus = prediction.focus
     known = {plan.mechanism: r for plan, r in results.items() if plan.workers == focus.workers}
     result = known[focus.mechanism]
     traits = find_mechanism(focus.mechanism).traits
@@ -109,6 +122,11 @@ def _try_changes(
     values = parameter_values(result)
     if job and "bucket" in job.settings and Trait.BUCKETS in traits:
         values.setdefault("bucket", job.settings["bucket"])
+    parts = next((b.parts for b in prediction.breakdowns if b.mechanism == focus.mechanism), {})
+    if parts and parts["network"] + parts["waiting"] < MIN_GAIN * sum(parts.values()):
+        values = {"loading": values.get("loading", 0)}  # All other changes shorten those two parts.
+    if Trait.SERVER in traits and focus.workers > MAX_SHARDED_WORKERS:
+        values.pop("shards", None)
     yield from try_parameters(inputs, focus, values, result, simulate)
     yield from try_mechanisms(inputs, focus, known, simulate)
 

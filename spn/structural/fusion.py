@@ -18,11 +18,11 @@ from dataclasses import replace
 from fractions import Fraction
 
 import numpy as np
-from spn.core.net.model import cached_by_net
-from spn.core.distributions.phases import interpolate_quantiles
+
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.families import Empirical, Scaled
 from spn.core.distributions.joint import Column, SharedDraw, columns_of
+from spn.core.distributions.phases import interpolate_quantiles
 from spn.core.expr.evaluate import fold
 from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import (
@@ -52,6 +52,7 @@ from spn.core.net.model import (
     Net,
     Timed,
     Transition,
+    cached_by_net,
     immediate_transitions,
 )
 

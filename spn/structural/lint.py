@@ -59,7 +59,7 @@ class SourceHints:
 
 def lint_net(net: Net, hints: SourceHints) -> Iterator[Diagnostic]:
     """Yield warnings W0301 to W0310, with source locations."""
-    yield from _check_dead_nodes(net, hints)
+    yield from check_dead_nodes(net, hints)
     yield from _check_servers(net, hints)
     yield from list(_check_joint_rows(net)) or _check_overlapping_steps(net)
     yield from _check_skipped_columns(net)
@@ -93,7 +93,7 @@ def _warning(code: str, message: str, span: Span | None, help: str, *notes: str)
 # --- what never happens ---------------------------------------------------------------------------
 
 
-def _check_dead_nodes(net: Net, hints: SourceHints) -> Iterator[Diagnostic]:
+def check_dead_nodes(net: Net, hints: SourceHints) -> Iterator[Diagnostic]:
     """Warn about places that are never marked and transitions that never fire."""
     if is_live_marked_graph(net):
         return

@@ -53,13 +53,18 @@ class Histogram(Distribution):
         sums = np.append(0.0, np.cumsum(self.masses))
         return np.maximum.accumulate(np.where(sums < 0.5, sums, 1 - self._above))
 
+    @cached_property
+    def _moments(self) -> tuple[float, float]:
+        mean = float(self.masses @ (self.edges[1:] + self.edges[:-1]) / 2)
+        low = self.edges[:-1] - mean
+        high = self.edges[1:] - mean
+        return mean, float(self.masses @ (low * low + low * high + high * high) / 3)
+
     def mean(self) -> float:
-        return float(self.masses @ (self.edges[1:] + self.edges[:-1]) / 2)
+        return self._moments[0]
 
     def variance(self) -> float:
-        low = self.edges[:-1] - self.mean()
-        high = self.edges[1:] - self.mean()
-        return float(self.masses @ (low * low + low * high + high * high) / 3)
+        return self._moments[1]
 
     def cdf(self, x: Floats | float) -> Floats:
         return np.asarray(np.interp(x, self.edges, self._below))

@@ -153,8 +153,11 @@ def _scale(distribution: Distribution, factor: Exact) -> Distribution:
 @lru_cache(maxsize=512)
 def _tabulate_part(phases: Phases, start: float, end: float) -> Column:
     values = np.maximum(phases.time_until(end) - phases.time_until(start), 0.0)
-    # The rows stand for ranges of quantiles, so the marginal is continuous and cannot tie.
+    return make_column("", "", tuple(values.tolist()), interpolate_quantiles(values))
+
+
+def interpolate_quantiles(values: Floats) -> Histogram:
+    """Return a continuous distribution for values that stand for equal ranges of quantiles."""
     ordered = np.pad(np.sort(values), 1, mode="edge")
     edges = (ordered[1:] + ordered[:-1]) / 2
-    marginal = Histogram(edges=edges, masses=np.full(QUANTILES, 1 / QUANTILES))
-    return make_column("", "", tuple(values.tolist()), marginal)
+    return Histogram(edges=edges, masses=np.full(len(values), 1 / len(values)))

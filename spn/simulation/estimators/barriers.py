@@ -1,17 +1,23 @@
-"""Barriers, whose rounds make better batches than a fixed number of firings does."""
+"""Rounds of barriers and of large populations, which make better batches than fixed firings do."""
 
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
 
 import numpy as np
 
 from spn.core.compiled import CompiledNet
 from spn.core.net.model import ArcKind, Net, Transition
 from spn.simulation.engines.compiled import CompiledTrajectory
+from spn.simulation.engines.protocol import Counter, Engine, StopReason
+from spn.simulation.record import RunLog
+from spn.simulation.streams import Simulator, Stream
 from spn.structural.incidence import constant
 
 MIN_BARRIER = 8  # tokens; a smaller barrier has rounds that are short compared with a batch
+MIN_POPULATION = 64  # tokens
+MAX_APPROACHES = 100  # steps towards the end of a batch
 MAX_LOGGED_FIRINGS = 5_000_000
 
 
@@ -38,3 +44,50 @@ def count_round_firings(compiled: CompiledNet, barrier: int, firings: int) -> in
     durations = np.diff(log["time"][ends])
     regular = len(lengths) > 1 and np.ptp(lengths) == 0
     return int(lengths[0]) if regular and np.ptp(durations) > 1000 * math.ulp(engine.time) else 0
+
+
+def find_population(net: Net) -> tuple[int, int] | None:
+    """Return the only transition that starts the many jobs of a place, and their number."""
+    place = max(net.places, key=lambda p: p.initial, default=None)
+    if place is None or place.initial < MIN_POPULATION:
+        return None
+    arcs = ((i, a) for i, t in enumerate(net.transitions) for a in t.arcs if a.place == place.name)
+    consumers = [i for i, a in arcs if a.kind is ArcKind.INPUT]
+    return (consumers[0], place.initial) if len(consumers) == 1 else None
+
+
+class WaveStream(Stream):
+    """A run whose batches end when half of a population has started another round.
+
+    Jobs with nearly equal delays stay together for a long time. Batches that cut this wave at
+    varying points would look noisy, or as if they drifted.
+    """
+
+    def __init__(
+        self,
+        simulator: Simulator,
+        number: int,
+        engine: Engine | None = None,
+        track: RunLog | None = None,
+        batch: int = 1,
+    ) -> None:
+        super().__init__(simulator, number, batch, engine, track)
+        population = find_population(simulator.net)
+        assert population is not None
+        self._start, self._jobs = population
+
+    @property
+    def maker(self) -> Callable[[Simulator, int, Engine, RunLog], Stream]:
+        """A factory for streams with the same boundaries."""
+        return WaveStream
+
+    def complete(self, engine: Engine) -> bool:
+        """Advance to the middle of a round, unless the rounds have ceased."""
+        for _ in range(MAX_APPROACHES):
+            started = int(engine.counters()[Counter.FIRINGS, self._start])
+            missing = (self._jobs // 2 - started) % self._jobs
+            if not missing:
+                break
+            if self.simulator.run(engine, missing, math.inf) is StopReason.STILL:
+                return False
+        return True

@@ -27,7 +27,12 @@ from spn.core.net.model import Marking, Net, timed_transitions
 from spn.simulation.control import Control, SimulationStoppedError
 from spn.simulation.engines.protocol import Engine, Floats, StopReason
 from spn.simulation.estimators.activity import Activity
-from spn.simulation.estimators.barriers import count_round_firings, find_barrier
+from spn.simulation.estimators.barriers import (
+    WaveStream,
+    count_round_firings,
+    find_barrier,
+    find_population,
+)
 from spn.simulation.estimators.intervals import (
     UNLIKE,
     Function,
@@ -250,6 +255,8 @@ class Batches:
         size = len(simulator.net.transitions)
         batch = max(FIRST_BATCH, size // GROUPS)
         self._barrier = barrier = find_barrier(simulator.net) if streams is None else None
+        is_free = streams is None and barrier is None
+        self._population = find_population(simulator.net) if is_free else None
         self.count = BATCHES
         # In a large net, a round is about one firing per transition. Finding it now saves runs.
         if batch > FIRST_BATCH and (aligned := self._whole_rounds(batch, PILOT_ROUNDS * size)):
@@ -271,6 +278,8 @@ class Batches:
         factor = min(factors[0], self.simulator.control.max_growth(MIN_GROWTH * firings))
         if factor < MIN_GROWTH:
             return False
+        if self._align_with_waves():
+            return True
         self.count = max(self.count + 1, int(self.count * factor))
         if self.count < BATCHES:  # grouping would drop a large part
             self.count += -self.count % GROUPS
@@ -279,6 +288,23 @@ class Batches:
                 s.merge()
             self.count //= 2
         self._align_with_rounds()
+        return True
+
+    def _align_with_waves(self) -> bool:
+        """Start again with batches of whole rounds, if all runs show the same long-lasting wave."""
+        first = self.streams[0]
+        if self._population is None:
+            return False
+        start, jobs = self._population
+        if first.log.count_firings(start) < GROUPS * jobs:
+            return False
+        self._population = None
+        n = min(len(s.rows) for s in self.streams)
+        durations = np.array([s.rows[n // 2 : n] for s in self.streams])[:, :, 0]
+        if durations.var(axis=0).mean() >= durations.var() / 4:
+            return False
+        self.streams = [WaveStream(self.simulator, k, batch=first.batch) for k in range(STREAMS)]
+        self.count = BATCHES
         return True
 
     def _align_with_rounds(self) -> None:

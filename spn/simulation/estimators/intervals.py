@@ -19,7 +19,15 @@ import numpy as np
 from numpy.typing import NDArray
 
 from spn.core.expr.nodes import ONE, Atom, Binary, BinaryOp, Node, walk
-from spn.core.measure import Ratio, Reward, Throughput, evaluate_measure, quotient, ratio
+from spn.core.measure import (
+    Ratio,
+    Reward,
+    Throughput,
+    Utilisation,
+    evaluate_measure,
+    quotient,
+    ratio,
+)
 from spn.core.net.model import Net
 
 Floats = NDArray[np.float64]
@@ -135,7 +143,7 @@ def measure_function(body: Node, net: Net, rewards: Sequence[Reward]) -> Functio
     ratios = {id(a): indexed(ratio(a, net)) for a in walk(body) if isinstance(a, Atom)}
 
     def merge_sums(node: Node) -> Node:
-        """Make one leaf of a sum of throughputs, which may have a term for each of many workers."""
+        """Make one leaf of a sum of throughputs or utilisations, which may have many terms."""
         if not isinstance(node, Binary):
             return node
         left = merge_sums(node.left)
@@ -144,11 +152,16 @@ def measure_function(body: Node, net: Net, rewards: Sequence[Reward]) -> Functio
             return right
         if (
             node.op is BinaryOp.ADD
-            and isinstance(left, Throughput)
-            and isinstance(right, Throughput)
+            and isinstance(left, Throughput | Utilisation)
+            and isinstance(right, Throughput | Utilisation)
+            and ratios[id(left)][0] == ratios[id(right)][0]
         ):
             total = replace(left)
-            ratios[id(total)] = 1.0, ratios[id(left)][1] + ratios[id(right)][1], None
+            ratios[id(total)] = (
+                ratios[id(left)][0],
+                ratios[id(left)][1] + ratios[id(right)][1],
+                None,
+            )
             return total
         return replace(node, left=left, right=right)
 

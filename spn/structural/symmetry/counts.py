@@ -138,7 +138,7 @@ class Folder:
         self.first = 0
         self.next: dict[int, list[tuple[Fraction | float, int]]] = {}
         self._eliminate_vanishing()
-        if len(self.states) > max(16, 2 * self.n * max(1, len(self.part.places))):
+        if len(self.states) > self._max_states():
             raise NotFoldableError(
                 f"a replica of {group.family} has {len(self.states)} local states, too many to "
                 "be counted"
@@ -146,6 +146,10 @@ class Folder:
         self.names = self._count_names()
         # Replica transition -> its folded copies and their local states.
         self.copies: dict[str, tuple[tuple[str, int], ...]] = {}
+
+    def _max_states(self) -> int:
+        """Return the local states above which counting does not pay."""
+        return max(16, 2 * self.n * max(1, len(self.part.places)))
 
     def _check_isolation(self) -> None:
         own = {name for part in self.group.parts for name in part.links}

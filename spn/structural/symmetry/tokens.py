@@ -11,8 +11,6 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
 
-from spn.core.expr.nodes import constant
-from spn.structural.symmetry.windows import number_rounds
 from spn.core.distributions.joint import columns_of
 from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import (
@@ -23,6 +21,7 @@ from spn.core.expr.nodes import (
     Number,
     Tokens,
     as_node,
+    constant,
     rebuild_expression,
     walk,
 )
@@ -49,6 +48,7 @@ from spn.structural.fusion import fuse_series, is_persistent, map_measures, simp
 from spn.structural.marked_graph import precedence_graph
 from spn.structural.symmetry.counts import Folder, NotFoldableError, combine
 from spn.structural.symmetry.groups import Group, Part
+from spn.structural.symmetry.windows import number_rounds
 
 LARGE_NET = 2000  # nodes; the solvers find the symmetries of a smaller Markovian net themselves
 
@@ -161,6 +161,10 @@ class _ClassCounter(Folder):
         )
         for t in self.clocks:
             self._check_cancellations(t)
+
+    def _max_states(self) -> int:
+        assert self.net.folding is not None  # A small class must not keep the others unfolded.
+        return super()._max_states() * sum(c.count for c in self.net.folding.classes) // self.n
 
     def _check_state(self, s: int) -> None:
         for t in (t for t in self.clocks if s in self.moves[t.name]):

@@ -15,7 +15,16 @@ from spn.core.measure import Average, Throughput, atoms
 from spn.core.model import Model
 from spn.core.net.components import list_expressions
 from spn.core.net.folding import assume_equal_markings
-from spn.core.net.model import FLUSH, INPUT, OUTPUT, Arc, Immediate, Net, Place, immediate_transitions
+from spn.core.net.model import (
+    FLUSH,
+    INPUT,
+    OUTPUT,
+    Arc,
+    Immediate,
+    Net,
+    Place,
+    immediate_transitions,
+)
 from spn.structural.marked_graph import Precedence, has_path
 
 MAX_CREDITS = 16
@@ -33,8 +42,8 @@ def number_rounds(folded: Model) -> Model:
     for t in immediate_transitions(net):
         is_measured = Throughput(t.name) in used or any(a.given == t.name for a in averages)
         is_observed = is_measured or any(a.place in read for a in t.arcs)
-        if not is_observed and (credits := _count_credits(t, net)):
-            return replace(folded, net=_share_credits(t, credits, net))
+        if not is_observed and (window := _count_credits(t, net)):
+            return replace(folded, net=_share_credits(t, window, net))
     return folded
 
 
@@ -57,9 +66,9 @@ def _count_credits(advance: Immediate, net: Net) -> int:
     counts = set()
     for c in net.folding.classes:
         finish, _, completed = edges[sides[c, INPUT]]
-        _, start, credits = edges[sides[c, OUTPUT]]
+        _, start, window = edges[sides[c, OUTPUT]]
         alternates = has_path(graph, start, finish, 0) and has_path(graph, finish, start, 1)
-        counts.add(credits if alternates and not completed and credits <= MAX_CREDITS else 0)
+        counts.add(window if alternates and not completed and window <= MAX_CREDITS else 0)
     return counts.pop() if len(counts) == 1 else 0
 
 
@@ -79,12 +88,12 @@ def _list_private_edges(net: Net) -> dict[str, tuple[str, str, int]]:
     return edges
 
 
-def _share_credits(advance: Immediate, credits: int, net: Net) -> Net:
+def _share_credits(advance: Immediate, window: int, net: Net) -> Net:
     """Build the equivalent net. The place that held a replica's lead now holds its round."""
     assert net.folding is not None
     owners = net.folding.owners
     total = sum(c.count for c in net.folding.classes)
-    rounds = range(credits + 1)
+    rounds = range(window + 1)
     shared = {
         INPUT: [f"{advance.name}.credit[{r}]" for r in rounds],
         OUTPUT: [f"{advance.name}.done[{r}]" for r in rounds],
@@ -108,7 +117,7 @@ def _share_credits(advance: Immediate, credits: int, net: Net) -> Net:
     ]
     places = [p for p in net.places if p.name not in replaced or p.name in counters.values()]
     for r in rounds:
-        places.append(Place(name=shared[INPUT][r], initial=total if r < credits else 0))
+        places.append(Place(name=shared[INPUT][r], initial=total if r < window else 0))
         places.append(Place(name=shared[OUTPUT][r]))
         take = Arc(kind=INPUT, place=shared[OUTPUT][r], multiplicity=as_node(total))
         give = replace(take, kind=OUTPUT, place=shared[INPUT][r - 1])
