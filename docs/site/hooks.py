@@ -25,7 +25,12 @@ from spn.solvers.methods import METHODS
 
 ROOT = Path(__file__).resolve().parents[2]
 DOCS = ROOT / "docs"
-FOLDERS = {"sgd": "Distributed training", "library": "Building blocks", "basics": "Textbook nets"}
+FOLDERS = {
+    "intro": "A first look",
+    "sgd": "Distributed training",
+    "library": "Building blocks",
+    "basics": "Textbook nets",
+}
 UPWARD_LINK = re.compile(r"\]\((\.\./[^)#\s]+)(#[^)\s]*)?\)")
 
 
@@ -123,31 +128,19 @@ def _gallery(extra: dict[str, str]) -> Iterator[str]:
             yield f"### {path.stem}\n\n{_leading_comment(path.read_text(encoding='utf-8'))}\n"
             if folder != "library":
                 image = f"images/models/{folder}-{path.stem}.svg"
-                extra[image] = spn.draw(spn.load(path, params=_small_settings(path))).svg()
+                extra[image] = spn.draw(spn.load(path)).svg()
                 figure = f"\n![{path.stem} as a Petri net](../{image})\n"
                 if folder == "sgd":
                     page = f"mechanism-{path.stem}.md"
                     extra[f"reference/{page}"] = "\n".join(_mechanism_page(path, figure))
-                    figure = f"[Diagram, parameters and guarantees]({page}) ·"
+                    figure += f"\n[Parameters and guarantees]({page}) ·"
                 yield figure
             yield f"[Source](../../models/{folder}/{path.name})\n"
-
-
-def _small_settings(path: Path) -> dict[str, str]:
-    """Return parameter values that keep a diagram readable."""
-    names = {p.name for p in spn.load(path).parameters}
-    if "microbatches" in names:
-        return {"workers": "2", "microbatches": "2", "activation": "0 B"}
-    if path.stem == "overlap":
-        return {"layers": "2"}
-    return {"sharing": "ideal"} if "sharing" in names else {}
 
 
 def _mechanism_page(path: Path, figure: str) -> Iterator[str]:
     model = spn.load(path)
     yield f"# {path.stem}\n\n{model.doc}\n{figure}\n"
-    if settings := _small_settings(path):
-        yield f"Drawn with {', '.join(f'`{n} = {v}`' for n, v in settings.items())}.\n"
     if any(m.name == "staleness" for m in model.measures):
         yield "## Guarantees\n\n[Derived](mechanisms.md#guarantees) for the default parameters:\n"
         yield from (f"- {name}: {value}" for name, value in derive_guarantees(model).items())

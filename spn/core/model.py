@@ -136,6 +136,7 @@ class Model(NotebookDisplay):
     properties: tuple[Property, ...] = ()
     sweeps: tuple[Sweep, ...] = ()
     unitless: bool = False
+    traits: frozenset[str] = field(default=frozenset(), compare=False)
     doc: str = field(default="", compare=False)
     fits: tuple[str, ...] = field(default=(), compare=False)
     warnings: tuple[Diagnostic, ...] = field(default=(), compare=False, repr=False)

@@ -40,7 +40,8 @@ from spn.core.source import Source
 from spn.io import TARGETS, Format, as_bytes, format_of, target_of
 from spn.io.importer import Choice
 from spn.io.plain import ExportedModel, export_warning, omission_warnings
-from spn.lang.ast import Dist, File, Include, Param, Text, Traits
+from spn.lang import ast
+from spn.lang.ast import Dist, File, Include, Param, Text
 from spn.lang.distributions import Fitted, Resolver
 from spn.lang.elaborate import elaborate
 from spn.lang.include import Reader, resolve_includes
@@ -277,7 +278,7 @@ def overridable_names(path: str | os.PathLike[str] | Source, /) -> tuple[str, ..
 def list_traits(path: Path) -> frozenset[str]:
     """Return the words of the ``traits`` statements in a model and in the files that it imports."""
     file = resolve_includes(parse_text(_read(path)), Files(path.parent))
-    return frozenset(w.text for s in file.statements if isinstance(s, Traits) for w in s.words)
+    return ast.list_traits(file)
 
 
 def list_own_declarations(path: Path) -> dict[str, str]:

@@ -541,6 +541,11 @@ def number_choices(statement: Statement) -> Iterator[tuple[int, Name]]:
             yield from enumerate(choices(formal.type))
 
 
+def list_traits(file: File) -> frozenset[str]:
+    """Return the words of all ``traits`` statements."""
+    return frozenset(w.text for s in file.statements if isinstance(s, Traits) for w in s.words)
+
+
 def list_shape(node: Expr) -> tuple[int, ...] | None:
     """Return the lengths of nested lists, or None if those of one level differ."""
     if not isinstance(node, ListOf):

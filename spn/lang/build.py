@@ -479,6 +479,7 @@ class Builder:
             properties=tuple(properties.values()),
             sweeps=tuple(self.sweeps),
             unitless=self.scope.unitless,
+            traits=ast.list_traits(self.file),
             doc=self.file.doc,
             fits=tuple(dict.fromkeys(self.distributions.fits)),
             source=self.file.source,
@@ -497,6 +498,7 @@ class Builder:
             transitions=tuple(self.transitions),
             replicas=() if folding or self.report.errors else tuple(self.expander.list_replicas()),
             instances=tuple(self.expander.instances),
+            index_names=self.expander.list_index_names(),
             folding=folding,
         )
 

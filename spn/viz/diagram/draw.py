@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Literal, cast
@@ -12,7 +12,7 @@ from spn.core.errors import ModelError, closest_match, make_error
 from spn.core.files import write
 from spn.core.keywords import strict_keywords
 from spn.core.model import Model
-from spn.core.net.model import Net
+from spn.core.net.model import Net, count_nodes
 from spn.viz.diagram.dot import to_graphviz
 from spn.viz.diagram.labels import UNITLESS, WITH_UNITS
 from spn.viz.diagram.model import Diagram, diagram
@@ -28,6 +28,7 @@ if TYPE_CHECKING:
 
 Format = Literal["svg", "png", "pdf", "dot", "tikz", "mermaid"]
 FORMATS: Final = ("svg", "png", "pdf", "dot", "tikz", "mermaid")
+MAX_WRITTEN_OUT = 2000  # nodes; a larger net is drawn from one representative of its replicas
 _ALIASES: Final = {"gv": "dot", "tex": "tikz", "mmd": "mermaid"}
 
 
@@ -136,7 +137,7 @@ def draw(
     theme : {"light", "dark", "auto"}, optional
         "auto" is light, except that SVG follows the viewer's preference.
     unfold : bool, optional
-        Draw every replica. By default identical replicas are drawn once, with their count.
+        Draw every replica. By default each array is drawn once, with the range of its index.
     results : callable, optional
         A function such as :func:`spn.solve`, used to overlay mean tokens, utilisation and
         throughput.
@@ -162,7 +163,7 @@ def draw(
     True
     """
     theme_named(theme)
-    content = _diagram(subject, fold=not unfold)
+    content = _diagram(subject, fold=not unfold, needs_all=results is not None)
     if results is not None and isinstance(content, Diagram) and isinstance(subject, Net | Model):
         from spn.viz.diagram.overlay import with_results
 
@@ -177,17 +178,22 @@ def draw(
     return drawing
 
 
-def _diagram(subject: Net | Model | States, *, fold: bool) -> Diagram | StateGraph:
-    if isinstance(subject, Model):
-        return diagram(
-            subject.net,
-            UNITLESS if subject.unitless else WITH_UNITS,
-            subject.name,
-            subject.doc,
-            fold=fold,
-        )
+def _diagram(subject: Net | Model | States, *, fold: bool, needs_all: bool) -> Diagram | StateGraph:
     if isinstance(subject, Net):
-        return diagram(subject, fold=fold)
+        subject = Model(name=subject.name, net=subject)
+    if isinstance(subject, Model):
+        net = subject.net
+        if fold and not needs_all and sum(count_nodes(net)) > MAX_WRITTEN_OUT:
+            folded = net.folded
+            if folded and folded.folding and len(folded.folding.classes) == 1:
+                net = folded
+        units = UNITLESS if subject.unitless else WITH_UNITS
+        content = diagram(net, units, subject.name, subject.doc, fold=fold)
+        if fold and "pipeline" in subject.traits:
+            from spn.viz.diagram.schedule import list_bars
+
+            return replace(content, schedule=list_bars(net))
+        return content
     from spn.statespace.states import States
 
     if not isinstance(subject, States):

@@ -27,12 +27,12 @@ def columns(diagram: Diagram) -> dict[int, int]:
         [n for n, node in enumerate(diagram.nodes) if node.kind == "transition"],
     )
     last = max(rank.values(), default=0)
-    width = _width(last, len(rank))
+    width = diagram.turn or _width(last, len(rank))
     return {node: _fold_rank(r, width) for node, r in rank.items()}
 
 
 def _successors(diagram: Diagram) -> dict[int, list[int]]:
-    """Return each node's successors, listing source nodes first."""
+    """Return each node's successors, listing sources first and marked places next."""
     successors: dict[int, list[int]] = {n: [] for n in range(len(diagram.nodes))}
     for line in diagram.lines:
         tail, head = (
@@ -42,7 +42,16 @@ def _successors(diagram: Diagram) -> dict[int, list[int]]:
         )
         successors[tail].append(head)
     reached = {head for ends in successors.values() for head in ends}
-    return dict(sorted(successors.items(), key=lambda item: item[0] in reached))
+    return dict(
+        sorted(
+            successors.items(),
+            key=lambda item: (
+                item[0] != diagram.root,
+                item[0] in reached,
+                not diagram.nodes[item[0]].tokens,
+            ),
+        )
+    )
 
 
 def _back_edges(successors: Mapping[int, list[int]]) -> set[tuple[int, int]]:

@@ -10,6 +10,7 @@ from fractions import Fraction
 
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.families import Deterministic, Erlang, Exponential, Uniform
+from spn.core.distributions.joint import SharedDraw
 from spn.core.distributions.scaled import Scaled
 from spn.core.expr.dimensions import BANDWIDTH, DATA, NUMBER, RATE, TIME, Dimension
 from spn.core.expr.nodes import ONE, Exact, Node, Number
@@ -36,11 +37,6 @@ def place_lines(place: Place) -> tuple[str, ...]:
     """Return the annotation of a place: its capacity and order, if it has them."""
     lines = () if place.capacity is None else (f"at most {place.capacity}",)
     return lines if place.order is None else (*lines, f"order {place.order}")
-
-
-def link_lines(link: Link, units: Units = WITH_UNITS) -> tuple[str, ...]:
-    """Return the name and capacity lines that label a link."""
-    return (f"link {link.name}", capacity_text(link, units))
 
 
 def capacity_text(link: Link, units: Units = WITH_UNITS) -> str:
@@ -194,9 +190,12 @@ def unwrap_scaled(distribution: Distribution) -> tuple[Distribution, Exact]:
     """Return the underlying distribution and its total scale factor."""
     factor: Exact = Fraction(1)
     inner = distribution
-    while isinstance(inner, Scaled):
-        factor = factor * inner.by
-        inner = inner.distribution
+    while isinstance(inner, Scaled | SharedDraw):
+        if isinstance(inner, SharedDraw):
+            inner = inner.marginal
+        else:
+            factor = factor * inner.by
+            inner = inner.distribution
     return inner, factor
 
 
@@ -206,9 +205,9 @@ def _cv_suffix(distribution: Distribution) -> str:
 
 
 def _mean_text(distribution: Distribution, dimension: Dimension) -> str:
-    """Format a constant exactly, or the mean of any other distribution."""
+    """Format a constant or a mean with four digits."""
     atoms = distribution.atoms()
     if atoms is not None and len(atoms) == 1:
-        return quantity(atoms[0][0], dimension)
+        return quantity(atoms[0][0], dimension, 4)
     mean = distribution.mean()
     return quantity(mean, dimension, 4) if math.isfinite(mean) else "mean ∞"

@@ -10,7 +10,8 @@ import json
 import math
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from itertools import pairwise
 from typing import Final
 
 import numpy as np
@@ -22,6 +23,11 @@ from spn.viz.diagram.fold import columns
 from spn.viz.diagram.graphviz import render
 from spn.viz.diagram.model import Diagram, Line, Look, Node
 
+SEARCHED_SIZES: Final = range(12, 50)  # nodes
+SEARCHED_ROOTS: Final = 8
+SEARCHED_TURNS: Final = (6, 8, 10, 12)
+CROSSING: Final = 200  # points of arc that are as bad as a crossing
+PAGE: Final = (1100, 780)  # points; A4 in landscape, at three quarters of the full size
 MARGIN: Final = 8.0
 ARC_SPACING: Final = 10.0  # points between arcs that end on the same side of a transition
 # Places, transitions and arcs. A larger layout takes minutes and is unreadable.
@@ -121,7 +127,40 @@ def read(dot: str) -> Plan:
 
 
 def compute_layout(diagram: Diagram) -> Layout:
-    """Lay out a diagram. Raises AnalysisError if it is too large or Graphviz is unavailable."""
+    """Lay out a diagram. Raises AnalysisError if it is too large or Graphviz is unavailable.
+
+    Frames constrain a layout in ways that are hard to foresee, so several are tried.
+    """
+    candidates = [diagram]
+    if len(diagram.nodes) in SEARCHED_SIZES and any(node.frames for node in diagram.nodes):
+        places = [n for n, node in enumerate(diagram.nodes) if node.kind == "place"]
+        roots = [None, *places[:: math.ceil(len(places) / SEARCHED_ROOTS)]]
+        candidates += [
+            replace(diagram, root=n, turn=turn) for n in roots for turn in SEARCHED_TURNS
+        ]
+    layouts = [_lay_out(candidate) for candidate in candidates]
+    if len(layouts) == 1:
+        return layouts[0]
+    # Readers look for the first token on the left.
+    start = next((n for n, node in enumerate(diagram.nodes) if node.tokens), 0)
+    return min(layouts, key=lambda layout: _measure_clutter(layout) + layout.centres[start][0])
+
+
+def _measure_clutter(layout: Layout) -> float:
+    """Return the length of all arcs in points, plus penalties for crossings and for size."""
+    chords = [pair for curve in layout.curves for pair in pairwise(curve[::3])]
+    points = np.reshape(chords, (-1, 2, 2)) @ np.array([1, 1j])
+    starts = points[:, :1]
+    directions = points[:, 1:] - starts
+    # Two chords cross if each has the ends of the other on opposite sides.
+    sides = [((points[:, end] - starts) * directions.conj()).imag for end in (0, 1)]
+    separates = sides[0] * sides[1] < -1
+    crossings = (separates & separates.T).sum() / 2
+    overhang = max(0.0, layout.width - PAGE[0]) + max(0.0, layout.height - PAGE[1])
+    return float(abs(directions).sum() + CROSSING * crossings + 4 * overhang)
+
+
+def _lay_out(diagram: Diagram) -> Layout:
     size = len(diagram.nodes) + len(diagram.lines)
     if size > MAX_ELEMENTS:
         raise make_error(

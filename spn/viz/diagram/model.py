@@ -7,8 +7,9 @@ transfers that share a link.
 
 from __future__ import annotations
 
+import re
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
 from textwrap import wrap
@@ -26,16 +27,17 @@ from spn.viz.diagram.labels import (
     unwrap_scaled,
 )
 from spn.viz.diagram.replicas import (
-    Indices,
+    Array,
     Key,
-    ReplicaClass,
     Variable,
     abbreviate_runs,
-    classes,
     common_text,
+    describe_subset,
+    express_index,
+    find_arrays,
     indices,
-    offset_index,
     pattern,
+    range_text,
 )
 
 LINE_LENGTH: Final = 30  # characters of a note
@@ -123,6 +125,17 @@ class Legend:
 
 
 @dataclass(frozen=True, slots=True)
+class Bar:
+    """One operation in a Gantt chart, with its times in seconds."""
+
+    lane: str
+    operation: str
+    label: str
+    start: float
+    end: float
+
+
+@dataclass(frozen=True, slots=True)
 class Diagram:
     """The nodes and arcs to draw, in net order.
 
@@ -135,44 +148,35 @@ class Diagram:
     nodes: tuple[Node, ...]
     lines: tuple[Line, ...]
     legend: Legend | None = None
+    schedule: tuple[Bar, ...] = ()
+    # Hints for the layout: the node to start from, and the column at which to turn back.
+    root: int | None = None
+    turn: int | None = None
 
 
 def diagram(
     net: Net, units: Units = WITH_UNITS, title: str = "", doc: str = "", *, fold: bool = True
 ) -> Diagram:
     """Build the diagram of a net, merging replicas if ``fold`` is true."""
-    class_of = classes(net, fold)
+    arrays = find_arrays(net, fold)
     links = {link.name: link for link in net.links}
     instances = {i.name: i.component for i in net.instances}
+    places = {p.name: p for p in net.places}
     transitions = {t.name: t for t in net.transitions}
     nodes: list[Node] = []
-    number: dict[Key, int] = {}
-    for element in (*net.places, *net.transitions):
-        key = ("place" if isinstance(element, Place) else "transition", element.name)
-        node_class = class_of[key]
-        if node_class.members[0] == element.name:
-            number |= {(key[0], name): len(nodes) for name in node_class.members}
-            if isinstance(element, Place):
-                nodes.append(_place(element, node_class, instances))
-            else:
-                nodes.append(
-                    _transition(
-                        [transitions[name] for name in node_class.members],
-                        node_class,
-                        class_of,
-                        links,
-                        instances,
-                        units,
-                    )
-                )
-    representatives = [
-        (transitions[n.name], class_of["transition", n.name])
-        for n in nodes
-        if n.kind == "transition"
-    ]
-    lines = _lines(representatives, transitions, class_of, number)
-    labelled = _drop_constant_indices(_drop_trivial_frames(nodes))
-    return Diagram(title or net.name or "net", doc, *_list_flushes(labelled, tuple(lines)))
+    number: dict[str, int] = {}  # of each place's node
+    for name in places:
+        if (array := arrays["place", name]).members[0] == name:
+            number |= dict.fromkeys(array.members, len(nodes))
+            nodes.append(_place([places[m] for m in array.members], array, instances))
+    lines: list[Line] = []
+    for name in transitions:
+        if (array := arrays["transition", name]).members[0] == name:
+            members = [transitions[m] for m in array.members]
+            lines += _merge_arcs(members, len(nodes), arrays, number)
+            nodes.append(_transition(members, arrays, links, instances, units))
+    labelled = _drop_trivial_frames(nodes)
+    return Diagram(title or net.name or "net", doc, *_list_flushes(labelled, lines))
 
 
 def _list_flushes(
@@ -186,10 +190,14 @@ def _list_flushes(
     annotated = list(nodes)
     listed = set[Line]()
     for n, arcs in flushed.items():
-        places = [nodes[line.place] for line in arcs]
-        # A label alone cannot say which replica is meant.
-        if len(arcs) > MAX_FLUSHES and not any(p.frames or p.members[1:] for p in places):
-            note = f"flushes {', '.join(p.label for p in places)}"
+        if len(arcs) > MAX_FLUSHES:
+            names = [nodes[line.place].full for line in arcs]
+            kept = {
+                p.full.split(".")[0] for p in nodes if p.kind == "place" and p.full not in names
+            }
+            # An instance stands for all its places.
+            short = (name if name.split(".")[0] in kept else name.split(".")[0] for name in names)
+            note = f"flushes {', '.join(dict.fromkeys(short))}"
             annotated[n] = replace(
                 nodes[n],
                 notes=(*nodes[n].notes, *wrap(note, LINE_LENGTH)),
@@ -199,75 +207,89 @@ def _list_flushes(
     return tuple(annotated), tuple(line for line in lines if line not in listed)
 
 
-def _drop_constant_indices(nodes: Sequence[Node]) -> tuple[Node, ...]:
-    """Omit from labels each index that has the same value throughout its array."""
-    values: dict[tuple[str, str, int], set[int]] = {}
-    for n in nodes:
-        for name in n.members:
-            for k, value in enumerate(indices(name)):
-                values.setdefault((n.kind, pattern(name), k), set()).add(value)
-
-    def shorten(n: Node) -> Node:
-        stem, _, rest = n.label.partition("[")
-        slots = rest[:-1].split(",")
-        if "." in n.name or not rest.endswith("]") or len(slots) != len(indices(n.name)):
-            return n
-        varying = [s for k, s in enumerate(slots) if len(values[n.kind, pattern(n.name), k]) > 1]
-        return replace(n, label=f"{stem}[{','.join(varying)}]" if varying else stem)
-
-    return tuple(map(shorten, nodes))
-
-
-def _place(p: Place, node_class: ReplicaClass, instances: Mapping[str, str]) -> Node:
-    frames = _frames(node_class, instances)
+def _place(members: Sequence[Place], array: Array, instances: Mapping[str, str]) -> Node:
+    """Build a place. If the members start with different tokens, the note says which have any."""
+    notes = _merge_notes({p.name: place_lines(p) for p in members}, array)
+    holders = defaultdict(list)
+    for p in members:
+        holders[p.initial].append(p.name)
+    if len(holders) > 2:
+        notes.append(f"{min(holders)} to {max(holders)} tokens")
+    elif len(holders) == 2:
+        notes.append(f"if {_describe_members(array, holders[max(holders)])}, else {min(holders)}")
     return Node(
         "place",
-        p.name,
-        node_class.name,
+        members[0].name,
+        array.name,
         Look.PLACE,
-        node_class.name,
-        place_lines(p),
-        node_class.members,
-        frames,
-        tokens=p.initial,
-        doc=p.doc,
+        array.name,
+        _wrap_notes(notes),
+        array.members,
+        _frames(array, instances),
+        tokens=max(holders),
+        doc=members[0].doc,
     )
 
 
 def _transition(
     members: Sequence[Transition],
-    node_class: ReplicaClass,
-    class_of: Mapping[Key, ReplicaClass],
+    arrays: Mapping[Key, Array],
     links: Mapping[str, Link],
     instances: Mapping[str, str],
     units: Units,
 ) -> Node:
-    reset = {name: class_of["transition", name].name for t in members for name in t.resets}
-    named = (
-        replace(t, resets=tuple(dict.fromkeys(reset[name] for name in t.resets))) for t in members
-    )
-    texts = zip(*(transition_lines(t, units, links) for t in named), strict=True)
-    notes = [common_text(text, node_class.slots, node_class.indices) for text in texts]
-    t = members[0]
-    frames = _frames(node_class, instances)
-    if isinstance(t, Timed) and t.transfer:
-        frames += (
-            _link_frame(
-                members, node_class, class_of, [links[name] for name in t.transfer.links], units
-            ),
-        )
+    first = members[0]
+    array = arrays["transition", first.name]
+    texts = {}
+    for t in sorted(members, key=lambda t: t.distribution.mean() if isinstance(t, Timed) else 0):
+        resets = tuple(dict.fromkeys(arrays["transition", name].name for name in t.resets))
+        texts[t.name] = transition_lines(replace(t, resets=resets), units, links)
+    notes = _merge_notes(texts, array)
+    in_frames = len(indices(first.name.partition(".")[0]))
+    notes += [_plate(v).title for k, v in array.variables.items() if k >= in_frames]
+    frames = _frames(array, instances)
+    if paths := [t.transfer.links for t in members if isinstance(t, Timed) and t.transfer]:
+        frames += (_link_frame([links[name] for name in max(paths, key=len)], arrays, units),)
     return Node(
         "transition",
-        t.name,
-        node_class.name,
-        look(t),
-        node_class.name,
+        first.name,
+        array.name,
+        look(first),
+        array.name,
         _wrap_notes(notes),
-        node_class.members,
+        array.members,
         frames,
         "\n".join(notes),
-        doc=t.doc,
+        doc=first.doc,
     )
+
+
+def _merge_notes(texts: Mapping[str, Sequence[str]], array: Array) -> list[str]:
+    """Combine the notes of the members, which are in ascending order of their delays.
+
+    Of two versions, the rarer one is listed as an exception. More are given as a range.
+    """
+    versions = defaultdict(list)
+    for name, lines in texts.items():
+        versions[tuple(map(pattern, lines))].append(name)
+    groups = list(versions.values())
+    if len(groups) == 2:
+        groups.sort(key=len, reverse=True)
+
+    def generalise(names: Sequence[str]) -> list[str]:
+        columns = zip(*(texts[name] for name in names), strict=True)
+        return [common_text(column, array, names) for column in columns]
+
+    notes = generalise(groups[0])
+    if len(groups) > 1:
+        others = [line for line in generalise(groups[-1]) if line not in notes]
+        heading = f"if {_describe_members(array, groups[1])}:" if len(groups) == 2 else "up to"
+        notes.append(f"{heading} {', '.join(others) or 'the default'}")
+    return notes
+
+
+def _describe_members(array: Array, names: Sequence[str]) -> str:
+    return ", ".join(describe_subset(array, names).values()) or f"one of {len(names)}"
 
 
 def _wrap_notes(notes: Sequence[str]) -> tuple[str, ...]:
@@ -290,34 +312,14 @@ def look(t: Transition) -> Look:
 # --- frames ---------------------------------------------------------------------------------------
 
 
-def _frames(node_class: ReplicaClass, instances: Mapping[str, str]) -> tuple[Frame, ...]:
-    """Return the plates and instances along a dotted name, outermost first."""
-    frames: list[Frame] = []
-    seen: set[Variable] = set()
-    label_parts = node_class.name.split(".")
-    parts = node_class.members[0].split(".")
-    at = 0
-    for n in range(len(parts)):
-        n_indices = len(indices(parts[n]))
-        for slot in node_class.slots[at : at + n_indices]:
-            if isinstance(slot, Variable) and slot not in seen:
-                seen.add(slot)
-                frames.append(_plate(slot))
-        at += n_indices
-        component = instances.get(".".join(parts[: n + 1]))
-        if component is not None:
-            members = tuple(
-                dict.fromkeys(".".join(name.split(".")[: n + 1]) for name in node_class.members)
-            )
-            frames.append(
-                Frame(
-                    FrameKind.COMPONENT,
-                    ".".join(label_parts[: n + 1]),
-                    component,
-                    (members,),
-                    len(members),
-                )
-            )
+def _frames(array: Array, instances: Mapping[str, str]) -> tuple[Frame, ...]:
+    """Return the plates of the first part of a dotted name, and its instance if it is one."""
+    head = array.members[0].partition(".")[0]
+    frames = [_plate(v) for k, v in array.variables.items() if k < len(indices(head))]
+    if "." in array.name and head in instances:
+        members = tuple(dict.fromkeys(name.partition(".")[0] for name in array.members))
+        title = array.name.partition(".")[0]
+        frames.append(Frame(FrameKind.COMPONENT, title, instances[head], (members,), len(members)))
     return tuple(frames)
 
 
@@ -328,34 +330,13 @@ def _plate(variable: Variable) -> Frame:
     )
 
 
-def range_text(values: Indices) -> str:
-    """Format indices as ``1..4`` if they are consecutive, otherwise as a list."""
-    if len(values) > 2 and values == tuple(range(values[0], values[-1] + 1)):
-        return f"{values[0]}..{values[-1]}"
-    return (
-        ", ".join(map(str, values))
-        if len(values) <= 6
-        else f"{values[0]}, {values[1]}, …, {values[-1]}"
-    )
-
-
-def _link_frame(
-    members: Sequence[Transition],
-    node_class: ReplicaClass,
-    class_of: Mapping[Key, ReplicaClass],
-    over: Sequence[Link],
-    units: Units,
-) -> Frame:
+def _link_frame(over: Sequence[Link], arrays: Mapping[Key, Array], units: Units) -> Frame:
     """Build the frame for transfers that use the same links."""
-    paths = zip(
-        *(t.transfer.links for t in members if isinstance(t, Timed) and t.transfer), strict=True
-    )
-    names = ", ".join(common_text(path, node_class.slots, node_class.indices) for path in paths)
-    capacities = ", ".join(dict.fromkeys(capacity_text(link, units) for link in over))
-    used = tuple(class_of["link", link.name].members for link in over)
-    return Frame(
-        FrameKind.LINK, names, capacities, used, len(class_of["link", over[0].name].members)
-    )
+    used = [arrays["link", link.name] for link in over]
+    names = ", ".join(array.name for array in used)
+    rates = ", ".join(dict.fromkeys(capacity_text(link, units) for link in over))
+    members = tuple(array.members for array in used)
+    return Frame(FrameKind.LINK, names, rates, members, len(members[0]))
 
 
 def _drop_trivial_frames(nodes: Sequence[Node]) -> tuple[Node, ...]:
@@ -368,111 +349,75 @@ def _drop_trivial_frames(nodes: Sequence[Node]) -> tuple[Node, ...]:
             for n, f in enumerate(node.frames)
             if f.kind is FrameKind.LINK or node_counts[node.frames[: n + 1]] > 1
         )
-        simplified.append(replace(node, frames=visible, label=_label(node, visible)))
+        ranges = [f.title for f in node.frames if f.kind is FrameKind.PLATE and f not in visible]
+        notes = (*node.notes, ", ".join(ranges)) if ranges else node.notes
+        simplified.append(replace(node, frames=visible, label=_label(node, visible), notes=notes))
     return tuple(simplified)
 
 
 def _label(node: Node, frames: Sequence[Frame]) -> str:
-    """Strip the component prefix and append index ranges that no plate shows."""
-    inside = next((f.title for f in reversed(frames) if f.kind is FrameKind.COMPONENT), None)
-    name = node.label if inside is None else node.label.removeprefix(f"{inside}.")
-    alone = [f for f in node.frames if f.kind is FrameKind.PLATE and f not in frames]
-    return name + "".join(f", {f.title}" for f in alone)
+    """Strip the name of a framed instance. An instance with a single node lends it its name."""
+    for frame in node.frames:
+        if frame.kind is FrameKind.COMPONENT:
+            return node.label.removeprefix(f"{frame.title}.") if frame in frames else frame.title
+    return node.label
 
 
 # --- arcs -----------------------------------------------------------------------------------------
 
 
-def _lines(
-    representatives: Iterable[tuple[Transition, ReplicaClass]],
-    transitions: Mapping[str, Transition],
-    class_of: Mapping[Key, ReplicaClass],
-    number: Mapping[Key, int],
+def _merge_arcs(
+    members: Sequence[Transition], node: int, arrays: Mapping[Key, Array], number: Mapping[str, int]
 ) -> Iterator[Line]:
-    """Merge the arcs of a class that have the same place class, kind and multiplicity."""
-    for first, node_class in representatives:
-        groups: dict[tuple[int, ArcKind, str], list[tuple[str, Arc]]] = defaultdict(list)
-        for name in node_class.members:
-            for arc in transitions[name].arcs:
-                groups[number["place", arc.place], arc.kind, pattern(_multiplicity(arc))].append(
-                    (name, arc)
-                )
-        for (place, kind, _), arcs in groups.items():
-            other = class_of["place", arcs[0][1].place]
-            multiplicity = _common_multiplicity(node_class, other, arcs)
-            for relation, members in _relations(node_class, other, arcs).items():
-                yield Line(
-                    kind,
-                    number["transition", first.name],
-                    place,
-                    " ".join(filter(None, (multiplicity, relation))),
-                    members,
-                )
+    """Yield one line for the copies of each arc in the model's text."""
+    array = arrays["transition", members[0].name]
+    groups = defaultdict(list)
+    for t in members:
+        for arc in t.arcs:
+            groups[number[arc.place], arc.kind, arc.span].append((t.name, arc))
+    for (place, kind, _), copies in groups.items():
+        names, arcs = zip(*copies, strict=True)
+        places = [arc.place for arc in arcs]
+        other = arrays["place", places[0]]
+        texts = [_multiplicity(arc) for arc in arcs]
+        if len(set(map(pattern, texts))) > 1:
+            weight = f"{texts[0] or 1} … {texts[-1] or 1}"
+        elif array.variables:
+            weight = common_text(texts, array, names)
+        else:
+            weight = common_text(texts, other, places)
+        label = ", ".join(filter(None, [weight, *_relate(array, names, other, places)]))
+        yield Line(kind, node, place, label, len(arcs))
+
+
+def _relate(
+    transition: Array, names: Sequence[str], place: Array, places: Sequence[str]
+) -> Iterator[str]:
+    """Say which members an arc connects, as in ``[k−1]``, ``k = 0``, ``all i`` or ``if k = 1``."""
+    conditions = describe_subset(transition, names)
+    own = transition.variables.values()
+    for k, variable in place.variables.items():
+        letter = variable.letter
+        values = [indices(name)[k] for name in places]
+        reached = len(set(zip(names, values, strict=True))) // len(set(names))
+        existing = len({indices(name)[k] for name in place.members})
+        if existing == 1 and variable in own:  # the representative of a folded net
+            continue
+        if reached == existing:
+            yield f"all {letter}"
+        elif reached > 1 and len(set(values)) == reached:
+            yield f"all {letter} = {range_text(sorted(set(values)))}"
+        elif reached > 1:
+            yield f"{reached} of {existing}"
+        else:
+            text = express_index(values, transition, names) or "…"
+            used = re.findall(r"[^\W\d]\w*", text)
+            if len(set(values)) == existing:  # Then the place exists only where the arc does.
+                conditions = {x: c for x, c in conditions.items() if x not in used}
+            if text != letter:
+                yield f"[{text}]" if letter in used else f"{letter} = {text}"
+    yield from (f"if {condition}" for condition in conditions.values())
 
 
 def _multiplicity(arc: Arc) -> str:
     return "" if arc.kind is ArcKind.FLUSH or arc.multiplicity == ONE else to_text(arc.multiplicity)
-
-
-def _common_multiplicity(
-    node_class: ReplicaClass, place: ReplicaClass, arcs: Sequence[tuple[str, Arc]]
-) -> str:
-    """Express a multiplicity in the transition's indices or, if it has none, the place's."""
-    texts = [_multiplicity(arc) for _, arc in arcs]
-    if len(node_class.members) > 1:
-        return common_text(texts, node_class.slots, [indices(name) for name, _ in arcs])
-    return common_text(texts, place.slots, [indices(arc.place) for _, arc in arcs])
-
-
-def _relations(
-    node_class: ReplicaClass, place: ReplicaClass, arcs: Sequence[tuple[str, Arc]]
-) -> dict[str, int]:
-    """Count arcs by index relation, such as ``[i+1]``; "" means equal or all indices."""
-    xs = [indices(name) for name, _ in arcs]
-    ys = [indices(arc.place) for _, arc in arcs]
-    columns = [
-        _column(node_class, slot, xs, [y[k] for y in ys]) for k, slot in enumerate(place.slots)
-    ]
-    usual = tuple(slot.letter if isinstance(slot, Variable) else str(slot) for slot in place.slots)
-    counts = Counter(zip(*columns, strict=True)) if columns else Counter({(): len(arcs)})
-    return {
-        _partial_label(node_class, place, n) if texts == usual else f"[{','.join(texts)}]": n
-        for texts, n in counts.items()
-    }
-
-
-def _partial_label(node_class: ReplicaClass, place: ReplicaClass, n: int) -> str:
-    """Return a label such as ``4 of 8`` if only some matching replicas are connected."""
-    shared = [
-        (node_class.slots.index(slot), k)
-        for k, slot in enumerate(place.slots)
-        if isinstance(slot, Variable) and slot in node_class.slots
-    ]
-    first = node_class.indices[0]
-    agreeing = sum(all(first[s] == y[k] for s, k in shared) for y in place.indices)
-    each = n // len(node_class.members)
-    return f"{each} of {agreeing}" if each < agreeing else ""
-
-
-def _column(
-    node_class: ReplicaClass, slot: Variable | int, xs: Sequence[Indices], values: Sequence[int]
-) -> list[str]:
-    """Express one place index of each arc in terms of the transition's indices."""
-    if not isinstance(slot, Variable):
-        return [str(slot)] * len(values)
-    equal = [
-        s
-        for k, s in enumerate(node_class.slots)
-        if isinstance(s, Variable) and all(x[k] == v for x, v in zip(xs, values, strict=True))
-    ]
-    if equal or slot not in node_class.slots:
-        return [(slot if slot in equal or not equal else equal[0]).letter] * len(values)
-    k = node_class.slots.index(slot)
-    n = len(slot.values)
-    steps = [
-        (slot.values.index(v) - slot.values.index(x[k])) % n
-        for x, v in zip(xs, values, strict=True)
-    ]
-    if n > 2 and len(set(steps)) >= n - 1:
-        return [range_text(slot.values) if 0 in steps else f"≠{slot.letter}"] * len(values)
-    return [offset_index(slot.letter, step, n) for step in steps]

@@ -1,38 +1,33 @@
-"""Detection of replicated nodes, which a diagram shows only once.
+"""Arrays of nodes, which a diagram shows only once.
 
-Nodes are merged if their names differ only in indices and they have the same attributes and
-connections. Colour refinement finds the coarsest such partition, so a slower worker stays separate.
-
-Related indices share a variable: if ``turn[k].begin`` consumes from ``w[k].idle``, both are shown
-with index ``i``. An unlabelled arc connects members with equal indices.
+Nodes whose names differ only in their indices are drawn as one, such as ``worker[i].forward[k]``. An
+unlabelled arc connects members that agree in the indices with the same letter.
 """
 
 from __future__ import annotations
 
 import re
-from collections import Counter, defaultdict
-from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
-from itertools import product
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from itertools import cycle
 from typing import Final
 
-from spn.core.expr.nodes import Node, places_of
-from spn.core.expr.text import to_text
-from spn.core.net.components import list_expressions
-from spn.core.net.model import Net, Timed, Transition
-from spn.viz.diagram.labels import link_lines, place_lines, transition_lines
+import numpy as np
+
+from spn.core.net.model import Net
 
 Key = tuple[str, str]  # kind ("place", "transition" or "link") and name
 Indices = tuple[int, ...]
-Slot = tuple[int, int]  # class number and index position
 
 LETTERS: Final = "ijklmnopqrstuvwxyz"
 SHORTEST_RUN: Final = 4  # shorter runs are not abbreviated
-MAX_WORK: Final = 1_000_000  # node visits before refinement is abandoned
 _NAME: Final = re.compile(r"#?[\w.]+(?:\[-?\d+(?:,\s*-?\d+)*\][\w.]*)+")
 _JOINT: Final = re.compile(r"(?: \S+ |, )\Z")
 _GROUPED: Final = re.compile(r"(?<= \+ )\(([^()]*)\)(?! (?:[*/^]|div\b|mod\b))")
-_INDEX: Final = re.compile(r"\[(-?\d+(?:,\s*-?\d+)*)\]")
+_INDEX: Final = re.compile(
+    r"\[((?:-?\d+|\*)(?:,\s*(?:-?\d+|\*))*)\]"
+)  # a folded net has * for its replicas
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,34 +39,55 @@ class Variable:
 
 
 @dataclass(frozen=True, slots=True)
-class ReplicaClass:
+class Array:
     """Nodes that are drawn as one.
 
-    ``indices`` holds the index values in each member's name. A *slot* is an index position:
-    ``w[i].part[2]`` has two slots, the variable ``i`` and the constant 2.
+    A *slot* is the position of an index in their names. It holds a variable, a number that tells
+    this node from others of the same name, or None for an index that has only one value.
     """
 
     members: tuple[str, ...]
-    indices: tuple[Indices, ...]
-    slots: tuple[Variable | int, ...]
+    slots: tuple[Variable | int | None, ...]
 
     @property
     def name(self) -> str:
-        """The common name: ``w[i].idle``."""
-        symbols = iter([s.letter if isinstance(s, Variable) else str(s) for s in self.slots])
-        return _INDEX.sub(
-            lambda m: f"[{','.join(next(symbols) for _ in m[1].split(','))}]", self.members[0]
-        )
+        """The common name, such as ``w[i].idle``."""
+        return _fill_in(self.members[0], map(_format_slot, self.slots))
 
     @property
-    def variables(self) -> tuple[Variable, ...]:
-        """The distinct index variables, in order of appearance."""
-        return tuple(dict.fromkeys(s for s in self.slots if isinstance(s, Variable)))
+    def variables(self) -> dict[int, Variable]:
+        """The index variables, by slot."""
+        return {k: slot for k, slot in enumerate(self.slots) if isinstance(slot, Variable)}
+
+
+def _format_slot(slot: Variable | int | None) -> str:
+    if isinstance(slot, Variable):
+        return slot.letter
+    return "" if slot is None else str(slot)
+
+
+def _fill_in(text: str, symbols: Iterator[str]) -> str:
+    """Replace the indices in a text by symbols, and leave out those whose symbol is empty."""
+
+    def fill(match: re.Match[str]) -> str:
+        own = ",".join(filter(None, [next(symbols) for _ in match[1].split(",")]))
+        return f"[{own}]" if own else ""
+
+    return _INDEX.sub(fill, text)
+
+
+def _split_indices(name: str) -> list[str]:
+    return [x for m in _INDEX.finditer(name) for x in m[1].split(",")]
 
 
 def indices(name: str) -> Indices:
-    """All indices in a name, from left to right."""
-    return tuple(int(x) for m in _INDEX.finditer(name) for x in m[1].split(","))
+    """Return all indices in a name, from left to right. A * counts as 1."""
+    return tuple(int(x.replace("*", "1")) for x in _split_indices(name))
+
+
+def strip_indices(name: str) -> str:
+    """Return ``w.idle`` for ``w[2].idle``."""
+    return _INDEX.sub("", name)
 
 
 def pattern(text: str) -> str:
@@ -79,17 +95,13 @@ def pattern(text: str) -> str:
     return _INDEX.sub(lambda m: f"[{',' * m[1].count(',')}]", text)
 
 
-def common_text(
-    texts: Sequence[str], slots: Sequence[Variable | int], member_indices: Sequence[Indices]
-) -> str:
-    """Generalise the members' texts to one with index variables, such as ``#token[i+1]``."""
+def common_text(texts: Sequence[str], array: Array, members: Sequence[str]) -> str:
+    """Generalise the texts of some members to one with index variables, such as ``#token[i+1]``."""
     rows = [indices(text) for text in texts]
     if len(set(texts)) == 1 or len(set(map(len, rows))) > 1:
         return texts[0]
-    symbols = iter(
-        [_index_expression(column, slots, member_indices) for column in zip(*rows, strict=True)]
-    )
-    return _INDEX.sub(lambda m: f"[{','.join(next(symbols) for _ in m[1].split(','))}]", texts[0])
+    columns = zip(*rows, strict=True)
+    return _fill_in(texts[0], (express_index(c, array, members) or "…" for c in columns))
 
 
 def abbreviate_runs(text: str) -> str:
@@ -132,256 +144,111 @@ def _continues_run(
     )
 
 
-def _index_expression(
-    column: Sequence[int], slots: Sequence[Variable | int], member_indices: Sequence[Indices]
-) -> str:
-    """Express an index as a constant or as an offset from a member variable."""
-    if len(set(column)) == 1:
-        return str(column[0])
-    for k, slot in enumerate(slots):
-        if isinstance(slot, Variable) and set(column) <= set(slot.values):
-            n = len(slot.values)
-            steps = {
-                (slot.values.index(v) - slot.values.index(own[k])) % n
-                for v, own in zip(column, member_indices, strict=True)
-            }
-            if len(steps) == 1:
-                return offset_index(slot.letter, steps.pop(), n)
-    return "…"
+def express_index(values: Sequence[int], array: Array, members: Sequence[str]) -> str:
+    """Express a value for each member in the array's variables, as ``k−1``, or return ""."""
+    if len(set(values)) == 1:
+        return str(values[0])
+    known = np.array([indices(name) for name in members], dtype=np.int64)
+    varying = {k: v for k, v in reversed(array.variables.items()) if np.ptp(known[:, k])}
+    for k, variable in varying.items():  # a neighbour in a ring
+        size = len(variable.values)
+        steps = set((values - known[:, k]) % size)
+        if len(steps) == 1 and set(values) == set(variable.values) and size > 2:
+            step = steps.pop()
+            return _format_sum({variable.letter: 1, "": step if 2 * step <= size else step - size})
+    design = np.column_stack([known[:, list(varying)], np.ones(len(values))])
+    factors = np.linalg.lstsq(design, np.array(values), rcond=None)[0].round().astype(int)
+    if not np.array_equal(design @ factors, values):
+        return ""
+    letters = [variable.letter for variable in varying.values()]
+    return _format_sum(dict(zip([*letters, ""], factors.tolist(), strict=True)))
 
 
-def offset_index(letter: str, step: int, n: int) -> str:
-    """Format a cyclic offset modulo ``n``, such as ``i+1`` or ``i−1``."""
-    if not step:
-        return letter
-    return f"{letter}+{step}" if step <= n // 2 else f"{letter}−{n - step}"
+def _format_sum(factors: Mapping[str, int]) -> str:
+    """Format ``{"k": -1, "": 5}`` as ``5−k``."""
+    text = ""
+    for letter, factor in sorted(factors.items(), key=lambda item: item[1] < 0):
+        if factor:
+            text += "+" if factor > 0 else "−"
+            text += letter if letter and abs(factor) == 1 else f"{abs(factor)}{letter}"
+    return text.removeprefix("+")
 
 
-@dataclass(frozen=True, slots=True)
-class _Edge:
-    """A tagged dependency between a transition and another node."""
-
-    tag: Hashable
-    transition: Key
-    other: Key
-
-
-def classes(net: Net, fold: bool = True) -> dict[Key, ReplicaClass]:
-    """Map each node to its replica class; a singleton unless ``fold`` is true."""
-    keys: list[Key] = [("place", p.name) for p in net.places]
-    keys += [("transition", t.name) for t in net.transitions]
-    keys += [("link", link.name) for link in net.links]
-    if not fold or not any(_INDEX.search(name) for _, name in keys):
-        return {key: ReplicaClass((key[1],), (indices(key[1]),), indices(key[1])) for key in keys}
-    edges = [edge for t in net.transitions for edge in _edges(t)]
-    colour = _refine_colours(_colours(net), edges)
-    if colour is None:
-        return classes(net, fold=False)
-    groups: dict[int, list[Key]] = defaultdict(list)
-    for key in keys:
-        groups[colour[key]].append(key)
-    numbers = {key: n for n, group in enumerate(groups.values()) for key in group}
-    variables = _Variables(
-        [pattern(group[0][1]).partition("]")[0] for group in groups.values()],
-        [[indices(name) for _, name in group] for group in groups.values()],
-    )
-    variables.join(
-        [
-            (
-                e.tag,
-                numbers[e.transition],
-                numbers[e.other],
-                indices(e.transition[1]),
-                indices(e.other[1]),
-            )
-            for e in edges
-        ]
-    )
-    partition = [
-        ReplicaClass(
-            tuple(name for _, name in group), tuple(variables.members[n]), variables.slots(n)
-        )
-        for n, group in enumerate(groups.values())
-    ]
-    return {key: partition[n] for key, n in numbers.items()}
+def range_text(values: Sequence[int]) -> str:
+    """Format ascending indices as ``1..4`` if they are consecutive, otherwise as a list."""
+    if len(values) > 2 and values[-1] - values[0] + 1 == len(values):
+        return f"{values[0]}..{values[-1]}"
+    if len(values) > 6:
+        return f"{values[0]}, {values[1]}, …, {values[-1]}"
+    return ", ".join(map(str, values))
 
 
-def _colours(net: Net) -> dict[Key, Hashable]:
-    """Assign initial colours from each node's own attributes."""
-    colours: dict[Key, Hashable] = {}
-    for p in net.places:
-        colours["place", p.name] = ("place", pattern(p.name), p.initial, place_lines(p))
+def describe_subset(array: Array, members: Iterable[str]) -> dict[str, str]:
+    """Return conditions such as ``k = 1`` for the variables in which some members are special."""
+    rows = [indices(name) for name in members]
+    every = [indices(name) for name in array.members]
+    conditions = {}
+    for k, variable in array.variables.items():
+        values = sorted({row[k] for row in rows})
+        if len(values) < len({row[k] for row in every}):
+            conditions[variable.letter] = f"{variable.letter} = {range_text(values)}"
+    return conditions
+
+
+def find_arrays(net: Net, fold: bool = True) -> dict[Key, Array]:
+    """Return the array of each node. Without `fold`, every node is an array of its own."""
+    groups: dict[Key, list[str]] = defaultdict(list)
+    for kind, nodes in (
+        ("transition", net.transitions),
+        ("link", net.links),
+        ("place", net.places),
+    ):
+        for node in nodes:
+            groups[kind, pattern(node.name)].append(node.name)
+    arrays = {key: _describe_array(names, net) for key, names in groups.items()}
+    # The letters over which the transitions beside each array of places range.
+    letters: dict[Key, set[str]] = defaultdict(set)
     for t in net.transitions:
-        look = tuple(pattern(line) for line in transition_lines(t))
-        colours["transition", t.name] = (type(t).__name__, pattern(t.name), look)
-    for link in net.links:
-        colours["link", link.name] = ("link", pattern(link.name), link_lines(link)[1:])
-    return colours
+        own = {v.letter for v in arrays["transition", pattern(t.name)].variables.values()}
+        for arc in t.arcs:
+            letters["place", pattern(arc.place)] |= own
+    found = {}
+    for key, array in arrays.items():
+        apart = list(array.variables)
+        if fold:  # The places before and after a single layer are clearer as two.
+            last = [(k, v) for k, v in array.variables.items() if k == len(array.slots) - 1]
+            apart = [k for k, v in last if v.values == (0, 1) and v.letter not in letters[key]]
+        for part in _split_array(array, apart):
+            found |= {(key[0], name): part for name in part.members}
+    return found
 
 
-def _edges(t: Transition) -> Iterator[_Edge]:
-    key = ("transition", t.name)
-    for a in t.arcs:
-        yield _Edge((a.kind, pattern(to_text(a.multiplicity))), key, ("place", a.place))
-    for place in sorted(places_of_all(list_expressions(t))):
-        yield _Edge("reads", key, ("place", place))
-    for other in t.resets:
-        yield _Edge("resets", key, ("transition", other))
-    if isinstance(t, Timed) and t.transfer:
-        for n, link in enumerate(t.transfer.links):
-            yield _Edge(("over", n), key, ("link", link))
+def _describe_array(members: Sequence[str], net: Net) -> Array:
+    parts = members[0].split(".")
+    written: list[str] = []
+    for n, part in enumerate(parts, start=1):
+        names = net.index_names.get(strip_indices(".".join(parts[:n])), ())
+        count = len(indices(part))
+        written += names if len(names) == count else [""] * count
+    spare = (letter for letter in cycle(LETTERS) if letter not in written)
+    slots: list[Variable | None] = []
+    for k, column in enumerate(zip(*map(_split_indices, members), strict=True)):
+        if net.folding and column[0] == "*":
+            values = list(net.folding.classes[0].indices)
+        else:
+            values = sorted(set(indices(f"[{','.join(column)}]")))
+        is_usable = written[k].isidentifier() and written[k] not in written[:k]
+        letter = written[k] if is_usable else next(spare)
+        slots.append(Variable(letter, tuple(values)) if len(values) > 1 else None)
+    return Array(tuple(members), tuple(slots))
 
 
-def places_of_all(nodes: Iterable[Node]) -> set[str]:
-    """Return the names of the places that any of the expressions reads."""
-    return {place for node in nodes for place in places_of(node)}
-
-
-def _refine_colours(start: Mapping[Key, Hashable], edges: Sequence[_Edge]) -> dict[Key, int] | None:
-    """Compute the coarsest equitable partition, or None if the work limit is reached.
-
-    Long chains reach the limit, but they have little to fold.
-    """
-    neighbours: dict[Key, list[tuple[Hashable, Key]]] = {key: [] for key in start}
-    for e in edges:
-        neighbours[e.transition].append((e.tag, e.other))
-        neighbours[e.other].append(((e.tag,), e.transition))
-    colour = _number_colours(start)
-    for _ in range(max(3, MAX_WORK // len(start))):
-        finer = _number_colours(
-            {
-                key: (c, frozenset(Counter((tag, colour[k]) for tag, k in neighbours[key]).items()))
-                for key, c in colour.items()
-            }
-        )
-        if len(set(finer.values())) == len(set(colour.values())):
-            return finer
-        colour = finer
-    return None
-
-
-def _number_colours(colours: Mapping[Key, Hashable]) -> dict[Key, int]:
-    numbers: dict[Hashable, int] = {}
-    return {key: numbers.setdefault(c, len(numbers)) for key, c in colours.items()}
-
-
-# Edge tag, followed by the classes and the indices of both ends.
-Pair = tuple[Hashable, int, int, Indices, Indices]
-
-
-@dataclass(slots=True)
-class _Variables:
-    """Union-find over index slots. Slots of one class merge only if they are always equal."""
-
-    arrays: list[str]  # the names of the classes up to their first indices
-    members: list[list[Indices]]
-    parent: dict[Slot, Slot] = field(default_factory=dict)
-    letters: dict[Slot, Variable] = field(default_factory=dict)
-
-    def values(self, slot: Slot) -> Indices:
-        return tuple(sorted({m[slot[1]] for m in self.members[slot[0]]}))
-
-    def open(self, n: int) -> list[Slot]:
-        """Return the non-constant slots of a class."""
-        return [
-            (n, k)
-            for k in range(len(self.members[n][0]))
-            if len({m[k] for m in self.members[n]}) > 1
-        ]
-
-    def root(self, slot: Slot) -> Slot:
-        while (above := self.parent.get(slot, slot)) != slot:
-            slot = above
-        return slot
-
-    def join(self, pairs: Sequence[Pair]) -> None:
-        """Merge the slots that should share an index variable.
-
-        Slots of connected classes with the same range are compared in three rounds. They merge if
-        their values are equal on every edge; then if each value is connected to itself but not all
-        pairs of values are connected; then if the edges pair the values one to one.
-
-        Each round handles classes with fewer indices first, because they are less ambiguous.
-        """
-        between: dict[tuple[Hashable, int, int], list[tuple[Indices, Indices]]] = defaultdict(list)
-        for tag, a, b, x, y in pairs:
-            between[tag, a, b].append((x, y))
-        self._join_arrays()
-        simple_first = sorted(
-            between.items(),
-            key=lambda item: len(self.open(item[0][1])) + len(self.open(item[0][2])),
-        )
-        for rule in (_all_equal, _each_equal, _one_to_one):
-            for (_, a, b), joined in simple_first:
-                for s, r in product(self.open(a), self.open(b)):
-                    if self.values(s) == self.values(r) and rule(
-                        [(x[s[1]], y[r[1]]) for x, y in joined]
-                    ):
-                        self._unite(s, r)
-        self._join_neighbours(between)
-
-    def _join_neighbours(self, between: Iterable[tuple[Hashable, int, int]]) -> None:
-        """Merge the remaining slots with equal ranges around each transition."""
-        neighbours: dict[int, list[Slot]] = defaultdict(list)
-        for _, a, b in between:
-            neighbours[a] += self.open(b)
-        for slots in neighbours.values():
-            first: dict[Indices, Slot] = {}
-            for slot in slots:
-                self._unite(first.setdefault(self.values(slot), slot), slot)
-
-    def _join_arrays(self) -> None:
-        """Merge the indices of one array's members, such as ``card[i].tx`` and ``card[i].rx``."""
-        first: dict[Hashable, Slot] = {}
-        for n, array in enumerate(self.arrays):
-            for slot in self.open(n):
-                if slot[1] <= array.count(","):
-                    self._unite(first.setdefault((array, slot[1], self.values(slot)), slot), slot)
-
-    def _unite(self, s: Slot, r: Slot) -> None:
-        s, r = sorted((self.root(s), self.root(r)))
-        if s != r and not self._apart(s, r):
-            self.parent[r] = s
-
-    def _apart(self, s: Slot, r: Slot) -> bool:
-        """Whether a class has both variables and they are not always equal."""
-        of_s = self._set(s)
-        of_r = self._set(r)
-        return any(
-            any(m[k] != m[j] for m in self.members[n])
-            for n, k in of_s
-            for other, j in of_r
-            if n == other
-        )
-
-    def _set(self, root: Slot) -> list[Slot]:
-        return [slot for slot in {root, *self.parent} if self.root(slot) == root]
-
-    def slots(self, n: int) -> tuple[Variable | int, ...]:
-        first = self.members[n][0]
-        variable = {slot[1]: self._variable(self.root(slot)) for slot in self.open(n)}
-        return tuple(variable.get(k, first[k]) for k in range(len(first)))
-
-    def _variable(self, root: Slot) -> Variable:
-        if root not in self.letters:
-            n = len(self.letters)
-            letter = LETTERS[n % len(LETTERS)] + (
-                str(n // len(LETTERS)) if n >= len(LETTERS) else ""
-            )
-            self.letters[root] = Variable(letter, self.values(root))
-        return self.letters[root]
-
-
-def _all_equal(pairs: Sequence[tuple[int, int]]) -> bool:
-    return all(a == b for a, b in pairs)
-
-
-def _each_equal(pairs: Sequence[tuple[int, int]]) -> bool:
-    """Check that each index is paired with itself but the relation is not complete."""
-    ends = {a for a, _ in pairs}
-    return {a for a, b in pairs if a == b} == ends and len(set(pairs)) < len(ends) ** 2
-
-
-def _one_to_one(pairs: Sequence[tuple[int, int]]) -> bool:
-    distinct = set(pairs)
-    return len(distinct) == len({a for a, _ in distinct}) == len({b for _, b in distinct})
+def _split_array(array: Array, slots: Sequence[int]) -> Iterator[Array]:
+    """Yield one array for each combination of values in some slots."""
+    parts = defaultdict(list)
+    for name in array.members:
+        own = indices(name)
+        parts[tuple((k, own[k]) for k in slots)].append(name)
+    for fixed, members in parts.items():
+        values = dict(fixed)
+        yield Array(tuple(members), tuple(values.get(k, s) for k, s in enumerate(array.slots)))

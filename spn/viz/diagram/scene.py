@@ -5,8 +5,11 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from itertools import cycle
 from typing import Final
 
+from spn.core.expr.dimensions import TIME
+from spn.core.formatting import quantity
 from spn.core.net.model import ArcKind
 from spn.viz.diagram.dot import (
     ARC,
@@ -25,13 +28,14 @@ from spn.viz.diagram.dot import (
     place_fill,
 )
 from spn.viz.diagram.layout import Layout, Point
-from spn.viz.diagram.metrics import LINE
-from spn.viz.diagram.model import Diagram, FrameKind, Legend, Line, Look, Node
+from spn.viz.diagram.metrics import LINE, width
+from spn.viz.diagram.model import Bar, Diagram, FrameKind, Legend, Line, Look, Node
 
 HEAD: Final = 7.0  # length of an arrow's head
 HALF: Final = 2.6  # half its width
 RING: Final = 3.0  # radius of an inhibitor arc's circle
 HALO: Final = 5.0  # width of the utilisation halo
+LANE: Final = 20.0  # height of a row of a Gantt chart
 LEGEND: Final = 44.0  # height of the legend
 DOT: Final = 3.5  # radius of a token
 ASCENT: Final = 0.36  # distance from a text's centre to its baseline, relative to its size
@@ -131,6 +135,8 @@ def scene(diagram: Diagram, layout: Layout) -> Scene:
     )
     layers = (Group("frames", (*frames, *glows)), Group("arcs", arcs), Group("nodes", nodes))
     drawing = Scene(layout.width, layout.height, diagram.title, describe_diagram(diagram), layers)
+    if diagram.schedule:
+        drawing = _with_schedule(drawing, diagram.schedule)
     return drawing if diagram.legend is None else _with_legend(drawing, diagram.legend)
 
 
@@ -171,6 +177,36 @@ def identity(kind: str, name: str) -> str:
     return f"{kind}-" + "".join(
         c if c.isascii() and (c.isalnum() or c in ".-") else f"_{ord(c):x}_" for c in name
     )
+
+
+def _with_schedule(drawing: Scene, bars: Sequence[Bar]) -> Scene:
+    """Append a Gantt chart below a drawing."""
+    lanes = list(dict.fromkeys(bar.lane for bar in bars))
+    operations = dict.fromkeys(bar.operation for bar in sorted(bars, key=lambda bar: bar.start))
+    fills = dict(zip(operations, cycle(("transfer", "general", "tokens:0.40", "paper"))))
+    duration = max(bar.end for bar in bars)
+    left = 60.0
+    top = drawing.height + 2 * LANE
+    scale = (drawing.width - left - 12) / duration
+    title = f"One step with mean times: {quantity(duration, TIME, 3)}"
+    items: list[Shape] = [Text(left, top - 8, title, NAME, start=True, fill="ink")]
+    for k, (operation, fill) in enumerate(fills.items()):
+        x = drawing.width - 90 * (len(fills) - k)
+        items.append(Rectangle(x, top - 16, 9, 9, stroke="ink", fill=fill, line=0.5))
+        items.append(Text(x + 13, top - 8, operation, NOTE, start=True, fill="note"))
+    for k, lane in enumerate(lanes):
+        items.append(Text(12, top + (k + 0.6) * LANE, lane, NOTE, start=True, fill="note"))
+    for bar in bars:
+        x = left + scale * bar.start
+        y = top + LANE * lanes.index(bar.lane)
+        length = scale * (bar.end - bar.start)
+        items.append(
+            Rectangle(x, y, length, LANE - 3, stroke="ink", fill=fills[bar.operation], line=0.5)
+        )
+        if bar.label and width(bar.label, NOTE) < length:
+            items.append(Text(x + length / 2, y + 0.6 * LANE, bar.label, NOTE, fill="ink"))
+    layers = (*drawing.layers, Group("legend", tuple(items)))
+    return replace(drawing, height=top + LANE * (len(lanes) + 0.5), layers=layers)
 
 
 def _with_legend(drawing: Scene, legend: Legend) -> Scene:

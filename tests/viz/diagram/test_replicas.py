@@ -8,6 +8,7 @@ import spn
 from spn.core.net.builder import NetBuilder
 from spn.viz.diagram.model import Diagram, FrameKind, diagram
 from spn.viz.diagram.replicas import abbreviate_runs
+from tests.models.shipped import COMPLETE
 from tests.viz.cluster import cluster
 
 RING = """
@@ -46,18 +47,51 @@ def test_a_ring_is_one_replica_with_an_arc_to_the_next() -> None:
     assert all(line.members == 5 for line in d.lines)
 
 
-def test_one_that_is_slower_is_drawn_apart_with_all_that_it_touches() -> None:
-    d = visible_nodes(RING.replace("SLOW", "3"))
-    drops = {n.full: n.members for n in d.nodes if n.name.startswith("drop")}
-    assert drops["drop[3]"] == ("drop[3]",)
-    assert sum(map(len, drops.values())) == 5
+def test_a_replica_that_differs_is_named() -> None:
+    drop = visible_nodes(RING.replace("SLOW", "3")).nodes[-1]
+    assert drop.notes == ("exp rate 1", "if i = 3: exp rate 2")
 
 
-def test_arcs_to_part_of_an_array_are_counted() -> None:
+@pytest.mark.parametrize("workers", [4, 16_384])
+def test_layers_and_workers_are_drawn_once(workers: int) -> None:
+    d = spn.draw(spn.load("sgd/overlap.spn", workers=workers, layers=12)).diagram
+    assert len(d.nodes) == 14 and d.nodes[0].frames[0].count == workers
+    assert arcs(d, "worker[i].backward[k]") == {
+        ("worker[i].gradient[k]", ""),
+        ("worker[i].gradient[k]", "[k−1]"),
+        ("all_reduce[b].issued[i]", "b = 13−k"),
+    }
+    assert ("all_reduce[b].issued[i]", "all i") in arcs(d, "all_reduce[b].run")
+
+
+@pytest.mark.parametrize(
+    ("name", "order"),
+    [
+        ("gpipe", "f1 f2 f3 f4 b1 b2 b3 b4 o"),
+        ("1f1b", "f1 f2 b1 f3 b2 f4 b3 b4 o"),
+        ("zero_bubble", "f1 f2 b1 f3 b2 w1 f4 b3 w2 b4 w3 w4 o"),
+    ],
+)
+def test_a_pipeline_shows_its_schedule(name: str, order: str) -> None:
+    d = spn.draw(spn.load(f"sgd/{name}.spn", workers=6, stages=3, microbatches=4)).diagram
+    bars = sorted((bar for bar in d.schedule if bar.lane == "stage 2"), key=lambda bar: bar.start)
+    assert " ".join(bar.operation[0] + bar.label for bar in bars) == order
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("path", COMPLETE, ids=lambda path: path.stem)
+def test_every_shipped_model_fits_a_page(path) -> None:
+    """At 60 % of their size, these fit A4 with names of 6 points."""
+    scene = spn.draw(spn.load(path)).scene
+    short, long = sorted([scene.width, scene.height])
+    assert short <= 595 / 0.6 and long <= 842 / 0.6
+
+
+def test_arcs_to_part_of_an_array_give_their_index() -> None:
     model = spn.parse(
         "place a[i in 1..6] = 1 timed t[j in 1..2] : a[3*j-2], a[3*j-1], a[3*j] -> ~ det(1 s)"
     )
-    assert ("a[i]", "3 of 6") in arcs(diagram(model.net), "t[j]")
+    assert ("a[i]", "i = 3j−2") in arcs(diagram(model.net), "t[j]")
 
 
 def test_labels_use_the_index_of_folded_replicas() -> None:
@@ -96,10 +130,10 @@ def test_arcs_to_all_other_replicas() -> None:
     for i in range(1, 5):
         net.timed(f"tell[{i}]", f"a[{i}]", [f"b[{j}]" for j in range(1, 5) if j != i], rate=1)
         net.timed(f"hear[{i}]", f"b[{i}]", f"a[{i}]", rate=1)
-    assert arcs(diagram(net.build()), "tell[i]") == {("a[i]", ""), ("b[i]", "[≠i]")}
+    assert arcs(diagram(net.build()), "tell[i]") == {("a[i]", ""), ("b[i]", "3 of 4")}
 
 
-@pytest.mark.parametrize(("n", "label"), [(2, "[i+1]"), (3, "[i−1]")])
+@pytest.mark.parametrize(("n", "label"), [(2, "[3−i]"), (3, "[i−1]")])
 def test_arcs_to_the_previous_replica(n: int, label: str) -> None:
     d = visible_nodes(
         f"units none place a[i in 1..{n}] = 1 timed t[i in 1..{n}] : a[i] -> a[(i + {n} - 2) mod "
@@ -125,11 +159,11 @@ def test_long_sums_are_cut_short_however_they_are_grouped() -> None:
 
 def test_labels_omit_indices_that_never_vary() -> None:
     net = spn.parse("place a[1, i in 1..2] = i, b[j in 3..3]").net
-    assert [n.label for n in diagram(net).nodes] == ["a[1]", "a[2]", "b"]
+    assert [n.label for n in diagram(net).nodes] == ["a[i]", "b"]
 
 
 def test_many_flush_arcs_become_a_note() -> None:
     d = diagram(spn.load("sgd/backup_workers.spn", sharing="ideal").net)
     cancel = next(n for n in d.nodes if n.name == "cancel")
-    assert "flushes idle, ready, computed" in " ".join(cancel.notes)
+    assert "worker[i], pull[i], push[i]" in " ".join(cancel.notes)
     assert not any(line.kind == "flush" for line in d.lines)
