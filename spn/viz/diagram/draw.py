@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Literal, cast
@@ -189,10 +189,10 @@ def _diagram(subject: Net | Model | States, *, fold: bool, needs_all: bool) -> D
                 net = folded
         units = UNITLESS if subject.unitless else WITH_UNITS
         content = diagram(net, units, subject.name, subject.doc, fold=fold)
-        if fold and "pipeline" in subject.traits:
-            from spn.viz.diagram.schedule import list_bars
+        if fold and not needs_all and "pipeline" in subject.traits:
+            from spn.viz.diagram.schedule import show_one_stage
 
-            return replace(content, schedule=list_bars(net))
+            return show_one_stage(content, net)
         return content
     from spn.statespace.states import States
 

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 import subprocess
 import sys
 import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
 from typing import Final
 
 from spn.core.errors import AnalysisError, make_error
@@ -46,11 +50,24 @@ def render(source: str, output: str) -> bytes:
         # -P prevents imports from the working directory.
         return _run([sys.executable, "-P", "-c", _CHILD_SCRIPT, output], source)
     try:
-        with _LOCK:
+        with _LOCK, _discard_messages():
             return bytes(pygraphviz.AGraph(string=source).draw(format=output, prog="dot"))
     # pygraphviz raises TypeError when rendering produces no output.
     except (ValueError, TypeError, OSError) as error:
         raise make_error(AnalysisError, "E0912", _FAILED, notes=[str(error)]) from None
+
+
+@contextmanager
+def _discard_messages() -> Iterator[None]:
+    """Silence the library, which complains about trial layouts that are then rejected."""
+    saved = os.dup(2)
+    try:
+        with Path(os.devnull).open("wb") as sink:
+            os.dup2(sink.fileno(), 2)
+        yield
+    finally:
+        os.dup2(saved, 2)
+        os.close(saved)
 
 
 def _find_dot(import_error: ImportError) -> str:
@@ -83,7 +100,7 @@ def _run(command: list[str], source: str) -> bytes:
         raise make_error(
             AnalysisError, "E0910", f"cannot run {command[0]}: {error.strerror}"
         ) from None
-    if process.returncode != 0 or not process.stdout:
+    if process.returncode < 0 or not process.stdout:  # A lost arc alone gives the code 1.
         messages = process.stderr.decode(errors="replace").strip().splitlines()
         raise make_error(AnalysisError, "E0912", _FAILED, notes=messages[-3:])
     return process.stdout

@@ -138,16 +138,17 @@ def compute_layout(diagram: Diagram) -> Layout:
         candidates += [
             replace(diagram, root=n, turn=turn) for n in roots for turn in SEARCHED_TURNS
         ]
-    layouts = [_lay_out(candidate) for candidate in candidates]
+    layouts = [layout for layout in map(_lay_out, candidates) if layout]
+    if not layouts:
+        help = "write DOT for another layout program: `spn draw MODEL -o net.dot`"
+        raise make_error(AnalysisError, "E0911", "Graphviz could not route all arcs", help=help)
     if len(layouts) == 1:
         return layouts[0]
-    # Readers look for the first token on the left.
-    start = next((n for n, node in enumerate(diagram.nodes) if node.tokens), 0)
-    return min(layouts, key=lambda layout: _measure_clutter(layout) + layout.centres[start][0])
+    return min(layouts, key=lambda layout: _measure_clutter(diagram, layout))
 
 
-def _measure_clutter(layout: Layout) -> float:
-    """Return the length of all arcs in points, plus penalties for crossings and for size."""
+def _measure_clutter(diagram: Diagram, layout: Layout) -> float:
+    """Return the length of all arcs in points, plus penalties for what hinders reading."""
     chords = [pair for curve in layout.curves for pair in pairwise(curve[::3])]
     points = np.reshape(chords, (-1, 2, 2)) @ np.array([1, 1j])
     starts = points[:, :1]
@@ -157,10 +158,27 @@ def _measure_clutter(layout: Layout) -> float:
     separates = sides[0] * sides[1] < -1
     crossings = (separates & separates.T).sum() / 2
     overhang = max(0.0, layout.width - PAGE[0]) + max(0.0, layout.height - PAGE[1])
-    return float(abs(directions).sum() + CROSSING * crossings + 4 * overhang)
+    # Readers look for the first token on the left.
+    first = next((n for n, node in enumerate(diagram.nodes) if node.tokens), 0)
+    clutter = abs(directions).sum() + CROSSING * crossings + 4 * overhang + layout.centres[first][0]
+    for line, curve in zip(diagram.lines, layout.curves, strict=True):
+        gap = min(math.dist(layout.centres[line.place], curve[end]) for end in (0, -1))
+        if gap > HEIGHT:  # Graphviz has cut the arc short.
+            return math.inf
+    return float(clutter)
 
 
-def _lay_out(diagram: Diagram) -> Layout:
+def _attach_label(at: Point, curve: Sequence[Point]) -> Point:
+    """Return the position of an arc's label, which Graphviz sometimes leaves far from the arc."""
+    t = np.linspace(0, 1, 9)[:, None]
+    weights = np.hstack([(1 - t) ** 3, 3 * t * (1 - t) ** 2, 3 * t**2 * (1 - t), t**3])
+    points = np.vstack([weights @ curve[k : k + 4] for k in range(0, len(curve) - 1, 3)])
+    x, y = min(points.tolist(), key=lambda point: math.dist(point, at))
+    return at if math.dist((x, y), at) < HEIGHT / 2 else (x, y - NAME)
+
+
+def _lay_out(diagram: Diagram) -> Layout | None:
+    """Return the layout, or None if Graphviz loses an arc."""
     size = len(diagram.nodes) + len(diagram.lines)
     if size > MAX_ELEMENTS:
         raise make_error(
@@ -172,6 +190,8 @@ def _lay_out(diagram: Diagram) -> Layout:
             "other programs: `spn draw MODEL -o net.dot`",
         )
     plan = read(to_dot(diagram, blank=True))
+    if any("pos" not in edge for edge in plan.edges.values()):
+        return None
     column = columns(diagram)
     frames = list(clusters(diagram))
     centres = tuple(_centre(node, plan.at(f"n{n}")) for n, node in enumerate(diagram.nodes))
@@ -181,7 +201,7 @@ def _lay_out(diagram: Diagram) -> Layout:
         plan.height,
         centres,
         _spread_arc_ends(diagram.lines, curves, centres),
-        {n: at for n in range(len(diagram.lines)) if (at := plan.label(n)) is not None},
+        {n: _attach_label(at, c) for n, c in enumerate(curves) if (at := plan.label(n))},
         {key: plan.box(f"cluster_{n}") for n, key in enumerate(frames)},
         {key: plan.at(f"cluster_{n}", "lp") for n, key in enumerate(frames)},
     )

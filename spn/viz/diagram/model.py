@@ -412,6 +412,8 @@ def _relate(
         else:
             text = express_index(values, transition, names) or "…"
             used = re.findall(r"[^\W\d]\w*", text)
+            if text == "…":
+                conditions.pop(letter, None)
             if len(set(values)) == existing:  # Then the place exists only where the arc does.
                 conditions = {x: c for x, c in conditions.items() if x not in used}
             if text != letter:

@@ -179,7 +179,7 @@ def range_text(values: Sequence[int]) -> str:
     if len(values) > 2 and values[-1] - values[0] + 1 == len(values):
         return f"{values[0]}..{values[-1]}"
     if len(values) > 6:
-        return f"{values[0]}, {values[1]}, …, {values[-1]}"
+        return f"{len(values)} of {values[0]}..{values[-1]}"
     return ", ".join(map(str, values))
 
 

@@ -49,7 +49,7 @@ def test_a_ring_is_one_replica_with_an_arc_to_the_next() -> None:
 
 def test_a_replica_that_differs_is_named() -> None:
     drop = visible_nodes(RING.replace("SLOW", "3")).nodes[-1]
-    assert drop.notes == ("exp rate 1", "if i = 3: exp rate 2")
+    assert drop.notes == ("exp 1/s", "if i = 3: exp 2/s")
 
 
 @pytest.mark.parametrize("workers", [4, 16_384])
