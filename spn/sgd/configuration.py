@@ -356,6 +356,8 @@ def configure(
     if Trait.SERVER in model.traits:
         values.pop("shards", None)  # These would be servers.
     values |= inputs.params
+    if job and inputs.coarse and "layers" not in inputs.params:
+        values.pop("position", None)  # It refers to the traced layers.
     return Configuration(
         mechanism=mechanism,
         workers=workers * tensor,

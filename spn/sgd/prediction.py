@@ -148,7 +148,7 @@ class Prediction(ResultTable):
             yield str(self.replay)
         elif self.job and not self.job.source:
             steps = f"{count(len(self.job.steps), 'step')} of {format_time(self.job.step_time)}"
-            yield f"Read {steps}. This trace cannot check the model: that needs a timed exchange."
+            yield f"Read {steps}. Checking the model needs a timeline of several workers."
         yield from self._warning_lines(verbose)
         yield self.to_table()
 

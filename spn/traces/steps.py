@@ -34,6 +34,7 @@ MIN_STEPS = 5  # steps needed before any is dropped for missing transfers
 MIN_AGREEMENT = 0.8  # fraction of steps that must transfer the same number of bytes
 # An initial step is warm-up if it exceeds this multiple of the median of later steps.
 WARMUP_RATIO = 2.0
+LAUNCH = "^(cu|hip).*Launch"  # host calls that start a kernel
 MISSING_KERNELS = "step that lacks kernels, left out"
 MAX_LOST_KERNELS = 0.05  # of those that a step launches
 MIN_LAST_STEP = 0.9  # of the shortest other step, if no mark ends it
@@ -594,7 +595,7 @@ def _select_complete(
 
 def _lacks_kernels(trace: Trace, boundaries: _Boundaries) -> Flags:
     """Return the steps whose kernels were launched, but lost or cut off by the profiler."""
-    launches = trace.matching("^(cuda|cu|hip).*Launch") & (boundaries.step_of >= 0)
+    launches = trace.matching(LAUNCH) & (boundaries.step_of >= 0)
     lost = launches.copy()
     lost[trace.dependencies[:, 1]] = False
     count = len(boundaries.number)

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 import spn
-from tests.sgd.synthetic import step_time, write_job
+from tests.sgd.synthetic import ELEMENTS, step_time, write_job
 
 RECORDED = Path(__file__).parents[1] / "data" / "traces" / "layouts"
 QUICK = {"seed": 1, "explain": False, "n_jobs": 1}
@@ -160,3 +160,30 @@ def test_nested_folders(tmp_path, folder):
         shutil.move(file, target / f"{rank}.pt.trace.json")
     profile = spn.read_profile(tmp_path)
     assert (len(profile.runs), profile.step_time) == pytest.approx((2, step_time(2)), rel=1e-3)
+
+
+@pytest.mark.parametrize("kept", [0, 3])
+def test_trace_that_has_lost_its_kernels(tmp_path, kept):
+    (file,) = write_job(tmp_path)
+    events = json.loads(file.read_text())["traceEvents"]
+    lost = [event for event in events if event["cat"] == "kernel"][kept:]
+    file.write_text(json.dumps([event for event in events if event not in lost]))
+    with pytest.raises(spn.SpnError, match="all its GPU kernels"):
+        spn.read_profile(file)
+
+
+def test_frozen_parameters_are_gathered(tmp_path):
+    (file,) = write_job(tmp_path)
+    events = json.loads(file.read_text())["traceEvents"]
+    for event in [event for event in events if event["name"] == "aten::linear"]:
+        trained, frozen = (
+            {"Input Dims": [[8], shape], "Input type": ["float"] * 2}
+            for shape in ([ELEMENTS], [10_000, 10_000])
+        )
+        event["args"] = trained
+        events.append(event | {"ts": event["ts"] + 9, "dur": 0.5, "args": frozen})
+    file.write_text(json.dumps(events))
+    prediction = spn.predict(file, mechanism="fsdp", workers=2, bandwidth="10 MB/s", **QUICK)
+    assert (prediction.job.size, prediction.job.weights) == (40e6, 440e6)
+    # Each link carries half of two all-gathers and of a reduce-scatter.
+    assert prediction["step_time"] == pytest.approx([46], rel=0.01)

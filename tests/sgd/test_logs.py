@@ -74,7 +74,7 @@ def test_slow_steps_that_recur_are_kept(tmp_path, is_table):
 def test_communication_is_not_counted_twice(tmp_path):
     prediction = predict(write_log(tmp_path, header="world size: 4"), workers=[1, 4], **RING)
     assert list(prediction["step_time"]) == pytest.approx([0.35, 0.5], rel=0.01)
-    assert prediction.replay.workers == 4
+    assert prediction.job.logged_workers == 4
 
 
 def test_network_too_slow_for_the_logged_run(tmp_path):

@@ -44,7 +44,6 @@ def test_from_a_single_device(tmp_path, recorded, params, expected):
     files = write_job(tmp_path, **recorded)
     prediction = predict(files, workers=8, bandwidth=BANDWIDTH, params=params)
     assert prediction["step_time"][0] == pytest.approx(step_time(8, **expected), rel=0.01)
-    assert abs(prediction.replay.error) < 0.01
     assert inputs_of(prediction)["bandwidth"] == (BANDWIDTH, "given")
 
 
@@ -85,7 +84,7 @@ def test_a_failed_replay_warns_and_widens_the_interval(tmp_path):
     """Every third all-reduce stalls, which the constant transfer times of the model cannot show."""
     prediction = predict(write_job(tmp_path, 2, stall=60, steps=60), workers=2)
     assert prediction.replay.error == pytest.approx(290 / 310 - 1, abs=0.01)
-    assert "WARNING" in prediction.to_dict()["warnings"][0]
+    assert "FAILED" in prediction.to_dict()["warnings"][0]
     assert prediction.rows[0].measures["steps"].low < 0.9 * prediction["steps"][0]
 
 

@@ -3,16 +3,16 @@
 A section whose third-party data is missing keeps its text.
 """
 
-import csv
-import os
 import re
 import sys
+from dataclasses import replace
+from itertools import product
 from pathlib import Path
 
 import numpy as np
 
 import spn
-from tests.validation import gpu, public_models, published, recordings
+from tests.validation import gpu, public_models, published, reading, recordings
 from tests.validation.recordings import cluster_series
 
 HERE = Path(__file__).parent
@@ -112,27 +112,35 @@ def order():
     return compare_variants(("async-ps", "sync-ps"), [2, 4], variants)
 
 
-def replay():
-    folder, rows = Path(os.environ.get("SPN_PUBLIC_TRACES", "../public-traces")), []
-    for job in csv.DictReader(
-        (HERE / "public_traces.tsv").read_text().splitlines(), delimiter="\t"
-    ):
-        files = sorted((folder / job["name"]).iterdir())
-        try:
-            r = spn.predict(files, workers=1, seed=1, explain=False).replay
-            cells = (
-                r.mechanism * (r.workers > 1),
-                r.workers,
-                f"{r.measured * 1e3:.3g}",
-                f"{r.error:+z.1%}" + ", warns" * (not r.ok),
+def traces():
+    rows, verdicts = zip(*map(reading.score, reading.TRUTHS), strict=True)
+    values = np.concatenate(verdicts)
+    summary = (
+        f"{values.sum()} of {len(values)} values are right, and all values of "
+        f"{sum(map(all, verdicts))} of {len(rows)} traces."
+    )
+    return f"{table(reading.TITLES, rows)}\n\n{summary}"
+
+
+def branches():
+    rows = []
+    for traced, sent in product(("slow", "wide"), repeat=2):
+        series = recordings.branch_series(traced, sent)
+        # A chain has its layers in the traced order. It is the only model with accumulation.
+        order = "first_use" if sent == traced else "reverse"
+        chain = replace(series, options={"params": {"accumulation": 1, "order": order}})
+        for a, b in zip(series.score(), chain.score(), strict=True):
+            rows.append(
+                (traced, sent, a.workers, f"{a.measured:.2f}", f"{a.error:+.0%}", f"{b.error:+.0%}")
             )
-        except spn.SpnError as error:
-            cells = "", "", "", f"error {error.diagnostics[0].code}"
-        rows.append((job["name"], *cells))
-    return table(("trace", "detected", "workers", "ms per step", "replay"), rows)
+    return table(
+        ("first in the trace", "first in the run", "workers", "steps/s", "graph", "chain"), rows
+    )
 
 
-SECTIONS = {f.__name__: f for f in (accuracy, mean_value_analysis, contention, order, replay)}
+SECTIONS = {
+    f.__name__: f for f in (accuracy, mean_value_analysis, contention, order, traces, branches)
+}
 SECTIONS["gpu"] = lambda: table(*gpu.tabulate(gpu.score_pairs(), ["mean + ring", "median + ring"]))
 SECTIONS["pipelines"] = lambda: table(*gpu.tabulate(gpu.score_pipelines(), ["formula"]))
 SECTIONS["collectives"] = lambda: table(

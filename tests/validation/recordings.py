@@ -1,7 +1,7 @@
 """Our own recordings: which traces predict which measurements, with which options."""
 
 import csv
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 import numpy as np
@@ -19,16 +19,17 @@ class Series:
     file: str
     rows: dict = field(default_factory=dict)
     options: dict = field(default_factory=dict)
+    fewest: int = 2  # workers that are scored
 
     def files(self):
         return sorted((DATA / "traces").glob(self.traces))
 
     def measured(self):
-        """Return the mean throughput for each number of workers above one."""
+        """Return the mean throughput for each number of workers."""
         lines = [x for x in (DATA / self.file).read_text().splitlines() if not x.startswith("#")]
         runs = {}
         for row in csv.DictReader(lines):
-            if self.rows.items() <= row.items() and row["workers"] != "1":
+            if self.rows.items() <= row.items() and int(row["workers"]) >= self.fewest:
                 rate = row.get("steps_per_s") or row["worker_steps_per_s"]
                 runs.setdefault(int(row["workers"]), []).append(float(rate))
         return {workers: np.mean(runs[workers]) for workers in sorted(runs)}
@@ -76,6 +77,15 @@ def cluster_series(mechanism, trace="async-ps", bandwidth=None, **rows):
     } | rows
     options = {"mechanism": mechanism, "params": SERVERS.get(mechanism, {}), "bandwidth": bandwidth}
     return Series(f"torch_cluster/{trace}.*", "torch_cluster.csv", rows, options)
+
+
+def branch_series(traced, sent):
+    """Select runs of examples/cluster/branches.py by the branch that is sent first."""
+    series = Series(f"tf1_branches/{traced}.*", "tf1_branches.csv", {"first": sent}, fewest=1)
+    tensors = spn.read_profile(series.files()).graph.tensors
+    order = sorted(tensors, key=lambda name: (not name.startswith(sent), name))
+    position = [order.index(name) + 1 for name in tensors]
+    return replace(series, options={"params": {"position": str(position)}})
 
 
 _WIRE = {"bandwidth": "100 Mbit/s"}

@@ -10,7 +10,8 @@ from spn.core.errors import DataError, make_error
 from spn.sgd.profile import PIPELINES, Profile, select_training, select_typical
 from spn.sgd.timeline import Step, merge_gradients
 from spn.traces.classify import GRADIENT
-from spn.traces.records import INPUT_GRADIENTS, ZERO_DURATION, Trace
+from spn.traces.records import INPUT_GRADIENTS, ZERO_DURATION, Flags, Layer, Trace
+from spn.traces.steps import LAUNCH, MAX_LOST_KERNELS
 
 
 def check_one_model(trace: Trace, job: Profile) -> None:
@@ -124,3 +125,20 @@ def _check_hidden_behaviour(trace: Trace, job: Profile) -> Iterator[str]:
             "torch.compile delivers the gradients of a graph together, so communication can hardly "
             "overlap: record the model in DistributedDataParallel, which splits the graph"
         )
+
+
+def check_kernels(trace: Trace, in_steps: Flags) -> None:
+    """Reject a trace of a GPU job whose kernels end before its steps do, or are all missing."""
+    launches = np.flatnonzero(trace.matching(LAUNCH) & in_steps)
+    last = launches[np.isin(launches, trace.dependencies[:, 1])].max(initial=-1)
+    if (trace.layer == Layer.DEVICE).any():
+        is_lacking = last >= 0 and (launches > last).mean() > MAX_LOST_KERNELS
+    else:
+        is_lacking = len(launches) > 0 or trace.matching("^nccl:|^aten::cudnn_").any()
+    if is_lacking:
+        message = f"no step of {trace.origin.path} has all its GPU kernels"
+        help = (
+            "if the file was cut off, copy it again; otherwise record CUDA activity too, and "
+            "synchronise the device before the profiler stops"
+        )
+        raise make_error(DataError, "E0805", message, help=help)

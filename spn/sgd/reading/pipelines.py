@@ -39,11 +39,8 @@ def detect_pipeline(job: Profile, groups: Groups) -> Profile:
     if job.layout.replicas > 1 or "data" in groups.degrees:
         settings["stages"] = degree
     messages = [t for t in last.transfers if t.pattern in POINT_TO_POINT]
-    warnings = []
     if (activation := max((t.size for t in messages), default=0)) > 0:
         settings["activation"] = activation
-    else:
-        warnings.append("activation sizes were not recorded: set them with -p activation=SIZE")
     # The last stage of GPipe runs no forward pass between its backward passes.
     between = (last.backward[1:] - last.gradient_times[:-1, -1]).sum()
     received = sum(t.issued <= last.backward[0] for t in messages)
@@ -56,7 +53,6 @@ def detect_pipeline(job: Profile, groups: Groups) -> Profile:
         size=float(sum(map(_count_gradient_bytes, samples))) or None,
         settings=settings,
         link=_measure_stage_link(steps),
-        warnings=tuple(warnings),
     )
 
 

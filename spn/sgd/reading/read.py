@@ -15,7 +15,7 @@ from spn.core.errors import DataError, make_error
 from spn.sgd.layout import Layout, parse_degrees
 from spn.sgd.profile import Profile, Recording, select_typical
 from spn.sgd.reading.chakra import read_graph_steps
-from spn.sgd.reading.checks import check_one_model, check_recording
+from spn.sgd.reading.checks import check_kernels, check_one_model, check_recording
 from spn.sgd.reading.collectives import detect_collectives
 from spn.sgd.reading.groups import (
     Groups,
@@ -196,9 +196,11 @@ def _read_steps(
 
 
 def _check_marks(trace: Trace, complete: Steps, mark: str | None, warmup: int | None) -> list[str]:
-    """Reject steps without their backward pass, and warn if they are guessed or keep changing."""
+    """Reject steps without their kernels or backward pass, and warn if they are guessed or keep changing."""
     backward = trace.matching("^autograd::engine")
-    if backward.any() and (members(trace, complete, mark)[backward] < 0).all():
+    in_steps = members(trace, complete, mark) >= 0
+    check_kernels(trace, in_steps)
+    if backward.any() and not in_steps[backward].any():
         message = f"no step of {trace.origin.path} contains its backward pass"
         help = "call profiler.step() after each step, or name its first operation with --mark"
         raise make_error(DataError, "E0805", message, help=help)
