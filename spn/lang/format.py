@@ -243,10 +243,10 @@ def _pad_head(run: list[Word], head: int) -> list[Word]:
 
 def _hanging(run: Sequence[Word], braces: bool) -> int:
     """Return the continuation indent: the column of the first value, unless too large."""
+    if any(word.rank == 0 for word in run):  # The body starts on a line of its own.
+        return 4
     at = 0
     for word, after in pairwise(run):
-        if after.rank == 0:  # The body starts on a line of its own.
-            break
         at += len(word.space if at else "") + len(word.text)
         if word.text in (":", "=") and not braces and word.space:
             start = at + len(after.space)
