@@ -248,7 +248,7 @@ def predict_plans(
             focus=last[0].configure(inputs, editable=True),
             job=inputs.job,
             replay=replay,
-            replayed=inputs.job and configure_traced(inputs, inputs.job),
+            replayed=configure_traced(inputs, inputs.job) if inputs.job else None,
             assumptions=assumptions,
             runs=compared,
         )

@@ -11,7 +11,7 @@ from spn.core.formatting import count, quantity
 from spn.experiments.runner import Context
 from spn.sgd.accuracy import sampling_error
 from spn.sgd.cluster import assemble_cluster
-from spn.sgd.configuration import NEGLIGIBLE, Configuration
+from spn.sgd.configuration import Configuration
 from spn.sgd.inputs import Inputs
 from spn.sgd.plan import Plan, evaluate
 from spn.sgd.profile import Profile
@@ -109,13 +109,11 @@ def replay_job(inputs: Inputs, context: Context) -> Replay | None:
         return None
     inputs, plan = _as_traced(inputs, job)
 
-    def simulate(profile: Profile) -> float:
-        (row,) = evaluate(replace(inputs, job=profile), [plan], context).rows
-        return plan.workers / row.measures["steps"].value
-
-    predicted = modelled = simulate(job)
-    if job.overheads.sum() > NEGLIGIBLE * job.period:
-        modelled = simulate(replace(job, overheads=np.zeros_like(job.overheads)))
+    plans = [plan]
+    if collectives := plan.configure(inputs).tables.get("collectives"):
+        plans.append(plan.with_params({"overhead": (0.0,) * len(collectives["overhead"])}))
+    rows = [evaluate(inputs, [one], context).rows[0] for one in plans]
+    predicted, modelled = (plan.workers / rows[i].measures["steps"].value for i in (0, -1))
     return Replay(
         mechanism=job.mechanism,
         workers=plan.workers,

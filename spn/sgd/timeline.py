@@ -142,7 +142,7 @@ class Step:
     @property
     def backward_times(self) -> Floats:
         """The duration of the backward pass of each micro-batch."""
-        return np.maximum(self.gradient_times.max(axis=1, initial=0.0) - self.backward, 0.0)
+        return np.asarray(self.gradient_times.max(axis=1, initial=0.0) - self.backward).clip(0)
 
     @property
     def receives(self) -> list[Transfer]:

@@ -21,7 +21,7 @@ def test_json_and_files(spn):
         row["low"] < row["value"] == pytest.approx(4 / row["step_time"])
         and row["value"] < row["high"]
     )
-    assert data["replay"] is None and data["assumptions"] and "exact" not in done.out
+    assert data["replay"]["ok"] and data["assumptions"] and "exact" not in done.out
     assert Path("report.html").read_text().count("<svg") >= 4  # curve, two timelines, net
     assert spn("check", "job.spn").code == spn("trace", "timeline.json").code == 0
 

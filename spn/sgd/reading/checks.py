@@ -42,28 +42,7 @@ def check_recording(trace: Trace, job: Profile, has_timeline: bool) -> list[str]
         if has_timeline and k not in timed
     ]
     steps, passes = max(map(len, job.runs)), job.settings["accumulation"]
-    has_gradients = job.steps[0].gradient_times.size > 0
-    if has_gradients and not job.steps[0].transfers and not any(s.update for s in job.steps):
-        warnings.append(
-            "no optimizer call was recorded, so gradients are taken to be exchanged in every "
-            "profiler step: if they are accumulated for longer, set -p accumulation=N"
-        )
-    elif (
-        has_gradients
-        and job.layout.replicas > job.layout.shard == 1
-        and job.schedule
-        and not any(s.update for s in job.steps)
-    ):
-        warnings.append(
-            "no step runs the optimizer, so its time and any sharding are unknown: record later steps, "
-            f"or give -p update=TIME, and --layout shard={job.workers} if it is sharded"
-        )
-    if select_typical(job.steps)[0].early_updates:
-        warnings.append(
-            "the optimizer runs between the backward passes of a profiler step, but they are "
-            "modelled with one exchange and one update: call profiler.step() after each optimizer "
-            "step"
-        )
+    warnings += _check_optimizer(job)
     warnings += _check_hidden_behaviour(trace, job)
     if job.mechanism not in PIPELINES:
         warnings += _check_regularity(select_training(job.steps), passes)
@@ -142,3 +121,23 @@ def check_kernels(trace: Trace, in_steps: Flags) -> None:
             "synchronise the device before the profiler stops"
         )
         raise make_error(DataError, "E0805", message, help=help)
+
+
+def _check_optimizer(job: Profile) -> Iterator[str]:
+    has_gradients = job.steps[0].gradient_times.size > 0
+    if has_gradients and not job.steps[0].transfers and not any(s.update for s in job.steps):
+        yield (
+            "no optimizer call was recorded, so gradients are taken to be exchanged in every "
+            "profiler step: if they are accumulated for longer, set -p accumulation=N"
+        )
+    elif has_gradients and job.schedule and not any(s.update for s in job.steps):
+        yield (
+            "no step runs the optimizer, so its time and any sharding are unknown: record later "
+            "steps, or give -p update=TIME, and --layout shard=N if it is sharded"
+        )
+    if select_typical(job.steps)[0].early_updates:
+        yield (
+            "the optimizer runs between the backward passes of a profiler step, but they are "
+            "modelled with one exchange and one update: call profiler.step() after each optimizer "
+            "step"
+        )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Iterator
 from dataclasses import replace
 
 import numpy as np
@@ -24,7 +25,6 @@ def detect_collectives(job: Profile, groups: Groups, given_size: float | None) -
     schedule = find_schedule(job.steps, group)
     if not schedule.patterns:
         return job
-    warnings = []
     _, service = estimate_costs(replace(schedule, payloads=0 * schedule.payloads), 2)
     reduced = count_reduced_bytes(schedule)
     if is_hybrid:  # The replicas reduce each shard again.
@@ -38,10 +38,6 @@ def detect_collectives(job: Profile, groups: Groups, given_size: float | None) -
         job = replace(job, layout=replace(job.layout, data=1, shard=group))
     if reduces_every_pass(schedule):
         reduced /= job.settings["accumulation"]
-        warnings += [
-            f"gradients are reduced in every pass; -p accumulation={job.settings['accumulation']} "
-            "predicts the job with no_sync(), which reduces them once"
-        ] * (mechanism == "all-reduce" and job.settings["accumulation"] > 1)
     settings, size = dict(job.settings), reduced or job.size
     # The gradients of a tensor-parallel layer may be recorded with the shape of the whole.
     if (
@@ -52,11 +48,6 @@ def detect_collectives(job: Profile, groups: Groups, given_size: float | None) -
         settings["compression"], size = reduced / job.size, job.size
     if mechanism == "local-sgd":
         settings["period"] = schedule.period
-        if sum(any(is_gradient(t, s) for t in s.transfers) for s in job.runs[0]) < 2:
-            warnings.append(
-                f"one average was recorded, so the period is at least {schedule.period}: set it "
-                "with -p period=N"
-            )
     elif is_hybrid:
         settings["shards"] = group
     elif schedule.payloads[schedule.is_gradient].any() and mechanism != "fsdp":
@@ -72,8 +63,23 @@ def detect_collectives(job: Profile, groups: Groups, given_size: float | None) -
         link=link,
         schedule=schedule,
         overheads=overheads,
-        warnings=tuple(warnings),
+        warnings=tuple(_check_schedule(job, schedule, mechanism)),
     )
+
+
+def _check_schedule(job: Profile, schedule: Schedule, mechanism: str) -> Iterator[str]:
+    passes = job.settings["accumulation"]
+    if mechanism == "all-reduce" and passes > 1 and reduces_every_pass(schedule):
+        yield (
+            f"gradients are reduced in every pass; -p accumulation={passes} "
+            "predicts the job with no_sync(), which reduces them once"
+        )
+    averages = sum(any(is_gradient(t, s) for t in s.transfers) for s in job.runs[0])
+    if mechanism == "local-sgd" and averages < 2:
+        yield (
+            f"one average was recorded, so the period is at least {schedule.period}: set it "
+            "with -p period=N"
+        )
 
 
 def _find_layout(job: Profile, groups: Groups) -> Layout:

@@ -59,7 +59,9 @@ def read_operation_graph(trace: Trace, steps: Sequence[Step]) -> OperationGraph 
     parts = np.intersect1d(trace.mark_part[marks], trace.part[own])
     graph = _read_dependencies(trace, trace.part == parts[-1], own, steps[-1])
     works = own & (trace.kind == Kind.COMPUTE) & trace.timed()
-    return graph and _merge_operations(trace, graph, works & np.isin(trace.part, parts), steps)
+    if graph is None:
+        return None
+    return _merge_operations(trace, graph, works & np.isin(trace.part, parts), steps)
 
 
 def _merge_operations(
@@ -141,7 +143,7 @@ def _merge_transfers(graph: _Dependencies) -> tuple[list[list[str]], list[list[s
             from scipy.cluster.hierarchy import cut_tree, ward
 
             related = [[s[side] >> k & 1 for s in signatures] for k in range(len(own))]
-            labels = cut_tree(ward(np.array(related, dtype=float)), count).ravel()
+            labels = cut_tree(ward(np.array(related, dtype=float)), [count]).ravel()
             merged.append([[own[k][0] for k in np.flatnonzero(labels == c)] for c in range(count)])
         else:
             merged.append(own)

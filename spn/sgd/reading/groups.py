@@ -139,7 +139,7 @@ def _count_ranks(trace: Trace) -> int:
     ranks = np.unique(trace.rank[trace.rank >= 0])
     # Without a 0, several numbers are labels of workers rather than a sample of the ranks.
     count = len(ranks) if len(ranks) > 1 and ranks[0] else int(ranks.max(initial=0)) + 1
-    devices = [part.about.get("workers", 1) for part in trace.parts]
+    devices: list[int] = [part.about.get("workers", 1) for part in trace.parts]
     if trace.matching("CollectiveReduce").any():
         return 1  # TensorFlow's collectives span several hosts, of which a file shows one.
     if trace.origin.format.startswith("TensorFlow") and max(devices) > 1:

@@ -218,7 +218,7 @@ def _check_marks(trace: Trace, complete: Steps, mark: str | None, warmup: int | 
 
 
 def _measure_period(marks: Steps, steps: Sequence[Step]) -> float | None:
-    """Return the mean time from one step mark to the next, which no analysis of a step affects."""
+    """Return the mean time between the ends of steps, from their marks and last kernels alone."""
     periods = []
     for rank in {step.rank for step in steps}:
         numbers = np.unique([step.number for step in steps if step.rank == rank])
@@ -227,10 +227,16 @@ def _measure_period(marks: Steps, steps: Sequence[Step]) -> float | None:
         first = marks.number[own].min()
         stride = int(np.diff(numbers).min() if len(numbers) > 1 else numbers[0] - first + 1)
         follows = (np.diff(marks.number[own]) == 1) & (np.diff(marks.part[own]) == 0)
-        intervals = marks.step[own]
-        intervals[:-1] = np.where(follows, np.diff(marks.start[own]), intervals[:-1])
+        starts = marks.start[own]
+        ends = starts + marks.step[own]
+        ends[:-1] = np.where(follows, starts[1:], ends[:-1])
+        # A host can run far ahead of its device, also when the recording begins.
+        lag = np.maximum(ends, marks.device_end[own]) - ends
+        ends += lag
+        starts = np.clip(marks.device_start[own], starts, starts + lag)
+        starts[1:] = np.where(follows, ends[:-1], starts[1:])
         used = np.isin(marks.number[own], numbers[:, None] - np.arange(stride))
-        periods += (intervals[used] * stride * NS).tolist()
+        periods += ((ends - starts)[used] * stride * NS).tolist()
     return float(np.mean(periods)) if periods else None
 
 
@@ -282,6 +288,9 @@ def _detect_mechanism(job: Profile, trace: Trace, groups: Groups, size: float | 
     if has_messages and (job.shows_passes or patterns <= set(POINT_TO_POINT)):
         return detect_server(job, trace, groups.world or 1, size)
     if patterns:
+        # A step that ZeRO skips after an overflow gathers nothing, but its stack names the optimizer.
+        if trace.matching("deepspeed/runtime/zero/stage").any() and "data" not in groups.degrees:
+            groups = groups.with_defaults(shard=groups.complete().data)
         return detect_collectives(job, groups, size)
     if trace.matching("CollectiveReduce").any():
         message = f"no step of {trace.origin.path} contains the exchange of gradients, so the recording ended within a step"
