@@ -10,7 +10,8 @@ from spn.core.errors import DataError, make_error
 from spn.sgd.profile import PIPELINES, Profile, select_training, select_typical
 from spn.sgd.timeline import Step, merge_gradients
 from spn.traces.classify import GRADIENT
-from spn.traces.records import INPUT_GRADIENTS, ZERO_DURATION, Trace
+from spn.traces.records import INPUT_GRADIENTS, ZERO_DURATION, Flags, Layer, Trace
+from spn.traces.steps import LAUNCH, MAX_LOST_KERNELS
 
 
 def check_one_model(trace: Trace, job: Profile) -> None:
@@ -41,28 +42,7 @@ def check_recording(trace: Trace, job: Profile, has_timeline: bool) -> list[str]
         if has_timeline and k not in timed
     ]
     steps, passes = max(map(len, job.runs)), job.settings["accumulation"]
-    has_gradients = job.steps[0].gradient_times.size > 0
-    if has_gradients and not job.steps[0].transfers and not any(s.update for s in job.steps):
-        warnings.append(
-            "no optimizer call was recorded, so gradients are taken to be exchanged in every "
-            "profiler step: if they are accumulated for longer, set -p accumulation=N"
-        )
-    elif (
-        has_gradients
-        and job.layout.replicas > job.layout.shard == 1
-        and job.schedule
-        and not any(s.update for s in job.steps)
-    ):
-        warnings.append(
-            "no step runs the optimizer, so its time and any sharding are unknown: record later steps, "
-            f"or give -p update=TIME, and --layout shard={job.workers} if it is sharded"
-        )
-    if select_typical(job.steps)[0].early_updates:
-        warnings.append(
-            "the optimizer runs between the backward passes of a profiler step, but they are "
-            "modelled with one exchange and one update: call profiler.step() after each optimizer "
-            "step"
-        )
+    warnings += _check_optimizer(job)
     warnings += _check_hidden_behaviour(trace, job)
     if job.mechanism not in PIPELINES:
         warnings += _check_regularity(select_training(job.steps), passes)
@@ -123,4 +103,41 @@ def _check_hidden_behaviour(trace: Trace, job: Profile) -> Iterator[str]:
         yield (
             "torch.compile delivers the gradients of a graph together, so communication can hardly "
             "overlap: record the model in DistributedDataParallel, which splits the graph"
+        )
+
+
+def check_kernels(trace: Trace, in_steps: Flags) -> None:
+    """Reject a trace of a GPU job whose kernels end before its steps do, or are all missing."""
+    launches = np.flatnonzero(trace.matching(LAUNCH) & in_steps)
+    last = launches[np.isin(launches, trace.dependencies[:, 1])].max(initial=-1)
+    if (trace.layer == Layer.DEVICE).any():
+        is_lacking = last >= 0 and (launches > last).mean() > MAX_LOST_KERNELS
+    else:
+        is_lacking = len(launches) > 0 or trace.matching("^nccl:|^aten::cudnn_").any()
+    if is_lacking:
+        message = f"no step of {trace.origin.path} has all its GPU kernels"
+        help = (
+            "if the file was cut off, copy it again; otherwise record CUDA activity too, and "
+            "synchronise the device before the profiler stops"
+        )
+        raise make_error(DataError, "E0805", message, help=help)
+
+
+def _check_optimizer(job: Profile) -> Iterator[str]:
+    has_gradients = job.steps[0].gradient_times.size > 0
+    if has_gradients and not job.steps[0].transfers and not any(s.update for s in job.steps):
+        yield (
+            "no optimizer call was recorded, so gradients are taken to be exchanged in every "
+            "profiler step: if they are accumulated for longer, set -p accumulation=N"
+        )
+    elif has_gradients and job.schedule and not any(s.update for s in job.steps):
+        yield (
+            "no step runs the optimizer, so its time and any sharding are unknown: record later "
+            "steps, or give -p update=TIME, and --layout shard=N if it is sharded"
+        )
+    if select_typical(job.steps)[0].early_updates:
+        yield (
+            "the optimizer runs between the backward passes of a profiler step, but they are "
+            "modelled with one exchange and one update: call profiler.step() after each optimizer "
+            "step"
         )
