@@ -97,6 +97,7 @@ nav:
       - theory/numerics.md
       - theory/general-delays.md
       - theory/simulation.md
+      - theory/replicas.md
       - theory/references.md
   - Evidence:
       - validation.md

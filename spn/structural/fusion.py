@@ -210,6 +210,7 @@ def _only_fills(t: Transition, place: str, graph: _Graph) -> bool:
 def _fuse_parts(model: Model, row: JointDraw) -> Model:
     """Replace each series of transitions that takes all parts of a shared draw with one delay."""
     names = [t.name for t in row.transitions]
+    _require(all(set(names).isdisjoint(t.resets) for t in model.net.transitions))
     while names:
         graph = _get_graph(model.net)
         chain = max((_follow_parts(graph.transitions[name], graph) for name in names), key=len)

@@ -95,29 +95,38 @@ def measure(trees, folder, fresh):
 
 def list_predictions():
     """Yield a label and the arguments of ``spn predict``."""
+    plot = Path(tempfile.gettempdir(), "spn_benchmark.svg")
     readme = "--mechanism all-reduce,local-sgd --workers 1,2,3,4,6,8 --bandwidth 100Mbit/s"
     yield (
-        "the README's, without its plot",
-        [EXAMPLE, *readme.split(), "--measured=examples/measured.csv"],
+        "the README's",
+        [EXAMPLE, *readme.split(), "--measured=examples/measured.csv", "-o", plot],
     )
     for name in FAMILIES:
         yield name, [EXAMPLE, f"--mechanism={name}", "--workers=2,4,8", "--bandwidth=1Gbit/s"]
     if RESNET.exists():  # third-party
         resnet = [RESNET, "--bandwidth=25Gbit/s"]
         yield "ResNet-50, all-reduce, 1 to 64 workers", resnet
-        for name in ("all-reduce", "fsdp"):
-            yield (
-                f"ResNet-50, {name}, 1,024 workers",
-                [*resnet, f"--mechanism={name}", "--workers=1024"],
-            )
+        synchronous = ("all-reduce", "fsdp", "1f1b -p stages=8")
+        cases = [(name, workers) for workers in (1024, 16384) for name in synchronous]
+        cases += [(name, 1024) for name in ("async-ps", "gossip", "ssp --precision 0.05")]
+        for name, workers in cases:
+            options = f"--workers {workers} --max-seconds 120 --mechanism {name}".split()
+            yield f"ResNet-50, `{name}`, {workers:,} workers", [*resnet, *options]
 
 
 def measure_predictions(trees):
-    """Yield table rows with the CPU seconds of each checkout, and this version's share of checks."""
+    """Yield table rows with the CPU seconds of each checkout, and this version's peak memory."""
     for label, arguments in list_predictions():
-        outputs = (run(tree, HERE / "workloads.py", "predict", *arguments)[1] for tree in trees)
-        seconds, shares = zip(*map(json.loads, outputs), strict=True)
-        yield [label, *format_cells(seconds, len(trees)), f"{shares[0]:.0f} %"]
+        # Earlier versions cannot finish most of the large cases.
+        used = [ROOT] if "--max-seconds" in arguments else trees
+        outputs = (run(tree, HERE / "workloads.py", "predict", *arguments)[1] for tree in used)
+        seconds, memory = zip(*map(json.loads, outputs), strict=True)
+        yield [label, *format_cells(seconds, len(trees)), f"{memory[0]:.0f}"]
+    for names in ("all-reduce", "all-reduce zero1 fsdp 1f1b") if RESNET.exists() else ():
+        output = run(ROOT, HERE / "workloads.py", "configurations", RESNET, *names.split())[1]
+        seconds, memory = json.loads(output)
+        label = f"ResNet-50, 1,000 configurations of {names.replace(' ', ', ')}"
+        yield [label, *format_cells([seconds], len(trees)), f"{memory:.0f}"]
 
 
 def format_cells(values, checkouts):
@@ -154,9 +163,9 @@ def main():
         "`python -m tests.bench` regenerates this page. Repeated runs can differ by a factor of two.\n",
         "## Predictions\n",
         "CPU seconds of `spn predict` on one core, with advice. Unless stated otherwise, the input is the",
-        "example trace with 2, 4 and 8 workers at 1 Gbit/s. The last column is the share of this",
-        "version's time in convergence checks. A dash marks a prediction that did not converge.\n",
-        *format_table(["prediction", *columns, "checks"], measure_predictions(trees.values())),
+        "example trace with 2, 4 and 8 workers at 1 Gbit/s. The last column is the peak memory",
+        "of this version. A dash marks a prediction that did not converge.\n",
+        *format_table(["prediction", *columns, "MB"], measure_predictions(trees.values())),
         "\n## Solvers and simulator\n",
         "Commands are whole processes in wall-clock time, and rates are per CPU second. Kanban 5 has",
         "2,546,432 markings.\n",

@@ -39,31 +39,34 @@ def firings(path, horizon, workers=None):
     return [(many - few) / (after - before) / 1e6]
 
 
+def read_usage():
+    return [time.process_time(), resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1e3]
+
+
 def predict(*arguments):
-    """CPU seconds of the whole process on one core, and the percentage in convergence checks."""
+    """CPU seconds and peak MB of the whole process on one core."""
     from spn.cli.main import main
-    from spn.simulation.estimators.base import Estimation
 
-    seconds = {}
-
-    def add_timer(name):
-        method = getattr(Estimation, name)
-
-        def wrapper(self, sample):
-            seconds[name] += timed(method, self, sample)[1]
-
-        seconds[name] = 0.0
-        setattr(Estimation, name, wrapper)
-
-    for name in ("_assess", "_estimate", "_check_ergodicity"):
-        add_timer(name)
     os.sched_setaffinity(0, [min(os.sched_getaffinity(0))])  # so that no worker process starts
     with redirect_stdout(io.StringIO()):
         status = main(["predict", *arguments, "--seed", "1"])
-    if status:
-        return [math.nan, math.nan]
-    checks = seconds["_assess"] - seconds["_estimate"] + seconds["_check_ergodicity"]
-    return [time.process_time(), 100 * checks / time.process_time()]
+    return [math.nan, math.nan] if status else read_usage()
+
+
+def configurations(trace, *mechanisms):
+    """The same for 1,000 plans with 8 to 1,024 workers and 125 bandwidths."""
+    from spn.experiments.runner import Context
+    from spn.sgd.inputs import read_inputs
+    from spn.sgd.plan import Plan, evaluate
+
+    plans = [
+        Plan(mechanisms[k % len(mechanisms)], 2**n, (("bandwidth", 1e9 + k * 1e8), ("stages", 4)))
+        for k in range(125)
+        for n in range(3, 11)
+    ]
+    table = evaluate(read_inputs([trace], {}, None), plans, Context(seed=1, n_jobs=1))
+    assert all(row.result.converged for row in table.rows)
+    return read_usage()
 
 
 def replications():

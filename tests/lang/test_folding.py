@@ -128,6 +128,8 @@ def test_running_clocks(statement: str) -> None:
         ("sync_ps", {"slowest": 1.5}),
         ("backup_workers", {"bandwidth": 1e10}),
         ("k_async", {}),
+        ("quorum", {}),
+        ("ad_psgd", {}),
         ("k_batch", {}),
         ("k_batch_sync", {"bandwidth": 1e10}),
         ("gossip", {"slowest": 2}),

@@ -31,6 +31,7 @@ from spn.simulation.engines.protocol import Engine, StopReason
 from spn.simulation.engines.reference import Trajectory
 from spn.simulation.estimators.recurrent_classes import closed_classes
 from spn.simulation.streams import check_distinct_streams, generator
+from tests.lang.test_folding import unfold
 from tests.simulation.nets import det, event_queue, exp, gives, inhibits, takes
 
 
@@ -457,7 +458,7 @@ def test_interval_of_a_minimum_allows_for_its_bias(seed: int) -> None:
     """All rates are 1. The plain interval lies below; this one does with probability about 1e-3."""
     model = parse("""timed s[i in 1..64] : -> ~ gamma(mean = 1 s, cv = 0.3)
         measure slowest = min(throughput(s[i]) for i in 1..64)""")
-    slowest = simulate(model, seed=seed, n_jobs=1).measures["slowest"]
+    slowest = simulate(unfold(model), seed=seed, n_jobs=1).measures["slowest"]
     assert slowest.low < 1 < slowest.high and slowest.confidence == 0.95
 
 

@@ -468,8 +468,9 @@ class Folder:
                 added += [u.name for u in copies]
             elif i < 0:
                 transitions.append(self._outside(t))
+        span = next((p.span for p in self.net.places if p.name in own), None)
         counted = [
-            Place(name=name, initial=self.n if s == self.first else 0, span=self.net.places[0].span)
+            Place(name=name, initial=self.n if s == self.first else 0, span=span)
             for s, name in enumerate(self.names)
         ]
         places = tuple(p for p in self.net.places if p.name not in own) + tuple(counted)

@@ -188,9 +188,9 @@ class _ClassCounter(Folder):
             immediates = [
                 self.moves[x.name] for x in _list_unblocked(u, self.net) if x.name in self.moves
             ]
-            reached = [
-                m.after for s, m in self.moves[u.name].items() if s in running and m.after != s
-            ]
+            own = self.moves[u.name]
+            cancels = any(own[s].after != s for s in running & own.keys())
+            reached = [move.after for move in own.values()] if cancels else []
             for s in reached:  # grows during the loop
                 reached += {moves[s].after for moves in immediates if s in moves}.difference(
                     reached
@@ -260,7 +260,7 @@ def _check_transition(t: Transition, owners: Mapping[str, ReplicaClass]) -> None
         raise NotFoldableError(f"{t.name} reads all replicas in an arc, or resets a clock")
     if isinstance(t, Timed):
         is_shared = any(c.row not in owners for c in columns_of(t.distribution))
-        if not isinstance(t.scale, Number) or (is_shared and t.name in owners):
+        if not isinstance(t.scale, Number) or is_shared:
             raise NotFoldableError(f"the work of {t.name} depends on others")
 
 

@@ -8,6 +8,7 @@ import pytest
 
 import spn
 from spn.structural.marked_graph import count_steps_across, regenerates_at
+from tests.lang.test_folding import unfold
 
 FORK_JOIN = """units none
     param n : count = 1100
@@ -48,7 +49,7 @@ def test_regeneration_at_a_barrier(extra, expected):
 def test_independent_rounds_are_not_grouped(extra, batches):
     """An error of two half-widths has a false-alarm probability of 2e-4."""
     result = spn.simulate(
-        spn.parse(FORK_JOIN + extra), seed=1, precision=0.1, n_jobs=1, engine="compiled"
+        unfold(spn.parse(FORK_JOIN + extra)), seed=1, precision=0.1, n_jobs=1, engine="compiled"
     )
     estimate = result.measures["answer"]
     assert result.converged and result.details["batches"] == batches
@@ -80,3 +81,13 @@ def test_large_ring_slows_down_long_after_its_start() -> None:
         result = spn.simulate(model, seed=seed, confidence=0.999)
         assert result.converged
         assert abs(result["x"] - steps / np.ptp(progress)) < result.measures["x"].half_width
+
+
+def test_batches_follow_a_wave_of_jobs() -> None:
+    """The false-alarm probability is below 1e-3."""
+    model = spn.parse("""units none  place a = 500, b  measure steps = throughput(t)
+        timed t : a -> b ~ lognormal(mean = 1, cv = 0.001) servers inf
+        timed u : b -> a ~ det(0.25) servers inf""")
+    result = spn.simulate(model, seed=1, precision=0.001, max_firings=3e6)
+    assert result.converged
+    assert abs(result["steps"] - 400) < 2 * result.measures["steps"].error
