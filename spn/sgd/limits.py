@@ -19,6 +19,7 @@ from spn.sgd.variation import find_loader
 from spn.sgd.workload import build_workload, has_other_traffic, other_communication
 from spn.traces.fitting.independence import independence
 
+USUAL_BANDWIDTH = 12.5e9  # bytes/s between machines, only for ranking a warning
 MIN_EFFECT = 0.05  # of a step, for a finding to be reported at all
 
 
@@ -74,7 +75,11 @@ def _check_network(
             "added workers get links as fast as the measured ones; if those were within one "
             "machine, give --cluster, or -p per_node=N and the --bandwidth between machines"
         )
-        yield Caveat(message, "W0803")
+        effect = None
+        if inputs.job and inputs.job.size:
+            transfer = 2 * inputs.job.size / USUAL_BANDWIDTH
+            effect = max(exposed, transfer / (transfer + inputs.job.step_time))
+        yield Caveat(message, "W0803", effect)
 
 
 def _check_mechanism(
@@ -125,8 +130,8 @@ def _check_stalls(job: Profile, outcome: Outcome) -> Iterator[Caveat]:
     effect = max(longest - outcome.step_time, outcome.step_time - shortest) / outcome.step_time
     if effect > MIN_EFFECT:
         message = (
-            "one worker cannot show whether its slow steps coincide on all workers, so the "
-            f"interval spans {format_time(shortest)} to {format_time(longest)}: trace two ranks"
+            "one worker cannot show whether its slow steps coincide on all workers, so a "
+            f"step may take {format_time(shortest)} to {format_time(longest)}: trace two ranks"
         )
         yield Caveat(message, "W0806", effect)
 

@@ -64,7 +64,8 @@ def find_loader(job: Profile) -> Loader | None:
     if len(starved) < 2 or waits.sum() < MIN_LOADER_WAIT * durations.sum():
         return None
     batches = np.diff(starved)
-    if max(starved[0], len(run) - 1 - starved[-1]) > batches.max():
+    longest_gap = np.diff([0, *starved, len(run) - 1]).max()
+    if longest_gap > max(2 * np.median(batches), len(run) / 4):
         return Loader(float(durations.mean()), 0.0, is_steady=False)
     seconds = np.diff(np.cumsum(durations)[starved])
     period = float(seconds.sum() / batches.sum())

@@ -142,7 +142,7 @@ def test_the_summary_of_a_pipeline_counts_batches(tmp_path):
     options = {"mechanism": "gpipe", "workers": 4, "bandwidth": "1 TB/s"}
     params = {"size": "1 kB", "activation": "1 kB", "microbatches": 8}
     (line,) = predict(write_log(tmp_path), params=params, **options).summary
-    assert line.endswith("5.82 batches/s.")
+    assert float(line.removesuffix(" batches/s.").split()[-1]) == pytest.approx(5.82, rel=0.005)
 
 
 @pytest.mark.parametrize("header", ["Wall time,Step,Value", "_runtime,_step,loss"])

@@ -116,12 +116,12 @@ def _warn_overhead(job: Profile, trace: Trace) -> Iterator[str]:
     starts = trace.start_ns[(trace.part == 0) & (trace.layer == Layer.HOST) & trace.timed()]
     if trace.origin.format != "Kineto" or len(starts) < 2:
         return
-    idle = np.mean([step.idle for step in job.steps])
-    if job.steps[0].on_device and idle < MAX_OVERHEAD * job.step_time:
-        return  # A busy device hides a slow host.
     options = [name for name in ("with_stack", "profile_memory") if trace.parts[0].about.get(name)]
     cost = DETAILED_OPERATOR_COST if options else OPERATOR_COST
     effect = min(1.0, cost * len(starts) / max(np.ptp(starts) * NS, NS))
+    if job.steps[0].on_device:  # A busy device hides a slow host.
+        idle = float(np.mean([step.idle - step.loading for step in job.steps]))
+        effect = min(effect, idle / job.step_time)
     if effect > MAX_OVERHEAD:
         causes = ", ".join(["many short operators", *options])
         yield Caveat(
