@@ -86,10 +86,12 @@ def list_assumptions(
         yield Assumption(name, value, text, "given" if is_given else "measured", note)
 
 
-def _find_origins(inputs: Inputs, configurations: Sequence[Configuration]) -> dict[str, tuple[str]]:
+def _find_origins(
+    inputs: Inputs, configurations: Sequence[Configuration]
+) -> dict[str, tuple[Origin, str]]:
     """Return the origin of each parameter that is not simply a default, and a note."""
     job = inputs.job
-    origins: dict[str, tuple[str]] = {}
+    origins: dict[str, tuple[Origin, str]] = {}
     if job:
         detected = set(job.settings).union(*(c.values for c in configurations))
         origins |= dict.fromkeys(detected, ("measured", ""))
@@ -232,7 +234,7 @@ def _structural_assumptions(
         note = f"in parallel branches; the layers are {', '.join(job.graph.tensors)}"
         yield Assumption("operations", n, str(n), "measured", note)
     tensors = len(job.steps[0].gradient_sizes)
-    layers = min(
+    layers = max(
         (
             len(c.tables["layers"]["parameter_bytes"])
             for c in configurations

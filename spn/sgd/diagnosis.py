@@ -205,9 +205,8 @@ def _split_step(
 
 
 def _has_shared_variation(job: Profile) -> bool:
-    recorded = np.hstack(
-        [[s.local for s in run] / np.mean([s.local for s in run]) for run in job.runs]
-    )
+    runs = [np.array([step.local for step in run]) for run in job.runs]
+    recorded = np.hstack([run / run.mean() for run in runs])
     own = list_own_times(job)
     return bool(np.quantile(recorded, 0.99) > 1.05 * np.quantile(own / own.mean(), 0.99))
 

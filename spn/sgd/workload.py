@@ -393,7 +393,7 @@ def follow_schedule(
     after, awaited = cuts.reshape(2, -1)
     after = np.maximum.accumulate(after)
     operations = np.arange(times.shape[1])[:, None]
-    overlapped = ((after <= operations) & (operations < awaited)).any(axis=1)
+    overlapped = ((after <= operations) & (operations < awaited)).sum(axis=1) > 0
     overlap = np.array([sum(step.overlap for step in cycle) for cycle in schedule.cycles])
     times = _remove_contention(job, times, overlap, overlapped)
     times, slowdown = separate_workers(job, times, [cycle[0] for cycle in schedule.cycles])
