@@ -245,8 +245,9 @@ def _estimate_folded(
     folded = get_folded(model)
     if folded and _may_use_recursion(options, control, engine) and is_marked_graph(folded.net):
         with suppress(NoRecursionError, NotFoldableError):
+            linear = average_over_replicas(replace(folded, properties=()))
             return MaxPlusEstimation(
-                average_over_replicas(folded), options, control, until, engine
+                substitute_constant_averages(linear), options, control, until, engine
             ).result()
     return None
 

@@ -16,11 +16,12 @@ from spn.core.model import Model
 from spn.core.net.enabling import whenever_enabled
 from spn.structural.exclusion import always
 from spn.structural.incidence import incidence
+from spn.structural.marked_graph import list_empty_places
 from spn.structural.proof import is_conserved, prove
 
 
 def substitute_constant_averages(model: Model) -> Model:
-    """Replace ``E(x | t)`` if x is conserved, or if a property ``always x == 0 | t`` is proved."""
+    """Replace ``E(x | t)`` if x is conserved, or known from circuits or from ``always x == 0 | t``."""
 
     def substitute(node: Node) -> Node:
         if isinstance(node, Binary):
@@ -44,6 +45,8 @@ def _constant_value(model: Model, expression: Node, transition: str) -> Fraction
     form = linear_form(expression)
     if form is None:
         return None
+    if form[0].keys() <= list_empty_places(net, transition):
+        return form[1]
     claim = whenever_enabled(Binary(BinaryOp.EQ, expression, as_node(0)), transition, net)
     declared = any(p.conditions == (claim,) for p in model.properties)
     if declared and (prove(net, claim) or always(net, claim)):

@@ -152,6 +152,29 @@ def empty_circuit(graph: Precedence) -> list[str]:
     return [*path][path[t] :][::-1] if t else []
 
 
+def list_empty_places(net: Net, transition: str) -> set[str]:
+    """Return places of a marked graph that are empty whenever a transition fires.
+
+    They lie on a circuit with a single token, which is then in the transition's input.
+    """
+    if (graph := precedence_graph(net)) is None:
+        return set()
+    reverse: Precedence = {t: [] for t in graph}
+    for t, out in graph.items():
+        for u, k in out:
+            reverse[u].append((t, k))
+    # The distance 2 excludes the transition's own inputs.
+    distances = {
+        ArcKind.OUTPUT: dict(_token_distances(graph, transition)) | {transition: 0},
+        ArcKind.INPUT: dict(_token_distances(reverse, transition)) | {transition: 2},
+    }
+    tokens = {p.name: p.initial for p in net.places}  # on the best circuit through both
+    for other in net.transitions:
+        for arc in other.arcs:
+            tokens[arc.place] += distances[arc.kind][other.name]
+    return {place for place, total in tokens.items() if total == 1}
+
+
 def describe_circuit(circuit: list[str]) -> str:
     """Describe a circuit without tokens, leaving out the end of a long one."""
     names = ", ".join(circuit[:MAX_SHOWN]) + (", …" if circuit[MAX_SHOWN:] else "")

@@ -21,7 +21,7 @@ BARRIER = """units none  param n : count = 8  param exchange : number = 0.5
     timed reduce : n*done -> n*idle ~ det(exchange)
     measure steps = throughput(work)"""
 WITHOUT_RACES = """all_reduce overlap tree halving_doubling hierarchical zero1 fsdp local_sgd diloco
-    streaming_diloco traced gpipe 1f1b interleaved zero_bubble"""
+    traced gpipe 1f1b interleaved zero_bubble"""
 
 
 def compare_engines(model: spn.Model, precision: float = 0.01) -> str:

@@ -179,13 +179,10 @@ class MaxPlusEstimation(Estimation):
 
     def _express(self, reward: Reward, row: Floats) -> None:
         """Fill a row of ``Runs.rewards``. Averages follow from Little's law."""
-        graph = self._precedence
-        places = graph.places
+        places = self._precedence.places
         form = linear_form(reward.value) if isinstance(reward, TimeAverage | FiringRate) else None
         match reward:
-            case FiringRate(transition=name) if form and (
-                not form[0] or form[0].keys() <= graph.list_empty_places(name)
-            ):
+            case FiringRate(transition=name) if form and not form[0]:
                 row[1] = self._count_own_firings(name) * form[1]
             case RunningClocks(transition=name):
                 delay = self.facts.mean_delays[transition_index(self.model.net)[name]]

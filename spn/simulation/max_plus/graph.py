@@ -102,28 +102,6 @@ class PrecedenceGraph:
             raise NoRecursionError("the net has too many tokens")
         self.offsets = np.append(0, np.cumsum(self.widths * self.depths))
 
-    def list_empty_places(self, transition: str) -> set[str]:
-        """Return places that are empty whenever a transition fires.
-
-        They lie on a circuit with a single token, which is then in the transition's input.
-        """
-        if any(tokens != 1 for _, tokens in self.places.values()):
-            return set()
-        targets = np.repeat(np.arange(len(self.widths)), np.diff(self.indptr))
-        v = [operation.name for operation in self.operations].index(transition)
-        # The fewest tokens on a path from the transition, and on a path to it.
-        distances = np.full((2, len(self.widths)), 2)
-        distances[:, v] = 0
-        previous = None
-        while (total := distances.sum()) != previous:
-            previous = total
-            np.minimum.at(distances[0], targets, distances[0, self.sources] + self.lags)
-            np.minimum.at(distances[1], self.sources, distances[1, targets] + self.lags)
-        tokens = distances[0, self.sources] + self.lags + distances[1, targets]
-        return {
-            p for p, (edge, _) in self.places.items() if tokens[edge] == 1 and targets[edge] != v
-        }
-
 
 def _read_transition(transition: Transition) -> Operation:
     factors = [transition.weight]
