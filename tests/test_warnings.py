@@ -86,8 +86,11 @@ def test_predict():
 
 
 def test_predict_reports_the_warnings_of_a_mechanism(tmp_path):
-    (tmp_path / "own.spn").write_text("""import "library/workers.spn"
-timed send : computed[1] -> idle[1] ~ det(1 s)""")
+    (tmp_path / "own.spn").write_text("""import "library/workload.spn"
+place idle = workers, computed
+timed train : idle -> computed ~ step  servers inf
+timed send : computed -> idle ~ det(1 s)
+measure steps = throughput(send)""")
     options = {"explain": False, "seed": 1, "precision": 0.1, "n_jobs": 1}
     table = spn.predict(
         mechanism=tmp_path / "own.spn", workers=[2, 3], params={"compute": 1}, **options
