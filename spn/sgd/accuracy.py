@@ -151,12 +151,15 @@ def bound_stalls(job: Profile, outcome: Outcome) -> tuple[float, float]:
     stalls = find_host_stalls(job, job.steps)
     gain += step_time * outcome.efficiency * stalls.mean() / own.mean()
     loader = find_loader(job)
+    longest = step_time
     if loader and not loader.is_steady:
         waits = list_loader_waits(job, job.steps)
         stalls = stalls + waits
-        gain += np.clip(loader.period + waits.mean() - step_time, 0, waits.mean())
+        longest = max(step_time, loader.period)
+        if not loader.has_caught_up:
+            gain += np.clip(loader.period + waits.mean() - step_time, 0, waits.mean())
     shortest = max(step_time - gain, step_time * outcome.load, step_time * outcome.efficiency / 2)
-    return min(shortest, step_time), step_time + wait(stalls)
+    return min(shortest, step_time), longest + wait(stalls)
 
 
 def _hidden_host_time(job: Profile, outcome: Outcome) -> float:

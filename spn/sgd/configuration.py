@@ -491,7 +491,7 @@ def _choose_defaults(inputs: Inputs, mechanism: Mechanism) -> dict[str, Setting]
         defaults["contention"] = choose_contention(job) if job else CONTENTION
     if job and job.shows_passes and not job.steps[0].on_device and not cluster.name:
         defaults["backend"] = "gloo"
-    if job and (loader := find_loader(job)):
+    if job and (loader := find_loader(job)) and not loader.has_caught_up:
         passes = 1 if mechanism.name == _TRACED else job.settings["accumulation"]
         values["loading"] = float(f"{loader.period / passes:.6g}")
     if Trait.SERVER in mechanism.traits:

@@ -124,6 +124,11 @@ def _check_stalls(job: Profile, outcome: Outcome) -> Iterator[Caveat]:
             f"steps wait for the data loader, which needs {format_time(loader.period)} per step; "
             "each added worker is assumed to get an equally fast one"
         )
+        if loader.has_caught_up:
+            message = (
+                "only the early steps wait for the data loader, so this is taken for a warm-up: "
+                f"if it recurs, give -p 'loading={format_time(loader.period)}'"
+            )
         waits = float(np.mean([step.loading for step in job.steps]))
         yield Caveat(message, "W0805", waits / max(job.step_time, outcome.step_time))
     shortest, longest = bound_stalls(job, outcome)

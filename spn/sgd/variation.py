@@ -24,6 +24,7 @@ from spn.traces.fitting.independence import independence
 from spn.traces.records import Flags, Ints
 
 SIGNIFICANCE = 0.01  # of each test that adds structure to the model
+WARM_UP_SIGNIFICANCE = 0.05
 MIN_LOADER_WAIT = 0.05  # of a step; even a batch that is ready takes some time to fetch
 STRAGGLER_LAG = 5  # median lags behind the fastest rank
 SAMPLES = 512  # least rows of a table of steps
@@ -47,6 +48,7 @@ class Loader(NamedTuple):
     period: float  # seconds in which it produces the data of one step
     error: float  # relative standard error of the period
     is_steady: bool  # whether steps waited throughout the recording
+    has_caught_up: bool = False  # whether the waits ended for good, as when a cache has warmed up
 
 
 def find_loader(job: Profile) -> Loader | None:
@@ -66,7 +68,10 @@ def find_loader(job: Profile) -> Loader | None:
     batches = np.diff(starved)
     longest_gap = np.diff([0, *starved, len(run) - 1]).max()
     if longest_gap > max(2 * np.median(batches), len(run) / 4):
-        return Loader(float(durations.mean()), 0.0, is_steady=False)
+        # The chance that waits at random steps would all have come this early.
+        chance = ((starved[-1] + 1) / len(run)) ** len(starved)
+        has_caught_up = bool(chance < WARM_UP_SIGNIFICANCE)
+        return Loader(float(durations.mean()), 0.0, is_steady=False, has_caught_up=has_caught_up)
     seconds = np.diff(np.cumsum(durations)[starved])
     period = float(seconds.sum() / batches.sum())
     error = float(np.linalg.norm(seconds - period * batches) / seconds.sum())

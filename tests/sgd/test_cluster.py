@@ -92,6 +92,14 @@ def test_a_loader_works_during_communication(tmp_path):
     assert prediction["step_time"] == pytest.approx([0.35, step_time(8)], rel=0.01)
 
 
+def test_a_loader_that_catches_up_was_warming_up(tmp_path):
+    name = "enumerate(DataLoader)#_MultiProcessingDataLoaderIter.__next__"
+    file = write_waits(tmp_path, [0, 0, 0, 300] * 4 + [0] * 24, name)
+    estimate = predict(file, workers=1).rows[0].measures["step_time"]
+    assert estimate.value == pytest.approx(0.13, rel=0.01)
+    assert estimate.high > 0.13 + 4 * 0.3 / 40
+
+
 def test_the_interval_spans_shared_and_independent_stalls(tmp_path):
     waits = (500.0 * np.isin(range(40), [5, 9, 24, 37])).tolist()
     prediction = predict(write_waits(tmp_path, waits, "gc"), workers=32, bandwidth=1e15)
