@@ -313,13 +313,15 @@ class Override:
                     yield self.build({**others, self.name: value})
 
     def _affects_default_size(self) -> bool:
-        """Return whether the parameter matters while all counts are close to their defaults."""
+        """Return whether the parameter matters in a net that is cheaper to build."""
         counts = {p.name for p in self.model.parameters if p.kind == "count"} & {*self.settings}
-        if counts == {self.name} and self.model.net.folded:  # Its default may give a larger net.
+        net = self.model.net
+        if net.folded and len(net.folded.transitions) < count_nodes(net)[1]:
+            # Default counts may give fewer replicas and so a larger net, as with pipeline stages.
             larger = {p.name: p.value + 1 for p in self.model.parameters if p.name == self.name}
-            return count_nodes(self.build({**self.settings, **larger}).net) != count_nodes(
-                self.model.net
-            )
+            if self.name not in counts:
+                return False
+            return count_nodes(self.build({**self.settings, **larger}).net) != count_nodes(net)
         if counts <= {self.name}:  # Nothing smaller can be built, or the plain test is small.
             return False
         settings = {n: v for n, v in self.settings.items() if n not in counts}
