@@ -21,8 +21,7 @@ from cluster import build_network
 LAYERS = {"slow": (181, 0.12), "wide": (443, 0.04)}  # width and forward seconds in each branch
 DEPTH = 3
 WORKERS = 3
-STAGGER = 0.01  # seconds between two tensors, less than the shortest transfer
-STEPS = 24
+STEPS = 16
 WARM_UP = 3  # steps
 
 
@@ -42,8 +41,8 @@ def pause(x, seconds):
 
 
 def build_step(first):
-    """Return a training step, in which the server releases the tensors one after another."""
-    released = []
+    """Return a training step, in which each tensor is sent when the previous one has arrived."""
+    arrived = []
     outputs = []
     for branch in sorted(LAYERS, key=lambda name: name != first):
         width, seconds = LAYERS[branch]
@@ -51,11 +50,10 @@ def build_step(first):
         for k in range(DEPTH):
             with tf.device("/job:ps/task:0"):
                 weight = tf.Variable(tf.zeros([width, width]), name=f"{branch}{k}")
-                with tf.control_dependencies(released):
-                    released = [tf.py_func(lambda: time.sleep(STAGGER), [], [])]
-                with tf.control_dependencies(released):
+                with tf.control_dependencies(arrived):
                     sent = tf.identity(weight, name=f"{branch}{k}/sent")
-            x = pause(tf.matmul(x, sent), seconds)
+            arrived = [tf.identity(sent)]
+            x = pause(tf.matmul(x, arrived[0]), seconds)
         outputs.append(tf.reduce_sum(x))
     return tf.train.GradientDescentOptimizer(0.01).minimize(tf.square(tf.add_n(outputs)))
 
@@ -73,7 +71,7 @@ def profile(session, step, file):
             archive.addfile(member, io.BytesIO(metadata.SerializeToString()))
 
 
-def run_task(rank, namespace, folder, steps, barrier, rates):
+def run_task(rank, namespace, folder, barrier, rates):
     """Serve or train in one namespace. The last rank is the server."""
     with open(f"/run/netns/{namespace}", "rb") as file:
         ctypes.CDLL(None).setns(file.fileno(), 0)
@@ -87,8 +85,8 @@ def run_task(rank, namespace, folder, steps, barrier, rates):
     if job == "ps":
         server.join()
     for first in LAYERS:
-        step = steps[first, rank]
-        with step.graph.as_default():
+        with tf.Graph().as_default(), tf.device(f"/job:worker/task:{rank}"):
+            step = build_step(first)
             session = tf.Session(server.target, config=config)
             session.run(tf.global_variables_initializer())
         barrier.wait()
@@ -96,7 +94,6 @@ def run_task(rank, namespace, folder, steps, barrier, rates):
             profile(session, step, folder / f"{first}.tar.gz")
         for workers in range(1, WORKERS + 1):
             barrier.wait()
-            time.sleep(rank / 2)  # Real workers do not start together.
             ends = []
             for _ in range(STEPS + 2 * WARM_UP if rank < workers else 0):
                 session.run(step)
@@ -108,11 +105,6 @@ def run_task(rank, namespace, folder, steps, barrier, rates):
 def main(folder):
     """Record both orders, and print the throughputs as CSV."""
     tf.disable_v2_behavior()
-    steps = {}  # built before forking, so that the server knows their Python functions
-    for first in LAYERS:
-        for rank in range(WORKERS):
-            with tf.Graph().as_default(), tf.device(f"/job:worker/task:{rank}"):
-                steps[first, rank] = build_step(first)
     context = multiprocessing.get_context("fork")
     barrier = context.Barrier(WORKERS)
     rates = context.SimpleQueue()
@@ -121,9 +113,7 @@ def main(folder):
         tasks = []
         for rank, namespace in enumerate(build_network(WORKERS + 1, link, cleanup)):
             tasks.append(
-                context.Process(
-                    target=run_task, args=(rank, namespace, folder, steps, barrier, rates)
-                )
+                context.Process(target=run_task, args=(rank, namespace, folder, barrier, rates))
             )
             tasks[-1].start()
             cleanup.callback(tasks[-1].kill)

@@ -13,6 +13,7 @@ from typing import Any
 import numpy as np
 import pytest
 
+import spn
 from spn.core.errors import DataError
 from spn.traces import Collective, Kind, Layer, Trace, busy, collectives, phases, steps
 from spn.traces import read as read_again
@@ -496,7 +497,9 @@ def test_phases_of_eight_ranks_in_parquet_and_in_chrome() -> None:
     path = "straggler/bytedance_ST_8rank_timeline.json.gz"
     assert read(find_trace(path)).origin.events == expected(path)["n_events"]
     # the arguments of its events number the steps; those of 0 s at the edges are in none
-    span = steps(read(find_trace(path))).step / 1e9
+    profile = spn.read_profile(find_trace(path))
+    assert str(profile.layout) == "data=2,pipeline=4"
+    span = np.array([step.duration for step in profile.runs[0]])
     assert (len(span), span.mean()) == (
         expected_values["steps"],
         pytest.approx(expected_values["step_span_s_mean"], abs=2e-4),

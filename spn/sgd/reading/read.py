@@ -99,7 +99,7 @@ def read_profile(
     Examples
     --------
     >>> spn.read_profile("examples/training_trace.json.gz").layout.devices
-    1
+    2
     """
     stated = parse_degrees(layout) if layout else {}
     paths = list_paths(files)

@@ -1,0 +1,34 @@
+"""The order of transfers in a network with parallel branches."""
+
+import pytest
+
+import spn
+from spn.sgd.reading import graphs
+from tests.validation.recordings import branch_series
+
+
+@pytest.mark.parametrize(
+    ("position", "threads", "seconds"), [("[1, 2]", 2, 5), ("[2, 1]", 2, 6), ("[1, 2]", 1, 6)]
+)
+def test_two_branches(position, threads, seconds):
+    """Branches of 3 s and 1 s each need a pull of 1 s, and are joined by an operation of 1 s."""
+    graph = {"operations": 3, "operation_time": "[3 s, 1 s, 1 s]", "edges": 2, "edge_to": "[3, 3]"}
+    layers = {"layers": 2, "read_by": "[1, 2]", "order": "listed", "position": position}
+    job = {"workers": 1, "compute": 5, "spread": 0, "apply": "det(1 us)", "threads": threads}
+    network = {"weights": "2 MB", "size": "1 B", "bandwidth": "1 MB/s"}
+    model = spn.load("sgd/traced_async_ps.spn", params=graph | layers | job | network)
+    assert spn.simulate(model, seed=1)["steps"] == pytest.approx(1 / seconds, rel=0.005)
+
+
+@pytest.mark.parametrize("traced", ["slow", "wide"])
+def test_effect_of_the_order_in_a_recorded_job(traced):
+    """Sending the slow branch first gains 19 %. docs/validation.md has the errors."""
+    slow, wide = (branch_series(traced, sent).score(workers=[1]) for sent in ("slow", "wide"))
+    assert slow.value / wide.value == pytest.approx(slow.measured / wide.measured, rel=0.14)
+
+
+def test_merged_tensors_stay_in_their_branch(monkeypatch):
+    files = branch_series("slow", "slow").files()
+    monkeypatch.setattr(graphs, "MAX_TENSORS", 2)
+    graph = spn.read_profile(files).graph
+    assert graph.reads.tolist() == graph.writes.tolist() == [12 * 181**2, 12 * 443**2]
