@@ -21,6 +21,7 @@ from spn.core.expr.nodes import (
     Number,
     Tokens,
     as_node,
+    constant,
     rebuild_expression,
     walk,
 )
@@ -47,6 +48,7 @@ from spn.structural.fusion import fuse_series, is_persistent, map_measures, simp
 from spn.structural.marked_graph import precedence_graph
 from spn.structural.symmetry.counts import Folder, NotFoldableError, combine
 from spn.structural.symmetry.groups import Group, Part
+from spn.structural.symmetry.windows import number_rounds
 
 LARGE_NET = 2000  # nodes; the solvers find the symmetries of a smaller Markovian net themselves
 
@@ -117,6 +119,8 @@ def count_replicas(model: Model, *, is_timed: bool = True) -> Model:
 
     Unless `is_timed`, the result preserves only the firing sequences and the properties.
     """
+    if is_large(model.net):  # A few replicas have fewer nodes than all their rounds.
+        model = number_rounds(model)
     assert model.net.folding is not None
     for replicas in model.net.folding.classes:
         counter = _ClassCounter(model.net, replicas, is_timed)
@@ -158,6 +162,10 @@ class _ClassCounter(Folder):
         for t in self.clocks:
             self._check_cancellations(t)
 
+    def _max_states(self) -> int:
+        assert self.net.folding is not None  # A small class must not keep the others unfolded.
+        return super()._max_states() * sum(c.count for c in self.net.folding.classes) // self.n
+
     def _check_state(self, s: int) -> None:
         for t in (t for t in self.clocks if s in self.moves[t.name]):
             move = self.moves[t.name][s]
@@ -180,9 +188,9 @@ class _ClassCounter(Folder):
             immediates = [
                 self.moves[x.name] for x in _list_unblocked(u, self.net) if x.name in self.moves
             ]
-            reached = [
-                m.after for s, m in self.moves[u.name].items() if s in running and m.after != s
-            ]
+            own = self.moves[u.name]
+            cancels = any(own[s].after != s for s in running & own.keys())
+            reached = [move.after for move in own.values()] if cancels else []
             for s in reached:  # grows during the loop
                 reached += {moves[s].after for moves in immediates if s in moves}.difference(
                     reached
@@ -201,9 +209,10 @@ class _ClassCounter(Folder):
         return rebuild_expression(node, lambda child: self._counts(child, own))
 
     def finish(self, t: Transition) -> Transition:
-        """Let a transition reset the copies of those that it names."""
+        """Let a transition reset the copies of those that it names, and drop its empty arcs."""
         names = (copy for name in t.resets for copy, _ in self.copies.get(name, [(name, 0)]))
-        return replace(t, resets=tuple(names)) if t.resets else t
+        arcs = tuple(a for a in t.arcs if constant(a.multiplicity) != 0)
+        return replace(t, resets=tuple(names), arcs=arcs)
 
     def rewrite_atom(self, atom: Atom) -> Node:
         """Express a measure over the counts. That of one replica is the mean over all."""
@@ -251,7 +260,7 @@ def _check_transition(t: Transition, owners: Mapping[str, ReplicaClass]) -> None
         raise NotFoldableError(f"{t.name} reads all replicas in an arc, or resets a clock")
     if isinstance(t, Timed):
         is_shared = any(c.row not in owners for c in columns_of(t.distribution))
-        if not isinstance(t.scale, Number) or (is_shared and t.name in owners):
+        if not isinstance(t.scale, Number) or is_shared:
             raise NotFoldableError(f"the work of {t.name} depends on others")
 
 
