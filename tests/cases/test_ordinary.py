@@ -14,11 +14,7 @@ import pytest
 import spn
 from tests.datasets import DATA
 
-UNSOLVED = pytest.mark.xfail(reason="the library's all-reduce reaches no exact solver", strict=True)
-CASES = [
-    pytest.param(x, id=x.name, marks=UNSOLVED if x.name == "sgd-all-reduce-pareto-2" else ())
-    for x in sorted((DATA / "ordinary").iterdir())
-]
+CASES = [pytest.param(x, id=x.name) for x in sorted((DATA / "ordinary").iterdir())]
 # They need tens of millions of firings at any precision, to sample their slow events.
 LONG = {"sgd-spot-restart", "sgd-slow-periods"}
 

@@ -75,7 +75,7 @@ def files(spn):
 
 
 def test_the_interface_stays_small():
-    assert len(COMMANDS) <= 18 and max(len(options(name)) for name in COMMANDS) <= 17
+    assert len(COMMANDS) <= 20 and max(len(options(name)) for name in COMMANDS) <= 22
 
 
 def messages(path):

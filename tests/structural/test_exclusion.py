@@ -57,10 +57,12 @@ def test_a_sum_that_is_restored_and_one_that_changes_by_multiples() -> None:
     """Dropped work leaves every worker with one token; a message of 3 pieces is never there in part
     when nothing is under way.
     """
-    backup = load(SGD / "backup_workers.spn", params={"workers": 16})
-    for p in backup.properties:
-        if p.claim == "always":
-            assert always(backup.net, p.conditions[0])
+    backup = parse("""place busy = 16, sent, updating
+        timed work       : busy -> sent ~ exp(mean = 1 s) servers inf
+        immediate cancel : 15*sent, flush sent, flush busy, flush updating -> updating
+        timed update     : updating -> 16*busy ~ det(1 s) servers 1
+        property fresh : always #busy == 0 | update""")
+    assert always(backup.net, backup.properties[0].conditions[0])
     pieces = parse("""place whole = 1, left, over
         immediate cut : whole -> 3*left
         timed send     : left -> over ~ exp(mean = 1 s)

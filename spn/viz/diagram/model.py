@@ -249,7 +249,10 @@ def _transition(
     notes += [_plate(v).title for k, v in array.variables.items() if k >= in_frames]
     frames = _frames(array, instances)
     if paths := [t.transfer.links for t in members if isinstance(t, Timed) and t.transfer]:
-        frames += (_link_frame([links[name] for name in max(paths, key=len)], arrays, units),)
+        link = _link_frame([links[name] for name in max(paths, key=len)], arrays, units)
+        if link.count == 1 and any(frame.kind is FrameKind.PLATE for frame in frames):
+            link = replace(link, note=f"{link.note}, shared by all")  # although it is in the plate
+        frames += (link,)
     return Node(
         "transition",
         first.name,
