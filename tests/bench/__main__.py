@@ -25,8 +25,7 @@ FAMILIES = ("all-reduce", "local-sgd", "fsdp", "1f1b", "async-ps", "sync-ps", "s
 PYTHONS = {}  # by checkout: the environment that has its dependencies
 WORKLOADS = {
     ("M/M/1/K, million firings/s",): ("firings", "basics/mm1k.spn", 3e6),
-    ("`async_ps`, million firings/s",): ("firings", "sgd/async_ps.spn", 1e5),
-    ("`stale_sync`, 64 workers, million firings/s",): ("firings", "sgd/stale_sync.spn", 2e4, 64),
+    ("`intro/async_ps`, million firings/s",): ("firings", ROOT / "models/intro/async_ps.spn", 1e5),
     ("1,000 workers and one lock, million firings/s",): ("firings", HERE / "nets/lock.spn", 1500),
     ("16,384 clocks, million firings/s",): ("firings", HERE / "nets/tokens.spn", 100),
     ("3,201 transitions with a barrier, million firings/s",): (
@@ -36,9 +35,7 @@ WORKLOADS = {
     ),
     ("two-firing transient, thousand replications/s",): ("replications",),
     ("timeline, thousand firings/s",): ("timeline",),
-    ("Kanban 5, million markings/s", "Kanban 5, build and solve, CPU s", "Kanban 5, peak GB"): (
-        "kanban",
-    ),
+    ("`spn solve` on Kanban 5, CPU s", "Kanban 5, peak GB"): ("kanban",),
 }
 
 

@@ -13,7 +13,7 @@ from tests.models.shipped import MECHANISMS
 PIPELINES = ("gpipe", "1f1b", "interleaved", "zero_bubble")
 CASES = [
     *(f"{name} workers=1024" + " stages=8" * (name in PIPELINES) for name in MECHANISMS),
-    *(f"{name} workers=16384" for name in ("all_reduce", "zero1", "fsdp", "sync_server")),
+    *(f"{name} workers=16384" for name in ("all_reduce", "zero1", "fsdp", "sync_ps")),
     "1f1b workers=32 microbatches=256 spread=0 update=0s activation=0B",
     "1f1b workers=32 microbatches=256 spread=0 update=0s",
 ]

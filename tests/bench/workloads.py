@@ -12,7 +12,6 @@ import sys
 import tempfile
 import time
 from contextlib import redirect_stdout
-from dataclasses import replace
 from importlib import import_module
 from pathlib import Path
 
@@ -78,7 +77,7 @@ def replications():
 
 
 def timeline():
-    model = spn.load("sgd/async_ps.spn")
+    model = spn.load(Path(__file__).parents[2] / "models/intro/async_ps.spn")
     module = spn if hasattr(spn, "write_timeline") else import_module("spn.simulation.timeline")
     write = module.write_timeline  # version 0.1.0 exported it
     with tempfile.TemporaryDirectory() as folder:
@@ -87,21 +86,17 @@ def timeline():
 
 
 def kanban():
-    try:
-        from spn.statespace import explore
-        from tests.bench.scalable import kanban
-    except ImportError:  # version 0.1.0
-        from tests.bench.bench_kanban import explore, kanban
+    """CPU seconds and peak GB of the whole process for a plain ``spn solve``."""
+    from spn.cli.main import main
+    from spn.lang.netfile import net_text
+    from tests.bench.scalable import kanban
 
-    model = spn.parse("units none place m1  measure busy = E(#m1)")
-    spn.solve(replace(model, net=kanban(3)), method="ctmc")
-    states, building = timed(lambda: explore(kanban(5)).n)
-    _, solving = timed(spn.solve, replace(model, net=kanban(5)), method="ctmc")
-    return [
-        states / building / 1e6,
-        solving,
-        resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1e6,
-    ]
+    with tempfile.TemporaryDirectory() as folder, redirect_stdout(io.StringIO()):
+        path = Path(folder, "kanban.spn")
+        path.write_text(net_text(kanban(5)) + "measure busy = E(#m1)")
+        assert main(["solve", str(path)]) == 0
+    seconds, megabytes = read_usage()
+    return [seconds, megabytes / 1e3]
 
 
 def storm():
