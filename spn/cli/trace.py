@@ -89,8 +89,9 @@ def _overview(data: dict[str, Any]) -> Iterator[str | Table]:
         f"{count(data['dependencies'], 'dependency', 'dependencies')}"
     )
     yield from (f"read as {f['matched']}" for f in files[:MAX_LISTED] if "matched" in f)
-    for noun in ("node", "rank"):
-        if names := [str(name) for name in data[f"{noun}s"] if name != ""]:
+    process = "tensor" if data["format"] == "Horovod timeline" else "node"
+    for noun, key in ((process, "nodes"), ("rank", "ranks")):
+        if names := [str(name) for name in data[key] if name != ""]:
             more = " …" if len(names) > MAX_LISTED else ""
             yield f"{count(len(names), noun)}: {', '.join(names[:MAX_LISTED])}{more}"
     rows = tuple(

@@ -98,7 +98,7 @@ def _find_origins(
         origins["compute"] = "measured", "per pass, with host gaps"
         if job.size is None and "bucket" in job.settings:
             origins["bucket"] = "estimated", "from the given size"
-        if job.logged_workers:
+        if job.logged_workers and not job.link:
             origins["compute"] = "measured", "the whole step, assumed to contain no communication"
     else:
         origins["update"] = "assumed", "the optimizer; give it unless compute includes it"
@@ -158,7 +158,7 @@ def _remove_overlap(listed: dict[str, Assumption]) -> None:
 
 
 def _describe_mechanism(job: Profile, mechanism: str) -> Assumption:
-    origin: Origin = "measured" if job.schedule or job.workers > 1 else "assumed"
+    origin: Origin = "measured" if job.shows_mechanism else "assumed"
     note = f"of the trace, with {count(job.logged_workers or job.layout.devices, 'worker')}"
     return Assumption("mechanism", mechanism, mechanism, origin, note)
 
@@ -178,6 +178,8 @@ def _restore_traced_values(
         compute = parse_quantity(values["compute"], "compute", "time")
         listed["order"] = replace(listed["order"], value=order, text=order)
         listed["compute"] = replace(listed["compute"], value=compute, text=format_time(compute))
+    if {"compute", "accumulation"} <= listed.keys():
+        listed["compute"] = replace(listed["compute"], text=f"{listed['compute'].text} per pass")
     if "size" in measured and job.size is None:
         listed["size"] = Assumption("size", "unknown", "unknown", "assumed", "not recorded")
 
@@ -242,5 +244,5 @@ def _structural_assumptions(
         ),
         default=tensors,
     )
-    if layers < tensors:
+    if layers < tensors and "layers" not in inputs.params:
         yield Assumption("layers", layers, str(layers), "assumed", f"merged from {tensors} tensors")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import os
-from collections.abc import Container, Hashable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Hashable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import lru_cache, partial
@@ -59,7 +59,7 @@ SIMILAR_WORKERS = 1.25  # ratio of step times within which averaging is accurate
 DEFAULT_BANDWIDTH = 1.25e9  # bytes/s, as in the library
 NEGLIGIBLE = 0.01  # of a step's time or bytes
 # Parameters that change a step itself, so that its recorded schedule no longer applies.
-_STEP_PARAMETERS = frozenset({"accumulation", "apply", "run_length"})
+_STEP_PARAMETERS = frozenset({"accumulation", "apply", "layers", "run_length"})
 # Parameters of the workload in which mechanisms can differ without running another job.
 _MECHANISM_CHOICES = frozenset({"batch", "compression"})
 LINK_LOADS = ("network", "downlink")  # measures of the library that are proportional to steps
@@ -81,6 +81,7 @@ class Configuration:
     tables: dict[str, Table] = field(default_factory=dict)
     recorded_steps: int = 0  # behind the distributions; 0 without a trace
     period: int = 1  # recorded steps between two exchanges
+    saved_update: float = 0.0  # seconds by which sharding shortens the optimizer
     omissions: tuple[str, ...] = ()  # measured properties for which the model has no parameter
 
     @property
@@ -326,7 +327,8 @@ def configure(
 
     Unless the result has to be `editable`, layers that share a bucket are merged to save time.
     """
-    inputs = replace(inputs, coarse=inputs.coarse or "layers" in inputs.params)
+    if "layers" in inputs.params and not (inputs.job and inputs.job.has_layers):
+        inputs = replace(inputs, coarse=True)
     job = inputs.job
     if job and is_traced_bucket(job, inputs.params):
         inputs = inputs.with_params({"bucket": job.settings["bucket"]})
@@ -337,8 +339,8 @@ def configure(
     model = _choose_model(inputs, mechanism, workers)
     values = _choose_defaults(inputs, model)
     tables: dict[str, Table] = {}
-    period = 1.0
-    slowest = 1.0
+    period = slowest = 1.0
+    saved_update = _find_saved_update(inputs, find_mechanism(mechanism), workers)
     if job is not None:
         inputs, tables, period, slowest = _add_workload(
             values, inputs, mechanism, model, workers, editable
@@ -367,6 +369,7 @@ def configure(
         tables=tables,
         recorded_steps=len(job.steps) if job else 0,
         period=max(1, int(period)),
+        saved_update=saved_update,
         omissions=omissions,
     )
 
@@ -407,7 +410,11 @@ def _add_workload(
         if bucket and not (editable or inputs.coarse):
             layers = min(layers, int(1 / bucket) + 2)
         has_barrier = period < 2 and Trait.BARRIER in model.traits
-        workload = _build_workload(job, layers, bucket, length=period, has_barrier=has_barrier)
+        build = partial(_build_workload, job, bucket=bucket, length=period, has_barrier=has_barrier)
+        if "layers" in inputs.params and not inputs.coarse:
+            workload = _merge_to_given(build, inputs.params["layers"])
+        else:
+            workload = build(layers)
         values |= workload.settings
         values["run_length"] = max(1, period * job.settings["accumulation"])
         tables, settings = _describe_layers(inputs, model, workload, size, bucket)
@@ -420,6 +427,16 @@ def _add_workload(
     return inputs, tables, period, slowest
 
 
+def _merge_to_given(build: Callable[[int], Workload], given: Setting) -> Workload:
+    layers = int(parse_quantity(given, "layers", "count"))
+    workload = build(max(1, layers))
+    if (possible := len(workload.names) // 2) != layers:
+        message = f"the recorded layers cannot be merged to {layers}"
+        help = f"give -p layers={possible}, or add --detail coarse for layers of equal size"
+        raise make_error(ModelError, "E0212", message, help=help)
+    return workload
+
+
 def _choose_model(inputs: Inputs, mechanism: str, workers: int) -> Mechanism:
     """Return the mechanism, or its variant that follows the recorded collectives or branches."""
     if follows_schedule(inputs, mechanism):
@@ -428,7 +445,7 @@ def _choose_model(inputs: Inputs, mechanism: str, workers: int) -> Mechanism:
     if not graph or mechanism not in SERVER_MECHANISMS or inputs.coarse:
         return find_mechanism(mechanism)
     is_small = workers * MAX_SERVER_LAYERS <= MAX_SERVER_SIZE
-    needs_chain = inputs.params.keys() & {"accumulation", "loading", "slow_every"}
+    needs_chain = inputs.params.keys() & {"accumulation", "layers", "loading", "slow_every"}
     if needs_chain or not is_small or str(inputs.params.get("overlap")).lower() == "false":
         return find_mechanism(mechanism)
     return find_mechanism(f"sgd/traced_{find_mechanism(mechanism).file.name}")
@@ -589,6 +606,16 @@ def _update_share(inputs: Inputs, job: Profile, mechanism: Mechanism, workers: i
     return traced_shards / workers
 
 
+def _find_saved_update(inputs: Inputs, mechanism: Mechanism, workers: int) -> float:
+    """Return how many seconds longer the optimizer takes on a single worker."""
+    job = inputs.job
+    if job is None or "update" in inputs.params or Trait.SHARDED_OPTIMIZER not in mechanism.traits:
+        return 0.0
+    whole = _update_share(inputs, job, find_mechanism("all-reduce"), 1)
+    share = _update_share(inputs, job, mechanism, workers)
+    return (whole - share) * float(_build_workload(job, 1).updates.mean())
+
+
 def _rescale_cycle(
     job: Profile, cycle: Workload, params: Mapping[str, Setting], update_share: float
 ) -> dict[str, Setting]:
@@ -695,7 +722,7 @@ def _describe_layers(
             "gradient_bytes": _round(size * writes[::-1] / writes.sum()),
         }
     values: dict[str, Setting] = {"layers": layers}
-    if bucket is not None and "layers" not in inputs.params:
+    if bucket is not None and not (inputs.coarse and "layers" in inputs.params):
         values |= _describe_buckets(inputs.job, writes, bucket)
     return tables, values
 

@@ -168,9 +168,9 @@ def _split_step(
 ) -> tuple[dict[str, float], str]:
     """Return the parts of a step and its bottleneck, given its time on an `instant` network."""
     step_time = result["step_time"]
-    local = step_time * result["efficiency"]
     means = find_own_means(inputs, plan.mechanism, plan.workers)
     values = parameter_values(result) | means
+    local = min(local_time(values), step_time)
 
     def time_step(changes: dict[str, Setting]) -> float:
         results = simulate([plan.with_params(changes | {"loading": 0})])

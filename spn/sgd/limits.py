@@ -13,6 +13,7 @@ from spn.sgd.assumptions import ONE_LAYER
 from spn.sgd.caveat import Caveat
 from spn.sgd.configuration import Configuration, follows_schedule
 from spn.sgd.inputs import Inputs
+from spn.sgd.mechanism import Trait, find_mechanism
 from spn.sgd.prediction import Assumption, format_time
 from spn.sgd.profile import PIPELINES, Profile
 from spn.sgd.variation import find_loader
@@ -43,6 +44,13 @@ def find_caveats(
     for configuration, outcome in outcomes.items():
         yield from _check_mechanism(inputs, configuration, outcome)
     if job:
+        is_cpu = job.shows_passes and not job.steps[0].on_device and job.steps[0].operators
+        if is_cpu and inputs.cluster.name and "compute" not in inputs.params:
+            message = (
+                f"the trace has no GPU, and {inputs.cluster.name} does not change its speed of "
+                "computation: record on the cluster's device, or give -p compute=TIME -p update=TIME"
+            )
+            yield Caveat(message, "W0802")
         yield from (w if isinstance(w, Caveat) else Caveat(w, "W0801") for w in job.warnings)
         outcome = max(outcomes.values(), key=lambda x: (x.synchronised, -x.period))
         yield from _check_stalls(job, outcome)
@@ -104,6 +112,13 @@ def _check_mechanism(
             f"copies: trace two ranks of {name}, or set -p backend=nccl"
         )
         yield Caveat(message, "W0804")
+    is_wrapped = Trait.SHARDED_PARAMETERS in find_mechanism(name).traits
+    if is_wrapped and job.has_layers and "layers" not in inputs.params and outcome.load:
+        message = (
+            f"{name} takes each of {configuration.values.get('layers')} layers as a "
+            "wrapped unit with its own collectives: give the number of units as -p layers=N"
+        )
+        yield Caveat(message, "W0802", min(outcome.load, 1 - outcome.efficiency))
     if has_other_traffic(job):
         message = (
             f"the job also has large collectives that are not gradients: for {name} they keep their "

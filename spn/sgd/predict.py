@@ -314,10 +314,11 @@ def _add_interval(
         Estimate, kind="statistical", confidence=accuracy.CONFIDENCE, method="predict"
     )
     approximate = partial(Estimate, kind="approximate", method="predict")
+    efficiency = outcome.efficiency + plan.configure(inputs).saved_update / outcome.step_time
     measures = {
         "steps": estimate(value=simulated.value, interval=rates, unit="1/s"),
         "step_time": estimate(value=outcome.step_time, interval=(shortest, longest), unit="s"),
-        "efficiency": approximate(value=outcome.efficiency or math.nan),
+        "efficiency": approximate(value=efficiency or math.nan),
     }
     if result.measures.keys() & LINK_LOADS:
         measures["link_load"] = approximate(value=outcome.load)

@@ -65,7 +65,7 @@ class Prediction(ResultTable):
     """Predicted throughput by mechanism and number of workers.
 
     The measures are ``steps`` (worker steps per second, with a 90 % prediction interval),
-    ``step_time`` (seconds), ``efficiency`` (the fraction of a step that is local work) and, if
+    ``step_time`` (seconds), ``efficiency`` (a single worker's step time divided by this) and, if
     the model has it, ``link_load`` (the fraction of the time in which the busiest link is in use).
 
     Attributes
@@ -176,8 +176,10 @@ class Prediction(ResultTable):
             rows = tuple((a.name, a.text, a.origin, a.note) for a in self.assumptions)
             yield Table(tuple(map(Column, ("input", "value", "origin", "note"))), rows)
             return
+        # The table names the predicted mechanisms; this entry is about the trace.
+        shown = [a for a in self.assumptions if (a.name, a.origin) != ("mechanism", "assumed")]
         for origin in get_args(Origin):
-            if values := [f"{a.name} {a.text}" for a in self.assumptions if a.origin == origin]:
+            if values := [f"{a.name} {a.text}" for a in shown if a.origin == origin]:
                 yield f"{origin.capitalize()}: {', '.join(values)}."
         hidden = len(self.caveats) - len(list(self._warning_lines(verbose)))
         more = f" and shows {count(hidden, 'more warning')}" if hidden else ""

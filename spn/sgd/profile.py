@@ -202,6 +202,13 @@ class Profile:
         return any(step.gradient_times.size for step in self.steps)
 
     @property
+    def shows_mechanism(self) -> bool:
+        """Whether the recording shows how workers combine their results."""
+        if self.schedule:
+            return bool(self.schedule.is_gradient.any())
+        return self.workers > 1
+
+    @property
     def has_layers(self) -> bool:
         """Whether the recording shows when gradients are ready or sent."""
         return any(step.gradient_times.size or step.transfers for step in self.steps)

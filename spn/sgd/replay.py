@@ -2,22 +2,25 @@
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass, replace
 
 import numpy as np
 
 from spn.core.expr.dimensions import TIME
-from spn.core.formatting import count, quantity
+from spn.core.formatting import count, number, quantity
 from spn.experiments.runner import Context
 from spn.sgd.accuracy import sampling_error
 from spn.sgd.cluster import assemble_cluster
 from spn.sgd.configuration import Configuration
 from spn.sgd.inputs import Inputs
-from spn.sgd.plan import Plan, evaluate
+from spn.sgd.plan import Plan, evaluate, try_plans
 from spn.sgd.profile import Profile
 
 TOLERANCE = 0.05
 MAX_TOLERANCE = 0.15  # however few and noisy the steps are
+_INSTANT = 1e15  # bytes/s
+_NETWORK = ("bandwidth", "delay", "per_node", "local_bandwidth", "local_delay")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -36,6 +39,10 @@ class Replay:
         Time in which a traced worker was blocked by communication.
     tolerance : float
         The relative sampling error of the measurement, limited to between 5 and 15 %.
+    bandwidth : float or None
+        The rate that the trace shows, in bytes per second.
+    on_given_network : float or None
+        What `modelled` would be on the network of the predictions, if that replaces this rate.
     """
 
     mechanism: str
@@ -46,6 +53,8 @@ class Replay:
     overhead: float
     waiting: float
     tolerance: float
+    bandwidth: float | None = None
+    on_given_network: float | None = None
 
     @property
     def unexplained(self) -> float:
@@ -59,8 +68,8 @@ class Replay:
 
     @property
     def misfit(self) -> float:
-        """Relative error that remains in predictions."""
-        return abs(self.unexplained - self.overhead) / self.measured
+        """The error that remains in predictions, on a logarithmic scale."""
+        return abs(math.log((self.modelled + self.overhead) / self.measured))
 
     @property
     def ok(self) -> bool:
@@ -68,6 +77,19 @@ class Replay:
         return abs(self.error) <= self.tolerance
 
     def __str__(self) -> str:
+        text = self._describe_result()
+        if self.on_given_network is None or self.bandwidth is None:
+            return text
+        error = self.on_given_network / self.measured - 1
+        text += (
+            f" It uses the traced {number(self.bandwidth / 125e6, 3)} Gbit/s. The given network "
+            f"yields {quantity(self.on_given_network, TIME, 3)} ({100 * error:+z.0f} %)"
+        )
+        if abs(error) > self.tolerance:
+            return f"{text} and would FAIL the replay, so the trace does not confirm it."
+        return f"{text}."
+
+    def _describe_result(self) -> str:
         gap = "unexplained" if self.unexplained >= 0 else "too much"
         text = (
             f"Replay{'' if self.ok else ' FAILED'} ({self.mechanism}, {count(self.workers, 'worker')}, "
@@ -87,7 +109,9 @@ class Replay:
 def _as_traced(inputs: Inputs, job: Profile) -> tuple[Inputs, Plan]:
     """Drop the user's changes, but keep the given values that the trace does not determine."""
     missing = {"activation"} - job.settings.keys()
-    if job.size is None:
+    if job.schedule and not job.shows_mechanism:  # No gradients were sent, whatever their size.
+        inputs = replace(inputs, job=replace(job, size=None))
+    elif job.size is None:
         missing.add("size")
     if job.link is None:
         missing |= {"bandwidth", "delay"}
@@ -107,8 +131,13 @@ def replay_job(inputs: Inputs, context: Context) -> Replay | None:
     job = inputs.job
     if job is None or job.period is None or (job.workers == 1 and job.link is None):
         return None
-    inputs, plan = _as_traced(inputs, job)
-
+    given = inputs
+    inputs, plan = _as_traced(given, job)
+    # The library's example values say nothing about this job, so unknown transfers take no time.
+    if inputs.cluster.network is None and "bandwidth" not in inputs.params:
+        plan = plan.with_params({"bandwidth": _INSTANT})
+    if "activation" not in {*job.settings, *inputs.params}:
+        plan = plan.with_params({"activation": 1})
     plans = [plan]
     if collectives := plan.configure(inputs).tables.get("collectives"):
         plans.append(plan.with_params({"overhead": (0.0,) * len(collectives["overhead"])}))
@@ -123,4 +152,16 @@ def replay_job(inputs: Inputs, context: Context) -> Replay | None:
         overhead=predicted - modelled,
         waiting=float(np.mean([step.duration - step.local for step in job.steps])),
         tolerance=min(float(np.fmax(TOLERANCE, sampling_error(job, "duration"))), MAX_TOLERANCE),
+        bandwidth=job.link.bandwidth if job.link else None,
+        on_given_network=_try_network(inputs, given, plans[-1], context) if job.link else None,
     )
+
+
+def _try_network(traced: Inputs, given: Inputs, plan: Plan, context: Context) -> float | None:
+    """Return the step time of the traced job on the given network, if that is another one."""
+    params = {name: given.params[name] for name in _NETWORK if name in given.params}
+    if not params and given.cluster.network == traced.cluster.network:
+        return None
+    inputs = replace(traced.with_params(params), cluster=given.cluster)
+    (result,) = try_plans(inputs, [plan], context)
+    return plan.workers / result["steps"] if result else None

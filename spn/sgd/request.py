@@ -86,11 +86,7 @@ def check_parameters(
                 f"there is no parameter {name} in {', '.join(lacking)}, so it affects only the "
                 "other mechanisms"
             )
-        if (
-            job
-            and not inputs.coarse
-            and (name in ("spread", "step") or (name == "layers" and job.has_layers))
-        ):
+        if job and not inputs.coarse and name in ("spread", "step"):
             message = f"{name} has no effect on operations taken from a trace"
             raise make_error(ModelError, "E0212", message, help="add --detail coarse")
         has_nodes = inputs.per_node > 1 or {"per_node", "colocated"} & set(params)

@@ -49,6 +49,8 @@ def find_logged_run(
     job = inputs.job
     if job is None or not job.logged_workers or {"compute", "step"} & {*inputs.params}:
         return None, []
+    if job.link:  # The communication was recorded, and has been subtracted.
+        return None, []
     workers = job.logged_workers
     seconds = job.step_time
     if workers == 1:

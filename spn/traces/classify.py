@@ -173,6 +173,8 @@ def size(arguments: Mapping[str, Any]) -> int:
         return int(value)
     elements = arguments.get("In msg nelems")
     kind = arguments.get("dtype")
+    if isinstance(shape := arguments.get("shape"), str):  # Horovod writes "[128, 10]".
+        elements = math.prod(map(int, re.findall(r"-?\d{1,18}", shape)))
     if isinstance(elements, int) and elements >= 0 and str(kind).lower() in _SIZES:
         return _size_or_unknown(elements * _SIZES[str(kind).lower()])
     return _size_or_unknown(

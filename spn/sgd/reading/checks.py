@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 import numpy as np
 
 from spn.core.errors import DataError, make_error
+from spn.sgd.caveat import Caveat
 from spn.sgd.profile import PIPELINES, Profile, select_training, select_typical
 from spn.sgd.timeline import Step, merge_gradients
 from spn.traces.classify import GRADIENT
@@ -23,6 +24,17 @@ def check_one_model(trace: Trace, job: Profile) -> None:
         if sizes.setdefault(int(trace.rank[own][0]), tensors) != tensors:
             message = f"{trace.parts[part].path} has other gradients than an earlier trace"
             raise make_error(DataError, "E0840", message, help="give the traces of a single run")
+
+
+def check_work(trace: Trace, job: Profile) -> None:
+    """Reject steps in which a worker does nothing."""
+    if empty := sum(step.local <= 0 for step in job.steps):
+        message = f"{empty} of the {len(job.steps)} steps of {trace.origin.path} contain no work"
+        help = (
+            "the recording may be shorter than a step: record several whole steps, and mark each "
+            'with profiler.step() or an NVTX range "step N"'
+        )
+        raise make_error(DataError, "E0805", message, help=help)
 
 
 def check_recording(trace: Trace, job: Profile, has_timeline: bool) -> list[str]:
@@ -67,8 +79,10 @@ def check_recording(trace: Trace, job: Profile, has_timeline: bool) -> list[str]
             "fewer than three steps were recorded, so warm-up and variation between steps are "
             "unknown: record ten or more, with schedule(wait=1, warmup=2, active=10)"
         )
-    if trace.origin.format == "Kineto" and not trace.matching("(?i)backward|optimizer|grad").any():
-        warnings.append("the trace shows no backward pass: record CPU activity of a training loop")
+    is_pytorch = trace.origin.format == "Kineto" or trace.matching("^aten::|at::native::").any()
+    if is_pytorch and not trace.matching("(?i)backward|optimizer|grad").any():
+        message = "the trace shows no backward pass: record CPU activity of a training loop"
+        warnings.append(Caveat(message, "W0801", 1.0))
     return warnings
 
 

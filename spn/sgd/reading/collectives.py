@@ -9,6 +9,7 @@ from dataclasses import replace
 import numpy as np
 
 from spn.core.distributions.base import Floats
+from spn.sgd.caveat import Caveat
 from spn.sgd.layout import Layout
 from spn.sgd.profile import DEFAULT_BUCKET, Profile, count_reduced_bytes, reduces_every_pass
 from spn.sgd.reading.groups import Groups, ask_for_layout
@@ -69,6 +70,18 @@ def detect_collectives(job: Profile, groups: Groups, given_size: float | None) -
 
 def _check_schedule(job: Profile, schedule: Schedule, mechanism: str) -> Iterator[str]:
     passes = job.settings["accumulation"]
+    if job.workers > 1 and not schedule.is_gradient.any():
+        yield Caveat(
+            "the trace shows no exchange of gradients, so its mechanism is unknown: record whole "
+            "training steps, or add an exchange with --mechanism and -p size=BYTES",
+            "W0801",
+            1.0,
+        )
+    if "all_to_all" in schedule.patterns and job.layout.expert == 1 and job.workers > 2:
+        yield (
+            "the trace does not record the group of its all-to-alls, so they are taken to span all "
+            "workers: if experts are divided among fewer, give --layout expert=N"
+        )
     if mechanism == "all-reduce" and passes > 1 and reduces_every_pass(schedule):
         yield (
             f"gradients are reduced in every pass; -p accumulation={passes} "

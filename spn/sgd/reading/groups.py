@@ -27,6 +27,8 @@ _DESCRIPTIONS = {
     "shard": "mesh_(dp_shard|shard|fsdp)",
     "expert": "mesh_ep|EXPERT_MODEL_PARALLEL_GROUP",
 }
+# DeepEP compiles its kernels for the number of nodes, each of which has 8 devices.
+_DEEP_EP = re.compile(r"internode::notify_dispatch<\w+, (\d+)>")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -98,6 +100,8 @@ def read_groups(trace: Trace, stated: Mapping[str, int]) -> Groups:
         for description, size in sizes
         if size and re.fullmatch(pattern, description)
     }
+    if kernel := next(filter(None, map(_DEEP_EP.search, trace.operations)), None):
+        degrees.setdefault("expert", 8 * int(kernel[1]))
     if "context" in degrees:
         degrees["tensor"] = degrees.pop("context") * degrees.get("tensor", 1)
     positions = {r: p for part in trace.parts for r, p in part.about.get("positions", {}).items()}
@@ -136,6 +140,8 @@ def _count_positions(positions: Mapping[int, Mapping[str, int]]) -> dict[str, in
 
 
 def _count_ranks(trace: Trace) -> int:
+    if negotiating := trace.parts[0].about.get("ranks_seen"):
+        return int(max(negotiating)) + 1
     ranks = np.unique(trace.rank[trace.rank >= 0])
     # Without a 0, several numbers are labels of workers rather than a sample of the ranks.
     count = len(ranks) if len(ranks) > 1 and ranks[0] else int(ranks.max(initial=0)) + 1
@@ -210,7 +216,7 @@ def find_tensor_degree(step: Step, collectives: Sequence[Transfer], groups: Grou
     raise ask_for_layout(problem, "tensor=2" if groups.world else "tensor=2,data=4")
 
 
-def find_subgroup_collectives(step: Step) -> list[Transfer]:
+def find_subgroup_collectives(step: Step, groups: Groups) -> list[Transfer]:
     """Return the collectives that do not grow with the data-parallel group, as those of experts."""
     collectives = [t for t in step.transfers if t.pattern not in POINT_TO_POINT]
     if len(collectives) < len(step.transfers) and step.gradient_times.size:
@@ -220,5 +226,6 @@ def find_subgroup_collectives(step: Step) -> list[Transfer]:
     largest = max((t.size for t in reductions), default=0)
     exchanging = {t.group for t in reductions if t.size >= largest // 100}
     if min(exchanging, default=-1) < 0:
-        return []
+        has_subgroups = 1 < groups.degrees["expert"] < (groups.world or 1)
+        return [t for t in collectives if has_subgroups and t.pattern is Collective.ALL_TO_ALL]
     return [t for t in collectives if t.group > 0 and t.group not in exchanging]

@@ -15,7 +15,7 @@ from spn.core.errors import DataError, make_error
 from spn.sgd.layout import Layout, parse_degrees
 from spn.sgd.profile import Profile, Recording, select_typical
 from spn.sgd.reading.chakra import read_graph_steps
-from spn.sgd.reading.checks import check_kernels, check_one_model, check_recording
+from spn.sgd.reading.checks import check_kernels, check_one_model, check_recording, check_work
 from spn.sgd.reading.collectives import detect_collectives
 from spn.sgd.reading.groups import (
     Groups,
@@ -24,6 +24,7 @@ from spn.sgd.reading.groups import (
     find_tensor_degree,
     read_groups,
 )
+from spn.sgd.reading.horovod import read_horovod
 from spn.sgd.reading.pipelines import detect_pipeline, read_named_passes
 from spn.sgd.reading.recording import apply_recording, read_recording
 from spn.sgd.reading.servers import detect_server
@@ -143,9 +144,11 @@ def detect_job(
         help = f"lower the warm-up of {warmup} steps, or {help}" if warmup else help
         raise make_error(DataError, "E0805", f"{trace.origin.path} has no complete step", help=help)
     warnings = list(job.warnings)
-    job = _detect_mechanism(_count_gradients(job, trace), trace, groups, size)
+    job = _count_gradients(job, trace)
+    check_work(trace, job)
+    job = _detect_mechanism(job, trace, groups, size)
     check_one_model(trace, job)
-    if job.logged_workers > 1 and size is None:
+    if job.logged_workers > 1 and not (size or job.link):
         warnings.append(
             f"the steps are of a run with {job.logged_workers} workers, so they already contain "
             "communication, which a model adds again: use spn predict with -p size=BYTES and "
@@ -165,6 +168,8 @@ def _read_steps(
     trace: Trace, groups: Groups, mark: str | None, warmup: int | None
 ) -> tuple[Profile, Groups]:
     """Return a profile with the steps alone, and what they reveal of the layout."""
+    if trace.origin.format == "Horovod timeline":
+        return read_horovod(trace, groups, mark, warmup), groups
     if trace.origin.format == "Chakra":
         steps, groups = _merge_tensor_groups(read_graph_steps(trace), groups)
         return Profile(steps=steps), groups
@@ -257,7 +262,7 @@ def _merge_tensor_groups(steps: list[Step], groups: Groups) -> tuple[list[Step],
     for step in steps:
         if leaders.setdefault(groups.locate(step.rank), step.rank) == step.rank:
             own = count_as_work(step, find_tensor_collectives(step, groups))
-            merged.append(count_as_work(own, find_subgroup_collectives(own)))
+            merged.append(count_as_work(own, find_subgroup_collectives(own, groups)))
     return merged, groups
 
 
@@ -272,7 +277,7 @@ def _count_gradients(job: Profile, trace: Trace) -> Profile:
         settings["microbatches"] = passes
     ratio = trace.parts[0].about.get("frozen_ratio", 0.0)
     frozen = round(ratio * size) if ratio > MIN_FROZEN else 0
-    return replace(job, steps=steps, size=size or None, frozen=frozen, settings=settings)
+    return replace(job, steps=steps, size=size or job.size, frozen=frozen, settings=settings)
 
 
 def _detect_mechanism(job: Profile, trace: Trace, groups: Groups, size: float | None) -> Profile:

@@ -1,0 +1,64 @@
+"""Steps, workers and gradients of a Horovod timeline, which records no computation."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import numpy as np
+
+from spn.core.errors import DataError, make_error
+from spn.core.formatting import count
+from spn.sgd.network import Level, collective_cost
+from spn.sgd.profile import Profile
+from spn.sgd.reading.groups import Groups, ask_for_layout
+from spn.sgd.reading.tables import make_step, report_warmup
+from spn.sgd.timeline import NS
+from spn.traces.intervals import length_before, union
+from spn.traces.records import Kind, Trace
+from spn.traces.steps import count_warmup
+
+
+def read_horovod(trace: Trace, groups: Groups, mark: str | None, warmup: int | None) -> Profile:
+    """Read the times between the reductions of the largest tensor as steps."""
+    end = trace.start_ns + trace.duration_ns
+    reductions = np.flatnonzero(trace.named("ALLREDUCE"))
+    tensors = trace.thread[reductions]
+    main = np.bincount(tensors, trace.bytes[reductions].clip(1), minlength=1).argmax()
+    edges = end[reductions[tensors == main]]
+    skipped = warmup
+    if skipped is None:
+        # A broadcast of the initial state follows the first step of each call to Keras's fit().
+        broadcasts = np.searchsorted(edges, end[trace.named("BROADCAST")])
+        skipped = int(broadcasts[2 * broadcasts < len(edges)].max(initial=0))
+        skipped += count_warmup(np.diff(edges[skipped:]))
+    edges = edges[skipped:]
+    if len(edges) < 2 or len(trace.parts) > 1:
+        message = f"{trace.origin.path} does not show the repeated all-reduces of one job"
+        help = "give one timeline of several steps and ranks, or instead -p compute=300ms -p size=100MB"
+        raise make_error(DataError, "E0805", message, help=help)
+    if groups.world is None:
+        raise ask_for_layout("the timeline does not record how many ranks took part", "data=8")
+    # The medians leave out the metrics that are averaged after each epoch.
+    sizes, _ = np.histogram(end[reductions], edges, weights=trace.bytes[reductions].clip(0))
+    size = float(np.quantile(sizes, 0.5, method="lower"))
+    sending = trace.matching("_ALLREDUCE$") & (trace.kind == Kind.COMMUNICATION)
+    link = None
+    local = periods = np.diff(edges) * NS
+    if size and sending.any() and groups.world > 1:
+        busy = np.diff(length_before(union(trace.start_ns[sending], end[sending]), edges)) * NS
+        local = periods - np.minimum(busy, np.median(busy))
+        rate = collective_cost("all_reduce", groups.world)[0] * size / np.median(busy)
+        source = "Horovod's all-reduces, which may include waiting"
+        link = Level(size=groups.world, bandwidth=float(rate), origin="estimated", source=source)
+    warnings = report_warmup(skipped, warmup)
+    if mark:
+        warnings.append("--mark is not used, since each gradient is reduced once in a step")
+    steps = [replace(make_step(0, i, local[i], 0.0), duration=t) for i, t in enumerate(periods)]
+    return Profile(
+        steps=steps,
+        logged_workers=groups.world,
+        size=size or None,
+        link=link,
+        source=f"{count(len(steps), 'step')} of {count(groups.world, 'rank')} from Horovod's all-reduces",
+        warnings=tuple(warnings),
+    )

@@ -1,0 +1,103 @@
+"""Traces that show only a part of what a prediction needs."""
+
+import json
+from pathlib import Path
+
+import pytest
+
+import spn
+from tests.sgd.synthetic import Rank, write_job
+
+QUICK = {"seed": 1, "explain": False, "n_jobs": 1}
+
+
+def write_forward_passes(file, kernel="ncclDevKernel_SendRecv"):
+    """Write one of 16 ranks, whose steps are 10 ms of computation and 1 ms of all-to-all."""
+    rank = Rank(0)
+    for step in range(6):
+        start = rank.host
+        rank.compute("aten::linear", 10)
+        rank.operator("nccl:all_to_all", "user_annotation")
+        rank.host = rank.device = rank.launch(kernel, rank.device, 1, 20)
+        rank.add("user_annotation", f"ProfilerStep#{step}", start, rank.host - start)
+    about = {"rank": 0, "world_size": 16}
+    file.write_text(json.dumps({"distributedInfo": about, "traceEvents": rank.events}))
+    return file
+
+
+def test_forward_passes_alone(tmp_path):
+    trace = write_forward_passes(tmp_path / "trace.json")
+    prediction = spn.predict(trace, workers=16, params={"size": "2 GB"}, **QUICK)
+    assert "no backward pass" in str(prediction)
+    assert "no exchange of gradients" in str(prediction)
+    assert "mechanism all-reduce" not in str(prediction)
+    assert prediction.replay.modelled == pytest.approx(0.01, rel=0.01)
+
+
+def test_expert_degree_is_read_or_asked_for(tmp_path):
+    trace = write_forward_passes(tmp_path / "trace.json")
+    assert "--layout expert=N" in str(spn.read_profile(trace).warnings)
+    job = spn.read_profile(trace, layout="expert=4")
+    assert job.steps[0].local == pytest.approx(0.011, rel=0.01)
+    write_forward_passes(trace, "void deep_ep::internode::notify_dispatch<false, 2>(int const*)")
+    assert spn.read_profile(trace).layout.expert == 16
+
+
+def test_steps_without_work(tmp_path):
+    """The device is busy with earlier launches throughout the steps."""
+    rank = Rank(0)
+    rank.compute("aten::linear", 100)
+    for step in range(6):
+        rank.add("user_annotation", f"ProfilerStep#{step}", 1 + step, 1)
+        rank.add("cpu_op", "aten::view", 1 + step, 0.9)
+    (tmp_path / "trace.json").write_text(json.dumps({"traceEvents": rank.events}))
+    with pytest.raises(spn.DataError, match="contain no work"):
+        spn.predict(tmp_path, **QUICK)
+
+
+def test_horovod_timeline(tmp_path):
+    """Four ranks reduce two fused tensors for 3 ms in every 10 ms, and sometimes a metric."""
+    events = []
+    for step in range(20):
+        shapes = ["[1000, 999]", "[1000]", "[]"][: 2 if step % 5 else 3]
+        for tensor, shape in enumerate(shapes):
+            own = [
+                {"ph": "B", "name": "NEGOTIATE_ALLREDUCE", "ts": 0},
+                *({"ph": "X", "name": str(rank), "ts": 1, "dur": 0} for rank in range(4)),
+                {"ph": "E", "ts": 2},
+                {"ph": "B", "name": "ALLREDUCE", "ts": 3},
+                {"ph": "X", "name": "NCCL_ALLREDUCE", "ts": 4, "dur": 3000},
+                {"ph": "E", "ts": 3005, "args": {"dtype": "float32", "shape": shape}},
+            ]
+            events += [e | {"pid": tensor, "ts": e["ts"] + 10_000 * step} for e in own]
+    (tmp_path / "timeline.json").write_text(json.dumps(events))
+    prediction = spn.predict(tmp_path, workers=[1, 2, 4], **QUICK)
+    traced = prediction.job.to_dict()
+    assert (traced["workers"], traced["steps"], traced["size"]) == (4, 19, 4e6)
+    assert prediction["step_time"] == pytest.approx([0.007, 0.009, 0.01], rel=0.001)
+
+
+def test_given_number_of_wrapped_units(tmp_path):
+    def predict(**params):
+        params |= {"bandwidth": "1000 TB/s", "delay": "5 ms", "prefetch": 0, "contention": 0}
+        return spn.predict(write_job(tmp_path), mechanism="fsdp", workers=2, params=params, **QUICK)
+
+    assert "-p layers=N" in str(predict())
+    merged = predict(layers=2)
+    assert merged.focus.tables["layers"]["gradient_bytes"] == [20e6, 20e6]
+    assert "-p layers=N" not in str(merged)
+    with pytest.raises(spn.ModelError, match="layers=4"):
+        predict(layers=5)
+
+
+@pytest.mark.parametrize(("traced", "single"), [(1, 0.13), (2, 0.14)])
+def test_efficiency_has_one_baseline(tmp_path, traced, single):
+    files = write_job(tmp_path, traced, sharded=traced > 1)
+    table = spn.predict(files, mechanism="ddp,zero1,fsdp", workers=[1, 4], **QUICK)
+    assert table["efficiency"] * table["step_time"] == pytest.approx([single] * 6, rel=0.005)
+
+
+def test_cpu_trace_on_a_gpu_cluster():
+    trace = Path(__file__).parents[2] / "examples/plain_trace.json.gz"
+    prediction = spn.predict(trace, cluster="h100-infiniband", workers=1, **QUICK)
+    assert "the trace has no GPU, and h100-infiniband" in str(prediction)
