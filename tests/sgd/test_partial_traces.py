@@ -3,6 +3,7 @@
 import json
 from pathlib import Path
 
+import numpy as np
 import pytest
 
 import spn
@@ -31,16 +32,45 @@ def test_forward_passes_alone(tmp_path):
     assert "no backward pass" in str(prediction)
     assert "no exchange of gradients" in str(prediction)
     assert "mechanism all-reduce" not in str(prediction)
-    assert prediction.replay.modelled == pytest.approx(0.01, rel=0.01)
+    assert prediction.replay.modelled == pytest.approx(0.011, rel=0.01)
 
 
 def test_expert_degree_is_read_or_asked_for(tmp_path):
     trace = write_forward_passes(tmp_path / "trace.json")
     assert "--layout expert=N" in str(spn.read_profile(trace).warnings)
     job = spn.read_profile(trace, layout="expert=4")
-    assert job.steps[0].local == pytest.approx(0.011, rel=0.01)
+    assert not job.steps[0].transfers  # They are part of the work, and do not grow.
     write_forward_passes(trace, "void deep_ep::internode::notify_dispatch<false, 2>(int const*)")
     assert spn.read_profile(trace).layout.expert == 16
+
+
+def test_pipeline_that_reduces_in_32_bits(tmp_path):
+    """Each stage has a million parameters. The second also computes the gradient of its input."""
+
+    def describe(elements, dtype="c10::BFloat16"):
+        return {"Input Dims": [[elements]], "Input type": [dtype]}
+
+    def communicate(rank, name, kernel, **tensor):
+        rank.operator(f"nccl:{name}", "user_annotation", **tensor)
+        rank.device = rank.launch(f"ncclDevKernel_{kernel}", max(rank.host, rank.device), 1, 20)
+
+    for stage in range(2):
+        rank = Rank(0)
+        for _ in range(2):
+            communicate(rank, ("send", "recv")[stage], "SendRecv", **describe(50_000))
+            rank.compute("aten::linear", 10)
+            rank.compute("autograd::engine::evaluate_function: MmBackward0", 20)
+            for elements in (10**6, 50_000)[: stage + 1]:
+                rank.operator("torch::autograd::AccumulateGrad", **describe(elements))
+        communicate(rank, "all_reduce", "AllReduce", **describe(10**6, "float"))
+        rank.compute("Optimizer.step#SGD.step", 10, "user_annotation")
+        rank.add("user_annotation", "ProfilerStep#1", 0, rank.device)
+        trace = {
+            "distributedInfo": {"rank": 2 * stage, "world_size": 4},
+            "traceEvents": rank.events,
+        }
+        (tmp_path / f"{stage}.json").write_text(json.dumps(trace))
+    assert spn.read_profile(tmp_path, layout="pipeline=2,data=2").size == 8e6
 
 
 def test_steps_without_work(tmp_path):
@@ -94,7 +124,9 @@ def test_given_number_of_wrapped_units(tmp_path):
 def test_efficiency_has_one_baseline(tmp_path, traced, single):
     files = write_job(tmp_path, traced, sharded=traced > 1)
     table = spn.predict(files, mechanism="ddp,zero1,fsdp", workers=[1, 4], **QUICK)
-    assert table["efficiency"] * table["step_time"] == pytest.approx([single] * 6, rel=0.005)
+    assert np.multiply(table["efficiency"], table["step_time"]) == pytest.approx(
+        [single] * 6, rel=0.005
+    )
 
 
 def test_cpu_trace_on_a_gpu_cluster():

@@ -19,7 +19,7 @@ TRUTHS = {
     "deepspeed-zero2-overlap": ("shard=8", 332.8, 2631.5),
     "deepspeed-zero1-v100": ("shard=8", 745.1, 2631.5),
     "nanogpt-8-ranks": ("shard=8", 41.1, None),
-    "liplus_megatron_tp2pp2dp2": ("data=2,tensor=2,pipeline=2", None, None),
+    "liplus_megatron_tp2pp2dp2": ("data=2,tensor=2,pipeline=2", None, 815.7),
     "megatron_tp2": ("tensor=2", None, None),
     "bytedance-ST": ("data=2,pipeline=4", 2214.4, None),
     "bytedance-SE": ("data=32,tensor=2,pipeline=2", None, None),

@@ -80,7 +80,8 @@ def check_recording(trace: Trace, job: Profile, has_timeline: bool) -> list[str]
             "unknown: record ten or more, with schedule(wait=1, warmup=2, active=10)"
         )
     is_pytorch = trace.origin.format == "Kineto" or trace.matching("^aten::|at::native::").any()
-    if is_pytorch and not trace.matching("(?i)backward|optimizer|grad").any():
+    # FSDP calls RegisterPostBackwardFunction in the forward pass.
+    if is_pytorch and not trace.matching("(?i)(?<!RegisterPost)backward|optimizer|grad").any():
         message = "the trace shows no backward pass: record CPU activity of a training loop"
         warnings.append(Caveat(message, "W0801", 1.0))
     return warnings

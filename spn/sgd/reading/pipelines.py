@@ -98,8 +98,8 @@ def _time_forward_passes(step: Step) -> Floats:
 def _count_gradient_bytes(step: Step) -> int:
     reduced = sum(max(t.size, 0) for t in step.transfers if is_gradient(t, step))
     sizes = step.gradient_sizes.clip(0).tolist()
-    if step.stage and len(sizes) > 1 and sizes[-1] in {t.size for t in step.receives}:
-        del sizes[-1]  # the gradient of the stage's input
+    if step.stage and (inputs := {t.size for t in step.receives}.intersection(sizes)):
+        sizes.remove(max(inputs))  # the gradient of the stage's input
     computed: int = sum(sizes)
     # Megatron-LM reduces 16-bit gradients in 32 bits. The rest is for tied embeddings.
     if reduced >= 2 * computed:
