@@ -42,3 +42,6 @@ __version__: str
 from .sgd.cluster import read_cluster as read_cluster
 from .sgd.predict import predict as predict
 from .sgd.reading.read import read_profile as read_profile
+from .solvers.prove import Proof as Proof
+from .solvers.prove import Proofs as Proofs
+from .solvers.prove import prove as prove

@@ -20,6 +20,7 @@ COMMANDS = {
     "check": ("spn.cli.check:Check", "Find errors in model files."),
     "solve": ("spn.cli.solve:Solve", "Compute measures and check properties."),
     "simulate": ("spn.cli.simulate:Simulate", "Estimate measures by simulation."),
+    "prove": ("spn.cli.prove:Prove", "Prove properties, also for every size."),
     "compare": ("spn.cli.compare:Compare", "Compare models or parameter values."),
     "sensitivity": ("spn.cli.sensitivity:Sensitivity", "Rank parameters by their effect."),
     "structure": ("spn.cli.structure:ShowStructure", "Find invariants, bounds and net classes."),

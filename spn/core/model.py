@@ -114,6 +114,8 @@ class Model(NotebookDisplay):
     fixed_fits : tuple of str
         The given values that were fitted to data which the model does not read, and
         ``recorded_steps`` if the file declares it. They cannot be resampled.
+    instantiate : callable or None
+        Returns the checked file with its constants, from which proofs build a parametric net.
     reader : callable or None
         Parses a measure such as ``E(#q)`` in the scope of the model. None if built by hand.
 
@@ -146,6 +148,7 @@ class Model(NotebookDisplay):
         default=None, compare=False, repr=False
     )
     reader: Callable[[str], Node] | None = field(default=None, compare=False, repr=False)
+    instantiate: Callable[[], Any] | None = field(default=None, compare=False, repr=False)
     overridable: tuple[str, ...] = field(default=(), compare=False, repr=False)
     resample: Callable[[int], Model] | None = field(default=None, compare=False, repr=False)
     fixed_fits: tuple[str, ...] = field(default=(), compare=False, repr=False)
@@ -161,6 +164,11 @@ class Model(NotebookDisplay):
         """Whether a ``sweep`` statement varies a parameter that was not overridden."""
         fixed = {p.name for p in self.parameters if p.fixed}
         return any(set(s.names) - fixed for s in self.sweeps)
+
+    @property
+    def has_edited_net(self) -> bool:
+        """Whether the net is not the one that a model file defines."""
+        return not self._original or self._original[0] is not self.net
 
     def with_params(self, /, **params: Any) -> Model:
         """Rebuild the model from its source with other parameter values.

@@ -42,12 +42,14 @@ from spn.io.importer import Choice
 from spn.io.plain import ExportedModel, export_warning, omission_warnings
 from spn.lang import ast
 from spn.lang.ast import Dist, File, Include, Param, Text
+from spn.lang.build import Instantiation
 from spn.lang.distributions import Fitted, Resolver
 from spn.lang.elaborate import elaborate
 from spn.lang.include import Reader, resolve_includes
 from spn.lang.overrides import Setting, names
 from spn.lang.parameters import Given
 from spn.lang.parse import parse as parse_text
+from spn.lang.template import check_file
 from spn.structural.extrapolation import flag_extrapolation
 
 MAX_FILE = 32 * 2**20  # bytes
@@ -427,6 +429,7 @@ def _build_model(
         ),
         variant=partial(_variant, file, name, base, settings),
         resample=partial(_build_model, file, name, base, settings) if files.sample_sizes else None,
+        instantiate=partial(_instantiate, file, name, base, settings),
         reader=partial(_parse_query, file, name, base, settings),
     )
 
@@ -468,6 +471,13 @@ def _parse_query(
         ).measures
         if m.name == unique_name
     )
+
+
+def _instantiate(
+    file: File, name: str, base: Path, settings: Mapping[str, Setting]
+) -> Instantiation:
+    files = Files(base, overrides=settings)
+    return Instantiation(check_file(file, settings, files), name, settings, files)
 
 
 def _variant(

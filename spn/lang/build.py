@@ -466,17 +466,13 @@ class Builder:
         self._check_atoms(net)
         if self.report.errors:
             raise ModelError(*sorted(self.report.errors, key=self._position))
-        properties = {p.name: p for p in self.properties}
-        for name, transition in self.restricted.items():
-            condition = whenever_enabled(properties[name].conditions[0], transition, net)
-            properties[name] = replace(properties[name], conditions=(condition,))
         return Model(
             name=net.name,
             net=net,
             parameters=tuple(self.source.parameters),
             measures=tuple(self.measures),
             expectations=tuple(self.expectations),
-            properties=tuple(properties.values()),
+            properties=self._restrict_properties(net),
             sweeps=tuple(self.sweeps),
             unitless=self.scope.unitless,
             traits=ast.list_traits(self.file),
@@ -485,6 +481,13 @@ class Builder:
             source=self.file.source,
             overridable=names(self.file),
         )
+
+    def _restrict_properties(self, net: Net) -> tuple[Property, ...]:
+        properties = {p.name: p for p in self.properties}
+        for name, transition in self.restricted.items():
+            condition = whenever_enabled(properties[name].conditions[0], transition, net)
+            properties[name] = replace(properties[name], conditions=(condition,))
+        return tuple(properties.values())
 
     def _net(self) -> Net:
         folding = None

@@ -192,9 +192,13 @@ class Evaluator:
             raise EvaluationError
         return to_exact(value)
 
+    def decide(self, node: ast.Expr, frame: Frame, what: str) -> Value:
+        """Evaluate a constant on which the structure of the net depends."""
+        return self.compute(node, frame, what)
+
     def integer(self, node: ast.Expr, frame: Frame, what: str) -> int:
         """Evaluate an index, or an end of a range."""
-        value = self.compute(node, frame, what)
+        value = self.decide(node, frame, what)
         if value != math.floor(value) or abs(value) > MAX_INTEGER:
             self.report.error("E0402", f"{what} is not an integer: {float(value):g}", node.span)
             raise EvaluationError
@@ -250,6 +254,10 @@ class Evaluator:
         if self.partition and self.partition.covers(written, indices):
             return self.partition.classes
         return indices
+
+    def count_members(self, replicas: ReplicaClass) -> Value:
+        """Return the number of replicas in a class."""
+        return replicas.count
 
     def elements(self, slots: ast.Index, frame: Frame) -> list[tuple[Index, Frame]]:
         """Return each index of a declaration, with a frame that binds its variables."""
@@ -411,7 +419,9 @@ class Evaluator:
                 raise NotSymmetricError
             return Aggregate(op, inner.replicas, body)
         if op is BinaryOp.ADD:  # A measure is the same for all members.
-            return self.apply(BinaryOp.MUL, node.span, outer, inner.replicas.count, body)
+            return self.apply(
+                BinaryOp.MUL, node.span, outer, self.count_members(inner.replicas), body
+            )
         return body
 
 

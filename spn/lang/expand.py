@@ -13,6 +13,7 @@ from dataclasses import dataclass, field, fields, is_dataclass
 from typing import Any, NamedTuple
 
 from spn.core import budget
+from spn.core.expr.nodes import as_node
 from spn.core.net.folding import ReplicaClass
 from spn.core.net.model import FLUSH, OUTPUT, ArcKind, Instance, Member, Replicas
 from spn.core.source import Span, position
@@ -160,7 +161,7 @@ class Expander:
             for i in members:
                 self._walk(s.body, frame.bind(s.range.variable.text, i))
         else:
-            holds = self.evaluator.compute(s.test, frame, "the condition of `if`")
+            holds = self.evaluator.decide(s.test, frame, "the condition of `if`")
             self._open_ifs += 1
             self._walk(s.then if holds else s.otherwise, frame)
             self._open_ifs -= 1
@@ -214,6 +215,9 @@ class Expander:
         kind = kind_of_formal(formal)
         key = formal.name.text
         if kind is Kind.PARAM:
+            partition = self.evaluator.partition
+            if partition and node.span.text in partition.names:
+                partition.names.add(key)
             inner.values = {**inner.values, key: self._pass_value(formal, node, caller, inner)}
         elif kind is Kind.DIST:
             is_table = bool(joint.declared_columns(component.works, key))
@@ -229,9 +233,6 @@ class Expander:
     ) -> object:
         name = formal.name.text
         instance = inner.prefix[:-1]
-        partition = self.evaluator.partition
-        if partition and node.span.text in partition.names:
-            partition.names.add(name)
         value = caller.look_up(node)
         if value is None:
             value = self.evaluator.compute(node, caller, f"{quoted(name)} of {quoted(instance)}")
@@ -318,9 +319,9 @@ class Expander:
                 if frame.replicas and own.replicas and instance not in self.names.owners:
                     raise NotSymmetricError
                 yield ExpandedArc(FLUSH, name, (), own, instances.span)
-                if place.initial and self.evaluator.compute(
+                if place.initial and self.evaluator.expression(
                     place.initial, own, "an initial marking"
-                ):
+                ) != as_node(0):
                     yield ExpandedArc(OUTPUT, name, (place.initial,), own, instances.span)
 
     def _find_clocks(self, transitions: ast.Name, frame: Frame) -> list[str]:

@@ -8,13 +8,10 @@ from __future__ import annotations
 
 from spn.core.expr.nodes import (
     ONE,
-    Binary,
     BinaryOp,
     Node,
     Number,
     Tokens,
-    Unary,
-    UnaryOp,
     as_node,
     balanced_tree,
     call,
@@ -57,12 +54,17 @@ def _enabling_terms(t: Transition, net: Net) -> list[Node]:
 def whenever_enabled(condition: Node, transition: str, net: Net) -> Node:
     """Return the expression "if the named transition is enabled, the condition holds"."""
     t = next(t for t in net.transitions if t.name == transition)
+    return ~folded_enabling_condition(t, net) | condition
+
+
+def folded_enabling_condition(t: Transition, net: Net) -> Node:
+    """Return the enabling condition in a net that may be folded."""
     terms = _enabling_terms(t, net)
-    if net.folding and transition not in net.folding.owners:  # It needs all replicas.
+    if net.folding and t.name not in net.folding.owners:  # It needs all replicas.
         for k, term in enumerate(terms):
             for place in places_of(term) & net.folding.owners.keys():
                 terms[k] = Aggregate(BinaryOp.AND, net.folding.owners[place], term)
-    return Binary(BinaryOp.OR, Unary(UnaryOp.NOT, _conjunction(terms)), condition)
+    return _conjunction(terms)
 
 
 def clock_count_expression(t: Timed, net: Net) -> Node:

@@ -1,0 +1,51 @@
+"""The ``spn prove`` command."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Annotated
+
+from spn.cli.codes import Code
+from spn.cli.command import Json, Lossy, MaxSeconds, ModelCommand, ModelFile, Verbose, option
+from spn.cli.inputs import parse_assignments, parse_names, usage_error
+from spn.cli.terminal import print_blocks, print_json, status
+
+
+@dataclass(kw_only=True)
+class Prove(ModelCommand):
+    """Prove or refute the properties of a model, without solving it.
+
+    The exit code is 0 if all are proved, 1 if one is refuted, and otherwise 3.
+
+    Examples:
+      spn prove sgd/ssp.spn --for-all workers,bound
+      spn prove sgd/ad_psgd.spn -p bipartite=false --for-all workers
+    """
+
+    file: ModelFile
+    for_all: Annotated[str | None, option("Cover all values of these count parameters.", "A,B")] = (
+        None
+    )
+    max_seconds: MaxSeconds = None
+    json: Json = False
+    verbose: Verbose = False
+    lossy: Lossy = False
+
+    def run(self) -> int:
+        from spn.solvers.prove import prove
+
+        if self.json:
+            self.reject("with --json", "verbose")
+        names = () if self.for_all is None else parse_names(self.for_all)
+        for name in parse_assignments(self.parameter).keys() & names:
+            raise usage_error(f"{name} is given with both -p and --for-all")
+        model = self.load(self.file)
+        with status.stage("proving"):
+            proofs = prove(model, names, max_seconds=self.max_seconds)
+        if self.json:
+            print_json(proofs.to_dict())
+        else:
+            print_blocks(proofs.blocks(self.verbose))
+        if any(p.holds is False for p in proofs.properties.values()):
+            return Code.NEGATIVE
+        return Code.OK if proofs else Code.FAILED

@@ -1,0 +1,419 @@
+"""Elaboration in which some parameters stay symbols. The result is a net without delays.
+
+Symbols flow into initial markings, multiplicities, guards, properties and the number of replicas.
+Where the structure depends on them, as in ``if workers > 1``, the values are split into cases.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+from spn.core import budget
+from spn.core.distributions.families import Exponential
+from spn.core.expr.nodes import (
+    COMPARISONS,
+    LOGICAL,
+    ONE,
+    Binary,
+    BinaryOp,
+    Conditional,
+    Function,
+    Node,
+    Number,
+    Operators,
+    as_node,
+    equal,
+)
+from spn.core.expr.symbols import Symbol, Unknown, UnsupportedError, find_places, simplify, walk_all
+from spn.core.model import Property
+from spn.core.net.folding import ReplicaClass
+from spn.core.net.model import Immediate, Net, Place, Timed, place_index, transition_index
+from spn.core.source import Span
+from spn.lang import ast
+from spn.lang.arithmetic import to_scalar
+from spn.lang.build import Builder, Instantiation
+from spn.lang.compose import arguments_of
+from spn.lang.evaluate import Frame, InvalidValueError, ModelTooLargeError, Value
+from spn.lang.expand import Expander, Wiring
+from spn.lang.lower import Lowering
+from spn.lang.names import Names
+from spn.lang.replicas import NotSymmetricError, Partition
+from spn.lang.scope import EvaluationError, Kind, Report
+
+MAX_CASES = 16
+MAX_STATEMENTS = 20_000
+DIFFERENT_REPLICAS = "the replicas are not interchangeable"
+
+# Lists the values of an expression under some conditions, but no more than a given number.
+ListValues = Callable[[Node, tuple[Node, ...], int], list[int]]
+
+
+@dataclass(frozen=True, eq=False)
+class ParametricNet:
+    """The nets for all values of the symbols that satisfy ``domain`` and ``case``.
+
+    Attributes
+    ----------
+    net : Net
+        Its initial markings and capacities may be expressions, and its delays mean nothing. If it
+        is folded, it has one class of ``count`` replicas, at least one.
+    domain, case : tuple of Node
+        The conditions under which the model is valid, and under which it has this structure.
+    """
+
+    net: Net
+    count: Node = ONE
+    domain: tuple[Node, ...] = ()
+    case: tuple[Node, ...] = ()
+    properties: tuple[Property, ...] = ()
+    measures: Mapping[str, Node] = field(default_factory=dict)
+
+    @property
+    def replicated(self) -> Collection[str]:
+        """The names of the nodes of which each replica has a copy."""
+        return self.net.folding.owners if self.net.folding else ()
+
+
+@dataclass
+class _SplitError(Exception):
+    """Elaboration must be repeated under each of these conditions."""
+
+    cases: list[Node]
+
+
+def list_cases(
+    source: Instantiation, symbols: Collection[str], list_values: ListValues
+) -> list[ParametricNet]:
+    """Return nets that together cover all valid values of the symbols, or raise UnsupportedError."""
+    nets = []
+    pending: list[tuple[Node, ...]] = [()]
+    while pending:
+        case = pending.pop(0)
+        try:
+            nets.append(build_case(source, symbols, list_values, case).finish())
+        except _SplitError as split:
+            pending += [(*case, condition) for condition in split.cases]
+        if len(nets) + len(pending) > MAX_CASES:
+            raise UnsupportedError(f"the net takes more than {MAX_CASES} different forms")
+    return nets
+
+
+def build_case(
+    source: Instantiation,
+    symbols: Collection[str],
+    list_values: ListValues,
+    case: Sequence[Node] = (),
+) -> SymbolicBuilder:
+    """Expand a file, with the first range folded for which that is possible."""
+    reasons = []
+    for written in (*source.template.candidates, None):
+        try:
+            evaluator = SymbolicEvaluator(source, symbols, list_values, case)
+            if written:
+                evaluator.fold_range(written)
+            builder = SymbolicBuilder(source, evaluator).run()
+            if not builder.report.errors:
+                return builder
+            reasons.append(f"for some values, {builder.report.errors[0].message}")
+        except (NotSymmetricError, EvaluationError):
+            reasons.append(DIFFERENT_REPLICAS)
+        except UnsupportedError as error:
+            reasons.append(str(error))
+    raise UnsupportedError(reasons[0])
+
+
+@dataclass
+class _Formula:
+    """An array or function whose definition is evaluated at each use."""
+
+    statement: ast.Param
+    home: Frame
+    array: Any = None  # its elements, if they do not depend on a symbol
+
+    def get(
+        self, index: Sequence[Value], name: ast.Name, caller: Frame, evaluator: Lowering
+    ) -> Value:
+        s = self.statement
+        if self.array and not any(isinstance(i, Operators) for i in index):
+            return self.array.get(index, name, caller, evaluator)
+        variables = [slot.variable.text for slot in s.index if isinstance(slot, ast.Range)]
+        if (
+            self.array
+            or s.default is None
+            or isinstance(s.default, ast.ListOf)
+            or len(variables) < len(index)
+            or s.name.text in _list_used_names(s)
+        ):
+            return Unknown(f"{name.span.text} has no formula")
+        indices = dict(zip(variables, index, strict=True))
+        return evaluator.evaluate(s.default, replace(self.home, indices=indices))
+
+    def call(self, call: ast.Call, caller: Frame, evaluator: Lowering) -> Value:
+        bound: dict[str, Value] = {}
+        frame = replace(self.home, indices=bound)
+        for formal, argument in arguments_of(call, self.statement, evaluator.report):
+            node = argument.value if argument else formal.default
+            assert node is not None
+            bound[formal.name.text] = evaluator.evaluate(node, caller if argument else frame)
+        assert self.statement.default is not None
+        return evaluator.evaluate(self.statement.default, frame)
+
+
+class _UntimedNames(Names):
+    def resolve_all(self, kind: Kind, name: ast.Name, frame: Frame) -> list[str]:
+        return [""] if kind is Kind.LINK else super().resolve_all(kind, name, frame)
+
+
+class SymbolicEvaluator(Lowering):
+    """Evaluates the constants of a file into ``frame``, and collects their ranges in ``domain``."""
+
+    def __init__(
+        self,
+        source: Instantiation,
+        symbols: Collection[str],
+        list_values: ListValues,
+        case: Sequence[Node] = (),
+    ) -> None:
+        super().__init__(Report())
+        self.names = _UntimedNames(self)
+        self.statements_left = MAX_STATEMENTS
+        self.case = tuple(case)
+        self.domain: list[Node] = []
+        self.count: Node = ONE
+        self.frame = Frame(source.frame.scope, dict(source.frame.values))
+        self._list_values = list_values
+        self._folded_ends: tuple[Node, ...] = ()
+        self._varying = set(symbols)  # the constants that may depend on a symbol
+        self._may_split = True
+        for s in source.template.home.valid:
+            if isinstance(s, ast.Require):
+                self.assume(self.attempt(s.condition, self.frame))
+            elif isinstance(s, ast.Param):
+                self._define(s, is_given=s.name.text in source.given)
+
+    def _define(self, s: ast.Param, *, is_given: bool) -> None:
+        name = s.name.text
+        values = self.frame.values
+        if name in self._varying:
+            values[name] = Symbol(name)
+        elif self._varying.intersection(_list_used_names(s)) and not is_given:
+            self._varying.add(name)
+            if not (s.index or s.formals):
+                assert s.default is not None
+                values[name] = self.attempt(s.default, self.frame)
+        if s.index or s.formals:
+            values[name] = _Formula(s, self.frame, None if name in self._varying else values[name])
+            return
+        if s.type.span.text not in ("count", "bool"):
+            return
+        value = values[name]
+        if s.low and s.high:
+            self.assume(value >= self.attempt(s.low, self.frame))
+            self.assume(value <= self.attempt(s.high, self.frame))
+        if isinstance(value, Operators):
+            values[name] = value = self.assume_count(value)
+            with suppress(UnsupportedError):
+                if len(found := self.list_values(value, 2)) == 1:
+                    values[name] = found[0]
+
+    def assume(self, condition: Value) -> None:
+        """Record a condition without which the model is invalid, unless it is already implied."""
+        if isinstance(condition, Operators):
+            with suppress(UnsupportedError):  # A proof then covers some invalid values too.
+                if self._list_values(ONE, (*self.domain, ~condition), 1):
+                    self.domain.append(as_node(condition))
+
+    def assume_count(self, value: Operators, least: int = 0) -> Operators:
+        """Record that a value must be an integer, and return it without a fraction if possible."""
+        if isinstance(value, Binary) and value.op is BinaryOp.DIV:
+            self.assume(equal(value.left % value.right, 0))
+            value = value.left // value.right
+        self.assume(equal(value % 1, 0))
+        self.assume(value >= least)
+        return value
+
+    def list_values(self, value: Operators, limit: int) -> list[int]:
+        """Return some values that an expression takes in this case."""
+        return self._list_values(as_node(value), (*self.domain, *self.case), limit)
+
+    def attempt(self, node: ast.Expr, frame: Frame) -> Value:
+        """Evaluate a constant that the net may never need."""
+        errors = len(self.report.errors)
+        self._may_split = False
+        try:
+            return self.evaluate(node, frame)
+        except (
+            UnsupportedError,
+            InvalidValueError,
+            EvaluationError,
+            ModelTooLargeError,
+            RecursionError,
+        ):
+            del self.report.errors[errors:]
+            return Unknown(f"{node.span.text} has no closed form")
+        finally:
+            self._may_split = True
+
+    def _decide(self, value: Value, text: str) -> Value:
+        """Return the number on which the structure depends; split the case if there are several."""
+        if not isinstance(value, Operators):
+            return value
+        found = self.list_values(value, MAX_CASES + 1)
+        if len(found) == 1:
+            return found[0]
+        if not 0 < len(found) <= MAX_CASES or not self._may_split:
+            raise UnsupportedError(f"the structure of the net changes with {text}")
+        if isinstance(value, Binary) and value.op in COMPARISONS | LOGICAL:
+            raise _SplitError([value, ~value])
+        raise _SplitError([equal(value, x) for x in sorted(found)])
+
+    def fold_range(self, written: ast.Range) -> None:
+        """Let one representative stand for the members of a range."""
+        low = self.integer(written.low, self.frame, "a range")
+        self._folded_ends = self._evaluate_ends(written, self.frame)
+        count = simplify(self._folded_ends[1] - low + 1)
+        if self._decide(count >= 1, written.high.span.text):
+            self.count = count
+            # A property may name the first replica, which exists at every size.
+            self.partition = Partition(written, range(low, low + 1))
+
+    def _evaluate_ends(self, written: ast.Range, frame: Frame) -> tuple[Node, ...]:
+        return tuple(
+            as_node(self.compute(x, frame, "a range")) for x in (written.low, written.high)
+        )
+
+    def members(self, written: ast.Range, frame: Frame) -> Sequence[int | ReplicaClass]:
+        if (
+            self.partition
+            and written.high.span.text in self.partition.names
+            and self._evaluate_ends(written, frame) == self._folded_ends
+        ):
+            return self.partition.classes
+        return self.bounds(written, frame)
+
+    def count_members(self, replicas: ReplicaClass) -> Value:
+        return self.count
+
+    def decide(self, node: ast.Expr, frame: Frame, what: str) -> Value:
+        return self._decide(self.compute(node, frame, what), node.span.text)
+
+    def _name(self, node: ast.Name, frame: Frame) -> Value:
+        budget.check()
+        if type(frame.look_up(node)) is ReplicaClass:
+            return Unknown(DIFFERENT_REPLICAS)
+        return super()._name(node, frame)
+
+    def _conditional(self, node: ast.Conditional, frame: Frame) -> Value:
+        value = super()._conditional(node, frame)
+        if isinstance(value, Conditional) and value.then == value.otherwise:
+            return to_scalar(value.then.value) if isinstance(value.then, Number) else value.then
+        return value
+
+    def apply(self, op: BinaryOp | Function, span: Span, frame: Frame, *operands: Value) -> Value:
+        match op, *operands:
+            case (BinaryOp.MUL, int(0), _) | (BinaryOp.MUL, _, int(0)):
+                return 0
+            case (BinaryOp.MUL | BinaryOp.DIV, x, int(1)) | (BinaryOp.MUL, int(1), x):
+                return x
+            case (BinaryOp.DIV | BinaryOp.MOD, Symbol(first), Symbol(second)) if first == second:
+                return 1 if op is BinaryOp.DIV else 0
+        return super().apply(op, span, frame, *operands)
+
+
+class _UntimedExpander(Expander):
+    evaluator: SymbolicEvaluator
+
+    def _expand_statement(self, s: ast.Statement, frame: Frame) -> None:
+        if not isinstance(s, ast.Link | ast.Dist | ast.Expect | ast.Sweep):
+            super()._expand_statement(s, frame)
+
+    def _pass_value(
+        self, formal: ast.Formal, node: ast.Expr, caller: Frame, inner: Frame
+    ) -> object:
+        value = caller.look_up(node)
+        return self.evaluator.attempt(node, caller) if value is None else value
+
+    def _pass_distribution(self, *arguments: Any) -> str:  # type: ignore[override]
+        return ""
+
+
+class SymbolicBuilder(Builder):
+    """Builds the places, arcs, guards and properties of one case."""
+
+    evaluator: SymbolicEvaluator
+
+    def __init__(self, source: Instantiation, evaluator: SymbolicEvaluator) -> None:
+        super().__init__(source)
+        self.evaluator = evaluator
+        self.report = evaluator.report
+        self.frame = evaluator.frame
+        self.expander = _UntimedExpander(
+            evaluator, source.homes | {id(source.template.home): self.frame}
+        )
+
+    def _add_place(self, s: ast.Place, name: str, doc: str) -> None:
+        initial = self._count(s.initial, least=0) if s.initial else 0
+        capacity = self._count(s.capacity, least=1) if s.capacity else None
+        self.places.append(Place(name=name, initial=initial, capacity=capacity))
+
+    def _count(self, node: ast.Expr, least: int) -> Value:
+        value = self.evaluator.compute(node, self.frame, "a number of tokens")
+        if not isinstance(value, Operators):
+            return self._integer(node, "a number of tokens", least=least)
+        return self.evaluator.assume_count(_require_known(as_node(value)), least)
+
+    def _add_measure(self, m: ast.Measure, name: str) -> None:
+        self.evaluator.measures[name] = as_node(self.evaluator.attempt(m.body, self.frame))
+
+    def _add_transition(self, s: ast.Transition, name: str, wiring: Wiring) -> None:
+        arcs = tuple(self._arc(arc, name) for arc in wiring.arcs)
+        for arc in arcs:
+            if arc.multiplicity is not ONE and not find_places(_require_known(arc.multiplicity)):
+                self.evaluator.assume_count(arc.multiplicity)
+        guard = (
+            _require_known(self._clause(wiring, "when", name)) if "when" in wiring.clauses else None
+        )
+        if s.distribution:
+            self.transitions.append(
+                Timed(name=name, arcs=arcs, guard=guard, distribution=Exponential(rate=1.0))
+            )
+            return
+        priority = 1
+        for clause, frame in wiring.clauses.get("priority", ()):
+            assert clause.value is not None
+            priority = self.evaluator.integer(clause.value, frame, "a priority")
+        self.transitions.append(Immediate(name=name, arcs=arcs, guard=guard, priority=priority))
+
+    def finish(self) -> ParametricNet:
+        """Return the net of this case."""
+        net = self._net()
+        if net.folding and not place_index(net).keys().isdisjoint(transition_index(net)):
+            raise UnsupportedError("a place and a transition have the same name")
+        evaluator = self.evaluator
+        return ParametricNet(
+            net,
+            evaluator.count,
+            tuple(evaluator.domain),
+            evaluator.case,
+            self._restrict_properties(net),
+            evaluator.measures,
+        )
+
+
+def _list_used_names(s: ast.Param) -> Iterator[str]:
+    for root in ast.expressions(s):
+        for node in ast.walk(root):
+            if isinstance(node, ast.Name):
+                yield node.path[0].text if node.path else node.text
+            elif isinstance(node, ast.Call):
+                yield node.function.text
+
+
+def _require_known(node: Node) -> Node:
+    for part in walk_all(node):
+        if isinstance(part, Unknown):
+            raise UnsupportedError(part.reason)
+    return node

@@ -1,0 +1,223 @@
+"""Formulas without quantifiers about markings with any number of replicas.
+
+A replicated place is a function from replicas to token counts, with a variable for its total. A few
+replicas, the *witnesses*, have names: if a barrier is disabled, one of them lacks a token. What holds
+for all replicas is stated for each witness. Every real marking satisfies the resulting formula, so
+a contradiction is a proof, while a solution may be spurious.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from functools import cache
+
+import z3
+
+from spn.core.expr.nodes import BinaryOp, Function, Node, Tokens, as_node, places_of, walk
+from spn.core.expr.symbols import ZERO, add_all, collect, expand, find_places
+from spn.core.net.folding import Aggregate
+from spn.core.net.model import FLUSH, Transition, place_index
+from spn.lang.symbolic import ParametricNet
+from spn.proofs.flows import Peer, list_effects
+from spn.proofs.smt import Term, Translator, create_solver
+
+# Terms are written for the replica EACH. Where a formula is not stated for all replicas, EACH is an
+# arbitrary one. ACTOR is the replica that fires, and PEER the one with which all are compared.
+EACH, ACTOR, PEER = z3.Ints("each actor peer")
+
+
+def evaluate_at(term: Term, replica: Term) -> Term:
+    """Return a term for another replica than EACH."""
+    return z3.substitute(term, (EACH, replica))
+
+
+class Formula:
+    """A conjunction of facts about one parametric net."""
+
+    def __init__(self, family: ParametricNet) -> None:
+        self.family = family
+        self.count = Translator().number(family.count)
+        self._witnesses = [EACH, ACTOR, PEER] if family.replicated else [EACH]
+        self._facts: list[Term] = []
+
+    def assume(self, *facts: Term) -> None:
+        """State facts for all replicas."""
+        self._facts += facts
+
+    def assume_for_some(self, fact: Term) -> None:
+        """State that a fact holds for at least one replica."""
+        self._witnesses.append(z3.FreshInt())
+        self.assume(evaluate_at(fact, self._witnesses[-1]))
+
+    def create_solver(self) -> z3.Solver:
+        """Return a solver with the facts so far. Translating an aggregate adds further facts."""
+        solver = create_solver((*self.family.domain, *self.family.case))
+        facts = z3.And(EACH >= 1, self.count >= EACH, *self._facts)
+        solver.add(*(evaluate_at(facts, witness) for witness in self._witnesses))
+        return solver
+
+
+class Marking(Translator):
+    """Arbitrary non-negative counts by name. Translates expressions that read them."""
+
+    def __init__(self, formula: Formula) -> None:
+        super().__init__()
+        self.formula = formula
+        self.replicated = formula.family.replicated
+        self.get = cache(self._create_count)
+        self.get_total = cache(self._create_total)
+
+    def _create_count(self, name: str) -> Term:
+        if name in self.replicated:
+            count = z3.FreshFunction(z3.IntSort(), z3.IntSort())(EACH)
+        else:
+            count = z3.FreshInt()
+        self.formula.assume(count >= 0)
+        return count
+
+    def _create_total(self, name: str) -> Term:
+        own = self.get(name)
+        if name not in self.replicated:
+            return own
+        total = z3.FreshInt()
+        self.formula.assume(total >= own + z3.If(EACH == ACTOR, 0, evaluate_at(own, ACTOR)))
+        self.formula.assume_for_some(z3.Implies(total > 0, own > 0))
+        return total
+
+    def _translate(self, node: Node) -> Term:
+        match node:
+            case Tokens():
+                return self.get(node.place)
+            case Peer():
+                return evaluate_at(self.number(node.body), PEER)
+            case Aggregate(op=BinaryOp.ADD):
+                return self.add_up(node.body)
+            case Aggregate(op=BinaryOp.AND):
+                return self._hold_for_all(self.truth(node.body))
+            case Aggregate(op=BinaryOp.OR):
+                return z3.Not(self._hold_for_all(self.truth(~node.body)))
+            case Aggregate():
+                own = self.number(node.body)
+                extreme = z3.FreshConst(own.sort())
+                self.formula.assume(own <= extreme if node.op is Function.MAX else own >= extreme)
+                self.formula.assume_for_some(own == extreme)
+                return extreme
+        return super()._translate(node)
+
+    def _hold_for_all(self, condition: Term) -> Term:
+        holds = z3.FreshBool()
+        self.formula.assume(z3.Implies(holds, condition))
+        self.formula.assume_for_some(z3.Implies(condition, holds))
+        return holds
+
+    def add_up(self, body: Node) -> Term:
+        """Return the sum of an expression over all replicas."""
+        terms = [z3.IntVal(0)]
+        for monomial, weight in expand(body).items():
+            own = tuple(x for x in monomial if any(p in self.replicated for p in places_of(x)))
+            common = self.number(collect({tuple(x for x in monomial if x not in own): weight}))
+            match own:
+                case ():
+                    terms.append(common * self.formula.count)
+                case (Tokens(place),):
+                    terms.append(common * self.get_total(place))
+                case _:
+                    terms.append(self._add_up_nonlinear(collect({monomial: weight})))
+        return z3.Sum(terms)
+
+    def _add_up_nonlinear(self, body: Node) -> Term:
+        """Use the pigeonhole principle: if one sum exceeds another, then so does one of its terms."""
+        own = self.number(body)
+        total = z3.FreshConst(own.sort())
+        for other in (as_node(0), as_node(1), *map(Tokens, sorted(places_of(body)))):
+            excess = total - self.add_up(other)
+            self.formula.assume_for_some(
+                z3.And(
+                    z3.Implies(excess > 0, own > self.number(other)),
+                    z3.Implies(excess < 0, own < self.number(other)),
+                )
+            )
+        self.formula.assume(z3.Implies(self._hold_for_all(own >= 0), total >= own))
+        return total
+
+
+class InitialMarking(Marking):
+    """The initial marking."""
+
+    def _create_count(self, name: str) -> Term:
+        net = self.formula.family.net
+        return self.number(as_node(net.places[place_index(net)[name]].initial))
+
+    def _create_total(self, name: str) -> Term:
+        return self.get(name) * (self.formula.count if name in self.replicated else 1)
+
+
+class Successor(Marking):
+    """The marking after a transition fires. If that is replicated, it is the copy of ACTOR."""
+
+    def __init__(self, before: Marking, t: Transition) -> None:
+        super().__init__(before.formula)
+        self.before = before
+        self.effects = list_effects(t)
+        self.has_actor = t.name in self.replicated
+
+    def _translate(self, node: Node) -> Term:
+        is_unchanged = not any(isinstance(x, Peer) for x in walk(node)) and find_places(
+            node
+        ).isdisjoint(self.effects)
+        return self.before._look_up(node) if is_unchanged else super()._translate(node)
+
+    def _create_count(self, name: str) -> Term:
+        change = self.before.number(self.effects.get(name, ZERO))
+        if self.has_actor:
+            change = evaluate_at(change, ACTOR)
+            if name in self.replicated:
+                change = z3.If(EACH == ACTOR, change, 0)
+        return self.before.get(name) + change
+
+    def _create_total(self, name: str) -> Term:
+        total = self.before.get_total(name)
+        if name not in self.effects:
+            return total
+        if self.has_actor or name not in self.replicated:
+            return total + evaluate_at(self.before.number(self.effects[name]), ACTOR)
+        return total + self.before.add_up(self.effects[name])
+
+
+def count_changes(
+    firings: Marking, *, of_totals: bool, is_upper_bound: bool = False
+) -> dict[str, Term]:
+    """Return by how much firing counts change each place, in one replica or in all together.
+
+    Places with effects that depend on the marking are left out. For upper bounds on the changes, a
+    flush arc need not be one of those.
+    """
+    family = firings.formula.family
+    effects: dict[str, dict[str, Node]] = {p.name: {} for p in family.net.places}
+    for t in family.net.transitions:
+        arcs = tuple(a for a in t.arcs if not (is_upper_bound and a.kind is FLUSH))
+        for place, effect in list_effects(replace(t, arcs=arcs)).items():
+            effects[place][t.name] = effect
+    changes = {}
+    for place, row in effects.items():
+        if any(map(find_places, row.values())):
+            continue
+        if place in family.replicated:
+            change = add_all(effect * Tokens(name) for name, effect in row.items())
+            changes[place] = firings.add_up(change) if of_totals else firings.number(change)
+        else:
+            terms = [firings.number(x) * firings.get_total(name) for name, x in row.items()]
+            changes[place] = z3.Sum(z3.IntVal(0), *terms)
+    return changes
+
+
+def relate_by_firings(
+    first: Marking, second: Marking, firings: Marking, *, with_totals: bool = True
+) -> Term:
+    """Return the state equation between two markings."""
+    changes = count_changes(firings, of_totals=False)
+    equations = [second.get(p) == first.get(p) + x for p, x in changes.items()]
+    if with_totals and firings.replicated:
+        changes = count_changes(firings, of_totals=True)
+        equations += [second.get_total(p) == first.get_total(p) + x for p, x in changes.items()]
+    return z3.And(equations)

@@ -1,0 +1,345 @@
+"""Proofs that a condition holds in all reachable markings of a parametric net, for any delays.
+
+Place invariants are tried first. Then further invariants are guessed, and those that some firing
+can break are removed until the rest are inductive (Flanagan and Leino 2001,
+doi:10.1007/3-540-45251-6_29). The last resort is the integer state equation.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from functools import cached_property
+from itertools import combinations, islice
+
+import z3
+
+from spn.core.expr.nodes import ONE, Binary, BinaryOp, Node, Tokens, as_node, equal, walk
+from spn.core.expr.symbols import ZERO, UnsupportedError, conjoin, find_places
+from spn.core.model import Model, Property
+from spn.core.net.enabling import folded_enabling_condition
+from spn.core.net.folding import Aggregate
+from spn.core.net.model import ArcKind, Immediate, Transition, immediate_transitions
+from spn.lang.symbolic import ParametricNet, list_cases
+from spn.proofs.abstraction import (
+    ACTOR,
+    Formula,
+    InitialMarking,
+    Marking,
+    Successor,
+    count_changes,
+    evaluate_at,
+    relate_by_firings,
+)
+from spn.proofs.flows import (
+    Effects,
+    Peer,
+    aggregate,
+    describe_invariant,
+    evaluate_initially,
+    find_invariants,
+    is_replicated,
+    list_effects,
+)
+from spn.proofs.smt import Term, is_satisfiable, list_values, read_integer
+from spn.structural.marked_graph import is_live_marked_graph
+
+_SUMMABLE = (BinaryOp.EQ, BinaryOp.LE, BinaryOp.GE)
+_STATE_EQUATION = "the state equation in integers"
+MAX_GUESSED = 80  # places of a net for which invariants are guessed
+MAX_PAIRS = 150  # guesses that two places exclude each other
+MAX_CORE = 12  # invariants of a proof among which redundant ones are sought
+
+
+def create_provers(model: Model, symbols: Collection[str] = ()) -> list[Prover]:
+    """Return a prover for each case of a model file, or raise UnsupportedError."""
+    if model.instantiate is None or model.has_edited_net:
+        raise UnsupportedError("the model was not loaded from a model file")
+    return [Prover(family) for family in list_cases(model.instantiate(), symbols, list_values)]
+
+
+def find_property(properties: Sequence[Property], p: Property) -> Property:
+    """Return the form that a property takes with other parameter values."""
+    if not (p.folded or p).conditions:
+        return p
+    for other in properties:
+        if p.span and other.span == p.span:
+            return other
+    raise UnsupportedError(f"{p.name} is not declared in the model file")
+
+
+class Prover:
+    """Collects the invariants of a parametric net, and proves claims from them.
+
+    A condition that reads a replicated place outside an aggregate is about every replica. All
+    methods raise UnsupportedError if the solver gives up.
+    """
+
+    def __init__(self, family: ParametricNet) -> None:
+        self.family = family
+        self.net = family.net
+        self._is_strengthened = False
+
+    @cached_property
+    def enabled(self) -> dict[str, Node]:
+        """The enabling condition of each transition."""
+        return {t.name: folded_enabling_condition(t, self.net) for t in self.net.transitions}
+
+    @cached_property
+    def _effects(self) -> Effects:
+        return {
+            t.name: {Tokens(p): x for p, x in list_effects(t).items()} for t in self.net.transitions
+        }
+
+    @cached_property
+    def invariants(self) -> list[Node]:
+        """The conditions that are known to hold in all reachable markings."""
+        places = self.net.places
+        capacities = [Tokens(p.name) <= p.capacity for p in places if p.capacity is not None]
+        flows = find_invariants(self.family, [Tokens(p.name) for p in places], self._effects)
+        return [*flows, *capacities]
+
+    def all_disabled(self, names: Iterable[str]) -> Node:
+        """Return the condition that no copy of these transitions is enabled."""
+        return aggregate(self.family, BinaryOp.AND, conjoin(~self.enabled[name] for name in names))
+
+    def get_condition(self, p: Property) -> Node:
+        """Return the condition on markings that a safety property claims."""
+        p = find_property(self.family.properties, p)
+        match p.claim:
+            case "deadlock_free":
+                return ~self.all_disabled(self.enabled)
+            case "always":
+                return p.conditions[0]
+            case "invariant":
+                return equal(*p.conditions)
+        raise UnsupportedError(f"invariants cannot prove `{p.claim}` for this net")
+
+    def prove_property(self, p: Property) -> list[str] | None:
+        """Return the facts from which a property follows, or None if no proof is found."""
+        if p.claim in ("deadlock_free", "live", "bounded") and self._is_live_marked_graph():
+            return ["the net is a marked graph in which every circuit holds a token"]
+        if p.claim == "bounded" and not self._can_grow():
+            return ["no combination of firings adds tokens without removing others"]
+        return self.prove(self.get_condition(p))
+
+    def _is_live_marked_graph(self) -> bool:
+        # A circuit of the whole net maps to circuits of the folded one.
+        own = self.family.replicated
+        return (
+            all(isinstance(p.initial, int) for p in self.net.places)
+            and all(a.place in own for t in self.net.transitions if t.name in own for a in t.arcs)
+            and all(a.multiplicity == ONE for t in self.net.transitions for a in t.arcs)
+            and is_live_marked_graph(self.net)
+        )
+
+    def _can_grow(self) -> bool:
+        firings = Marking(Formula(self.family))
+        changes = list(count_changes(firings, of_totals=True, is_upper_bound=True).values())
+        firings.formula.assume(z3.Sum(changes) > 0, *(change >= 0 for change in changes))
+        return len(changes) < len(self.net.places) or is_satisfiable(
+            firings.formula.create_solver()
+        )
+
+    def prove(self, condition: Node) -> list[str] | None:
+        """Return the facts from which a condition follows, or None if no proof is found."""
+        if len(self.net.places) > MAX_GUESSED:  # Its invariants are many and long.
+            for with_totals in (False, True):
+                if self._follows_from_state_equation(condition, with_totals=with_totals):
+                    return [_STATE_EQUATION]
+        for with_totals in (False, True):
+            if (proof := self._deduce(condition, with_totals=with_totals)) is not None:
+                return proof
+        self.strengthen()
+        for guesses in ([], [condition], [condition, *self._guess_exclusions()]):
+            self._add_inductive(guesses)
+            if (proof := self._deduce(condition)) is not None:
+                return proof
+        return self._deduce(condition, with_firings=True)
+
+    def _follows_from_state_equation(self, condition: Node, *, with_totals: bool) -> bool:
+        formula = Formula(self.family)
+        marking = Marking(formula)
+        formula.assume(
+            relate_by_firings(
+                InitialMarking(formula), marking, Marking(formula), with_totals=with_totals
+            )
+        )
+        violated = marking.truth(~condition)
+        return not is_satisfiable(formula.create_solver(), violated)
+
+    def implies(self, condition: Node) -> bool:
+        """Return whether a condition follows from the invariants found so far."""
+        return not is_satisfiable(self.seek_violation(condition))
+
+    def seek_violation(self, condition: Node) -> z3.Solver:
+        """Return a solver for the markings that satisfy the invariants, but not the condition."""
+        marking = self.create_marking(Formula(self.family))
+        violated = marking.truth(~condition)
+        solver = marking.formula.create_solver()
+        solver.add(violated)
+        return solver
+
+    def create_marking(self, formula: Formula) -> Marking:
+        """Return an arbitrary marking that satisfies the invariants."""
+        marking = Marking(formula)
+        formula.assume(*(self._state(x, marking) for x in self.invariants))
+        return marking
+
+    def _state(self, invariant: Node, marking: Marking) -> Term:
+        """Translate an invariant. If it is linear in one replica, add its sum over all."""
+        fact = marking.truth(invariant)
+        if (
+            isinstance(invariant, Binary)
+            and invariant.op in _SUMMABLE
+            and is_replicated(self.family, invariant)
+            and not isinstance(invariant.right, Peer)
+        ):
+            total = aggregate(self.family, BinaryOp.ADD, invariant.left - invariant.right)
+            return z3.And(fact, marking.truth(Binary(invariant.op, total, ZERO)))
+        return fact
+
+    def _deduce(
+        self, condition: Node, *, with_totals: bool = True, with_firings: bool = False
+    ) -> list[str] | None:
+        formula = Formula(self.family)
+        marking = Marking(formula)
+        facts = {
+            describe_invariant(x): self._state(x, marking) if with_totals else marking.truth(x)
+            for x in self.invariants
+        }
+        if with_firings:
+            facts[_STATE_EQUATION] = relate_by_firings(
+                InitialMarking(formula), marking, Marking(formula)
+            )
+        switches = {text: z3.FreshBool() for text in facts}
+        formula.assume(*(z3.Implies(switches[text], fact) for text, fact in facts.items()))
+        violated = marking.truth(~condition)
+        solver = formula.create_solver()
+        solver.add(violated)
+        if is_satisfiable(solver, *switches.values()):
+            return None
+        core = {switch.get_id() for switch in solver.unsat_core()}
+        used = [text for text, switch in switches.items() if switch.get_id() in core]
+        for text in used[::-1] if len(used) <= MAX_CORE else ():
+            with suppress(UnsupportedError):
+                if not is_satisfiable(
+                    solver, *(switches[other] for other in used if other != text)
+                ):
+                    used.remove(text)
+        return used
+
+    # --- inductive invariants
+
+    def strengthen(self) -> None:
+        """Add the invariants that rest on flush, test and inhibitor arcs."""
+        if self._is_strengthened or len(self.net.places) > MAX_GUESSED:
+            return
+        self._is_strengthened = True
+        # A transition that resets places often restores the sums that the others preserve.
+        effects = {
+            name: dict(row)
+            for name, row in self._effects.items()
+            if not any(map(find_places, row.values()))
+        }
+        quantities: list[Node] = [Tokens(p.name) for p in self.net.places]
+        tested = {
+            a.place for t in self.net.transitions for a in t.arcs if a.kind is ArcKind.INHIBITOR
+        }
+        for place in sorted(tested.difference(self.family.replicated)):
+            is_empty = equal(Tokens(place), 0)
+            if changes := self._find_changes(is_empty):
+                quantities.append(is_empty)
+                for name in changes.keys() & effects.keys():
+                    effects[name][is_empty] = changes[name]
+        equations = [
+            x for x in find_invariants(self.family, quantities, effects) if x not in self.invariants
+        ]
+        self._add_inductive([*equations, *(x for e in equations for x in self._weaken(e))])
+
+    def _weaken(self, equation: Binary) -> Iterator[Node]:
+        if not isinstance(equation.right, Peer):
+            yield equation.left <= equation.right
+            yield equation.left >= equation.right
+        for part in walk(equation.left):
+            if isinstance(part, Aggregate):
+                yield part.body <= evaluate_initially(self.family, part.body)
+
+    def _guess_exclusions(self) -> list[Node]:
+        places = [Tokens(p.name) for p in self.net.places]
+        shared = [p for p in places if not is_replicated(self.family, p)]
+        pairs = list(
+            islice(
+                ((p, q) for p, q in combinations(places, 2) if p in shared or q in shared),
+                MAX_PAIRS,
+            )
+        )
+        return [*(p <= 1 for p in places), *(equal(p, 0) | equal(q, 0) for p, q in pairs)]
+
+    def _fire(self, t: Transition, before: Marking) -> Term:
+        """Return the condition that a transition, or its copy of ACTOR, may fire next."""
+        rivals = (
+            u.name
+            for u in immediate_transitions(self.net)
+            if not isinstance(t, Immediate) or u.priority > t.priority
+        )
+        return evaluate_at(before.truth(self.enabled[t.name] & self.all_disabled(rivals)), ACTOR)
+
+    def _find_changes(self, quantity: Node) -> dict[str, Node]:
+        """Return by how much transitions change a shared quantity; nothing unless that is fixed."""
+        before = self.create_marking(Formula(self.family))
+        changes = {}
+        for t in self.net.transitions:
+            if find_places(quantity).isdisjoint(list_effects(t)):
+                continue
+            change = Successor(before, t).number(quantity) - before.number(quantity)
+            fires = self._fire(t, before)
+            solver = before.formula.create_solver()
+            if is_satisfiable(solver, fires):
+                value = read_integer(solver, change)
+                if is_satisfiable(solver, fires, change != value):
+                    return {}
+                changes[t.name] = as_node(value)
+        return changes
+
+    def _add_inductive(self, guesses: Sequence[Node]) -> None:
+        """Add the largest set of guesses that hold initially, and that together survive any firing."""
+        if not guesses or len(self.net.places) > MAX_GUESSED:
+            return
+        switches = {guess: z3.FreshBool() for guess in guesses}
+        initial = InitialMarking(Formula(self.family))
+        claims = {guess: initial.truth(guess) for guess in switches}
+        _remove_violated(initial.formula.create_solver(), claims, switches)
+        before = self.create_marking(Formula(self.family))
+        before.formula.assume(
+            *(z3.Implies(on, self._state(x, before)) for x, on in switches.items())
+        )
+        steps = []
+        for t in self.net.transitions:
+            after = Successor(before, t)
+            claims = {
+                x: after.truth(x) for x in switches if not find_places(x).isdisjoint(after.effects)
+            }
+            steps.append((claims, self._fire(t, before)))
+        solver = before.formula.create_solver()
+        checked = 0
+        while checked != len(switches):
+            checked = len(switches)
+            for claims, fires in steps:
+                _remove_violated(solver, claims, switches, fires)
+        self.invariants += switches
+
+
+def _remove_violated(
+    solver: z3.Solver, claims: Mapping[Node, Term], switches: dict[Node, Term], *assumptions: Term
+) -> None:
+    """Remove guesses from `switches` until the claims about the remaining ones cannot fail."""
+    while left := {guess: claim for guess, claim in claims.items() if guess in switches}:
+        if not is_satisfiable(
+            solver, z3.Not(z3.And(*left.values())), *switches.values(), *assumptions
+        ):
+            return
+        solution = solver.model()
+        for guess, claim in left.items():
+            if not z3.is_true(solution.eval(claim, model_completion=True)):
+                del switches[guess]
