@@ -17,13 +17,13 @@ from .core.result import Estimate as Estimate
 from .core.result import Result as Result
 from .core.result_table import ResultTable as ResultTable
 from .experiments.cdf import cdf as cdf
-from .experiments.compare import compare as compare
 from .experiments.sensitivity import sensitivity as sensitivity
 from .experiments.sweep import sweep as sweep
 from .io.loading import export as export
 from .io.loading import load as load
 from .io.loading import parse as parse
 from .sgd.calibrate import calibrate as calibrate
+from .sgd.compare import compare as compare
 from .simulation import simulate as simulate
 from .simulation.estimators.histogram import histogram as histogram
 from .simulation.history import path as path

@@ -20,7 +20,7 @@ from mkdocs.structure.pages import Page
 
 import spn
 from spn.cli.app import COMMANDS, build_app
-from spn.experiments.guarantees import derive_guarantees
+from spn.sgd.guarantees import derive_guarantees
 from spn.solvers.methods import METHODS
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -142,7 +142,7 @@ def _mechanism_page(path: Path, figure: str) -> Iterator[str]:
     model = spn.load(path)
     yield f"# {path.stem}\n\n{model.doc}\n{figure}\n"
     if any(m.name == "staleness" for m in model.measures):
-        yield "## Guarantees\n\n[Derived](mechanisms.md#guarantees) for the default parameters:\n"
+        yield "## Guarantees\n\n[Derived](mechanisms.md#guarantees) for N workers:\n"
         yield from (f"- {name}: {value}" for name, value in derive_guarantees(model).items())
     yield f"\n## Definition\n\n```spn\n{path.read_text()}```\n\n## Parameters and assumptions"
     sources = {p.span.source.name: p.span.source.text for p in reversed(model.parameters)}

@@ -263,7 +263,7 @@ class AnalysisCommand(ModelCommand):
     output: Annotated[
         list[str] | None,
         option(
-            "Also write .json, .csv, .html, .svg, .png or .pdf. Repeatable.",
+            "Also write .json, .csv, .md, .tex, .html, .svg, .png or .pdf. Repeatable.",
             "FILE",
             "-o",
             "--output",

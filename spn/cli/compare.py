@@ -54,9 +54,10 @@ class Compare(AnalysisCommand):
     checkpoint: Checkpoint = None
 
     def analyse(self, options: dict[str, Any]) -> int:
-        from spn.experiments.compare import compare, first_models
+        from spn.experiments.compare import first_models
         from spn.experiments.sweep import grid_points
         from spn.io.loading import STDIN, load
+        from spn.sgd.compare import compare
 
         if self.method not in ("auto", "simulate") and "uncertainty" not in options:
             self.reject(f"with --method {self.method}", "seed", "precision")

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator
 from itertools import groupby
 from typing import Any, ClassVar
 
-from spn.core.table import Table, format_table
+from spn.core.table import Table, format_latex, format_markdown, format_table
 
 
 class NotebookDisplay:
@@ -57,6 +57,14 @@ class Tabular(NotebookDisplay, ABC):
         writer.writeheader()
         writer.writerows(records)
         return buffer.getvalue()
+
+    def to_markdown(self) -> str:
+        """Return the sentences and tables of the result as Markdown."""
+        return "\n\n".join(b if isinstance(b, str) else format_markdown(b) for b in self.blocks())
+
+    def to_latex(self) -> str:
+        """Return the sentences and tables of the result as a fragment of LaTeX."""
+        return "\n\n".join(map(format_latex, self.blocks()))
 
     def to_pandas(self) -> Any:
         """Return :meth:`to_records` as a ``pandas.DataFrame``. Requires ``spn[pandas]``."""

@@ -57,6 +57,8 @@ class ResultTable(Tabular):
         Conclusions and caveats.
     details : mapping
         Conclusions as data, such as ``crossings``. They become top-level JSON keys.
+    appendix : tuple of str or Table
+        What is shown below the rows.
     seed : int or None
         The seed that reproduces all rows.
     complete : bool
@@ -79,6 +81,7 @@ class ResultTable(Tabular):
     summary: tuple[str, ...] = ()
     notes: tuple[str, ...] = ()
     details: Mapping[str, Any] = field(default_factory=dict)
+    appendix: tuple[str | Table, ...] = ()
     seed: int | None = None
     complete: bool = True
     interrupted: bool = False
@@ -125,7 +128,7 @@ class ResultTable(Tabular):
             if value not in (values := list(dict.fromkeys(r.coordinates[name] for r in self.rows))):
                 raise KeyError(f"{name} must be one of {values}, got {value!r}")
         rows = (r for r in self.rows if all(r.coordinates[n] == v for n, v in coordinates.items()))
-        return replace(self, rows=tuple(rows), summary=(), details={})
+        return replace(self, rows=tuple(rows), summary=(), details={}, appendix=())
 
     def along(self, name: str) -> list[tuple[dict[str, Any], list[Row]]]:
         """Group rows that differ only in one coordinate, as (other coordinates, rows)."""
@@ -232,10 +235,7 @@ class ResultTable(Tabular):
         yield from self.summary
         if self.rows:
             yield self.to_table()
-        if proved := self.details.get("guarantees"):
-            yield _from_columns(
-                ((Column(h), [row[h] for row in proved]) for h in proved[0]), "guarantees"
-            )
+        yield from self.appendix
         yield from map(label_note, self.warnings())
         for row in self.rows:
             if verbose and (r := row.result):

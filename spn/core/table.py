@@ -7,6 +7,25 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 
+_MARKDOWN = str.maketrans({c: "\\" + c for c in "|*<"})
+_MATH = {
+    "≤": r"\le",
+    "≥": r"\ge",
+    "±": r"\pm",
+    "×": r"\times",
+    "*": r"\cdot",
+    "−": "-",
+    "µ": r"\mu",
+    "∞": r"\infty",
+    "≈": r"\approx",
+    "~": r"\sim",
+    "^": r"\wedge",
+    "\\": r"\backslash",
+}
+_LATEX = str.maketrans(
+    {c: "\\" + c for c in "&%$#_{}"} | {c: f"${_MATH.get(c, c)}$" for c in (*_MATH, *"<>|")}
+)
+
 
 class Align(StrEnum):
     """Horizontal alignment of a column."""
@@ -105,3 +124,36 @@ def align_decimals(texts: Sequence[str]) -> list[str]:
 def _fraction_width(text: str) -> int:
     point = text.find(".")
     return len(text) - point if point >= 0 else 0
+
+
+def format_markdown(grid: Table) -> str:
+    """Render a table as Markdown."""
+    grid = drop_empty_columns(grid)
+    rules = ["---" if c.align is Align.LEFT else "---:" for c in grid.columns]
+    rows = [[c.name for c in grid.columns], rules, *grid.rows]
+    lines = [f"| {' | '.join(cell.translate(_MARKDOWN) for cell in row)} |" for row in rows]
+    return "\n".join([f"**{grid.title}**\n", *lines] if grid.title else lines)
+
+
+def format_latex(block: str | Table) -> str:
+    """Render a sentence or a table as LaTeX that needs no package."""
+    if isinstance(block, str):
+        return block.replace(" - ", " − ").translate(_LATEX)
+    grid = drop_empty_columns(block)
+    alignment = "".join("l" if c.align is Align.LEFT else "r" for c in grid.columns)
+    head, *body = (
+        " & ".join(map(format_latex, row)) + r" \\"
+        for row in ([c.name for c in grid.columns], *grid.rows)
+    )
+    lines = [
+        rf"\begin{{tabular}}{{{alignment}}}",
+        r"\hline",
+        head,
+        r"\hline",
+        *body,
+        r"\hline",
+        r"\end{tabular}",
+    ]
+    return "\n".join(
+        [rf"\textbf{{{format_latex(grid.title)}}}", "", *lines] if grid.title else lines
+    )

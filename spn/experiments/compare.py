@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, fields, replace
 from functools import partial
 from typing import Any
@@ -15,7 +15,6 @@ from spn.core.model import Model
 from spn.core.result_table import MODEL, ResultTable
 from spn.experiments import derived
 from spn.experiments.crossover import add_crossovers, scan_values
-from spn.experiments.guarantees import add_guarantees
 from spn.experiments.ranking import add_best, select_best
 from spn.experiments.runner import Context, Point, describe_unused, run
 from spn.experiments.sweep import Grid, Models, grid_points
@@ -38,7 +37,6 @@ class Analyses:
     indifference: float | None = None
     prices: Mapping[str, float] | None = None
     properties: bool = False
-    guarantees: bool | None = None
     uncertainty: int | None = None
 
     def check(self, points: list[Point], context: Context) -> None:
@@ -47,9 +45,6 @@ class Analyses:
         require(self.best in (None, "max", "min"), "best", "max or min", self.best)
         for name, value in (("difference", self.difference), ("properties", self.properties)):
             require(isinstance(value, bool), name, "true or false", value)
-        require(
-            self.guarantees in (None, True, False), "guarantees", "true or false", self.guarantees
-        )
         if self.crossing:
             require(n_models > 1, "the number of models", "at least 2 for a crossing", n_models)
         if self.difference or self.best:
@@ -80,63 +75,17 @@ class Analyses:
         return derived.add_cost(table, self.prices) if self.prices else table
 
 
-def compare(
+def run_comparison(
     models: Models,
-    grid: Grid | None = None,
-    method: str | Solver = "auto",
+    grid: Grid | None,
+    method: str | Solver,
     *,
-    measure: str | None = None,
-    params: Mapping[str, Setting] | None = None,
+    measure: str | None,
+    params: Mapping[str, Setting] | None,
+    conclude: Callable[[ResultTable, list[Point]], ResultTable],
     **options: Any,
 ) -> ResultTable:
-    """Compare models, or parameter values of one model, by one measure.
-
-    Parameters
-    ----------
-    models, grid, method, params
-        As for :func:`spn.sweep`. Without a grid, each model is solved once.
-    measure : str, optional
-        By default the first measure that all models have, or ``examples`` if one is a pipeline.
-    **options
-        Those of :func:`spn.sweep`, and the following in any combination. A ``horizon`` without a
-        ``precision`` selects common random numbers, which sharpens differences.
-
-    Other Parameters
-    ----------------
-    difference : bool
-        Add differences and ratios to the first model or, for one model, the first grid value.
-    crossing : (str, value, value)
-        A parameter and a range in which to find where two models are equal.
-    best : {"max", "min"}
-        Name the best of all rows.
-    indifference : float
-        Keep simulating until `best` is right with probability ``confidence``, provided that it
-        leads by this much, in the unit of the measure. Requires ``horizon``.
-    guarantees : bool or None
-        Add a table of what is proved about each training mechanism, and theorems on which is
-        faster. The default, None, does so if a model is built on the library of mechanisms.
-    properties : bool
-        Also check the declared properties at each point.
-    prices : mapping of str to float
-        Hourly prices of parameters or measures, such as ``{"workers": 3.06}``. Adds ``cost``.
-
-    Returns
-    -------
-    ResultTable
-        ``summary`` states the conclusions, and ``details`` holds ``saturation``, ``crossings`` and
-        ``best``. A rate over ``workers``, ``nodes``, ``gpus``, ``servers`` or ``processors``
-        also gets the column ``efficiency``.
-
-    Raises
-    ------
-    SpnError
-        If a model is invalid, a name is unknown, or no point can be solved.
-
-    Examples
-    --------
-    >>> spn.compare(["sgd/async_ps.spn", "sgd/ring.spn"], {"workers": [8, 16]}).summary[0]
-    'For workers = 8 to 16, ring has the highest value of steps.'
-    """
+    """Do the work of :func:`spn.compare`. `conclude` adds what is specific to a field."""
     started = time.perf_counter()
     grid = grid or {}
     params = params or {}
@@ -157,9 +106,6 @@ def compare(
         caveats += _describe_differences(loaded, grid)
         if swept := [name for name, model in loaded.items() if model.sweeps]:
             caveats.append(f"the sweep statements of {join_names(swept)} are not evaluated")
-        uses_library = any(
-            {"steps", "step_time"} <= {m.name for m in model.measures} for model in loaded.values()
-        )
         points, measure, is_time = _select_measure(points, loaded, measure, analyses)
         if analyses.properties and not any(m.properties for m in first_models(points).values()):
             caveats.append("no model declares a property to check")
@@ -179,14 +125,8 @@ def compare(
                 table = table.annotate(*derived.describe_leaders(table, over, sign))
             if over:
                 table = derived.describe_curves(table, over)
-            check_guarantees = uses_library if analyses.guarantees is None else analyses.guarantees
-            if check_guarantees and not table.interrupted:
-                table = add_guarantees(table, points)
-                if analyses.guarantees and table.complete and "guarantees" not in table.details:
-                    caveats.append(
-                        "guarantees need a mechanism with the measure staleness or step_time; "
-                        "the option properties checks a model's own properties"
-                    )
+            if not table.interrupted:
+                table = conclude(table, points)
             if analyses.uncertainty is not None:
                 table = add_input_uncertainty(
                     table, points, method, context, analyses.uncertainty, derive

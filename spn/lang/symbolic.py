@@ -30,7 +30,7 @@ from spn.core.expr.nodes import (
 from spn.core.expr.symbols import Symbol, Unknown, UnsupportedError, find_places, simplify, walk_all
 from spn.core.model import Property
 from spn.core.net.folding import ReplicaClass
-from spn.core.net.model import Immediate, Net, Place, Timed, place_index, transition_index
+from spn.core.net.model import FLUSH, Immediate, Net, Place, Timed, place_index, transition_index
 from spn.core.source import Span
 from spn.lang import ast
 from spn.lang.arithmetic import to_scalar
@@ -371,8 +371,12 @@ class SymbolicBuilder(Builder):
     def _add_transition(self, s: ast.Transition, name: str, wiring: Wiring) -> None:
         arcs = tuple(self._arc(arc, name) for arc in wiring.arcs)
         for arc in arcs:
-            if arc.multiplicity is not ONE and not find_places(_require_known(arc.multiplicity)):
-                self.evaluator.assume_count(arc.multiplicity)
+            if isinstance(arc.multiplicity, Number):
+                continue
+            # `resets` restores an initial marking, which may be 0.
+            is_restored = any(a.kind is FLUSH and a.place == arc.place for a in arcs)
+            if not find_places(_require_known(arc.multiplicity)) and not is_restored:
+                self.evaluator.assume_count(arc.multiplicity, least=1)
         guard = (
             _require_known(self._clause(wiring, "when", name)) if "when" in wiring.clauses else None
         )

@@ -8,6 +8,7 @@ a contradiction is a proof, while a solution may be spurious.
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from dataclasses import replace
 from functools import cache
 
@@ -23,7 +24,8 @@ from spn.proofs.smt import Term, Translator, create_solver
 
 # Terms are written for the replica EACH. Where a formula is not stated for all replicas, EACH is an
 # arbitrary one. ACTOR is the replica that fires, and PEER the one with which all are compared.
-EACH, ACTOR, PEER = z3.Ints("each actor peer")
+REPLICA = z3.DeclareSort("Replica")
+EACH, ACTOR, PEER = z3.Consts("each actor peer", REPLICA)
 
 
 def evaluate_at(term: Term, replica: Term) -> Term:
@@ -32,12 +34,16 @@ def evaluate_at(term: Term, replica: Term) -> Term:
 
 
 class Formula:
-    """A conjunction of facts about one parametric net."""
+    """A conjunction of facts about one parametric net.
 
-    def __init__(self, family: ParametricNet) -> None:
+    If `is_coarse`, totals get no witnesses, which is much faster and enough for upper bounds.
+    """
+
+    def __init__(self, family: ParametricNet, *, is_coarse: bool = False) -> None:
+        self.is_coarse = is_coarse
         self.family = family
         self.count = Translator().number(family.count)
-        self._witnesses = [EACH, ACTOR, PEER] if family.replicated else [EACH]
+        self._witnesses = [EACH, ACTOR, PEER] if family.replicated and not is_coarse else [EACH]
         self._facts: list[Term] = []
 
     def assume(self, *facts: Term) -> None:
@@ -46,13 +52,13 @@ class Formula:
 
     def assume_for_some(self, fact: Term) -> None:
         """State that a fact holds for at least one replica."""
-        self._witnesses.append(z3.FreshInt())
+        self._witnesses.append(z3.FreshConst(REPLICA))
         self.assume(evaluate_at(fact, self._witnesses[-1]))
 
     def create_solver(self) -> z3.Solver:
         """Return a solver with the facts so far. Translating an aggregate adds further facts."""
         solver = create_solver((*self.family.domain, *self.family.case))
-        facts = z3.And(EACH >= 1, self.count >= EACH, *self._facts)
+        facts = z3.And(z3.Implies(self.count == 1, EACH == ACTOR), *self._facts)
         solver.add(*(evaluate_at(facts, witness) for witness in self._witnesses))
         return solver
 
@@ -69,7 +75,7 @@ class Marking(Translator):
 
     def _create_count(self, name: str) -> Term:
         if name in self.replicated:
-            count = z3.FreshFunction(z3.IntSort(), z3.IntSort())(EACH)
+            count = z3.FreshFunction(REPLICA, z3.IntSort())(EACH)
         else:
             count = z3.FreshInt()
         self.formula.assume(count >= 0)
@@ -80,8 +86,10 @@ class Marking(Translator):
         if name not in self.replicated:
             return own
         total = z3.FreshInt()
-        self.formula.assume(total >= own + z3.If(EACH == ACTOR, 0, evaluate_at(own, ACTOR)))
-        self.formula.assume_for_some(z3.Implies(total > 0, own > 0))
+        self.formula.assume(total >= own)
+        if not self.formula.is_coarse:
+            self.formula.assume(z3.Or(EACH == ACTOR, total >= own + evaluate_at(own, ACTOR)))
+            self.formula.assume_for_some(z3.Implies(total > 0, own > 0))
         return total
 
     def _translate(self, node: Node) -> Term:
@@ -150,6 +158,21 @@ class InitialMarking(Marking):
 
     def _create_total(self, name: str) -> Term:
         return self.get(name) * (self.formula.count if name in self.replicated else 1)
+
+
+class Variation(Marking):
+    """A marking that differs from another only in some places."""
+
+    def __init__(self, base: Marking, changed: Collection[str]) -> None:
+        super().__init__(base.formula)
+        self.base = base
+        self.changed = changed
+
+    def _create_count(self, name: str) -> Term:
+        return super()._create_count(name) if name in self.changed else self.base.get(name)
+
+    def _create_total(self, name: str) -> Term:
+        return super()._create_total(name) if name in self.changed else self.base.get_total(name)
 
 
 class Successor(Marking):

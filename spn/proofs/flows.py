@@ -16,6 +16,7 @@ from itertools import permutations
 from spn.core import budget
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import (
+    COMPARISONS,
     ONE,
     Atom,
     Binary,
@@ -173,4 +174,10 @@ def describe_invariant(invariant: Node) -> str:
     """Format an invariant in the names of the model."""
     if isinstance(invariant, Binary) and isinstance(invariant.right, Peer):
         return f"{format_formula(invariant.left)} is the same for all i"
+    if isinstance(invariant, Binary) and invariant.op in COMPARISONS:
+        terms = expand(invariant.left - invariant.right)
+        if len(terms) <= MAX_TERMS:
+            left = collect({monomial: w for monomial, w in terms.items() if w > 0})
+            right = collect({monomial: -w for monomial, w in terms.items() if w < 0})
+            invariant = Binary(invariant.op, left, right)
     return format_formula(invariant)

@@ -42,7 +42,7 @@ from spn.proofs.flows import (
     list_effects,
 )
 from spn.proofs.smt import Term, is_satisfiable, list_values, read_integer
-from spn.structural.marked_graph import is_live_marked_graph
+from spn.structural.marked_graph import is_live_marked_graph, precedence_graph
 
 _SUMMABLE = (BinaryOp.EQ, BinaryOp.LE, BinaryOp.GE)
 _STATE_EQUATION = "the state equation in integers"
@@ -117,20 +117,30 @@ class Prover:
 
     def prove_property(self, p: Property) -> list[str] | None:
         """Return the facts from which a property follows, or None if no proof is found."""
-        if p.claim in ("deadlock_free", "live", "bounded") and self._is_live_marked_graph():
+        if p.claim in ("deadlock_free", "live", "bounded") and self.is_live_marked_graph():
             return ["the net is a marked graph in which every circuit holds a token"]
         if p.claim == "bounded" and not self._can_grow():
             return ["no combination of firings adds tokens without removing others"]
+        if (
+            p.claim == "deadlock_free"
+            and len(self.net.places) > MAX_GUESSED
+            and self._is_marked_graph()
+        ):
+            return None
         return self.prove(self.get_condition(p))
 
-    def _is_live_marked_graph(self) -> bool:
+    def is_live_marked_graph(self) -> bool:
+        """Return whether all nets are strongly connected marked graphs without an empty circuit."""
         # A circuit of the whole net maps to circuits of the folded one.
+        return self._is_marked_graph() and is_live_marked_graph(self.net)
+
+    def _is_marked_graph(self) -> bool:
         own = self.family.replicated
         return (
             all(isinstance(p.initial, int) for p in self.net.places)
             and all(a.place in own for t in self.net.transitions if t.name in own for a in t.arcs)
             and all(a.multiplicity == ONE for t in self.net.transitions for a in t.arcs)
-            and is_live_marked_graph(self.net)
+            and precedence_graph(self.net) is not None
         )
 
     def _can_grow(self) -> bool:
@@ -172,9 +182,12 @@ class Prover:
         """Return whether a condition follows from the invariants found so far."""
         return not is_satisfiable(self.seek_violation(condition))
 
-    def seek_violation(self, condition: Node) -> z3.Solver:
+    def seek_violation(self, condition: Node, *, with_firings: bool = False) -> z3.Solver:
         """Return a solver for the markings that satisfy the invariants, but not the condition."""
-        marking = self.create_marking(Formula(self.family))
+        formula = Formula(self.family)
+        marking = self.create_marking(formula)
+        if with_firings:
+            formula.assume(relate_by_firings(InitialMarking(formula), marking, Marking(formula)))
         violated = marking.truth(~condition)
         solver = marking.formula.create_solver()
         solver.add(violated)
@@ -255,7 +268,13 @@ class Prover:
         equations = [
             x for x in find_invariants(self.family, quantities, effects) if x not in self.invariants
         ]
-        self._add_inductive([*equations, *(x for e in equations for x in self._weaken(e))])
+        own = [p.name for p in self.net.places if p.name in self.family.replicated]
+        blocked = [
+            equal(Tokens(p), 0) | equal(Tokens(q), 0) for p in own if p in tested for q in own
+        ]
+        self._add_inductive(
+            [*blocked, *equations, *(x for e in equations for x in self._weaken(e))]
+        )
 
     def _weaken(self, equation: Binary) -> Iterator[Node]:
         if not isinstance(equation.right, Peer):
@@ -276,14 +295,14 @@ class Prover:
         )
         return [*(p <= 1 for p in places), *(equal(p, 0) | equal(q, 0) for p, q in pairs)]
 
-    def _fire(self, t: Transition, before: Marking) -> Term:
-        """Return the condition that a transition, or its copy of ACTOR, may fire next."""
+    def may_fire(self, t: Transition) -> Node:
+        """Return the condition that a transition is enabled, and none of a higher priority."""
         rivals = (
             u.name
             for u in immediate_transitions(self.net)
             if not isinstance(t, Immediate) or u.priority > t.priority
         )
-        return evaluate_at(before.truth(self.enabled[t.name] & self.all_disabled(rivals)), ACTOR)
+        return self.enabled[t.name] & self.all_disabled(rivals)
 
     def _find_changes(self, quantity: Node) -> dict[str, Node]:
         """Return by how much transitions change a shared quantity; nothing unless that is fixed."""
@@ -293,7 +312,7 @@ class Prover:
             if find_places(quantity).isdisjoint(list_effects(t)):
                 continue
             change = Successor(before, t).number(quantity) - before.number(quantity)
-            fires = self._fire(t, before)
+            fires = evaluate_at(before.truth(self.may_fire(t)), ACTOR)
             solver = before.formula.create_solver()
             if is_satisfiable(solver, fires):
                 value = read_integer(solver, change)
@@ -320,7 +339,7 @@ class Prover:
             claims = {
                 x: after.truth(x) for x in switches if not find_places(x).isdisjoint(after.effects)
             }
-            steps.append((claims, self._fire(t, before)))
+            steps.append((claims, evaluate_at(before.truth(self.may_fire(t)), ACTOR)))
         solver = before.formula.create_solver()
         checked = 0
         while checked != len(switches):

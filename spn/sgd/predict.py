@@ -35,6 +35,7 @@ from spn.sgd.prediction import Assumption, Prediction, format_rate, format_time
 from spn.sgd.reading.read import Files
 from spn.sgd.replay import Replay, configure_traced, replay_job
 from spn.sgd.tuning import Tuning, compare_runs, find_logged_run, fit_runs, list_undetermined
+from spn.sgd.violations import check_plans
 from spn.simulation.options import require
 from spn.solvers import Simulation
 
@@ -220,6 +221,9 @@ def predict_plans(
     with budget.share(0.8):  # leaves time to report the points that finish
         table = evaluate(inputs, plans, context)
     rows = _match_rows(plans, table)
+    violations = check_plans(inputs, rows)
+    if not any(row.result for row in rows.values()):
+        raise next(row.error for row in rows.values() if row.error)
     results = {plan: row.result for plan, row in rows.items() if row.result}
     compared, misfit, warnings = compare_runs(
         inputs, runs if table.complete else (), results, context
@@ -240,7 +244,7 @@ def predict_plans(
             rows=tuple(rows.values()),
             measure="steps",
             summary=tuple(_summarise(plan, rows[plan], inputs.tensor) for plan in last),
-            notes=(*tuning.warnings, *warnings, *caveats, *table.notes),
+            notes=(*tuning.warnings, *warnings, *caveats, *violations, *table.notes),
             seed=table.seed,
             complete=table.complete,
             interrupted=table.interrupted,
@@ -264,11 +268,9 @@ def _match_rows(plans: Sequence[Plan], table: ResultTable) -> dict[Plan, Row]:
         rows[next(plan for plan in remaining if (plan.mechanism, plan.workers) == key)] = row
     for plan, row in rows.items():
         if row.result and not row.result["steps"] > 0:
-            help = "look for a deadlock with spn states"
+            help = "look for a deadlock with spn prove"
             error = make_error(ModelError, "E0404", "the model completes no steps", help=help)
             rows[plan] = Row(row.coordinates, error=error)
-    if not any(row.result for row in rows.values()):
-        raise next(row.error for row in rows.values() if row.error)
     return rows
 
 

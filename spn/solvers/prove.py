@@ -244,7 +244,7 @@ class ProofSearch:
         obstacle = self._obstacle
         try:
             with budget.share(0.5):
-                if proof := self._prove(p):
+                if proof := self.find_proof(p):
                     return proof
         except UnsupportedError as error:
             obstacle = str(error)
@@ -252,7 +252,8 @@ class ProofSearch:
             obstacle = _NO_TIME
         return self._check_sizes(p, obstacle) if self.names else _check_one(self.model, p)
 
-    def _prove(self, p: Property) -> Proof | None:
+    def find_proof(self, p: Property) -> Proof | None:
+        """Return a proof from invariants or None, or raise UnsupportedError."""
         facts: list[str] = []
         for prover in self.provers:
             used = prover.prove_property(p)
@@ -267,13 +268,17 @@ class ProofSearch:
 
     def _list_suspects(self, p: Property, limit: int) -> list[Size]:
         """Return the smallest values for which the invariants leave a violation possible."""
-        solvers = [create_solver(self._declared)]
-        with suppress(UnsupportedError):
-            solvers = [x.seek_violation(x.get_condition(p)) for x in self.provers] or solvers
-        sizes = [
-            size for solver in solvers for size in islice(iterate_sizes(solver, self.names), limit)
-        ]
-        return sorted(sizes, key=lambda size: sum(size.values()))[:limit]
+        for with_firings in (True, False) if self.provers else ():
+            with suppress(UnsupportedError, budget.TimeLimitError), budget.share(0.1):
+                solvers = [
+                    x.seek_violation(x.get_condition(p), with_firings=with_firings)
+                    for x in self.provers
+                ]
+                sizes: list[Size] = [
+                    size for x in solvers for size in islice(iterate_sizes(x, self.names), limit)
+                ]
+                return sorted(sizes, key=lambda size: sum(size.values()))[:limit]
+        return list(islice(iterate_sizes(create_solver(self._declared), self.names), limit))
 
     def _check_sizes(self, p: Property, obstacle: str) -> Proof:
         checked: list[Size] = []

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import re
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import groupby
 
 from spn.core.expr.nodes import Binary, BinaryOp, Node, places_of
 from spn.core.model import Property
 from spn.core.net import semantics
-from spn.core.net.model import NEEDS, OUTPUT, ArcKind, Marking, Net
+from spn.core.net.model import INPUT, NEEDS, OUTPUT, ArcKind, Marking, Net, transition_index
 
 MAX_LINES = 12  # of each part
 MAX_NAMES = 8  # in a line
@@ -22,7 +22,7 @@ def narrate(net: Net, p: Property, firings: Sequence[str], tokens: Mapping[str, 
     lines = _abridge(list(_describe_run(net, firings)), MAX_LINES)
     when = "Now" if firings else "Initially"
     if semantics.is_dead(semantics.rules(net), marking) and not p.conditions:
-        waits = [f"  {line}" for line in _describe_waits(net, marking)]
+        waits = [f"  {line}" for line in _describe_waits(net, marking, firings)]
         return [*lines, f"{when} nothing can fire.", *_abridge(waits, MAX_LINES)]
     places = {q for c in p.conditions for q in _find_culprits(net, c, marking)} or tokens
     counts = [f"#{place} = {tokens.get(place, 0)}" for place in sorted(places)]
@@ -36,30 +36,36 @@ def _abridge(items: list[str], limit: int) -> list[str]:
 
 
 def _describe_run(net: Net, firings: Sequence[str]) -> Iterator[str]:
-    """Yield a line for each stretch of one replica. Firings within components are left out."""
+    """Yield the turns of the replicas, or a tally if there are many. Omit what is within components."""
     visible = {
         t.name
         for t in net.transitions
         if "." not in t.name or any("." not in a.place for a in t.arcs)
     }
     shown = [name for name in firings if name in visible] or firings
-    for k, (_, names) in enumerate(
-        groupby(shown, lambda name: re.findall(r"\[(\d+)", name)[:1]), 1
-    ):
-        repeats = [(name, len(list(same))) for name, same in groupby(names)]
-        steps = [name if n == 1 else f"{name} ({n:,} times)" for name, n in repeats]
-        yield f"{k}. {', '.join(_abridge(steps, MAX_NAMES))}"
+    stretches = [list(names) for _, names in groupby(shown, _find_replica)]
+    if len(stretches) <= MAX_LINES and all(len(names) <= MAX_NAMES for names in stretches):
+        yield from (f"{k}. {', '.join(names)}" for k, names in enumerate(stretches, 1))
+        return
+    tally = defaultdict[tuple[int, int], list[str]](list)
+    for name, count in Counter(shown).items():
+        tally[_find_replica(name), count].append(name)
+    for (_, count), names in sorted(tally.items()):
+        times = "once" if count == 1 else f"{count:,} times"
+        yield f"{times}: {', '.join(_abridge(names, MAX_NAMES))}"
 
 
-def _describe_waits(net: Net, marking: Marking) -> Iterator[str]:
+def _find_replica(name: str) -> int:
+    index = re.search(r"\[(\d+)", name)
+    return int(index[1]) if index else -1
+
+
+def _describe_waits(net: Net, marking: Marking, firings: Sequence[str]) -> Iterator[str]:
     """Yield what the transitions lack for which some tokens are ready."""
     rules = semantics.rules(net)
-    producers: dict[str, list[str]] = {p.name: [] for p in net.places}
     consumers = Counter(a.place for t in net.transitions for a in t.arcs if a.kind in NEEDS)
-    for t in net.transitions:
-        for place in {a.place for a in t.arcs if a.kind is OUTPUT}:
-            producers[place].append(t.name)
-    tokens = dict(zip(producers, marking, strict=True))
+    tokens = {p.name: n for p, n in zip(net.places, marking, strict=True)}
+    origins = _describe_origins(net, firings)
     ready = {
         t.name: [a.place for a in t.arcs if a.kind in NEEDS and tokens[a.place]]
         for t in net.transitions
@@ -74,13 +80,33 @@ def _describe_waits(net: Net, marking: Marking) -> Iterator[str]:
             needed = semantics.value(rules, a.multiplicity, marking)
             if a.kind in NEEDS and tokens[a.place] < needed:
                 amount = f" ({tokens[a.place]} of {needed} tokens)" if needed > 1 else ""
-                sources = " or ".join(_abridge(producers[a.place], 2))
-                origin = f" from {sources}" if sources else ", which nothing refills"
-                yield f"{t.name} waits for {a.place}{amount}{origin}"
+                yield f"{t.name} waits for {a.place}{amount}{origins[a.place]}"
                 break
             if a.kind is ArcKind.INHIBITOR and 0 < needed <= tokens[a.place]:
                 yield f"{t.name} is blocked by {a.place}"
                 break
+
+
+def _describe_origins(net: Net, firings: Sequence[str]) -> dict[str, str]:
+    """Say for each place who should fill it or, for a lock that many can return, who took it."""
+    producers = defaultdict[str, list[str]](list)
+    for t in net.transitions:
+        for place in {a.place for a in t.arcs if a.kind is OUTPUT}:
+            producers[place].append(t.name)
+    index = transition_index(net)
+    takers = {
+        a.place: name
+        for name in firings
+        for a in net.transitions[index[name]].arcs
+        if a.kind is INPUT
+    }
+    origins = dict.fromkeys((p.name for p in net.places), ", which nothing refills")
+    for p in net.places:
+        if p.initial and producers[p.name][1:] and p.name in takers:
+            origins[p.name] = f", which {takers[p.name]} took"
+        elif producers[p.name]:
+            origins[p.name] = f" from {' or '.join(_abridge(producers[p.name], 2))}"
+    return origins
 
 
 def _find_culprits(net: Net, condition: Node, marking: Marking) -> frozenset[str]:

@@ -19,7 +19,7 @@ from dataclasses import dataclass, replace
 from fractions import Fraction
 
 from spn.core.expr.nodes import Binary, BinaryOp, Node, Number, Tokens
-from spn.core.net.model import Arc, ArcKind, Immediate, Net, Timed, Transition, cached_by_net
+from spn.core.net.model import Arc, ArcKind, Immediate, Net, Transition, cached_by_net
 from spn.structural.algebra import product
 from spn.structural.incidence import Incidence, Vector, constant, incidence
 from spn.structural.lp import integer_candidates, minimum
@@ -89,64 +89,6 @@ def best_bound(matrix: Incidence, place: int) -> int | None:
         None
         if weights is None
         else product(weights, dict(enumerate(matrix.initial))) // weights[place]
-    )
-
-
-def add_sum(matrix: Incidence, places: Set[str]) -> Incidence:
-    """Append a place that holds the sum of the tokens in some places."""
-    held = {i: 1 for i, p in enumerate(matrix.places) if p in places}
-    return replace(
-        matrix,
-        places=(*matrix.places, ""),
-        initial=(*matrix.initial, sum(matrix.initial[i] for i in held)),
-        columns=tuple(
-            replace(c, changes={**c.changes, len(matrix.places): product(held, c.changes)})
-            for c in matrix.columns
-        ),
-    )
-
-
-def max_firings_while_held(net: Net, transitions: Set[str], places: Set[str]) -> int | None:
-    """Bound the firings of transitions during one token's stay in some places, or return None.
-
-    The places must hold at most one token in all, so that no firing during the stay lowers their
-    sum. The state equation is applied to two copies of the net, in which that sum is at least 1.
-    Firings before the stay change both copies. Those during it change the second and a counter.
-    """
-    matrix = incidence(net)
-    single = add_sum(matrix, places)
-    names = single.places
-    tokens = single.initial[-1]
-    total = len(matrix.places)
-    n = len(single.places)
-    if best_bound(single, total) != 1:
-        return None
-    columns = []
-    varying = matrix.varying
-    for c in single.columns:
-        counted = c.amount is None and matrix.transitions[c.transition] in transitions
-        second = {p + n: v for p, v in c.changes.items()}
-        columns.append(replace(c, changes={**c.changes, **second}))
-        if c.changes[total] >= 0 or c.transition in varying:
-            columns.append(replace(c, changes=second | ({2 * n: c.scale} if counted else {})))
-    initial = (*matrix.initial, tokens - 1) * 2
-    return best_bound(Incidence((*names * 2, ""), (), (*initial, 0), tuple(columns)), 2 * n)
-
-
-def terminates_without(net: Net, stopped: Set[str]) -> bool:
-    """Try to prove that timed firings are finitely many if some transitions never fire."""
-    matrix = incidence(net)
-    n = len(matrix.places)  # a further place counts the firings
-    columns = tuple(
-        replace(c, changes={**c.changes, n: 1})
-        if c.amount is None and isinstance(net.transitions[c.transition], Timed)
-        else c
-        for c in matrix.columns
-        if matrix.transitions[c.transition] not in stopped
-    )
-    return (
-        best_bound(Incidence((*matrix.places, ""), (), (*matrix.initial, 0), columns), n)
-        is not None
     )
 
 

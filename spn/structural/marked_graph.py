@@ -2,8 +2,7 @@
 
 Such a net is live if and only if every circuit has a token, and a place holds at most the tokens of
 any circuit through it (Commoner, Holt, Even and Pnueli 1971, doi:10.1016/S0022-0000(71)80013-2).
-Its firing times are monotone in the precedence constraints (Baccelli, Cohen, Olsder and Quadrat
-1992, Synchronization and Linearity, chapter 2). None of this needs the reachable markings.
+None of this needs the reachable markings.
 """
 
 from __future__ import annotations
@@ -16,7 +15,7 @@ import numpy as np
 from spn.core import budget
 from spn.core.expr.nodes import ONE
 from spn.core.expr.nodes import constant as constant_value
-from spn.core.net.model import ArcKind, Net, Timed, Transition, cached_by_net, place_index
+from spn.core.net.model import ArcKind, Net, Timed, cached_by_net, place_index
 from spn.structural.incidence import constant
 
 MAX_SHOWN = 12  # transitions of a circuit
@@ -179,33 +178,6 @@ def describe_circuit(circuit: list[str]) -> str:
     """Describe a circuit without tokens, leaving out the end of a long one."""
     names = ", ".join(circuit[:MAX_SHOWN]) + (", …" if circuit[MAX_SHOWN:] else "")
     return f"these transitions wait for each other: {names}"
-
-
-def dominates(first: Net, second: Net) -> bool:
-    """Return whether no operation can end later in ``first`` than in ``second``.
-
-    Both must be live marked graphs over the same operations, and each precedence constraint of ``first``
-    must follow from those of ``second``. The conclusion then holds for any distributions that both
-    use. Shared links void it, because a transfer that starts earlier can delay another. False is
-    inconclusive.
-    """
-    weak = precedence_graph(first)
-    strong = precedence_graph(second)
-    if weak is None or strong is None or not is_live_marked_graph(second):
-        return False
-    if any(isinstance(t, Timed) and t.transfer for n in (first, second) for t in n.transitions):
-        return False
-    if dict(map(_operation, first.transitions)) != dict(map(_operation, second.transitions)):
-        return False
-    return all(
-        (u, tokens) in strong[t] or has_path(strong, t, u, tokens)
-        for t, out in weak.items()
-        for u, tokens in out
-    )
-
-
-def _operation(t: Transition) -> tuple[str, object]:
-    return t.name, (t.distribution, t.servers, t.speed, t.scale) if isinstance(t, Timed) else None
 
 
 def has_path(graph: Precedence, source: str, target: str, tokens: int) -> bool:

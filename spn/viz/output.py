@@ -13,7 +13,7 @@ from spn.core.model import Model
 from spn.core.result import Result
 from spn.core.result_table import ResultTable
 
-DOCUMENT_FORMATS = ("json", "csv", "html", "txt")
+DOCUMENT_FORMATS = ("json", "csv", "html", "txt", "md", "tex")
 IMAGE_FORMATS = ("svg", "png", "pdf")
 
 
@@ -42,8 +42,8 @@ def save(
     result : Result or ResultTable
         What to write.
     path : str or path-like
-        Ends in ``.json``, ``.csv``, ``.txt`` or ``.html``; for a table also ``.svg``, ``.png`` or
-        ``.pdf``.
+        Ends in ``.json``, ``.csv``, ``.txt``, ``.md``, ``.tex`` or ``.html``; for a table also
+        ``.svg``, ``.png`` or ``.pdf``.
     models : sequence of Model, optional
         Models whose diagram, parameters and source a report includes.
     command : str, optional
@@ -68,6 +68,10 @@ def save(
             text = format_json(result.to_dict()) + "\n"
         case "csv":
             text = result.to_csv()
+        case "md":
+            text = result.to_markdown() + "\n"
+        case "tex":
+            text = result.to_latex() + "\n"
         case _:
             text = f"{result}\n"
     write(text.encode(), path)

@@ -114,16 +114,13 @@ def average_over_replicas(folded: Model) -> Model:
     return map_measures(folded, rewrite)
 
 
-def count_replicas(model: Model, *, is_timed: bool = True) -> Model:
-    """Replace each class of a folded model with tokens, or raise NotFoldableError.
-
-    Unless `is_timed`, the result preserves only the firing sequences and the properties.
-    """
+def count_replicas(model: Model) -> Model:
+    """Replace each class of a folded model with tokens, or raise NotFoldableError."""
     if is_large(model.net):  # A few replicas have fewer nodes than all their rounds.
         model = number_rounds(model)
     assert model.net.folding is not None
     for replicas in model.net.folding.classes:
-        counter = _ClassCounter(model.net, replicas, is_timed)
+        counter = _ClassCounter(model.net, replicas)
         net = counter.result(()).net
         transitions = tuple(map(counter.finish, net.transitions))
         properties = tuple(
@@ -143,7 +140,7 @@ def _has_memory(t: Timed) -> bool:
 class _ClassCounter(Folder):
     """Counts the replicas of a class, of which the net has only the representative."""
 
-    def __init__(self, net: Net, replicas: ReplicaClass, is_timed: bool) -> None:
+    def __init__(self, net: Net, replicas: ReplicaClass) -> None:
         assert net.folding is not None
         self.replicas = replicas
         owners = net.folding.owners
@@ -153,7 +150,7 @@ class _ClassCounter(Folder):
         )
         for t in net.transitions:
             _check_transition(t, owners)
-        timed = [t for t in timed_transitions(net) if is_timed and t.name in transitions]
+        timed = [t for t in timed_transitions(net) if t.name in transitions]
         self.clocks = [t for t in timed if _has_memory(t)]
         label = f"[{replicas}]"
         super().__init__(

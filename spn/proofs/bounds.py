@@ -1,0 +1,132 @@
+"""Bounds that are formulas in the parameters. They are guessed from a few sizes, and then proved."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass
+from itertools import product
+
+import z3
+
+from spn.core.expr.nodes import ONE, Node, as_node, equal
+from spn.core.expr.symbols import ZERO, Symbol, add_all, expand, simplify, substitute
+from spn.proofs.abstraction import Formula, Marking, Variation, count_changes, relate_by_firings
+from spn.proofs.flows import list_effects
+from spn.proofs.prover import Prover
+from spn.proofs.smt import Term, Translator, is_satisfiable, minimize
+
+LARGEST = 10**12  # A quantity that reaches this is taken to have no bound.
+TRIAL_VALUES = (8, 3, 1, 20)
+
+
+@dataclass(frozen=True)
+class Quantity:
+    """An integer, with constraints that allow at least all the values that it really takes."""
+
+    solver: z3.Solver
+    term: Term
+
+
+def observe_value(prover: Prover, value: Node, condition: Node) -> Quantity:
+    """Return the values of an expression in the reachable markings that satisfy a condition."""
+    marking = prover.create_marking(Formula(prover.family))
+    term = marking.number(value)
+    holds = marking.truth(condition)
+    solver = marking.formula.create_solver()
+    solver.add(holds)
+    return Quantity(solver, term)
+
+
+def observe_firings(
+    prover: Prover, counted: str, condition: Node, without: str, *, is_own: bool = False
+) -> Quantity:
+    """Return how often a transition can fire in a stretch of a run.
+
+    The stretch begins and ends with such a firing, in a marking that satisfies `condition` for one
+    replica. That replica does not fire the transition `without` in between. If `is_own`, the
+    firings of other replicas do not count.
+    """
+    formula = Formula(prover.family, is_coarse=True)
+    first = prover.create_marking(formula)
+    last = prover.create_marking(formula)
+    firings = Marking(formula)
+    formula.assume(relate_by_firings(first, last, firings))
+    facts = [first.truth(condition), last.truth(condition), firings.get(without) == 0]
+    term = 1 + (firings.get(counted) if is_own else firings.get_total(counted))
+    solver = formula.create_solver()
+    solver.add(*facts)
+    return Quantity(solver, term)
+
+
+def may_repeat(
+    prover: Prover,
+    repeated: Collection[str],
+    *,
+    without: Collection[str] = (),
+    without_one: Collection[str] = (),
+) -> bool:
+    """Return False only if no run fires one of some transitions infinitely often.
+
+    From some point on, the run avoids the transitions `without`, and one replica avoids `without_one`.
+    """
+    formula = Formula(prover.family, is_coarse=True)
+    firings = Marking(formula)
+    for of_totals in (False, True):
+        changes = count_changes(firings, of_totals=of_totals, is_upper_bound=True)
+        formula.assume(*(change >= 0 for change in changes.values()))
+    formula.assume(z3.Or([firings.get_total(name) > 0 for name in repeated]))
+    formula.assume(*(firings.get_total(name) == 0 for name in without))
+    avoided = [firings.get(name) == 0 for name in without_one]
+    fires = [(t, firings.get_total(t.name) > 0) for t in prover.net.transitions]
+    solver = formula.create_solver()
+    if not is_satisfiable(solver, *avoided):
+        return False
+    # The places that no recurring transition changes must suit all of these transitions at once.
+    recurring = [(t, term) for t, term in fires if is_satisfiable(solver, term, *avoided)]
+    changed = {place for t, _ in recurring for place in list_effects(t)}
+    formula.is_coarse = False
+    base = Marking(formula)
+    for t, term in recurring:
+        formula.assume_for_some(
+            z3.Implies(term, Variation(base, changed).truth(prover.may_fire(t)))
+        )
+    return is_satisfiable(formula.create_solver(), *avoided)
+
+
+def find_upper_bound(cases: Sequence[Quantity], names: Sequence[str]) -> Node | None:
+    """Return a proved bound for all cases that is linear in each symbol, or None."""
+    guess = _interpolate(cases, names)
+    if guess is None:
+        return None
+    limit = Translator().number(guess)
+    return None if any(is_satisfiable(x.solver, x.term > limit) for x in cases) else guess
+
+
+def _interpolate(cases: Sequence[Quantity], names: Sequence[str]) -> Node | None:
+    """Interpolate the maxima at the corners of a unit cube of valid values."""
+    symbols = [Symbol(name) for name in names]
+    for origin in product(TRIAL_VALUES, repeat=len(names)):
+        terms = []
+        for corner in product(*((x, x + 1) for x in origin)):
+            fixed = [Translator().truth(equal(s, x)) for s, x in zip(symbols, corner, strict=True)]
+            if any(is_satisfiable(x.solver, x.term >= LARGEST, *fixed) for x in cases):
+                return None
+            minima = {minimize(x.solver, -x.term, -LARGEST, *fixed) for x in cases}
+            if minima == {None}:
+                break
+            term = as_node(-min(x for x in minima if x is not None))
+            for symbol, low, x in zip(symbols, origin, corner, strict=True):
+                term *= symbol - low if x > low else low + 1 - symbol
+            terms.append(term)
+        else:
+            return _factorize(simplify(add_all(terms)), names)
+    return None
+
+
+def _factorize(formula: Node, names: Sequence[str]) -> Node:
+    """Take out a factor such as n or n - 1 from a formula that is linear in n."""
+    for name, root in product(names, (0, 1)):
+        rest = simplify(substitute(formula, {name: root + 1}))
+        if rest not in (ZERO, ONE) and not expand(substitute(formula, {name: root})):
+            return rest * simplify(Symbol(name) - root)
+    return formula

@@ -1,0 +1,12 @@
+"""Verdicts from the whole reachability graph of a net that is written out, without any invariant."""
+
+from spn.core.net import semantics
+from spn.statespace.graph import explore_graph
+from spn.statespace.properties import GraphChecker, untimed_net
+from spn.statespace.space import Limits
+
+
+def explore(model, states=5_000_000):
+    net = untimed_net(model.net)
+    checker = GraphChecker(semantics.rules(net), explore_graph(net, Limits(states=states)))
+    return {p.name: checker.verdict(p).holds for p in model.properties}
