@@ -66,6 +66,7 @@ nav:
   - How-to guides:
       - how-to/solve.md
       - how-to/compare.md
+      - how-to/prove.md
       - how-to/traces.md
       - how-to/clusters.md
       - how-to/fitting.md

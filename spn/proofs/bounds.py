@@ -9,7 +9,7 @@ from itertools import product
 import z3
 
 from spn.core.expr.nodes import ONE, Node, as_node, equal
-from spn.core.expr.symbols import ZERO, Symbol, add_all, expand, simplify, substitute
+from spn.core.expr.symbols import ZERO, Symbol, add_all, expand, find_places, simplify, substitute
 from spn.proofs.abstraction import Formula, Marking, Variation, count_changes, relate_by_firings
 from spn.proofs.flows import list_effects
 from spn.proofs.prover import Prover
@@ -86,6 +86,9 @@ def may_repeat(
     changed = {place for t, _ in recurring for place in list_effects(t)}
     formula.is_coarse = False
     base = Marking(formula)
+    formula.assume(
+        *(base.truth(x) for x in prover.invariants if changed.isdisjoint(find_places(x)))
+    )
     for t, term in recurring:
         formula.assume_for_some(
             z3.Implies(term, Variation(base, changed).truth(prover.may_fire(t)))
