@@ -286,6 +286,7 @@ class SymbolicEvaluator(Lowering):
         )
 
     def members(self, written: ast.Range, frame: Frame) -> Sequence[int | ReplicaClass]:
+        """Return the indices of a range, or the class if it is the folded one."""
         if (
             self.partition
             and written.high.span.text in self.partition.names
@@ -295,9 +296,11 @@ class SymbolicEvaluator(Lowering):
         return self.bounds(written, frame)
 
     def count_members(self, replicas: ReplicaClass) -> Value:
+        """Return the number of replicas as an expression."""
         return self.count
 
     def decide(self, node: ast.Expr, frame: Frame, what: str) -> Value:
+        """Return the value of a constant in this case."""
         return self._decide(self.compute(node, frame, what), node.span.text)
 
     def _name(self, node: ast.Name, frame: Frame) -> Value:
@@ -313,6 +316,7 @@ class SymbolicEvaluator(Lowering):
         return value
 
     def apply(self, op: BinaryOp | Function, span: Span, frame: Frame, *operands: Value) -> Value:
+        """Apply an operator, dropping symbols that cannot affect the result."""
         match op, *operands:
             case (BinaryOp.MUL, int(0), _) | (BinaryOp.MUL, _, int(0)):
                 return 0
@@ -336,7 +340,7 @@ class _UntimedExpander(Expander):
         value = caller.look_up(node)
         return self.evaluator.attempt(node, caller) if value is None else value
 
-    def _pass_distribution(self, *arguments: Any) -> str:  # type: ignore[override]
+    def _pass_distribution(self, *arguments: Any) -> str:
         return ""
 
 

@@ -115,7 +115,7 @@ class Prover:
                 return equal(*p.conditions)
         raise UnsupportedError(f"invariants cannot prove `{p.claim}` for this net")
 
-    def prove_property(self, p: Property) -> list[str] | None:
+    def prove_property(self, p: Property, *, is_quick: bool = False) -> list[str] | None:
         """Return the facts from which a property follows, or None if no proof is found."""
         if p.claim in ("deadlock_free", "live", "bounded") and self.is_live_marked_graph():
             return ["the net is a marked graph in which every circuit holds a token"]
@@ -127,7 +127,7 @@ class Prover:
             and self._is_marked_graph()
         ):
             return None
-        return self.prove(self.get_condition(p))
+        return self.prove(self.get_condition(p), is_quick=is_quick)
 
     def is_live_marked_graph(self) -> bool:
         """Return whether all nets are strongly connected marked graphs without an empty circuit."""
@@ -151,7 +151,7 @@ class Prover:
             firings.formula.create_solver()
         )
 
-    def prove(self, condition: Node) -> list[str] | None:
+    def prove(self, condition: Node, *, is_quick: bool = False) -> list[str] | None:
         """Return the facts from which a condition follows, or None if no proof is found."""
         if len(self.net.places) > MAX_GUESSED:  # Its invariants are many and long.
             for with_totals in (False, True):
@@ -161,7 +161,10 @@ class Prover:
             if (proof := self._deduce(condition, with_totals=with_totals)) is not None:
                 return proof
         self.strengthen()
-        for guesses in ([], [condition], [condition, *self._guess_exclusions()]):
+        rounds = [[], [condition]]
+        if not is_quick:
+            rounds.append([condition, *self._guess_exclusions()])
+        for guesses in rounds:
             self._add_inductive(guesses)
             if (proof := self._deduce(condition)) is not None:
                 return proof

@@ -6,7 +6,6 @@ import math
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from fractions import Fraction
 from itertools import combinations, pairwise
 
 from spn.core import budget
@@ -24,6 +23,7 @@ from spn.solvers import solve
 from spn.structural.dominance import dominates
 from spn.structural.symmetry.tokens import is_large
 
+MAX_DELAY = 3600  # seconds; the end of the range of `delay`
 MAX_SENTENCES = 8
 PAIRED_STEPS = 1000  # per replication, after a fifth as many for the warm-up
 MAX_PAIRED_WORKERS = 64
@@ -121,25 +121,37 @@ def _describe_latency_condition(a: str, b: str, first: Model, second: Model) -> 
     ):
         return
 
-    def vary(delay: Exact) -> list[Model]:
-        return [model.with_params(delay=delay) for model in (first, second)]
+    def vary(delay: Exact) -> dict[str, Model]:
+        return {a: first.with_params(delay=delay), b: second.with_params(delay=delay)}
+
+    def wins(faster: str, slower: str, *delays: Exact) -> bool:
+        return all(_dominates(models[faster], models[slower]) for models in map(vary, delays))
+
+    def format_delay(delay: Exact) -> str:
+        factor = delay * values["bandwidth"] / values["size"]
+        return f"{float(factor):.4g} × size / bandwidth = {float(1000 * delay):.4g} ms"
 
     with suppress(ModelError):
-        start, end = (_subtract_delays(*vary(Fraction(delay))) for delay in (0, 1))
-        roots = [
-            gap / (gap - end[name]) for name, gap in start.items() if gap * end.get(name, 0) < 0
-        ]
-        for order in (1, -1) if roots else ():
-            if all(
-                _dominates(*vary(delay)[::order]) for delay in (Fraction(0), min(roots))
-            ) and all(_dominates(*vary(delay)[::-order]) for delay in (max(roots), Fraction(1))):
-                low, high = (
-                    f"{float(x * values['bandwidth'] / values['size']):.4g} × size / bandwidth = {float(1000 * x):.4g} ms"
-                    for x in (min(roots), max(roots))
+        start = _subtract_delays(*vary(0).values())
+        end = _subtract_delays(*vary(MAX_DELAY).values())
+        roots = {
+            MAX_DELAY * gap / (gap - end[name])
+            for name, gap in start.items()
+            if gap * end.get(name, 0) < 0
+        }
+        for below, above in ((a, b), (b, a)):
+            if (
+                roots
+                and wins(below, above, 0, min(roots))
+                and wins(above, below, max(roots), MAX_DELAY)
+            ):
+                converse = (
+                    "otherwise" if len(roots) == 1 else f"if delay ≥ {format_delay(max(roots))}"
                 )
-                below, above = (a, b)[::order]
-                converse = "otherwise" if low == high else f"if delay ≥ {high}"
-                yield f"Theorem: with {values['workers']} workers, ({below}) is at least as fast as ({above}) if delay ≤ {low}, and at most as fast {converse}."
+                yield (
+                    f"Theorem: with {values['workers']} workers, ({below}) is at least as fast as "
+                    f"({above}) if delay ≤ {format_delay(min(roots))}, and at most as fast {converse}."
+                )
 
 
 def _subtract_delays(*models: Model) -> dict[str, Exact]:

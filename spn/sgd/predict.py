@@ -218,12 +218,13 @@ def predict_plans(
     The summary, the assumptions and the warnings describe the last plan of each mechanism.
     """
     inputs = tuning.inputs
+    deadlocked, violations = check_plans(inputs, plans)
+    plans = [plan for plan in plans if plan not in deadlocked]
+    if not plans:
+        raise next(row.error for row in deadlocked.values() if row.error)
     with budget.share(0.8):  # leaves time to report the points that finish
         table = evaluate(inputs, plans, context)
-    rows = _match_rows(plans, table)
-    violations = check_plans(inputs, rows)
-    if not any(row.result for row in rows.values()):
-        raise next(row.error for row in rows.values() if row.error)
+    rows = _match_rows(plans, table) | deadlocked
     results = {plan: row.result for plan, row in rows.items() if row.result}
     compared, misfit, warnings = compare_runs(
         inputs, runs if table.complete else (), results, context
@@ -271,6 +272,8 @@ def _match_rows(plans: Sequence[Plan], table: ResultTable) -> dict[Plan, Row]:
             help = "look for a deadlock with spn prove"
             error = make_error(ModelError, "E0404", "the model completes no steps", help=help)
             rows[plan] = Row(row.coordinates, error=error)
+    if not any(row.result for row in rows.values()):
+        raise next(row.error for row in rows.values() if row.error)
     return rows
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import cache
@@ -22,11 +23,12 @@ _HELP = "`spn prove MODEL --for-all workers` shows how"
 LIMITS = Limits(states=20_000)
 
 
-def check_plans(inputs: Inputs, rows: dict[Plan, Row]) -> list[Caveat]:
-    """Replace the rows of plans that can deadlock with errors, and warn of other failed properties."""
+def check_plans(inputs: Inputs, plans: Sequence[Plan]) -> tuple[dict[Plan, Row], list[Caveat]]:
+    """Return failed rows for the plans that can deadlock, and warnings about other properties."""
+    rows = {}
     check = cache(lambda plan: _check_plan(inputs, plan))
     warnings: dict[tuple[str, str], Caveat] = {}
-    plans = sorted(filter(_may_fail, rows), key=lambda plan: plan.workers)
+    plans = sorted(filter(_may_fail, plans), key=lambda plan: plan.workers)
     with budget.limit(min(SECONDS, budget.remaining() / 2)):
         for plan in plans:
             for name in (name for name, outcome in check(plan).items() if not outcome):
@@ -44,10 +46,10 @@ def check_plans(inputs: Inputs, rows: dict[Plan, Row]) -> list[Caveat]:
                     error = make_error(
                         AnalysisError, "E0404", f"training can deadlock: {message}", help=_HELP
                     )
-                    rows[plan] = Row(rows[plan].coordinates, error=error)
+                    rows[plan] = Row(plan.configure(inputs).point().coordinates, error=error)
                 else:
                     warnings.setdefault((plan.mechanism, name), Caveat(f"{message}; {_HELP}"))
-    return list(warnings.values())
+    return rows, list(warnings.values())
 
 
 def _check_plan(inputs: Inputs, plan: Plan) -> dict[str, PropertyResult]:

@@ -240,23 +240,28 @@ class ProofSearch:
         )
 
     def decide(self, p: Property) -> Proof:
-        """Look for a proof, and then for a counterexample."""
+        """Look for a simple proof, then for a counterexample, and then for a harder proof."""
         obstacle = self._obstacle
         try:
             with budget.share(0.5):
-                if proof := self.find_proof(p):
+                if proof := self.find_proof(p, is_quick=True):
                     return proof
         except UnsupportedError as error:
             obstacle = str(error)
         except budget.TimeLimitError:
             obstacle = _NO_TIME
-        return self._check_sizes(p, obstacle) if self.names else _check_one(self.model, p)
+        with budget.share(0.7):
+            outcome = self._check_sizes(p, obstacle) if self.names else _check_one(self.model, p)
+        if outcome.holds is None:
+            with suppress(UnsupportedError, budget.TimeLimitError), budget.share(1):
+                return self.find_proof(p) or outcome
+        return outcome
 
-    def find_proof(self, p: Property) -> Proof | None:
+    def find_proof(self, p: Property, *, is_quick: bool = False) -> Proof | None:
         """Return a proof from invariants or None, or raise UnsupportedError."""
         facts: list[str] = []
         for prover in self.provers:
-            used = prover.prove_property(p)
+            used = prover.prove_property(p, is_quick=is_quick)
             if used is None:
                 return None
             case = " and ".join(map(format_formula, prover.family.case))
@@ -284,7 +289,7 @@ class ProofSearch:
         checked: list[Size] = []
         unsettled: list[Size] = []
         limit = SIZES * len(self.names)
-        with suppress(budget.TimeLimitError, UnsupportedError):
+        with suppress(budget.TimeLimitError, UnsupportedError), budget.share(1):
             suspects = self._list_suspects(p, limit + 1)
             for size in suspects[:limit]:
                 proof = Proof(holds=None)
