@@ -308,12 +308,12 @@ class AnalysisCommand(ModelCommand):
         values = super().read_parameters()
         if not self.trace:
             return values
-        from spn.sgd.calibrate import calibrate
+        from spn.sgd.calibrate import calibrate_without_layout
 
         paths = [trace_path(name) for name in self.trace]
         note = "options for reading traces belong to `spn calibrate`; pass its output with --params"
         try:
-            calibration = calibrate(paths)
+            calibration = calibrate_without_layout(paths)
         except DataError as error:
             raise DataError(
                 *(replace(d, notes=(*d.notes, note)) for d in error.diagnostics)

@@ -21,6 +21,7 @@ from spn.sgd.configuration import NEGLIGIBLE
 from spn.sgd.inputs import Inputs, read_inputs
 from spn.sgd.prediction import format_time
 from spn.sgd.profile import PIPELINES, Profile, reduces_every_pass
+from spn.sgd.reading.collectives import UNKNOWN_WORLD
 from spn.sgd.reading.read import Files
 from spn.sgd.variation import find_loader, list_loader_waits, separate_workers
 from spn.sgd.workload import build_workload, has_other_traffic, other_communication
@@ -243,6 +244,16 @@ def calibrate(traces: Files, **options: Any) -> Calibration:
         parameters |= ({"size": job.size} if job.size else {}) | {RECORDED_STEPS: len(times)}
     parameters |= inputs.cluster.list_rates()
     return Calibration(parameters, distributions, inputs)
+
+
+def calibrate_without_layout(traces: Files) -> Calibration:
+    """Calibrate a job, but only its local work and bytes if the number of devices is unknown."""
+    try:
+        return calibrate(traces)
+    except DataError as error:
+        if UNKNOWN_WORLD not in str(error):
+            raise
+    return calibrate(traces, layout="data=1")
 
 
 def _list_times(job: Profile) -> tuple[Floats, Floats]:

@@ -17,6 +17,8 @@ from spn.sgd.schedule import Schedule, estimate_costs, find_schedule, is_gradien
 from spn.sgd.timeline import NS
 from spn.traces.records import Collective
 
+UNKNOWN_WORLD = "the trace has collectives, but does not record how many devices took part"
+
 
 def detect_collectives(job: Profile, groups: Groups, given_size: float | None) -> Profile:
     """Identify the mechanism and the layout from the recurring collectives."""
@@ -103,8 +105,7 @@ def _find_layout(job: Profile, groups: Groups) -> Layout:
     has_kernels = any("Kernel" in t.name or "CollectiveReduce" in t.name for t in step.transfers)
     seconds = np.median([sum(t.end - t.start for t in s.transfers) for s in job.steps])
     if groups.world is None and (has_kernels or seconds > job.step_time / 10):
-        problem = "the trace has collectives, but does not record how many devices took part"
-        raise ask_for_layout(problem, "data=8")
+        raise ask_for_layout(UNKNOWN_WORLD, "data=8")
     # Hybrid sharding reduces within a group, and then each part across the groups.
     layout = groups.complete()
     reductions = [t for t in step.transfers if is_gradient(t, step)]
