@@ -14,7 +14,7 @@ from typing import ClassVar
 import numpy as np
 
 from spn.core.distributions.base import ZERO, Distribution, Floats, Style
-from spn.core.distributions.families import Deterministic, Scaled
+from spn.core.distributions.families import Deterministic, Mixture, Scaled
 from spn.core.distributions.family import assign
 from spn.core.distributions.histogram import Histogram
 from spn.core.distributions.joint import Column, SharedDraw, make_column
@@ -53,7 +53,7 @@ class Phases(Distribution):
     def elapsed(self) -> Floats:
         """The time at the start and at the end of each phase, shape (phases + 1, QUANTILES)."""
         levels = (np.arange(QUANTILES) + 0.5) / QUANTILES
-        totals = np.array(self.total.quantile(levels), dtype=np.float64)
+        totals = _list_quantiles(self.total, levels)
         # The last row stands for the whole tail, so it gets what the mean still lacks.
         totals[-1] += max(0.0, QUANTILES * self.total.mean() - totals.sum())
         ranked = self.examples[np.argsort(self.examples.sum(axis=1))]
@@ -101,6 +101,16 @@ class Phases(Distribution):
 
     def spelling(self, style: Style) -> str:
         return self.total.spelling(style)
+
+
+def _list_quantiles(distribution: Distribution, levels: Floats) -> Floats:
+    """Return quantiles at evenly spaced levels. A mixture merges those of its components."""
+    if not isinstance(distribution, Mixture):
+        return np.array(distribution.quantile(levels), dtype=np.float64)
+    values = np.concatenate([part.quantile(levels) for _, part in distribution.parts])
+    weights = np.repeat([p / len(levels) for p, _ in distribution.parts], len(levels))
+    order = np.argsort(values)
+    return np.asarray(values[order][np.searchsorted(np.cumsum(weights[order]), levels)])
 
 
 def _fit_shares(examples: Floats, weights: Floats) -> Floats:
