@@ -331,7 +331,7 @@ DATA_SETS = [
         remarks="One worker and one server per node, without overlap. Over TCP the measured "
         "exchange grows with the nodes although the bytes per link do not.",
         rows=lambda r: r.dnn == "ResNet-50" and r.nodes > 1 and r.method == "BSP-PS",
-        model=lambda r: "sync_server",
+        model=lambda r: "sync_ps",
         params=lambda r, x: (
             HKBU.params(r, x)
             | {"workers": r.nodes, "shards": r.nodes, "layers": 1, "sharing": "ideal"}
@@ -349,7 +349,7 @@ DATA_SETS = [
         rows=lambda r: 1 < max(r.num_ps, r.num_workers) <= 4 and r.total_samples_per_s > 0,
         series=lambda r: r.model,
         step_time=lambda r: r.tot_batch_size / r.total_samples_per_s,
-        model=lambda r: "sync_server",
+        model=lambda r: "sync_ps",
         params=dl2_params,
         unknown=SECONDS_PER_BYTE,
         baseline=linear_scaling,
@@ -452,7 +452,7 @@ def solve_step_time(name: str, **params) -> float:
     """Return the mean step time of a library model in seconds."""
     model = spn.load(f"sgd/{name}.spn", params=DEFAULTS | params)
     steps = tuple(m for m in model.measures if m.name == "steps")
-    method = "simulate" if name == "sync_server" else "auto"  # ties make exact methods slow
+    method = "simulate" if name == "sync_ps" else "auto"  # ties make exact methods slow
     result = spn.solve(
         replace(model, measures=steps, properties=(), overrides=()), method, seed=1, n_jobs=1
     )

@@ -58,7 +58,7 @@ class Phases(Distribution):
         totals[-1] += max(0.0, QUANTILES * self.total.mean() - totals.sum())
         ranked = self.examples[np.argsort(self.examples.sum(axis=1))]
         example = (levels * len(ranked)).astype(np.intp)
-        shares = _fit_shares(ranked, np.bincount(example, totals, len(ranked)))
+        shares = _fit_shares(ranked, np.bincount(example, totals, len(ranked)).astype(float))
         ends = np.cumsum(shares, axis=1)[example].T * totals
         return np.vstack([np.zeros(QUANTILES), ends])
 

@@ -212,7 +212,7 @@ def find_arrays(net: Net, fold: bool = True) -> dict[Key, Array]:
         own = {v.letter for v in arrays["transition", pattern(t.name)].variables.values()}
         for arc in t.arcs:
             letters["place", pattern(arc.place)] |= own
-    found = {}
+    found: dict[Key, Array] = {}
     for key, array in arrays.items():
         apart = list(array.variables)
         if fold:  # The places before and after a single layer are clearer as two.
