@@ -40,5 +40,6 @@ from .viz.plot import plot as plot
 
 __version__: str
 from .sgd.cluster import read_cluster as read_cluster
+from .sgd.planning import plan as plan
 from .sgd.predict import predict as predict
 from .sgd.reading.read import read_profile as read_profile

@@ -17,6 +17,7 @@ from spn.core.version import __version__
 COMMANDS = {
     "record": ("spn.cli.record:Record", "Record a PyTorch training job."),
     "predict": ("spn.cli.predict:Predict", "Predict training throughput from a trace."),
+    "plan": ("spn.cli.plan:Plan", "Choose workers and parallelism for a deadline or budget."),
     "check": ("spn.cli.check:Check", "Find errors in model files."),
     "solve": ("spn.cli.solve:Solve", "Compute measures and check properties."),
     "simulate": ("spn.cli.simulate:Simulate", "Estimate measures by simulation."),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Literal
@@ -34,9 +35,10 @@ if TYPE_CHECKING:
 class Predict(TraceCommand):
     """Predict the throughput of distributed training from a profiling trace.
 
-    Mechanisms include all-reduce, async-ps, sync-ps, ssp, local-sgd, gossip, zero1, fsdp, gpipe and
-    1f1b. Parameters include size, bucket, accumulation, compression, period, bound, microbatches,
-    delay and per_node. What the trace shows is the default for both.
+    Mechanisms include ddp (all-reduce), zero1, zero2, zero3 (fsdp), hsdp, gpipe, 1f1b, async-ps,
+    sync-ps, ssp, local-sgd and gossip. Parameters include size, bucket, accumulation, compression,
+    period, bound, microbatches, delay and per_node. What the trace shows is the default for both.
+    For run time and cost, add -p batch, samples or tokens, and price per worker and hour.
 
     Examples:
       spn predict trace.json.gz --workers 1..16 --bandwidth 25Gbit/s
@@ -55,9 +57,7 @@ class Predict(TraceCommand):
     cluster: Annotated[
         str | None, option("A TOML file, or a preset such as h100-infiniband.", "NAME")
     ] = None
-    bandwidth: Annotated[str | None, option("Link rate of a node, such as 25Gbit/s.", "RATE")] = (
-        None
-    )
+    bandwidth: Annotated[str | None, option("Link rates of a node: 25Gbps,100Gbps.", "RATE")] = None
     parameter: Annotated[
         list[str] | None,
         option(
@@ -99,7 +99,8 @@ class Predict(TraceCommand):
     def time_limit(self) -> float | None:
         return self.max_seconds
 
-    def run(self) -> int:
+    def collect_options(self) -> dict[str, Any]:
+        """Check the outputs, and return the keywords for the Python API."""
         for path in self.output or ():
             _check_output(path)
         options: dict[str, Any] = self.reader_options() | self.values(
@@ -117,6 +118,10 @@ class Predict(TraceCommand):
         )
         if self.workers:
             options["workers"] = parse_values(self.workers)
+        return options | {"params": parse_assignments(self.parameter), "progress": status.on_points}
+
+    def run(self) -> int:
+        options = self.collect_options()
         shown: list[str | Table] = []
 
         def print_table(prediction: Prediction) -> None:
@@ -126,15 +131,16 @@ class Predict(TraceCommand):
 
         with budget.limit(self.max_seconds), status.stage("modelling the job"):
             from spn.sgd.predict import predict  # The import counts towards the time limit.
-            from spn.sgd.prediction import MAX_WARNINGS
 
             prediction = predict(
-                self.files or (),
-                params=parse_assignments(self.parameter),
-                progress=status.on_points,
-                preview=None if self.json else print_table,
-                **options,
+                self.files or (), preview=None if self.json else print_table, **options
             )
+        return self.present(prediction, shown)
+
+    def present(self, prediction: Prediction, shown: Sequence[str | Table] = ()) -> int:
+        """Print what has not been `shown`, write the output files and return the exit code."""
+        from spn.sgd.prediction import MAX_WARNINGS
+
         if self.json:
             print_json(data := prediction.to_dict())
             for warning in data["warnings"][:MAX_WARNINGS]:

@@ -71,6 +71,8 @@ class Point:
         Whether to check the model's properties.
     transform : callable, optional
         Applied to the model after loading.
+    variant : str
+        Tells points apart in a checkpoint that share their coordinates and thus their stream.
     """
 
     coordinates: Coordinates
@@ -79,6 +81,7 @@ class Point:
     measures: Sequence[str] | None = None
     properties: bool = False
     transform: Callable[[Model], Model] | None = None
+    variant: str = ""
 
     def load(self) -> Model:
         """Build the model, restricted to the requested measures."""
@@ -326,7 +329,7 @@ class _Batch:
         self.journal = (
             Journal(context.checkpoint, context.seed or 0) if context.checkpoint else None
         )
-        self.keys = [_hash(context.seed, point.coordinates) for point in points]
+        self.keys = [_hash(context.seed, point.coordinates) + point.variant for point in points]
         self.outcomes: dict[int, _Outcome] = {}
         self.resumed = 0
         self.cutoff = time.monotonic() + budget.remaining() + GRACE_SECONDS

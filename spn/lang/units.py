@@ -36,6 +36,7 @@ PERCENT = "%"
 UNITS: dict[str, Unit] = {
     **{word: (TIME, factor) for word, factor in _TIMES.items()},
     **{word: (DATA, factor) for word, factor in _BYTES.items()},
+    **{f"{prefix}bps": (BANDWIDTH, _BYTES[f"{prefix}bit"]) for prefix in "kMGT"},
     PERCENT: (NUMBER, Fraction(1, 100)),
 }
 

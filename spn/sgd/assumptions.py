@@ -7,6 +7,7 @@ from dataclasses import replace
 
 import numpy as np
 
+from spn.core.expr.dimensions import TIME
 from spn.core.formatting import count
 from spn.core.model import Parameter
 from spn.io.loading import list_own_declarations
@@ -16,6 +17,7 @@ from spn.sgd.inputs import Inputs
 from spn.sgd.network import Origin
 from spn.sgd.prediction import Assumption, format_quantity, format_time
 from spn.sgd.profile import Profile
+from spn.sgd.training import FAILURE_TERMS, solve_failures
 from spn.sgd.variation import list_loader_waits
 from spn.sgd.workload import find_contention, other_communication
 
@@ -78,12 +80,26 @@ def list_assumptions(
                 listed[name] = Assumption(
                     name, value, format_quantity(value, parameters[name].dimension), "given"
                 )
+    listed |= {entry.name: entry for entry in _list_terms(inputs, configurations[0].workers)}
     yield from listed.values()
     if job:
         yield from _structural_assumptions(inputs, job, configurations)
     for name, value, text, note in inputs.recording.list_facts():
         is_given = name == "unprofiled step" and not inputs.recording.source
         yield Assumption(name, value, text, "given" if is_given else "measured", note)
+
+
+def _list_terms(inputs: Inputs, workers: int) -> Iterator[Assumption]:
+    terms = inputs.terms
+    if "lifetime" in terms and (source := solve_failures(terms, workers).provenance):
+        for name in FAILURE_TERMS[:-1]:
+            seconds = source.parameters[name]
+            yield Assumption(name, seconds, format_quantity(seconds, TIME), "assumed")
+    for name, term in inputs.given_terms.items():
+        text = term.word or format_quantity(terms[name], term.dimension, 7)
+        if name == "batch" and "tokens" in terms and "sequence" not in terms:
+            text += " tokens (-p sequence=N makes them samples)"
+        yield Assumption(name, term.word or terms[name], text, "given")
 
 
 def _find_origins(
@@ -102,9 +118,14 @@ def _find_origins(
             origins["compute"] = "measured", "the whole step, assumed to contain no communication"
     else:
         origins["update"] = "assumed", "the optimizer; give it unless compute includes it"
-        origins["layers"] = "assumed", "of equal time and size"
+        origins["layers"] = (
+            "assumed",
+            "of equal time and size; communication overlaps them as in DDP",
+        )
         if any("step" not in {*c.values, *list_own_declarations(c.file)} for c in configurations):
             origins["spread"] = "assumed", "coefficient of variation of compute"
+    if "global_batch" in inputs.terms:
+        origins["accumulation"] = "given", "by the global batch"
     origins["sharing"] = "assumed", ""
     origins["backend"] = "assumed", "gloo for a trace without a GPU"
     origins |= _describe_cluster(inputs)
@@ -169,7 +190,7 @@ def _restore_traced_values(
     """Replace the values that a model holds in place of the traced ones."""
     measured = {name for name, entry in listed.items() if entry.origin == "measured"}
     mechanisms = {job.mechanism, *(c.mechanism for c in configurations)}
-    if "update" in measured and mechanisms & {"zero1", "fsdp"}:
+    if "update" in measured and mechanisms & {"zero1", "zero2", "fsdp", "hsdp"}:
         traced = float(np.mean([step.update + step.server_update for step in job.steps]))
         note = "on a traced worker; sharding divides it"
         listed["update"] = Assumption("update", traced, format_time(traced), "measured", note)

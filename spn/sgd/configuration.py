@@ -112,28 +112,6 @@ class Configuration:
             transform=partial(keep_throughput, tensor=self.tensor),
         )
 
-    def outline(self) -> Configuration:
-        """Return the mechanism with a net small enough to draw."""
-        small = {
-            "workers": min(2, self.workers),
-            "layers": 1,
-            "microbatches": 2,
-        }
-        values: dict[str, Setting] = {
-            n: self.values[n]
-            for n in ("compute", "update", "size", "bandwidth", "step", "apply")
-            if n in self.values
-        }
-        declared = find_mechanism(self.mechanism).parameters
-        values |= {name: value for name, value in small.items() if name in declared}
-        return replace(
-            self,
-            workers=small["workers"],
-            file=find_mechanism(self.mechanism).file,
-            values=values,
-            tables={},
-        )
-
     def export(self, path: str | os.PathLike[str]) -> list[Path]:
         """Write an editable model with its tables beside it, and return all files written."""
         path, model = Path(path), self.load()
@@ -327,6 +305,7 @@ def configure(
     Unless the result has to be `editable`, layers that share a bucket are merged to save time.
     """
     inputs = replace(inputs, coarse=inputs.coarse or "layers" in inputs.params)
+    inputs = inputs.specialise(mechanism, workers)
     job = inputs.job
     if job and is_traced_bucket(job, inputs.params):
         inputs = inputs.with_params({"bucket": job.settings["bucket"]})
@@ -498,6 +477,9 @@ def _choose_defaults(inputs: Inputs, mechanism: Mechanism) -> dict[str, Setting]
         defaults["sharing"] = "tcp"
     if inputs.job is None:
         defaults |= {"update": "0 s", "apply": "det(update)"}
+        can_overlap = mechanism.traits & {Trait.BUCKETS, Trait.SHARDED_PARAMETERS}
+        if can_overlap and mechanism.is_bundled and mechanism.name != "overlap":
+            defaults["layers"] = COARSE_LAYERS
     return values | {n: v for n, v in defaults.items() if n not in mechanism.own_declarations}
 
 

@@ -3,41 +3,31 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from typing import NamedTuple
 
 import numpy as np
 
 from spn.core import budget
 from spn.core.distributions.base import Floats
-from spn.core.expr.dimensions import BANDWIDTH, DATA
 from spn.core.result import Result
-from spn.experiments.paired import significant_difference
 from spn.experiments.pool import LocalPool
 from spn.experiments.runner import Context
 from spn.io.loading import Setting
 from spn.sgd.accuracy import list_own_times
-from spn.sgd.configuration import (
-    COARSE_LAYERS,
-    Configuration,
-    configure,
-    find_own_means,
-    find_unequal_inputs,
-)
+from spn.sgd.advice import MIN_GAIN, Simulate, select_changes, try_changes
+from spn.sgd.configuration import Configuration, find_own_means
 from spn.sgd.inputs import Inputs
 from spn.sgd.mechanism import Trait, find_mechanism
-from spn.sgd.plan import MAX_TRIAL_FIRINGS, Plan, list_throughputs, try_plans
-from spn.sgd.prediction import Breakdown, Change, Prediction, format_quantity
-from spn.sgd.profile import PIPELINES, Profile
+from spn.sgd.plan import MAX_TRIAL_FIRINGS, Plan, list_throughputs, parameter_values, try_plans
+from spn.sgd.prediction import Breakdown, Prediction
+from spn.sgd.profile import Profile
 from spn.sgd.variation import list_loader_waits
-from spn.sgd.workload import has_other_traffic
 from spn.simulation.estimators.base import PRECISION, Estimates
 from spn.simulation.timeline import record_activities, step_transitions
 
-Simulate = Callable[[Sequence[Plan]], list[Result | None]]  # None if invalid
 ADVICE_EFFORT = 16  # firings for a change, relative to a trial or to the longest predicted run
 INSTANT = {
     "bandwidth": 1e18,
@@ -47,17 +37,9 @@ INSTANT = {
     "local_delay": 0,
 }
 RESOLUTION = 0.1  # relative difference of two step times that may be partly sampling error
-MIN_GAIN = 0.02
-MAX_CHANGES = 4
 SAMPLED_STEPS = 2000
 MAX_SAMPLE_FIRINGS = 2_000_000
 MAX_UNFOLDED = 256
-MAX_SHARDED_WORKERS = 64  # With several servers, each worker has links of its own to simulate.
-
-
-def parameter_values(result: Result) -> dict[str, float]:
-    """Return the parameters of the model behind a result, in base units."""
-    return dict(result.provenance.parameters) if result.provenance else {}
 
 
 def local_time(values: Mapping[str, float]) -> float:
@@ -87,7 +69,7 @@ def explain_prediction(
             prediction = replace(
                 prediction, breakdowns=break_down(inputs, cases, simulate, context)
             )
-            trials = _try_changes(inputs, prediction, results, simulate)
+            trials = try_changes(inputs, prediction, results, simulate)
             changes, unconverged = select_changes(trials)
     except budget.TimeLimitError:
         return replace(
@@ -106,29 +88,6 @@ def _is_resolved(baselines: Sequence[float], precision: float, estimates: Estima
     steps = estimates["steps"]
     change = min(abs(steps.value - baseline) for baseline in baselines)
     return (steps.error or 0.0) <= max(precision * steps.value, min(change, steps.value / 2) / 10)
-
-
-def _try_changes(
-    inputs: Inputs, prediction: Prediction, results: Mapping[Plan, Result], simulate: Simulate
-) -> Iterator[Trial]:
-    job = inputs.job
-    focus = prediction.focus
-    known = {plan.mechanism: r for plan, r in results.items() if plan.workers == focus.workers}
-    result = known[focus.mechanism]
-    traits = find_mechanism(focus.mechanism).traits
-    lacks_size = job and job.size is None and "size" not in inputs.params
-    if focus.workers == 1 or not result.converged or not traits or lacks_size:
-        return
-    values = parameter_values(result)
-    if job and "bucket" in job.settings and Trait.BUCKETS in traits:
-        values.setdefault("bucket", job.settings["bucket"])
-    parts = next((b.parts for b in prediction.breakdowns if b.mechanism == focus.mechanism), {})
-    if parts and parts["network"] + parts["waiting"] < MIN_GAIN * sum(parts.values()):
-        values = {"loading": values.get("loading", 0)}  # All other changes shorten those two parts.
-    if Trait.SERVER in traits and focus.workers > MAX_SHARDED_WORKERS:
-        values.pop("shards", None)
-    yield from try_parameters(inputs, focus, values, result, simulate)
-    yield from try_mechanisms(inputs, focus, known, simulate)
 
 
 def break_down(
@@ -257,133 +216,3 @@ def sample_step_times(configuration: Configuration, mean: float, seed: int) -> F
     pooled = np.concatenate(samples)
     # A user's model may count steps in a way that these intervals do not represent.
     return pooled if len(pooled) and abs(pooled.mean() / mean - 1) < 0.1 else np.zeros(0)
-
-
-class Trial(NamedTuple):
-    """A change of one parameter or of the mechanism (`subject`), simulated with its baseline."""
-
-    subject: str
-    description: str
-    cost: str
-    before: Result | None
-    after: Result | None
-
-
-def try_parameters(
-    inputs: Inputs,
-    focus: Configuration,
-    values: Mapping[str, float],
-    result: Result,
-    simulate: Simulate,
-) -> Iterator[Trial]:
-    """Try common changes one at a time. `focus` has the parameter `values` and the `result`."""
-    base = Plan(focus.mechanism, focus.workers)
-    candidates = list(_candidates(inputs, values))
-    plans = [base.with_params({name: value}) for name, value, _, _ in candidates]
-    for (name, _, description, cost), plan, after in zip(
-        candidates, plans, simulate(plans), strict=True
-    ):
-        before: Result | None = result
-        # Compare like with like if the change drops the recorded schedule, as an `apply` does.
-        if plan.configure(inputs).file != focus.file:
-            (before,) = simulate([base.with_params({"apply": "det(update)"})])
-        yield Trial(name, description, cost, before, after)
-
-
-def try_mechanisms(
-    inputs: Inputs, focus: Configuration, known: Mapping[str, Result], simulate: Simulate
-) -> Iterator[Trial]:
-    """Try the mechanisms whose results are `known`, and two common ones."""
-    if inputs.job and has_other_traffic(inputs.job):
-        return  # Other models would gain by omitting that traffic.
-    mechanism = focus.mechanism
-    comparable = {}
-    for other in dict.fromkeys([*known, "all-reduce", "local-sgd"]):
-        # A pipeline's step covers one batch in all, not one per worker.
-        same_steps = (Trait.PIPELINE in find_mechanism(other).traits) == (
-            Trait.PIPELINE in find_mechanism(mechanism).traits
-        )
-        if other == mechanism or not same_steps:
-            continue
-        changed = configure(inputs, other, focus.workers)
-        unequal = find_unequal_inputs(inputs, (mechanism, other), focus.workers)
-        if changed.omissions == focus.omissions and not unequal:
-            comparable[other] = Plan(other, focus.workers)
-    missing = {name: changed for name, changed in comparable.items() if name not in known}
-    results = dict(zip(missing, simulate([*missing.values()]), strict=True)) | dict(known)
-    for other in comparable:
-        cost = _drawback(inputs, focus, other)
-        yield Trial(other, f"use {other}", cost, known[mechanism], results[other])
-
-
-def select_changes(trials: Iterable[Trial]) -> tuple[tuple[Change, ...], list[str]]:
-    """Return the best changes whose gains exceed their errors, and those that did not converge."""
-    best: dict[str, Change] = {}
-    unconverged = []
-    for subject, description, cost, before, after in trials:
-        if before is None or after is None:
-            continue
-        if not (before.converged and after.converged):
-            unconverged.append(description)
-            continue
-        gain = significant_difference(before, after, "steps") / before["steps"]
-        if subject not in best or gain > best[subject].gain + MIN_GAIN / 2:
-            best[subject] = Change(description, gain, cost)
-    useful = [change for change in best.values() if change.gain > MIN_GAIN]
-    return tuple(sorted(useful, key=lambda change: -change.gain)[:MAX_CHANGES]), unconverged
-
-
-def _candidates(
-    inputs: Inputs, values: Mapping[str, float]
-) -> Iterator[tuple[str, Setting, str, str]]:
-    if values.get("loading"):
-        yield "loading", 0, "speed up the data loader until it keeps up", ""
-    if "bandwidth" in values:
-        doubled = 2 * values["bandwidth"]
-        yield (
-            "bandwidth",
-            doubled,
-            f"double the bandwidth to {format_quantity(doubled, BANDWIDTH)}",
-            "",
-        )
-    if values.get("compression") == 1:
-        yield "compression", 0.5, "compress gradients to half their size", "rounding error"
-    if (
-        inputs.job
-        and not inputs.job.has_layers
-        and values.get("layers") == 1
-        and "bucket" in values
-    ):
-        yield (
-            "layers",
-            COARSE_LAYERS,
-            f"overlap the backward pass (-p layers={COARSE_LAYERS})",
-            "none; the job may do so already",
-        )
-    if "bucket" in values:
-        current = min(values["bucket"], values["size"]) or values["size"] / 64
-        for bucket in (2 ** round(math.log2(current * factor)) for factor in (0.25, 0.0625, 4)):
-            yield "bucket", bucket, f"use buckets of {format_quantity(bucket, DATA)}", ""
-    drawbacks = {
-        "period": "staler parameters",
-        "bound": "staler gradients",
-        "prefetch": "memory",
-        "microbatches": "smaller kernels",
-        "shards": "more servers",
-    }
-    for name in (name for name in drawbacks if name in values):
-        doubled = max(1, 2 * round(values[name]))
-        yield name, doubled, f"raise {name} to {doubled}", drawbacks[name]
-
-
-def _drawback(inputs: Inputs, focus: Configuration, other: str) -> str:
-    costs = {
-        "local-sgd": f"parameters averaged only every {inputs.params.get('period', 4)} steps",
-        "async-ps": f"gradients {focus.workers - 1} updates stale on average",
-        "ssp": f"gradients up to {focus.workers - 1} updates stale on average",
-        "gossip": "parameters differ between workers",
-    }
-    synchronous = other in ("all-reduce", "overlap", "sync-ps", "zero1", "fsdp", *PIPELINES)
-    cost = "" if synchronous else costs.get(other, "may change convergence")
-    unsharded = focus.mechanism in ("fsdp", "zero1") and other != "fsdp"
-    return "; ".join(filter(None, [cost, "more memory" * unsharded]))

@@ -93,7 +93,7 @@ def _check_mechanism(
             "describe the recorded job: use a model that is built on the library"
         )
         yield Caveat(message, "W0804")
-    if job is None or follows_schedule(inputs, name):
+    if job is None or "collectives" in configuration.tables:
         return
     if follows_schedule(Inputs(job=job), name):
         message = f"these settings replace the recorded collectives by the library's {name}"

@@ -13,7 +13,15 @@ from spn.core.resources import folder
 from spn.io.loading import find, list_own_declarations, list_traits, overridable_names
 
 # What frameworks call the mechanisms of the library.
-_SYNONYMS = {"ddp": "all-reduce", "allreduce": "all-reduce", "zero-1": "zero1"}
+_SYNONYMS = {
+    "ddp": "all-reduce",
+    "allreduce": "all-reduce",
+    "zero-1": "zero1",
+    "zero-2": "zero2",
+    "zero-3": "fsdp",
+    "zero3": "fsdp",
+}
+_FSDP_SETTINGS = ("zero2", "hsdp")  # Inputs.specialise gives their values.
 
 
 class Trait(StrEnum):
@@ -84,6 +92,8 @@ def find_mechanism(name: str) -> Mechanism:
     """
     if name.endswith(".spn"):
         file = find(name)
+    elif name in _FSDP_SETTINGS:
+        file = find_mechanism("fsdp").file
     elif name in (names := list_mechanisms()):
         file = folder("models") / "sgd" / f"{name.replace('-', '_')}.spn"
     else:

@@ -14,14 +14,14 @@ from spn.core.errors import ModelError, RunInterruptedError, make_error
 from spn.core.model import Model, Parameter
 from spn.core.result import Result
 from spn.core.result_table import ResultTable
-from spn.experiments.runner import Context, run
+from spn.experiments.runner import Context, Point, run
 from spn.io.loading import Setting
 from spn.sgd.configuration import Configuration, configure
 from spn.sgd.inputs import Inputs
 from spn.solvers import Simulation
 
 MAX_TRIAL_FIRINGS = 1_000_000  # for each of the many variants that a fit tries
-_SIMULATION = Simulation(estimator="batches")  # measured durations leave no regeneration
+SIMULATION = Simulation(estimator="batches")  # measured durations leave no regeneration
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,6 +54,11 @@ class Plan:
         inputs = replace(inputs.with_params(dict(self.params)), coarse=inputs.coarse or self.coarse)
         return configure(inputs, self.mechanism, self.workers, editable=editable)
 
+    def point(self, inputs: Inputs) -> Point:
+        """Return the experiment. Plans that differ only in values draw the same random numbers."""
+        values = self, inputs.cluster.name, inputs.params, inputs.job and inputs.job.path
+        return replace(self.configure(inputs).point(), variant=repr(values))
+
 
 def build_model(inputs: Inputs, plan: Plan) -> Model:
     """Build the net of a plan for a job and a cluster, or raise ModelError."""
@@ -74,7 +79,7 @@ def evaluate(
     `options` go to the simulator, unless the context sets them.
     """
     context = replace(context, options={**options, **context.options})
-    return run([plan.configure(inputs).point() for plan in plans], _SIMULATION, context)
+    return run([plan.point(inputs) for plan in plans], SIMULATION, context)
 
 
 def try_plans(
@@ -94,3 +99,8 @@ def try_plans(
 def list_throughputs(results: Sequence[Result | None]) -> Floats:
     """Return the worker steps per second of each result, or NaN if it is missing."""
     return np.array([result["steps"] if result else math.nan for result in results])
+
+
+def parameter_values(result: Result) -> dict[str, float]:
+    """Return the parameters of the model behind a result, in base units."""
+    return dict(result.provenance.parameters) if result.provenance else {}

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import asdict, dataclass
-from typing import Any, get_args
+from typing import Any, Literal, get_args
 
 from spn.core.expr.dimensions import BANDWIDTH, Dimension
 from spn.core.formatting import count, number, quantity
-from spn.core.result import value_to_json
-from spn.core.result_table import ResultTable
+from spn.core.result import Estimate, value_to_json
+from spn.core.result_table import ResultTable, Row
 from spn.core.table import Align, Column, Table
 from spn.sgd.caveat import Caveat, rank_caveats
 from spn.sgd.configuration import Configuration
@@ -21,6 +21,11 @@ from spn.sgd.replay import Replay
 
 MAX_WARNINGS = 3
 MIN_SHOWN_EFFECT = 0.02  # two runs of a job differ by as much
+ChangeKind = Literal["fault", "setting", "optimisation"]
+_CHANGE_TITLES = {
+    "setting": "same training",
+    "optimisation": "changes the optimisation",
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,11 +58,17 @@ class Breakdown:
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """A possible change, its relative gain in throughput, and its drawback."""
+    """A possible change, its relative gain in throughput, and its drawback.
+
+    ``kind`` is "fault" for a repair, "setting" if the training stays the same, and "optimisation"
+    if it does not. ``setting`` says how to make the change in PyTorch.
+    """
 
     description: str
     gain: float
     cost: str = ""
+    kind: ChangeKind = "setting"
+    setting: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, repr=False)
@@ -67,6 +78,8 @@ class Prediction(ResultTable):
     The measures are ``steps`` (worker steps per second, with a 90 % prediction interval),
     ``step_time`` (seconds), ``efficiency`` (the fraction of a step that is local work) and, if
     the model has it, ``link_load`` (the fraction of the time in which the busiest link is in use).
+    As far as the inputs allow, there are also ``samples_per_second``, ``tokens_per_second``,
+    ``duration`` (seconds), ``device_hours``, ``cost`` and ``memory`` (bytes per device).
 
     Attributes
     ----------
@@ -84,9 +97,15 @@ class Prediction(ResultTable):
         The models of the first mechanism with the most workers, and of the replay.
     job : Profile or None
         What the trace shows.
+    memory : str
+        What fills a device in ``focus``.
+    capacity : float
+        Bytes of memory on a device; infinite if unknown.
     """
 
     focus: Configuration
+    memory: str = ""
+    capacity: float = math.inf
     replayed: Configuration | None = None
     job: Profile | None = None
     replay: Replay | None = None
@@ -102,28 +121,35 @@ class Prediction(ResultTable):
         }
         rows = []
         for row in self.rows:
-            key, cells = tuple(row.coordinates.values()), ["failed", "", "", "", "", ""]
-            if row.result:
-                steps = row.measures["steps"]
-                cells[:4] = (
-                    format_rate(steps.value),
-                    f"{format_rate(steps.low)} to {format_rate(steps.high)}",
-                    format_time(row.result["step_time"]),
-                    _percent(row.result["efficiency"]),
-                )
-                if value := measured.get((key[0], key[1])):
-                    cells[4:] = format_rate(value), _signed(steps.value / value - 1)
-            rows.append((*map(str, key), *cells))
-        titles = (
-            "workers",
-            "steps/s",
-            "90 % interval",
-            "step time",
-            "efficiency",
-            "measured",
-            "error",
-        )
-        return Table((Column("mechanism"), *(Column(t, Align.RIGHT) for t in titles)), tuple(rows))
+            cells = self._format_row(row)
+            value = measured.pop((row.coordinates["mechanism"], row.coordinates["workers"]), None)
+            if row.result and value:
+                ratio = row.result["steps"] / value
+                cells["measured"] = format_rate(row.result[find_rate(row.measures)[0]] / ratio)
+                cells["error"] = _signed(ratio - 1)
+            rows.append(cells)
+        return tabulate(rows)
+
+    def _format_row(self, row: Row) -> dict[str, str]:
+        cells = {name: str(value) for name, value in row.coordinates.items()}
+        if "bandwidth" in cells:
+            cells["bandwidth"] = format_quantity(row.coordinates["bandwidth"], BANDWIDTH)
+        name, unit = find_rate(self.measures)
+        if not row.result:
+            return cells | {unit: "failed"}
+        rate = row.measures[name]
+        cells[unit] = format_rate(rate.value)
+        cells["90 % interval"] = f"{format_rate(rate.low)} to {format_rate(rate.high)}"
+        cells["step time"] = format_time(row.result["step_time"])
+        cells["efficiency"] = _percent(row.result["efficiency"])
+        if "duration" in row.measures:
+            cells["run time"] = format_duration(row.result["duration"])
+            cost = find_cost(row.measures)
+            cells[cost.replace("_", " ")] = format_rate(row.result[cost])
+        memory = row.measures.get("memory")
+        if memory and (self.capacity < math.inf or not memory.note):
+            cells["memory"] = f"{'≥ ' if memory.note else ''}{format_bytes(memory.value)}"
+        return cells
 
     @property
     def caveats(self) -> list[Caveat]:
@@ -136,7 +162,7 @@ class Prediction(ResultTable):
         for caveat in caveats:
             # A point that is missing or did not converge is never passed over.
             is_failure = caveat.startswith(("failed", "interrupted", "NOT CONVERGED"))
-            if verbose or is_failure or caveat in shown:
+            if verbose or is_failure or caveat.code == "W0808" or caveat in shown:
                 yield caveat.headline()
 
     def leading_blocks(self, verbose: bool = False) -> Iterator[str | Table]:
@@ -150,7 +176,10 @@ class Prediction(ResultTable):
             steps = f"{count(len(self.job.steps), 'step')} of {format_time(self.job.step_time)}"
             yield f"Read {steps}. Checking the model needs a timeline of several workers."
         yield from self._warning_lines(verbose)
-        yield self.to_table()
+        yield self._format_table(verbose)
+
+    def _format_table(self, verbose: bool) -> Table:
+        return self.to_table()
 
     def blocks(self, verbose: bool = False) -> Iterator[str | Table]:
         """Yield the leading blocks, the explanation and the inputs."""
@@ -159,17 +188,30 @@ class Prediction(ResultTable):
             yield self._breakdown_table()
         else:
             yield from map(str, self.breakdowns)
-        if self.changes:
-            yield Table(
-                (Column("change"), Column("throughput", Align.RIGHT), Column("cost")),
-                tuple((c.description, f"+{_percent(c.gain)}", c.cost) for c in self.changes),
-                f"Best changes to {self.focus.mechanism} with "
-                f"{count(self.focus.workers, 'worker')}",
-            )
+        if self.memory:
+            yield self.memory
+        yield from self._advice_blocks()
         yield from self._input_blocks(verbose)
         staged = any(a.name == "microbatches" for a in self.assumptions)
         remark = "; the stages of a pipeline share one batch" if staged else ""
-        yield f"Steps are summed over all workers{remark}. Seed {self.seed}."
+        if "global_batch" in self.measures:
+            yield f"Seed {self.seed}."
+        else:
+            yield f"Steps are summed over all workers{remark}. Seed {self.seed}."
+
+    def _advice_blocks(self) -> Iterator[str | Table]:
+        for change in self.changes:
+            if change.kind == "fault":
+                yield f"Found: {change.description}: +{_percent(change.gain)}."
+        title = f"Best changes to {self.focus.mechanism} with {count(self.focus.workers, 'worker')}"
+        for kind, heading in _CHANGE_TITLES.items():
+            columns = Column(heading), Column("gain", Align.RIGHT), Column("how"), Column("cost")
+            changes = [change for change in self.changes if change.kind == kind]
+            if rows := [
+                (c.description, f"+{_percent(c.gain)}", c.setting, c.cost) for c in changes
+            ]:
+                yield Table(columns, tuple(rows), title)
+                title = ""
 
     def _input_blocks(self, verbose: bool) -> Iterator[str | Table]:
         if verbose:
@@ -197,15 +239,7 @@ class Prediction(ResultTable):
 
     def to_dict(self) -> dict[str, Any]:
         """Convert to JSON-compatible data in seconds, bytes and worker steps per second."""
-        rows = [
-            {
-                **row.coordinates,
-                **{key: getattr(row.measures["steps"], key) for key in ("value", "low", "high")},
-                **{name: row.result[name] for name in ("step_time", "efficiency")},
-            }
-            for row in self.rows
-            if row.result
-        ]
+        rows = [convert_row(row) for row in self.rows if row.result]
         replay = self.replay and asdict(self.replay) | {
             "error": self.replay.error,
             "unexplained": self.replay.unexplained,
@@ -216,6 +250,7 @@ class Prediction(ResultTable):
         del data["notes"]
         extra = {
             "rows": rows,
+            "memory": self.memory,
             "replay": replay,
             "traced": self.job and self.job.to_dict(),
             "warnings": doubts + list(map(str, self.caveats)),
@@ -231,6 +266,74 @@ class Prediction(ResultTable):
             },
         }
         return data | dict(value_to_json(extra))
+
+
+def convert_row(row: Row) -> dict[str, Any]:
+    """Return the coordinates and measures of a row as one record, in base units."""
+    record = dict(row.coordinates)
+    for name, estimate in row.measures.items():
+        if name == "steps":
+            record |= {"value": estimate.value, "low": estimate.low, "high": estimate.high}
+        else:
+            record[name] = estimate.value
+        if name in ("duration", "cost"):
+            record |= {f"{name}_low": estimate.low, f"{name}_high": estimate.high}
+        if name == "memory":
+            record["memory_is_lower_bound"] = bool(estimate.note)
+    return record
+
+
+def tabulate(rows: list[dict[str, str]], title: str = "") -> Table:
+    """Return a table of cells that are keyed by their column."""
+    names = dict.fromkeys(name for row in rows for name in row)
+    words = ("mechanism", "cluster", "settings")
+    columns = tuple(Column(name, Align.LEFT if name in words else Align.RIGHT) for name in names)
+    return Table(columns, tuple(tuple(row.get(name, "") for name in names) for row in rows), title)
+
+
+def find_rate(measures: Mapping[str, object]) -> tuple[str, str]:
+    """Return the measure of throughput that is closest to the user's terms, and its unit."""
+    for unit in ("tokens", "samples"):
+        if f"{unit}_per_second" in measures:
+            return f"{unit}_per_second", f"{unit}/s"
+    return "steps", "steps/s"
+
+
+def find_cost(measures: Mapping[str, object]) -> str:
+    """Return the measure of cost, for which device hours stand in without a price."""
+    return "cost" if "cost" in measures else "device_hours"
+
+
+def describe_run(measures: Mapping[str, Estimate]) -> str:
+    """Say how long the whole run takes and what it costs."""
+
+    def with_interval(name: str, form: Callable[[float], str]) -> str:
+        estimate = measures[name]
+        return f"{form(estimate.value)} ({form(estimate.low)} to {form(estimate.high)})"
+
+    hours = format_rate(measures["device_hours"].value)
+    text = f"The run takes {with_interval('duration', format_duration)} and {hours} device hours"
+    if "cost" in measures:
+        text += f", and costs {with_interval('cost', format_rate)}"
+    if "goodput" in measures:
+        text += (
+            f". Failures and a checkpoint every {format_duration(measures['checkpoint_interval'].value)} "
+            f"take {100 * (1 - measures['goodput'].value):.2g} % of that"
+        )
+    return f"{text}."
+
+
+def format_duration(seconds: float) -> str:
+    """Format the length of a run, such as 33.3 h."""
+    for unit, length in (("d", 86400), ("h", 3600), ("min", 60)):
+        if seconds >= 2 * length:
+            return f"{format_rate(seconds / length)} {unit}"
+    return format_time(seconds)
+
+
+def format_bytes(size: float) -> str:
+    """Format an amount of memory, always in decimal units so that amounts can be compared."""
+    return f"{format_rate(size / 1e9)} GB" if size >= 1e9 else f"{format_rate(size / 1e6)} MB"
 
 
 def format_time(seconds: float) -> str:

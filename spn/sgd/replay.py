@@ -93,7 +93,9 @@ def _as_traced(inputs: Inputs, job: Profile) -> tuple[Inputs, Plan]:
         missing |= {"bandwidth", "delay"}
     params = {name: value for name, value in inputs.params.items() if name in missing}
     cluster = assemble_cluster(None, job.link, (), 1) if job.link else inputs.cluster
-    return replace(inputs, params=params, cluster=cluster), Plan(job.mechanism, job.layout.devices)
+    return replace(inputs, params=params, cluster=cluster, given_terms={}), Plan(
+        job.mechanism, job.layout.devices
+    )
 
 
 def configure_traced(inputs: Inputs, job: Profile) -> Configuration:

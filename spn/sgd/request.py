@@ -34,6 +34,7 @@ from spn.sgd.inputs import Inputs
 from spn.sgd.measured import Run
 from spn.sgd.mechanism import Trait, canonical_name, find_mechanism, list_mechanisms
 from spn.sgd.profile import Profile
+from spn.sgd.training import TERMS, parse_list
 from spn.simulation.options import require
 
 _SIZE_ADVICE = (
@@ -77,7 +78,7 @@ def check_parameters(
     for name in params:
         if name not in declared:
             message = f"{name} is not a parameter of {' or '.join(mechanisms)}"
-            help = suggest(name, declared)
+            help = suggest(name, {*declared, *TERMS})
             if owners := [m for m in list_mechanisms() if name in find_mechanism(m).parameters]:
                 help = f"it belongs to other mechanisms, such as {join_names(owners[:3])}"
             raise make_error(ModelError, "E0212", message, help=help)
@@ -120,6 +121,8 @@ def resolve_workers(
     traced = (job.logged_workers or job.layout.devices) if job else 1
     node = inputs.per_node
     replica = _count_replica(inputs, mechanisms)
+    if workers is None and (listed := parse_list(inputs.params, "slowdown")):
+        workers = len(listed) * inputs.tensor
     if workers is None:
         most = (
             8 * replica
@@ -148,6 +151,36 @@ def resolve_workers(
         is_range or not uneven, "workers beyond one node", f"multiples of per_node ({node})", uneven
     )
     return sorted(map(int, set(counts) - {*uneven, *broken}))
+
+
+def keep_global_batch(
+    inputs: Inputs, mechanisms: Sequence[str], counts: list[int], is_default: bool
+) -> list[int]:
+    """Return the numbers of workers that divide the global batch, as all listed ones must."""
+    if "global_batch" not in inputs.terms:
+        return counts
+    for name in mechanisms:
+        can_accumulate = "accumulation" in find_mechanism(name).parameters
+        require(can_accumulate, "with global_batch, a mechanism", "able to accumulate", name)
+    uneven = [n for n in counts if any(round(inputs.count_passes(m, n), 9) % 1 for m in mechanisms)]
+    is_range = is_default or len(counts) == counts[-1] - counts[0] + 1
+    if uneven == counts or (uneven and not is_range):
+        message = f"{uneven[0]} workers cannot divide the global batch into whole passes"
+        help = "global_batch must be a multiple of batch times the data-parallel workers"
+        raise make_error(ModelError, "E0212", message, help=help)
+    return [n for n in counts if n not in uneven]
+
+
+def check_batch(inputs: Inputs) -> Iterator[str]:
+    """Warn if the given batch is not the one whose time was recorded."""
+    recorded = inputs.recording.sizes.get("batch_size")
+    if "tokens" in inputs.terms and "sequence" not in inputs.terms:
+        if "batch" not in inputs.given_terms:
+            help = "give the tokens in a sample, as in -p sequence=2048"
+            raise make_error(ModelError, "E0212", "tokens needs sequence", help=help)
+    elif recorded and recorded != inputs.terms["batch"] and "compute" not in inputs.params:
+        message = f"the recorded times are for a batch of {recorded}, and are not rescaled"
+        yield Caveat(f"{message}: record the other batch, or give -p compute=TIME", "W0802")
 
 
 def _count_replica(inputs: Inputs, mechanisms: Sequence[str]) -> int:
@@ -193,6 +226,7 @@ def _warn_unused(
     cases = [(m, n, given) for n in reversed(counts) for m in mechanisms]
     cases += [(r.mechanism, r.workers, {**given, **dict(r.params)}) for r in runs]
     names = dict.fromkeys(name for *_, params in cases for name in params)
+    names.pop("batch", None)  # It also converts steps to samples.
     if job and is_traced_bucket(job, given):
         del names["bucket"]
     if job and "accumulation" in names and not job.shows_passes:

@@ -135,6 +135,11 @@ class Step:
     blocked: tuple[tuple[float, float], ...] = ()
 
     @property
+    def label(self) -> int:
+        """The recorded rank, or else the index of the worker."""
+        return self.rank if self.rank >= 0 else self.worker
+
+    @property
     def update(self) -> float:
         """The duration of the optimizer phase."""
         return self.optimizer[1] - self.optimizer[0]

@@ -85,13 +85,15 @@ class Chart:
 def table(chart: Chart) -> Table:
     """Tabulate a chart with one row per x value or category and one column per series."""
     if spans := [
-        row
+        (s.name, *row)
         for s in chart.series
         if s.kind == "spans"
         for row in zip(s.x, s.low, s.high, strict=True)
     ]:
-        listed = tuple((chart.categories[int(x)], number(a, 4), number(b, 4)) for x, a, b in spans)
-        return Table(tuple(map(Column, ("", "from", "to"))), listed, chart.title)
+        listed = tuple(
+            (chart.categories[int(x)], name, number(a, 4), number(b, 4)) for name, x, a, b in spans
+        )
+        return Table(tuple(map(Column, ("", "activity", "from", "to"))), listed, chart.title)
     series = [s for s in chart.series if s.kind != "ideal"]
     keys = list(dict.fromkeys(x for s in series for x in s.x))
     if not chart.categories:

@@ -81,8 +81,8 @@ def _save_figure(
     command: str,
 ) -> None:
     from spn.sgd.prediction import Prediction
-    from spn.viz.plot import Plot, plot
-    from spn.viz.prediction import format_report, scaling_chart
+    from spn.viz.plot import Plot, plot, table_charts
+    from spn.viz.prediction import format_report, list_charts
 
     if form == "html":
         from spn.viz.html import page
@@ -93,7 +93,9 @@ def _save_figure(
         else:
             write(page(build_report(result, models, command)).encode(), path)
     elif isinstance(result, Prediction):
-        Plot(charts=(scaling_chart(result),)).save(path)
+        Plot(
+            charts=tuple(list_charts(result) or table_charts(result, "mechanism", ["steps"]))[:1]
+        ).save(path)
     else:
         assert isinstance(result, ResultTable)
         plot(result, path)

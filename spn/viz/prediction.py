@@ -2,28 +2,33 @@
 
 from __future__ import annotations
 
+import math
 import os
+import re
 from collections import defaultdict
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 from itertools import pairwise
 
 import numpy as np
 
 from spn.core.formatting import count
+from spn.core.result_table import Row
 from spn.sgd.configuration import Configuration
-from spn.sgd.mechanism import Trait, find_mechanism
-from spn.sgd.prediction import Prediction
+from spn.sgd.prediction import Prediction, find_cost, find_rate
 from spn.sgd.profile import Profile
+from spn.sgd.recommendation import Recommendation, describe_plan
 from spn.simulation.timeline import record_activities, write_timeline
 from spn.traces.intervals import union
 from spn.viz.chart import Axis, Chart, Series
 from spn.viz.document import Prose, Section
-from spn.viz.plot import table_charts
 
 SHOWN_STEPS = 3
-Lanes = dict[str, list[list[float]]]  # starts and ends in seconds
-_LANES = ("compute", "forward", "backward", "optimizer", "communication")
+SHOWN_RANKS = 8
+MAX_TIMELINE_WORKERS = 1024
+Lanes = dict[tuple[int, str], list[list[float]]]  # starts and ends in seconds, by rank and activity
+_COLOURS = {"compute": 0, "forward": 5, "backward": 0, "optimizer": 2, "communication": 1}
+_BACKGROUND = ("load", "slow_down", "recover")
 _TRANSFERS = ("run", "send", "arrive", "all_reduce", "average", "pull", "push")
 
 
@@ -35,64 +40,147 @@ def save_timeline(prediction: Prediction, path: str | os.PathLike[str]) -> None:
 
 
 def _focus_time(prediction: Prediction) -> float:
+    if isinstance(prediction, Recommendation):
+        return prediction.nearest.measures["step_time"].value
     focus = prediction.focus
     rows = prediction.select(mechanism=focus.mechanism, workers=focus.workers)
     return float(rows["step_time"][0])
 
 
-def scaling_chart(prediction: Prediction) -> Chart:
-    """Chart throughput against workers, with prediction bands and measured points."""
-    measured: dict[str, list[tuple[float, float]]] = {}
-    for run, _ in prediction.runs:
-        if run.is_comparable:
-            measured.setdefault(run.mechanism, []).append((run.workers, run.value))
-    (chart,) = table_charts(prediction, "workers", ["steps"], measured)
-    title = "Predicted throughput with 90 % intervals"
-    return replace(chart, title=title, y=replace(chart.y, title="steps per second, all workers"))
+def list_charts(prediction: Prediction) -> list[Chart]:
+    """Return the charts that the rows allow, the most telling first."""
+    charts = []
+    if isinstance(prediction, Recommendation) and len(prediction.rows) > 1:
+        charts.append(_front_chart(prediction))
+    if "workers" in prediction.varying:
+        charts.append(_scaling_chart(prediction))
+    if prediction.breakdowns:
+        charts.append(_breakdown_chart(prediction))
+    return charts
+
+
+def _make_series(name: str, x: Sequence[float], rows: Sequence[Row], measure: str) -> Series:
+    estimates = [row.measures[measure] for row in rows]
+    y, low, high = zip(*((e.value, e.low, e.high) for e in estimates), strict=True)
+    return Series(name=name, x=tuple(x), y=y, low=low, high=high)
+
+
+def _scaling_chart(prediction: Prediction) -> Chart:
+    """Chart throughput on linear axes, where a loss of efficiency is plain to see."""
+    measure, unit = find_rate(prediction.measures)
+    rows = sorted((r for r in prediction.rows if r.result), key=lambda r: r.coordinates["workers"])
+    names = ("cluster",) if isinstance(prediction, Recommendation) else ("mechanism", "bandwidth")
+    curves = defaultdict(list)
+    for row in rows:
+        label = prediction.label({n: v for n, v in row.coordinates.items() if n in names})
+        curves[label or "fastest plan"].append(row)
+    runs = {(r.mechanism, r.workers): r.value for r, _ in prediction.runs if r.is_comparable}
+    series = []
+    for colour, (name, curve) in enumerate(curves.items()):
+        workers = [row.coordinates["workers"] for row in curve]
+        series.append(replace(_make_series(name, workers, curve, measure), colour=colour))
+        measured = {
+            n: steps * row.measures[measure].value / row.measures["steps"].value
+            for n, row in zip(workers, curve, strict=True)
+            if (steps := runs.pop((row.coordinates["mechanism"], n), None))
+        }
+        if measured:
+            x, y = zip(*measured.items(), strict=True)
+            series.append(
+                Series(name=f"{name}, measured", x=x, y=y, kind="measured", colour=colour)
+            )
+    first = next(iter(curves.values()))
+    ideal = tuple(row.measures[measure].value / row.measures["efficiency"].value for row in first)
+    series.append(Series(name="ideal", x=series[0].x, y=ideal, kind="ideal"))
+    return Chart(
+        title="Predicted throughput with 90 % intervals",
+        x=Axis(title="workers", whole=True, low=0),
+        y=Axis(title=f"{unit}, all workers", low=0),
+        series=tuple(series),
+    )
+
+
+def _front_chart(plans: Recommendation) -> Chart:
+    cost = find_cost(plans.measures)
+
+    def locate(name: str, rows: Sequence[Row]) -> Series:
+        return _make_series(name, [r.measures["duration"].value / 3600 for r in rows], rows, cost)
+
+    front = locate("front", plans.front)
+    label = describe_plan(plans.nearest).partition(",")[0]
+    series = [front, replace(locate(label, [plans.nearest]), kind="measured")]
+    if (hours := plans.goal.deadline / 3600) < math.inf:
+        series.append(
+            Series(name="deadline", x=(hours, hours), y=(0, max(front.high)), kind="ideal")
+        )
+    if (budget := plans.goal.budget) < math.inf:
+        series.append(Series(name="budget", x=front.x, y=(budget,) * len(front.x), kind="ideal"))
+    return Chart(
+        title="Time against cost, with 90 % intervals",
+        x=Axis(title="run time [h]", log=True, whole=True),
+        y=Axis(title=cost.replace("_", " "), low=0),
+        series=tuple(series),
+    )
+
+
+def _breakdown_chart(prediction: Prediction) -> Chart:
+    bars = prediction.breakdowns
+    x = tuple(range(len(bars)))
+    series = [
+        Series(name=name, x=x, y=tuple(1e3 * b.parts.get(name, 0) for b in bars), kind="bars")
+        for name in dict.fromkeys(name for b in bars for name in b.parts)
+    ]
+    return Chart(
+        title="Where the time goes",
+        x=Axis(title=""),
+        y=Axis(title="time per step [ms]"),
+        series=tuple(series),
+        categories=tuple(f"{b.mechanism}\n{count(b.workers, 'worker')}" for b in bars),
+        stacked=True,
+        flat=True,
+    )
 
 
 def format_report(prediction: Prediction, command: str) -> str:
-    """Return an HTML page with the scaling curve, the replayed timeline and the net."""
+    """Return an HTML page with the answer, its charts, timelines and the net."""
     from spn.viz.html import page
     from spn.viz.report import build_report
 
-    sections = []
-    if prediction.job and prediction.replayed:
-        text = (
-            "The first steps of the trace, a simulation of the same configuration, and one of the "
-            "largest prediction. A bar means that at least one worker is active. Recorded "
-            "communication includes waiting for peers."
-        )
-        charts = _timelines(prediction, prediction.job, prediction.replayed)
-        sections.append(Section("Timelines", (Prose(text), *charts)))
-    sketch = prediction.focus.outline()
-    note = f"Drawn for {count(sketch.workers, 'worker')}, with the operations of a step combined."
-    model = sketch.load()
-    model = replace(model, doc=f"{model.doc} {note}", parameters=(), warnings=())
+    text = (
+        f"One lane for each of up to {SHOWN_RANKS} ranks. A gap means that the rank waits. Recorded "
+        "communication includes waiting for peers. The model puts slow workers last."
+    )
+    timelines = list(_timelines(prediction))
     return page(
         build_report(
             prediction,
-            [model],
+            [replace(prediction.focus.load(), warnings=(), parameters=())],
             command,
-            title="Throughput prediction",
-            charts=[scaling_chart(prediction)],
-            sections=sections,
+            title="Training plan"
+            if isinstance(prediction, Recommendation)
+            else "Throughput prediction",
+            charts=list_charts(prediction),
+            sections=[Section("Timelines", (Prose(text), *timelines))] if timelines else [],
             verbose=True,
         )
     )
 
 
-def _timelines(prediction: Prediction, job: Profile, replayed: Configuration) -> Iterator[Chart]:
-    steps = max(SHOWN_STEPS, job.schedule.period if job.schedule else 1)
-    horizon = min(steps, len(job.runs[0])) * job.step_time
+def _timelines(prediction: Prediction) -> Iterator[Chart]:
+    job = prediction.job
+    steps = max(SHOWN_STEPS, prediction.focus.period)
     seed = prediction.seed or 0
-    simulated = _simulate_lanes(replayed, horizon, seed)
-    yield _span_chart("Measured", _measure_lanes(job, steps, simulated.keys()), horizon)
-    yield _span_chart("Simulated", simulated, horizon)
+    if job and prediction.replayed:
+        horizon = min(steps, len(job.runs[0])) * job.step_time
+        simulated = _simulate_lanes(prediction.replayed, horizon, seed)
+        measured = _measure_lanes(job, steps, {activity for _, activity in simulated})
+        yield _span_chart("Measured", measured, horizon, "rank")
+        yield _span_chart("Simulated", simulated, horizon)
     focus = prediction.focus
-    horizon = (steps + 1) * _focus_time(prediction)
-    title = f"Predicted for {focus.mechanism} with {count(focus.workers, 'worker')}"
-    yield _span_chart(title, _simulate_lanes(focus, horizon, seed), horizon)
+    if focus.workers <= MAX_TIMELINE_WORKERS:
+        horizon = steps * _focus_time(prediction)
+        title = f"Predicted for {focus.mechanism} with {count(focus.workers, 'worker')}"
+        yield _span_chart(title, _simulate_lanes(focus, horizon, seed), horizon)
 
 
 def _measure_lanes(job: Profile, steps: int, phases: Collection[str]) -> Lanes:
@@ -106,54 +194,71 @@ def _measure_lanes(job: Profile, steps: int, phases: Collection[str]) -> Lanes:
             edges = pairwise([0.0, step.backward[-1], step.optimizer[0], step.local])
             for phase, ends in zip(("forward", "backward", "optimizer"), edges, strict=True):
                 parts = np.clip(spans[:, :1] + ends - earlier, spans[:, :1], spans[:, 1:])
-                lanes[phase if phase in phases else "compute"] += parts.tolist()
+                lanes[step.label, phase if phase in phases else "compute"] += parts.tolist()
             for transfer in step.transfers:
-                lanes["communication"].append([start + transfer.start, start + transfer.end])
+                lanes[step.label, "communication"].append(
+                    [start + transfer.start, start + transfer.end]
+                )
             start += step.duration
     return lanes
 
 
 def _simulate_lanes(configuration: Configuration, horizon: float, seed: int) -> Lanes:
     model = configuration.load()
-    staged = Trait.PIPELINE in find_mechanism(configuration.mechanism).traits
-    by_layer = "layers" in configuration.tables and not staged
+    stages = next((int(p.value) for p in model.parameters if p.name == "stages"), 0)
+    shown = _select_ranks(range(configuration.workers // configuration.tensor))
+    owners = [_find_lanes(t.name, shown, stages) for t in model.net.transitions]
     lanes: Lanes = defaultdict(list)
     for fired, start, end in zip(*record_activities(model, 2 * horizon, seed, 10**6), strict=True):
-        # The last part of worker[1].forward[2] is forward.
-        name = model.net.transitions[fired].name.rpartition(".")[2].partition("[")[0]
-        lane = "compute"
-        if name in _TRANSFERS:
-            lane = "communication"
-        elif name == "optimize":
-            lane = "optimizer"
-        elif name in ("forward", "backward") and by_layer:
-            lane = name
-        if end > start:
-            lanes[lane].append([start, end])
+        for key in owners[fired] if end > start else ():
+            lanes[key].append([start, end])
     return lanes
 
 
-def _span_chart(title: str, lanes: Lanes, horizon: float) -> Chart:
+def _find_lanes(transition: str, ranks: Sequence[int], stages: int) -> list[tuple[int, str]]:
+    """Return the ranks and the activity of a transition such as worker[1].forward[2]."""
+    name = transition.rpartition(".")[2].partition("[")[0]
+    activities = dict.fromkeys(_TRANSFERS, "communication") | {"optimize": "optimizer"}
+    activity = name if name in _COLOURS else activities.get(name, "compute")
+    if name == "lose" and not transition.startswith("worker"):  # contention beside a layer
+        activity = "forward" if "forward" in transition else "backward"
+    indices = [int(index) - 1 for index in re.findall(r"(?<=[\[, ])\d+", transition)]
+    if name in _BACKGROUND or transition.startswith("server"):
+        return []
+    if name == "run" or not indices:  # a collective
+        return [(rank, activity) for rank in ranks]
+    if stages and len(indices) == 1:  # the all-reduce of one stage
+        return [(rank, activity) for rank in ranks if rank % stages == indices[0]]
+    owner = indices[0] * stages + indices[1] if stages else indices[0]
+    return [(owner, activity)] if owner in ranks else []
+
+
+def _select_ranks(ranks: Sequence[int]) -> list[int]:
+    """Return the first few ranks and the last."""
+    return sorted({*ranks[: SHOWN_RANKS - 1], *ranks[-1:]})
+
+
+def _span_chart(title: str, lanes: Lanes, horizon: float, noun: str = "worker") -> Chart:
+    ranks = _select_ranks(sorted({rank for rank, _ in lanes}))
     series = []
-    names = tuple(name for name in _LANES if name in lanes)
-    for lane, name in enumerate(names):
-        starts, ends = np.clip(np.reshape(lanes[name], (-1, 2)), 0, horizon).T * 1e3
-        low, high = union(starts[starts < ends], ends[starts < ends])
-        series.append(
-            Series(
-                name="",
-                x=(lane,) * len(low),
-                y=tuple(high - low),
-                low=tuple(low),
-                high=tuple(high),
-                kind="spans",
+    for name, colour in _COLOURS.items():
+        spans = []
+        for lane, rank in enumerate(ranks):
+            times = np.reshape(lanes.get((rank, name), []), (-1, 2))
+            starts, ends = times.clip(0, horizon).T * 1e3
+            merged = union(starts[starts < ends], ends[starts < ends])
+            spans += [(lane, end - start, start, end) for start, end in zip(*merged, strict=True)]
+        if spans:
+            x, y, low, high = zip(*spans, strict=True)
+            series.append(
+                Series(name=name, x=x, y=y, low=low, high=high, kind="spans", colour=colour)
             )
-        )
     return Chart(
         title=title,
         x=Axis(title=""),
         y=Axis(title="time [ms]", low=0.0, high=horizon * 1e3),
         series=tuple(series),
-        categories=names,
+        categories=tuple(f"{noun} {rank}" for rank in ranks),
+        stacked=True,
         flat=True,
     )

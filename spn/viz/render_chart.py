@@ -218,7 +218,10 @@ def _bars(axes: Axes, chart: Chart) -> None:
     draw, towards = (axes.barh, "left") if chart.flat else (axes.bar, "bottom")
     for i, s in enumerate(chart.series):
         if s.kind == "spans":
-            axes.barh(s.x, s.y, 0.6, left=s.low, color=COLOURS[i % len(COLOURS)])
+            # Communication overlaps the other work of its lane, so it gets a strip below that.
+            shift, height = (0.3, 0.2) if s.name == "communication" else (-0.1, 0.55)
+            lanes = [x + shift for x in s.x]
+            axes.barh(lanes, s.y, height, left=s.low, color=COLOURS[s.colour or 0], label=s.name)
             continue
         offset = 0.0 if chart.stacked else (i - (len(chart.series) - 1) / 2) * width
         at = [x + offset for x in s.x]
@@ -286,6 +289,9 @@ def _configure_axis(axes: Axes, axis: Axis, side: str) -> None:
 def _legend(axes: Axes, chart: Chart) -> None:
     if axes.get_legend_handles_labels()[0]:
         names = [_escape_math(s.name) for s in chart.series]
+        if chart.flat and chart.stacked:  # The bars leave no room inside.
+            axes.figure.legend(loc="outside upper center", ncols=len(names), fontsize=9)
+            return
         legend = axes.legend(loc="best", fontsize=9)
         legend.set_in_layout(False)  # A long name must not squeeze the axes.
         for text in legend.get_texts():

@@ -33,16 +33,20 @@ def build_report(
 ) -> Document:
     """Assemble the results, further `sections`, the models, and how to reproduce it all.
 
-    `charts` replaces the default plots of a table.
+    `charts` replaces the default plots of a table. With a `title`, the summary follows it directly.
     """
     table = result if isinstance(result, ResultTable) else ResultTable(rows=(Row({}, result),))
     if charts is None:
         charts = table_charts(table) if table.varying else ()
     content = [_to_block(block) for block in result.blocks(verbose)]
     content[len(table.summary) : len(table.summary)] = charts
+    lead: tuple[Block, ...] = ()
+    if title:
+        lead = (Prose("\n\n".join(table.summary), "lead"),)
+        del content[: len(table.summary)]
     return Document(
         title or join_names([m.name for m in models] or ["Results"]),
-        (),
+        lead,
         (
             Section("Results", tuple(content)),
             *sections,

@@ -122,6 +122,8 @@ def measure_predictions(trees):
         outputs = (run(tree, HERE / "workloads.py", "predict", *arguments)[1] for tree in used)
         seconds, memory = zip(*map(json.loads, outputs), strict=True)
         yield [label, *format_cells(seconds, len(trees)), f"{memory[0]:.0f}"]
+    seconds, memory = json.loads(run(ROOT, HERE / "workloads.py", "search")[1])
+    yield ["`spn plan`, over 1,000 candidates", *format_cells([seconds], len(trees)), f"{memory:.0f}"]
     for names in ("all-reduce", "all-reduce zero1 fsdp 1f1b") if RESNET.exists() else ():
         output = run(ROOT, HERE / "workloads.py", "configurations", RESNET, *names.split())[1]
         seconds, memory = json.loads(output)

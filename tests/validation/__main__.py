@@ -12,7 +12,7 @@ from pathlib import Path
 import numpy as np
 
 import spn
-from tests.validation import gpu, public_models, published, reading, recordings
+from tests.validation import gpu, plans, public_models, published, reading, recordings
 from tests.validation.recordings import cluster_series
 
 HERE = Path(__file__).parent
@@ -146,6 +146,8 @@ SECTIONS["pipelines"] = lambda: table(*gpu.tabulate(gpu.score_pipelines(), ["for
 SECTIONS["collectives"] = lambda: table(
     *gpu.score_collectives(published.DATA / "nccl_allreduce_gh200.csv")
 )
+SECTIONS["layouts"] = lambda: table(*plans.tabulate_errors())
+SECTIONS["choices"] = lambda: table(*plans.tabulate_choices())
 SECTIONS["published"] = published.render
 SECTIONS["models"] = public_models.render
 

@@ -10,16 +10,7 @@ import pytest
 from spn.cli.main import main
 
 FOLDER = Path(os.environ.get("SPN_JOB_CASES", Path(__file__).parents[3] / "shared/cases/jobs"))
-# These need samples, costs and diagnoses, which spn predict does not report.
-UNSUPPORTED = {
-    "samples-per-second",
-    "length-of-run",
-    "fixed-global-batch",
-    "which-network",
-    "usual-names",
-    "slow-rank",
-}
-CASES = sorted({file.parent.name for file in FOLDER.glob("*/case.json")} - UNSUPPORTED)
+CASES = sorted({file.parent.name for file in FOLDER.glob("*/case.json")})
 
 
 def list_strings(data):
@@ -42,6 +33,14 @@ def test_case(name, monkeypatch, capsys):
     assert not any(re.search(pattern, text, re.I) for pattern in case.get("never_says", ()))
     values = {f"step_time:{row['workers']}": row["step_time"] for row in data["rows"]}
     values |= {f"input:{entry['name']}": entry["value"] for entry in data["assumptions"]}
+    first = data["rows"][0]
+    values |= {
+        "any:samples per second": first.get("samples_per_second"),
+        "any:seconds": first.get("duration"),
+        "step_time:8 slow": first["step_time"],
+        "step_time:8 fast": data["rows"][-1]["step_time"],
+        "best_gain": max((change["gain"] for change in data["changes"]), default=0),
+    }
     for key, (low, high) in case["values"].items():
         # These two cannot be answered from their inputs, so the output must say why.
         if name in ("profiler-overhead", "assumed-variation-listed"):

@@ -1,0 +1,48 @@
+"""The ``spn plan`` command."""
+
+from __future__ import annotations
+
+from contextlib import ExitStack
+from dataclasses import dataclass
+from typing import Annotated
+
+from spn.cli.codes import Code
+from spn.cli.command import Checkpoint, option
+from spn.cli.inputs import parse_duration
+from spn.cli.predict import Predict
+from spn.cli.terminal import status
+from spn.core.budget import limit
+
+
+@dataclass(kw_only=True)
+class Plan(Predict):
+    """Find the cheapest way to train by a deadline, or the fastest within a budget.
+
+    Searches workers, mechanism, sharding, pipeline stages, accumulation and buckets. Give the run
+    with -p batch, samples or tokens, and price per worker and hour; optionally global_batch,
+    sequence, memory, activation_memory, and lifetime (a worker's mean time to failure). Several
+    clusters and their prices are separated by commas. Exits with 1 if no plan is feasible.
+
+    Examples:
+      spn plan recording --cluster h100-efa -p samples=500M -p price=4 --deadline 2d
+      spn plan recording --bandwidth 25Gbps,100Gbps -p price=3,4 -p samples=1B --budget 9000
+    """
+
+    deadline: Annotated[
+        float | None, option("Longest run, such as 36h or 7d.", "T", parser=parse_duration)
+    ] = None
+    budget: Annotated[float | None, option("Highest cost, in the price's currency.", "X")] = None
+    checkpoint: Checkpoint = None
+    scheduler: Annotated[str | None, option("Dask scheduler to search on.", "ADDRESS")] = None
+
+    def run(self) -> int:
+        options = self.collect_options() | self.values("deadline", "budget", "checkpoint")
+        with limit(self.max_seconds), status.stage("listing plans"), ExitStack() as stack:
+            from spn.sgd.planning import plan
+            from spn.simulation.executors import cluster
+
+            if self.scheduler:
+                options["executor"] = stack.enter_context(cluster(self.scheduler))
+            recommendation = plan(self.files or (), **options)
+        code = self.present(recommendation)
+        return code if recommendation.best else Code.NEGATIVE
