@@ -68,6 +68,7 @@ nav:
       - how-to/compare.md
       - how-to/traces.md
       - how-to/clusters.md
+      - how-to/plan.md
       - how-to/fitting.md
       - how-to/visualise.md
       - how-to/python.md

@@ -73,6 +73,8 @@ class Point:
         Applied to the model after loading.
     variant : str
         Tells points apart in a checkpoint that share their coordinates and thus their stream.
+    is_portable : bool
+        Whether a remote worker can load the model itself, which keeps its replicas folded.
     """
 
     coordinates: Coordinates
@@ -82,6 +84,7 @@ class Point:
     properties: bool = False
     transform: Callable[[Model], Model] | None = None
     variant: str = ""
+    is_portable: bool = False
 
     def load(self) -> Model:
         """Build the model, restricted to the requested measures."""
@@ -413,6 +416,8 @@ class _Batch:
 
 def _make_self_contained(task: _Task) -> _Task:
     """Load the model here, because a remote worker may not see the same files."""
+    if task.point.is_portable:
+        return task
     model = replace(task.point.load(), variant=None, reader=None, resample=None, overrides=())
     return replace(task, point=replace(task.point, model=model, params={}, transform=None))
 

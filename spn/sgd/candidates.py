@@ -6,6 +6,7 @@ import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
+from spn.sgd.configuration import COARSE_LAYERS
 from spn.sgd.diagnosis import INSTANT
 from spn.sgd.inputs import Inputs
 from spn.sgd.mechanism import Trait, find_mechanism
@@ -23,8 +24,8 @@ BUCKET_FACTORS = (1 / 4, 1 / 16, 4)
 class Candidate:
     """A plan for one profile on one cluster.
 
-    ``values`` are the main parameters of its net. ``duration`` and ``cost`` are those of the run if a
-    step took one second.
+    ``values`` are the main parameters of its net. ``duration`` is that of the run if a step took
+    one second, and ``price`` is per second.
     """
 
     basis: Basis
@@ -33,7 +34,7 @@ class Candidate:
     values: Mapping[str, float]
     memory: float
     duration: float
-    cost: float
+    price: float
 
     @property
     def hardware(self) -> tuple[str, int]:
@@ -44,6 +45,11 @@ class Candidate:
     def traits(self) -> frozenset[Trait]:
         """The traits of the mechanism."""
         return find_mechanism(self.plan.mechanism).traits
+
+    def improves_on(self, other: Candidate) -> bool:
+        """Return whether `other` differs only in gathering its parameters a second time."""
+        is_zero2 = self.plan.mechanism == "zero2" and self.basis is other.basis
+        return is_zero2 and replace(self.plan, mechanism="fsdp") == other.plan
 
     def relax(self) -> Plan:
         """Return a plan that only computes from one barrier to the next. Many candidates share it."""
@@ -62,22 +68,39 @@ class Candidate:
         values = self.values
         passes = values["accumulation"]
         stages = values.get("stages", 1)
-        nodes = math.ceil(values["workers"] / values["per_node"])
-        ring = min(nodes, values["workers"] / stages)
-        transfer = (
-            2 * (ring - 1) / nodes * values["size"] * values["compression"] / values["bandwidth"]
-        )
+        transfer = self._bound_transfer()
         update = values["update"] / stages
         if Trait.SHARDED_OPTIMIZER in self.traits and self.basis.inputs.job:
             update /= values["workers"]
+        # The last layer's transfer overlaps nothing, and the others slow the computation.
+        inputs = self.basis.inputs
+        last = 1 / inputs.get_count("layers", COARSE_LAYERS)
+        if inputs.job or inputs.params.keys() & {"parameter_bytes", "gradient_bytes"}:
+            last = 0.0
+        exposed = transfer * (last + (1 - last) * values["contention"])
         if Trait.SHARDED_PARAMETERS in self.traits:
-            return passes * max(relaxed, transfer) + update
+            return passes * max(relaxed + exposed, transfer) + update
+        if Trait.SHARDED_OPTIMIZER in self.traits:  # Half of it follows the update.
+            exposed = (exposed + transfer) / 2
         if Trait.PIPELINE not in self.traits:
-            return max(relaxed, (passes - 1) * values["compute"] + transfer) + update
+            return max(relaxed + exposed, (passes - 1) * values["compute"] + transfer) + update
         bubble = (stages - 1) * values["compute"] * passes / values["microbatches"]
         if mechanism.name not in ("1f1b", "gpipe"):
             bubble = 0.0
-        return max((relaxed + bubble) / stages, transfer) + update
+        # The first stage ends last, and then reduces its gradients.
+        busy = (relaxed + bubble) / stages
+        return (busy + transfer if last else max(busy, transfer)) + update
+
+    def _bound_transfer(self) -> float:
+        """Return the least seconds for which reducing the gradients occupies a link."""
+        values = self.values
+        stages = values.get("stages", 1)
+        nodes = math.ceil(values["workers"] / values["per_node"])
+        replicas = values["workers"] / stages
+        far = min(nodes, replicas)
+        between = (far - 1) / nodes / values["bandwidth"]
+        within = (1 - far / replicas) / stages / values["local_bandwidth"]
+        return 2 * values["size"] * values["compression"] * max(between, within)
 
 
 def choose_mechanisms(inputs: Inputs) -> list[str]:
@@ -119,7 +142,7 @@ def list_candidates(
                     values=values,
                     memory=sum(estimate_memory(inputs, name, values).values()),
                     duration=totals["duration"],
-                    cost=totals.get("cost", totals["device_hours"]),
+                    price=inputs.terms.get("price", 1) * devices / 3600,
                 )
 
 

@@ -105,11 +105,15 @@ class Configuration:
         """Return the experiment that computes the throughput."""
         params = self.params
         workers = params.pop("workers")  # The coordinate counts devices instead.
+        source = partial(_load_model, self.file)
+        if is_portable := _needs_no_files(self.file, params):
+            source = partial(_load_bundled, self.file.relative_to(folder("models")))
         return Point(
             {"mechanism": self.mechanism, "workers": self.workers},
-            partial(_load_model, self.file, workers=workers),
+            partial(source, workers=workers),
             params,
             transform=partial(keep_throughput, tensor=self.tensor),
+            is_portable=is_portable,
         )
 
     def export(self, path: str | os.PathLike[str]) -> list[Path]:
@@ -189,16 +193,23 @@ def _format_examples(phases: Phases) -> str:
     return _format_csv({f"part{k}_ms": [f"{x:.4f}" for x in column] for k, column in columns})
 
 
-def _load_model(file: Path, /, **params: Setting) -> Model:
-    """Build a model. A prediction needs the same one several times, so the last few are kept."""
-    # Text in quotes names a data file, which may change like a user's model.
-    is_plain = all(
+def _needs_no_files(file: Path, params: Mapping[str, Setting]) -> bool:
+    """Return whether a model depends only on the package. Text in quotes names a data file."""
+    return file.is_relative_to(folder("models")) and all(
         isinstance(x, Hashable)
         and not (isinstance(x, str) and '"' in x)
         and not isinstance(x, FileSetting)
         for x in params.values()
     )
-    if is_plain and file.is_relative_to(folder("models")):
+
+
+def _load_bundled(name: Path, /, **params: Setting) -> Model:
+    return _load_cached(folder("models") / name, **params)
+
+
+def _load_model(file: Path, /, **params: Setting) -> Model:
+    """Build a model. A prediction needs the same one several times, so the last few are kept."""
+    if _needs_no_files(file, params):
         return _load_cached(file, **params)
     return load(file, params=params)
 

@@ -162,7 +162,8 @@ def read_inputs(
 def _find_slow_link(
     inputs: Inputs, nominal: Cluster, benchmarks: tuple[Level, ...]
 ) -> tuple[str, float, float] | None:
-    measured = assemble_cluster(None, inputs.job and inputs.job.link, benchmarks, inputs.per_node)
+    traced = inputs.job.link if inputs.job else None
+    measured = assemble_cluster(None, traced, benchmarks, inputs.per_node)
     rates = {**nominal.list_rates(), **inputs.params}
     for prefix, level in measured.levels.items():
         name = f"{prefix}bandwidth"

@@ -286,17 +286,12 @@ def _fit_profile(
 
 
 def _find_finalists(
-    search: Search, candidates: list[Candidate], fitting: list[Candidate], goal: Goal
+    search: Search, candidates: list[Candidate], fitting: list[Candidate]
 ) -> list[Candidate]:
     """Return the best plan on each hardware, or else the one that needs the least memory."""
-
-    def rank(group: Sequence[Candidate]) -> tuple[float, ...]:
-        duration = search.get_duration(group[0])
-        return goal.rank(duration, duration * group[0].cost / group[0].duration)
-
     precision = search.context.options.get("precision") or PRECISION
     if groups := search.screen(fitting):
-        rivals = min(groups, key=rank)
+        rivals = min(groups, key=lambda group: min(map(search.rank, group)))
         search.evaluate(rivals, precision)
         rivals[:] = search.select_fastest(rivals)
     elif search.failures:
@@ -353,7 +348,7 @@ def _describe_candidate(candidate: Candidate, shows_batch: bool) -> dict[str, An
 def _recommend(
     candidates: list[Candidate], goal: Goal, context: Context, explain: bool
 ) -> Recommendation:
-    search = Search(context)
+    search = Search(context, goal)
     fitting = [c for c in candidates if c.memory <= c.basis.inputs.capacity]
     shows_batch = len({c.basis.inputs.terms["batch"] for c in candidates}) > 1
     rows = {
@@ -361,7 +356,7 @@ def _recommend(
             _describe_candidate(c, shows_batch),
             add_interval(c.basis, c.plan, search.results[c], 0.0),
         )
-        for c in _find_finalists(search, candidates, fitting, goal)
+        for c in _find_finalists(search, candidates, fitting)
     }
     best = min(rows, key=lambda c: goal.rank(*get_time_and_cost(rows[c])))
     inputs = best.basis.inputs

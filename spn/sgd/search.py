@@ -14,11 +14,14 @@ from spn.core.result_table import ResultTable, Row
 from spn.experiments.paired import ROUNDING
 from spn.experiments.runner import Context, run
 from spn.sgd.candidates import Candidate
+from spn.sgd.mechanism import Trait
 from spn.sgd.memory import fits_memory
 from spn.sgd.plan import SIMULATION, Plan, parameter_values
 from spn.sgd.predict import Basis
+from spn.sgd.recommendation import Goal
 
 SCREENING_PRECISION = 0.02
+FRONT_TOLERANCE = 0.05  # gain that is not worth a simulation unless it can change the choice
 Case = tuple[Basis, Plan]
 
 
@@ -27,8 +30,10 @@ class Search:
     """The simulations of one search. ``failures`` has the candidates that could not be solved."""
 
     context: Context
+    goal: Goal
     rows: dict[Case, Row] = field(default_factory=dict)
     results: dict[Candidate, Result] = field(default_factory=dict)
+    feasible: set[Candidate] = field(default_factory=set)  # fit in memory according to their nets
     failures: dict[Candidate, SpnError] = field(default_factory=dict)
 
     def simulate(self, cases: Iterable[Case], precision: float) -> None:
@@ -59,6 +64,9 @@ class Search:
             row = self.rows[candidate.basis, candidate.plan]
             if row.result:
                 self.results[candidate] = row.result
+                values = parameter_values(row.result)
+                if fits_memory(candidate.basis.inputs, candidate.plan.mechanism, values):
+                    self.feasible.add(candidate)
             elif row.error:
                 self.failures[candidate] = row.error
 
@@ -66,14 +74,6 @@ class Search:
         """Return the simulation of one candidate as a table."""
         return ResultTable(
             rows=(self.rows[candidate.basis, candidate.plan],), seed=self.context.seed
-        )
-
-    def fits(self, candidate: Candidate) -> bool:
-        """Return whether a candidate was solved, and fits in memory according to its net."""
-        result = self.results.get(candidate)
-        inputs = candidate.basis.inputs
-        return bool(
-            result and fits_memory(inputs, candidate.plan.mechanism, parameter_values(result))
         )
 
     def get_duration(self, candidate: Candidate, end: str = "value") -> float:
@@ -84,19 +84,19 @@ class Search:
     def screen(self, candidates: Sequence[Candidate]) -> list[list[Candidate]]:
         """Return for each hardware the candidates that may be the fastest on it, in their order.
 
-        Each round simulates the most promising candidate on each hardware, and then drops those
+        Each round simulates the most promising candidate of each size, and then drops those
         whose lower bound shows that they are neither faster nor cheaper than a simulated one.
         """
-        bounds = self._bound_durations(candidates)
-        waiting = sorted(candidates, key=bounds.__getitem__)
-        while waiting:
-            chosen = list({c.hardware: c for c in reversed(waiting)}.values())
-            self.evaluate(chosen, SCREENING_PRECISION)
-            waiting = [c for c in waiting if c not in chosen]
-            for rival in filter(self.fits, chosen):
-                waiting = [c for c in waiting if not self._is_beaten(c, bounds[c], rival)]
+        # Pipelines have the largest nets, and their bubble alone often rules them out.
+        pipelines = [c for c in candidates if Trait.PIPELINE in c.traits]
+        self._explore([c for c in candidates if Trait.PIPELINE not in c.traits])
+        bounds = {
+            c: c.duration * c.bound_step_time(c.values["compute"] * c.values["accumulation"])
+            for c in pipelines
+        }
+        self._explore(self._prune(pipelines, bounds))
         groups = defaultdict(list)
-        for candidate in filter(self.fits, candidates):
+        for candidate in (c for c in candidates if c in self.feasible):
             groups[candidate.hardware].append(candidate)
         return [self.select_fastest(group) for group in groups.values()]
 
@@ -105,10 +105,38 @@ class Search:
         shortest = min(map(self.get_duration, group)) * (1 + ROUNDING)
         return [c for c in group if self.get_duration(c, "high") <= shortest]
 
-    def _is_beaten(self, candidate: Candidate, bound: float, rival: Candidate) -> bool:
-        duration = self.get_duration(rival, "high") * (1 - ROUNDING)
-        cost = duration * rival.cost / rival.duration
-        return duration <= bound and cost <= bound * candidate.cost / candidate.duration
+    def rank(self, candidate: Candidate, duration: float | None = None) -> tuple[float, ...]:
+        """Return the goal's sort key for a duration, by default the simulated one."""
+        duration = self.get_duration(candidate) if duration is None else duration
+        return self.goal.rank(duration, duration * candidate.price)
+
+    def _explore(self, candidates: Sequence[Candidate]) -> None:
+        bounds = self._bound_durations(candidates)
+        waiting = sorted(candidates, key=lambda c: bounds[c] * c.price)
+        while waiting := self._prune(waiting, bounds):
+            chosen = list({c.plan.workers: c for c in reversed(waiting)}.values())
+            self.evaluate(chosen, SCREENING_PRECISION)
+            waiting = [c for c in waiting if c not in chosen]
+
+    def _prune(
+        self, waiting: list[Candidate], bounds: Mapping[Candidate, float]
+    ) -> list[Candidate]:
+        known = {c: self.get_duration(c, "high") * (1 - ROUNDING) for c in self.feasible}
+        best = min(map(self.rank, known), default=(math.inf,))
+
+        def is_beaten(c: Candidate) -> bool:
+            bound = bounds[c]
+            is_close = self.rank(c, bound) < best
+            for rival, duration in known.items():
+                if c.hardware == rival.hardware:
+                    margin = 0.0 if is_close else FRONT_TOLERANCE
+                    if duration <= bound * (1 + margin) or rival.improves_on(c):
+                        return True
+                elif duration <= bound and duration * rival.price <= bound * c.price:
+                    return True
+            return False
+
+        return [c for c in waiting if not is_beaten(c)]
 
     def _bound_durations(self, candidates: Sequence[Candidate]) -> Mapping[Candidate, float]:
         # Without a network, all clusters are the same.

@@ -120,7 +120,11 @@ def measure_predictions(trees):
         seconds, memory = zip(*map(json.loads, outputs), strict=True)
         yield [label, *format_cells(seconds, len(trees)), f"{memory[0]:.0f}"]
     seconds, memory = json.loads(run(ROOT, HERE / "workloads.py", "search")[1])
-    yield ["`spn plan`, over 1,000 candidates", *format_cells([seconds], len(trees)), f"{memory:.0f}"]
+    yield [
+        "`spn plan`, over 1,000 candidates",
+        *format_cells([seconds], len(trees)),
+        f"{memory:.0f}",
+    ]
     for names in ("all-reduce", "all-reduce zero1 fsdp 1f1b") if RESNET.exists() else ():
         output = run(ROOT, HERE / "workloads.py", "configurations", RESNET, *names.split())[1]
         seconds, memory = json.loads(output)

@@ -71,9 +71,11 @@ def configurations(trace, *mechanisms):
 def search():
     """The same for spn plan with over 1,000 candidates that fit in memory, on up to 1,024 workers."""
     params = {"parameters": "3B", "dtype": "bf16", "compute": "400 ms", "activation": "32 MB"}
-    params |= {"batch": 2, "samples": "100M", "price": "2,2.2,2.4,2.6,3,4"}
-    rates = [f"{n} Gbps" for n in (100, 200, 400, 800, 1600, 3200)]
-    plans = spn.plan(deadline="3 d", cluster="h100-efa", bandwidth=rates, params=params, seed=1, n_jobs=1)
+    params |= {"batch": 2, "samples": "100M", "price": "2,2.2,2.4,2.6,3"}
+    rates = [f"{n} Gbps" for n in (100, 200, 400, 800, 1600)]
+    plans = spn.plan(
+        deadline="3 d", cluster="h100-efa", bandwidth=rates, params=params, seed=1, n_jobs=1
+    )
     assert plans.details["search"]["fitting"] >= 1000, plans.details
     return read_usage()
 

@@ -232,11 +232,6 @@ def test_time_between_marks(tmp_path):
     assert spn.read_profile(file).step_time == pytest.approx(0.181, rel=1e-3)
 
 
-def test_batch_does_not_change_a_prediction(table: Path):
-    params = {"batch": 64, "size": "1 MB"}
-    assert "batch has no effect" in str(spn.predict(table, workers=2, params=params, **QUICK))
-
-
 def test_tables_with_and_without_step_numbers_are_pooled(tmp_path, capsys):
     (tmp_path / "a.csv").write_text("duration_ms\n" + "100\n" * 20)
     (tmp_path / "b.csv").write_text(

@@ -84,7 +84,7 @@ def test_benchmark_with_several_groups(tmp_path):
 
 
 def test_efficiency_follows_a_step_that_depends_on_the_workers():
-    params = {"size": "100 MB", "update": "0 s", "step": "det(800 ms / workers)"}
+    params = {"size": "100 MB", "layers": 1, "step": "det(800 ms / workers)"}
     prediction = spn.predict(
         workers=[2, 8], bandwidth="10 Gbit/s", params=params, explain=False, **OPTIONS
     )

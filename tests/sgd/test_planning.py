@@ -43,7 +43,9 @@ def test_fixed_global_batch_and_unequal_batches():
 
 def test_failures_follow_dalys_formula():
     failures = {"lifetime": "80 h", "saving": "60 s", "downtime": "0 s", "restoring": "100 s"}
-    slowdown = min(36000 * math.exp(100 / 36000) * math.expm1((t + 60) / 36000) / t for t in range(1000, 4000))
+    slowdown = min(
+        36000 * math.exp(100 / 36000) * math.expm1((t + 60) / 36000) / t for t in range(1000, 4000)
+    )
     assert predict(RUN | failures, workers=8)["duration"] == pytest.approx([120_000 * slowdown])
 
 
@@ -69,7 +71,11 @@ def test_memory_follows_the_sharding():
 
 
 def test_memory_follows_the_microbatches_in_flight():
-    table = predict(LARGE | {"peak_memory": "132 GB", "batch": 1, "global_batch": 8}, workers=4, mechanism="1f1b,gpipe")
+    table = predict(
+        LARGE | {"peak_memory": "132 GB", "batch": 1, "global_batch": 8},
+        workers=4,
+        mechanism="1f1b,gpipe",
+    )
     assert table["memory"] == pytest.approx([36e9, 40e9])
 
 
@@ -107,7 +113,11 @@ def test_deadline_and_budget():
 
 @pytest.mark.parametrize(
     ("options", "constraint", "workers"),
-    [("--deadline 1h", "deadline", 8), ("--budget 5", "budget", 2), ("--budget 1e6 -p memory=1MB", "memory", 8)],
+    [
+        ("--deadline 1h", "deadline", 8),
+        ("--budget 5", "budget", 2),
+        ("--budget 1e6 -p memory=1MB", "memory", 8),
+    ],
 )
 def test_nothing_is_feasible(options, constraint, workers, capsys):
     params = [f"-p{name}={value}" for name, value in RUN.items()]
@@ -117,16 +127,23 @@ def test_nothing_is_feasible(options, constraint, workers, capsys):
     assert (data["violated"], data["nearest"]["workers"]) == ([constraint], workers)
 
 
-@pytest.mark.parametrize(("bandwidth", "memory", "spread"), [("20Gbps", 200e9, 0), ("800Gbps", 40e9, 0), ("400Gbps", 70e9, 0.2), ("8Tbps", 200e9, 0.2)])
+@pytest.mark.parametrize(
+    ("bandwidth", "memory", "spread"),
+    [("20Gbps", 200e9, 0), ("800Gbps", 40e9, 0), ("400Gbps", 70e9, 0.2), ("8Tbps", 200e9, 0.2)],
+)
 def test_search_agrees_with_exhaustive_evaluation(bandwidth, memory, spread):
     """With variation, 2.5 % is over 3.5 standard errors: a false alarm has probability 0.002."""
     job = LARGE | {"batch": 1, "global_batch": 8, "samples": 800, "price": 1, "layers": 4}
     job |= {"memory": memory, "activation_memory": 4e9, "spread": spread, "per_node": 2}
-    found = plan(job | {"activation": "1 MiB"}, budget=1e9, workers=8, mechanism=None, bandwidth=bandwidth)
+    found = plan(
+        job | {"activation": "1 MiB"}, budget=1e9, workers=8, mechanism=None, bandwidth=bandwidth
+    )
     cases = [("ddp,zero1", {"bucket": size}) for size in (1e6, 1e8)]
     cases += [("zero2,fsdp", {"shards": n}) for n in (1, 2, 4, 8)]
     cases += [("1f1b", {"stages": n}) for n in (2, 4)]
-    tables = [predict(job | own, mechanism=names, workers=8, bandwidth=bandwidth) for names, own in cases]
+    tables = [
+        predict(job | own, mechanism=names, workers=8, bandwidth=bandwidth) for names, own in cases
+    ]
     best = min(r.result["duration"] for t in tables for r in t.rows if r.result["memory"] <= memory)
     assert found["best"]["duration"] == pytest.approx(best, rel=0.025 if spread else 1e-6)
     assert found["search"]["simulated"] < found["search"]["candidates"]
@@ -136,15 +153,26 @@ def test_only_recorded_batches_are_used(tmp_path):
     """The second recording has twice the batch in the same time, and needs 10 GB."""
     larger = shutil.copytree(TRACES / "recording", tmp_path / "larger")
     file = larger / "rank0.recording.json"
-    file.write_text(json.dumps(json.loads(file.read_text()) | {"batch_size": 16, "peak_memory_bytes": 10**10}))
+    file.write_text(
+        json.dumps(json.loads(file.read_text()) | {"batch_size": 16, "peak_memory_bytes": 10**10})
+    )
     for memory, batch in (("11 GB", 16), ("9 GB", 8)):
         params = {"samples": 1000, "global_batch": 32, "memory": memory}
-        assert plan(params, TRACES / "recording", larger, deadline=1e6, workers=1)["best"]["batch"] == batch
+        assert (
+            plan(params, TRACES / "recording", larger, deadline=1e6, workers=1)["best"]["batch"]
+            == batch
+        )
 
 
 def test_a_search_resumes(tmp_path):
     file = tmp_path / "search.log"
-    options = {"deadline": "40 h", "checkpoint": file, "seed": None, "mechanism": None, "workers": 8}
+    options = {
+        "deadline": "40 h",
+        "checkpoint": file,
+        "seed": None,
+        "mechanism": None,
+        "workers": 8,
+    }
     first = plan(RUN | {"spread": 0.1}, **options)
     saved = file.read_text()
     assert plan(RUN | {"spread": 0.1}, **options)["rows"] == first["rows"]

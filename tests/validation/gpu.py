@@ -95,7 +95,7 @@ def tabulate(scores, baselines):
 
 def time_all_reduce(size, workers, **options):
     """Return the predicted seconds of one all-reduce."""
-    params = {"compute": 1e-9, "spread": 0, "size": size}
+    params = {"compute": 1e-9, "spread": 0, "layers": 1, "size": size}
     return predict((), workers, params=params, **options)["step_time"]
 
 

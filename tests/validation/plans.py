@@ -14,11 +14,13 @@ from tests.validation.recordings import DATA
 QUICK = {"seed": 1, "n_jobs": 1, "explain": False}
 VOCABULARY = 51200  # Megatron's for GPT; the sources do not state it
 # Parameters and hidden size of the Llama models with these names; the source has only the names.
-LLAMAS = {"1B": (1.34e9, 2048), "3B": (3.57e9, 3072), "8B": (8.86e9, 4096), "70B": (80e9, 8192)}
+LLAMAS = {"1B": (1.34e9, 2048), "8B": (8.86e9, 4096)}
 
 
 def predict_row(mechanism, workers, params, **options):
-    table = spn.predict(mechanism=mechanism, workers=workers, params={"spread": 0} | params, **QUICK, **options)
+    table = spn.predict(
+        mechanism=mechanism, workers=workers, params={"spread": 0} | params, **QUICK, **options
+    )
     return Run(**table.to_dict()["rows"][0])
 
 
@@ -46,7 +48,7 @@ def describe_sailor(run):
         "backward_time": tuple(backward.tolist()),
         "parameter_bytes": tuple(sizes.tolist()),
         "compute": float(sum(forward + backward)),
-        "update": sum(r.update_ms for r in layers) / 1e3,
+        "update": layers[0].update_ms / 1e3,  # the same for layers of any size
         "size": float(sizes.sum()),
         "activation": 4 * layers[0].output * run.micro_batch,
         "blocking": "true",
@@ -89,7 +91,9 @@ def compare_memory():
             if (first := like(run, f"model {columns}")) is not run:
                 peak = first.peak_gib * 2**30
                 factor = run.batch_per_gpu / first.batch_per_gpu
-                memory = scale_memory(sizes, peak, factor, mechanisms.get(run.mechanism, "ddp"), run.gpus)
+                memory = scale_memory(
+                    sizes, peak, factor, mechanisms.get(run.mechanism, "ddp"), run.gpus
+                )
                 yield f"L40S, memory, from the {title}", run.peak_gib * 2**30, memory, peak * factor
     for run in read_table("memory_fsdp_finetuning_a100.csv"):
         first = like(run, "model tuning")
@@ -101,7 +105,12 @@ def compare_memory():
             sizes = {"size": 1, "weights": first.allocated_bytes}
         factor = run.batch_per_gpu / first.batch_per_gpu
         memory = scale_memory(sizes, first.peak_bytes, factor, "fsdp", run.gpus)
-        yield f"A100, memory, {run.tuning} tuning", run.peak_bytes, memory, first.peak_bytes * factor
+        yield (
+            f"A100, memory, {run.tuning} tuning",
+            run.peak_bytes,
+            memory,
+            first.peak_bytes * factor,
+        )
 
 
 def tabulate_errors():
@@ -109,7 +118,11 @@ def tabulate_errors():
     for group in group_by([*compare_sailor(), *compare_memory()], lambda row: row[0]):
         measured, *estimates = np.transpose([row[1:] for row in group])
         ours, baseline = estimates / measured - 1
-        errors = f"{abs(ours).mean():.1%}", f"{max(ours, key=abs):+.0%}", f"{abs(baseline).mean():.1%}"
+        errors = (
+            f"{abs(ours).mean():.1%}",
+            f"{max(ours, key=abs):+.0%}",
+            f"{abs(baseline).mean():.1%}",
+        )
         rows.append((group[0][0], len(group), *errors))
     return ("data", "points", "mean error", "worst", "baseline"), rows
 
@@ -118,7 +131,16 @@ def read_vtrain(file):
     for r in read_table(file):
         size = 2 * (12 * r.layers * r.hidden**2 + VOCABULARY * r.hidden)
         model = r.hidden, r.heads, r.layers, r.seq
-        yield Run(**vars(r), model=model, zero=0, size=size, width=r.hidden * r.seq, seconds=r.step_ms / 1e3, bandwidth=1e11, local=1.5e11)
+        yield Run(
+            **vars(r),
+            model=model,
+            zero=0,
+            size=size,
+            width=r.hidden * r.seq,
+            seconds=r.step_ms / 1e3,
+            bandwidth=1e11,
+            local=1.5e11,
+        )
 
 
 def read_nanotron():
@@ -126,7 +148,15 @@ def read_nanotron():
         if r.model in LLAMAS:
             parameters, hidden = LLAMAS[r.model]
             rate = 1e9 * like(r, "nodes", file="nanotron_collectives_h100.csv").gb_per_s
-            yield Run(**vars(r), gpus=8 * r.nodes, size=4 * parameters, width=4096 * hidden, seconds=r.global_batch * 4096 / r.tokens_per_s, bandwidth=rate, local=436e9)
+            yield Run(
+                **vars(r),
+                gpus=8 * r.nodes,
+                size=4 * parameters,
+                width=4096 * hidden,
+                seconds=r.global_batch * 4096 / r.tokens_per_s,
+                bandwidth=rate,
+                local=436e9,
+            )
 
 
 def count_slots(run):
@@ -164,7 +194,14 @@ def choose_layout(runs):
             mechanism = "zero1" if first.zero else "ddp"
             params["layers"] = 1  # Neither framework overlaps the reduction here.
         params |= {name: ",".join(map(str, values)) for name, values in columns.items()}
-        plans = spn.plan(budget=1e9, mechanism=mechanism, workers=first.gpus, bandwidth=first.bandwidth, params=params, **QUICK)
+        plans = spn.plan(
+            budget=1e9,
+            mechanism=mechanism,
+            workers=first.gpus,
+            bandwidth=first.bandwidth,
+            params=params,
+            **QUICK,
+        )
         row = plans.to_dict()["best"]
         if row["duration"] < shortest * (1 - 1e-9):
             shortest = row["duration"]

@@ -145,8 +145,6 @@ class DelaySampler:
         for pool in self._pools.values():
             self.draw_offsets[members[pool.name]] += self.size
             self.size += pool.size
-        if not self.size:
-            raise NoRecursionError("no delay is random")
         self.tables = self._join_columns(delays)
 
     def _find_pool(self, user: str, source: Distribution) -> Pool:
@@ -176,4 +174,5 @@ class DelaySampler:
 
     def draw(self, streams: Streams, cycles: int) -> Floats:
         """Return the draws of the next cycles, shape (cycles, size)."""
-        return np.hstack([pool.draw(streams, cycles) for pool in self._pools.values()])
+        draws = [pool.draw(streams, cycles) for pool in self._pools.values()]
+        return np.hstack(draws) if draws else np.zeros((cycles, 0))

@@ -176,6 +176,9 @@ class MaxPlusEstimation(Estimation):
             self._express(reward, row)
         self.reason = "long-run averages, by independent runs of the max-plus recursion"
         self._runs = Runs(self._precedence, rewards, self.options.seed, self.control)
+        # Without randomness, the recursion pays only if it avoids writing out the replicas.
+        if not (self._runs.sampler.size or self.model.net.folding):
+            raise NoRecursionError("no delay is random")
 
     def _express(self, reward: Reward, row: Floats) -> None:
         """Fill a row of ``Runs.rewards``. Averages follow from Little's law."""
