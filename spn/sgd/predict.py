@@ -48,6 +48,7 @@ from spn.sgd.reading.read import Files
 from spn.sgd.replay import Replay, configure_traced, replay_job
 from spn.sgd.training import check_terms, scale_step, solve_failures, split_terms
 from spn.sgd.tuning import Tuning, compare_runs, find_logged_run, fit_runs, list_undetermined
+from spn.sgd.violations import check_plans
 from spn.simulation.options import require
 from spn.solvers import Simulation
 
@@ -321,9 +322,13 @@ def predict_plans(
     """
     tuning = basis.tuning
     inputs = tuning.inputs
+    deadlocked, violations = check_plans(inputs, plans)
+    plans = [plan for plan in plans if plan not in deadlocked]
+    if not plans:
+        raise next(row.error for row in deadlocked.values() if row.error)
     with budget.share(0.8):  # leaves time to report the points that finish
         table = simulated or evaluate(inputs, plans, context)
-    rows = _match_rows(plans, table)
+    rows = _match_rows(plans, table) | deadlocked
     results = {plan: row.result for plan, row in rows.items() if row.result}
     compared, misfit, warnings = compare_runs(
         inputs, basis.runs if table.complete else (), results, context
@@ -345,6 +350,7 @@ def predict_plans(
                 *tuning.warnings,
                 *warnings,
                 *caveats,
+                *violations,
                 *table.notes,
             ),
             seed=table.seed,
@@ -372,7 +378,7 @@ def _match_rows(plans: Sequence[Plan], table: ResultTable) -> dict[Plan, Row]:
         rows[next(plan for plan in remaining if (plan.mechanism, plan.workers) == key)] = row
     for plan, row in rows.items():
         if row.result and not row.result["steps"] > 0:
-            help = "look for a deadlock with spn states"
+            help = "look for a deadlock with spn prove"
             error = make_error(ModelError, "E0404", "the model completes no steps", help=help)
             rows[plan] = Row(row.coordinates, error=error)
     if not any(row.result for row in rows.values()):
@@ -427,10 +433,11 @@ def add_interval(basis: Basis, plan: Plan, result: Result, misfit: float) -> Res
         Estimate, kind="statistical", confidence=accuracy.CONFIDENCE, method="predict"
     )
     approximate = partial(Estimate, kind="approximate", method="predict")
+    efficiency = outcome.efficiency + plan.configure(inputs).saved_update / outcome.step_time
     measures = {
         "steps": estimate(value=simulated.value, interval=rates, unit="1/s"),
         "step_time": estimate(value=outcome.step_time, interval=(shortest, longest), unit="s"),
-        "efficiency": approximate(value=outcome.efficiency or math.nan),
+        "efficiency": approximate(value=efficiency or math.nan),
     }
     if result.measures.keys() & LINK_LOADS:
         measures["link_load"] = approximate(value=outcome.load)

@@ -148,7 +148,8 @@ def format_report(prediction: Prediction, command: str) -> str:
 
     text = (
         f"One lane for each of up to {SHOWN_RANKS} ranks. A gap means that the rank waits. Recorded "
-        "communication includes waiting for peers. The model puts slow workers last."
+        "communication includes waiting for peers. The model puts slow workers last, and counts "
+        "accumulated passes as part of the forward pass."
     )
     timelines = list(_timelines(prediction))
     return page(
