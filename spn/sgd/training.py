@@ -97,12 +97,14 @@ def check_terms(known: Mapping[str, float]) -> None:
 
 def solve_failures(terms: Mapping[str, float], workers: int) -> Result:
     """Solve checkpoint.spn, whose goodput and best interval do not depend on the step time."""
-    return _solve_checkpoints(workers=workers, **{n: terms[n] for n in FAILURE_TERMS if n in terms})
+    # The exact solver needs positive delays.
+    times = {name: max(terms[name], 1e-6) for name in FAILURE_TERMS if name in terms}
+    return _solve_checkpoints(workers=workers, **times)
 
 
 @lru_cache(maxsize=1024)
 def _solve_checkpoints(**params: float) -> Result:
-    return solve(load(find_mechanism("checkpoint").file, params=params))
+    return solve(load(find_mechanism("checkpoint").file, params=params), "mrp")
 
 
 def scale_step(terms: Mapping[str, float], workers: int, global_batch: float) -> dict[str, float]:

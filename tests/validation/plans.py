@@ -173,11 +173,13 @@ def choose_layout(runs):
     """Ask for one depth of pipeline at a time, since only measured layouts can be scored."""
     best = None
     shortest = math.inf
-    runs = sorted(runs, key=lambda r: r.compute * count_slots(r))
-    for group in group_by(runs, lambda r: (r.pp, r.zero)):
+    runs = sorted(runs, key=lambda r: r.compute * count_slots(r) + time_ring(r))
+    for layouts in group_by(runs, lambda r: (r.pp, r.zero)):
+        # On two nodes, a hierarchical reduction takes half the time of a ring.
+        group = [r for r in layouts if r.compute * count_slots(r) + time_ring(r) / 2 < shortest]
+        if not group:
+            continue
         first = group[0]
-        if first.compute * count_slots(first) >= shortest:
-            break
         columns = {
             "batch": [r.micro_batch for r in group],
             "tensor": [r.tp for r in group],
@@ -210,7 +212,7 @@ def choose_layout(runs):
     return best
 
 
-def score_sweep(runs, holds_out=True):
+def score_sweep(runs, holds_out=True, max_stages=math.inf):
     """Yield for each group the excess time of the chosen layout, and of the formula's choice."""
     scored = []
     for series in group_by(runs, lambda r: (r.model, r.micro_batch, r.tp)):
@@ -221,9 +223,10 @@ def score_sweep(runs, holds_out=True):
             scored += [Run(**vars(r), compute=compute) for r in others]
     for group in group_by(scored, lambda r: (r.model, r.gpus, r.global_batch)):
         if len(group) > 1:
-            formula = min(group, key=lambda r: r.compute * count_slots(r) + time_ring(r))
+            allowed = [r for r in group if r.pp <= max_stages]
+            formula = min(allowed, key=lambda r: r.compute * count_slots(r) + time_ring(r))
             fastest = min(r.seconds for r in group)
-            yield choose_layout(group).seconds / fastest - 1, formula.seconds / fastest - 1
+            yield choose_layout(allowed).seconds / fastest - 1, formula.seconds / fastest - 1
 
 
 def score_own_cluster():
@@ -245,6 +248,7 @@ def tabulate_choices():
         "vTrain, one node": score_sweep(read_vtrain("vtrain_3d_one_node.csv")),
         "vTrain, many nodes": score_sweep(read_vtrain("vtrain_3d_many_nodes.csv"), holds_out=False),
         "nanotron": score_sweep(read_nanotron()),
+        "nanotron, choosing no pipeline": score_sweep(read_nanotron(), max_stages=1),
         "our test cluster": score_own_cluster(),
     }
     rows = []
@@ -252,4 +256,5 @@ def tabulate_choices():
         ours, baseline = np.transpose(list(scores))
         cells = [text for x in (ours, baseline) for text in (sum(x <= 0.05), f"{x.max():+.0%}")]
         rows.append((title, len(ours), *cells))
+        print(rows[-1], ours.round(2), flush=True)
     return ("sweep", "groups", "within 5%", "worst", "baseline within 5%", "its worst"), rows
