@@ -71,6 +71,10 @@ class Point:
         Whether to check the model's properties.
     transform : callable, optional
         Applied to the model after loading.
+    variant : str
+        Tells points apart in a checkpoint that share their coordinates and thus their stream.
+    is_portable : bool
+        Whether a remote worker can load the model itself, which keeps its replicas folded.
     """
 
     coordinates: Coordinates
@@ -79,6 +83,8 @@ class Point:
     measures: Sequence[str] | None = None
     properties: bool = False
     transform: Callable[[Model], Model] | None = None
+    variant: str = ""
+    is_portable: bool = False
 
     def load(self) -> Model:
         """Build the model, restricted to the requested measures."""
@@ -326,7 +332,7 @@ class _Batch:
         self.journal = (
             Journal(context.checkpoint, context.seed or 0) if context.checkpoint else None
         )
-        self.keys = [_hash(context.seed, point.coordinates) for point in points]
+        self.keys = [_hash(context.seed, point.coordinates) + point.variant for point in points]
         self.outcomes: dict[int, _Outcome] = {}
         self.resumed = 0
         self.cutoff = time.monotonic() + budget.remaining() + GRACE_SECONDS
@@ -410,6 +416,8 @@ class _Batch:
 
 def _make_self_contained(task: _Task) -> _Task:
     """Load the model here, because a remote worker may not see the same files."""
+    if task.point.is_portable:
+        return task
     model = replace(task.point.load(), variant=None, reader=None, resample=None, overrides=())
     return replace(task, point=replace(task.point, model=model, params={}, transform=None))
 

@@ -106,33 +106,15 @@ class Configuration:
         """Return the experiment that computes the throughput."""
         params = self.params
         workers = params.pop("workers")  # The coordinate counts devices instead.
+        source = partial(_load_model, self.file)
+        if is_portable := _needs_no_files(self.file, params):
+            source = partial(_load_bundled, self.file.relative_to(folder("models")))
         return Point(
             {"mechanism": self.mechanism, "workers": self.workers},
-            partial(_load_model, self.file, workers=workers),
+            partial(source, workers=workers),
             params,
             transform=partial(keep_throughput, tensor=self.tensor),
-        )
-
-    def outline(self) -> Configuration:
-        """Return the mechanism with a net small enough to draw."""
-        small = {
-            "workers": min(2, self.workers),
-            "layers": 1,
-            "microbatches": 2,
-        }
-        values: dict[str, Setting] = {
-            n: self.values[n]
-            for n in ("compute", "update", "size", "bandwidth", "step", "apply")
-            if n in self.values
-        }
-        declared = find_mechanism(self.mechanism).parameters
-        values |= {name: value for name, value in small.items() if name in declared}
-        return replace(
-            self,
-            workers=small["workers"],
-            file=find_mechanism(self.mechanism).file,
-            values=values,
-            tables={},
+            is_portable=is_portable,
         )
 
     def export(self, path: str | os.PathLike[str]) -> list[Path]:
@@ -212,16 +194,23 @@ def _format_examples(phases: Phases) -> str:
     return _format_csv({f"part{k}_ms": [f"{x:.4f}" for x in column] for k, column in columns})
 
 
-def _load_model(file: Path, /, **params: Setting) -> Model:
-    """Build a model. A prediction needs the same one several times, so the last few are kept."""
-    # Text in quotes names a data file, which may change like a user's model.
-    is_plain = all(
+def _needs_no_files(file: Path, params: Mapping[str, Setting]) -> bool:
+    """Return whether a model depends only on the package. Text in quotes names a data file."""
+    return file.is_relative_to(folder("models")) and all(
         isinstance(x, Hashable)
         and not (isinstance(x, str) and '"' in x)
         and not isinstance(x, FileSetting)
         for x in params.values()
     )
-    if is_plain and file.is_relative_to(folder("models")):
+
+
+def _load_bundled(name: Path, /, **params: Setting) -> Model:
+    return _load_cached(folder("models") / name, **params)
+
+
+def _load_model(file: Path, /, **params: Setting) -> Model:
+    """Build a model. A prediction needs the same one several times, so the last few are kept."""
+    if _needs_no_files(file, params):
         return _load_cached(file, **params)
     return load(file, params=params)
 
@@ -329,6 +318,7 @@ def configure(
     """
     if "layers" in inputs.params and not (inputs.job and inputs.job.has_layers):
         inputs = replace(inputs, coarse=True)
+    inputs = inputs.specialise(mechanism, workers)
     job = inputs.job
     if job and is_traced_bucket(job, inputs.params):
         inputs = inputs.with_params({"bucket": job.settings["bucket"]})
@@ -515,6 +505,9 @@ def _choose_defaults(inputs: Inputs, mechanism: Mechanism) -> dict[str, Setting]
         defaults["sharing"] = "tcp"
     if inputs.job is None:
         defaults |= {"update": "0 s", "apply": "det(update)"}
+        can_overlap = mechanism.traits & {Trait.BUCKETS, Trait.SHARDED_PARAMETERS}
+        if can_overlap and mechanism.is_bundled and mechanism.name != "overlap":
+            defaults["layers"] = COARSE_LAYERS
     return values | {n: v for n, v in defaults.items() if n not in mechanism.own_declarations}
 
 
