@@ -1,1 +1,1 @@
-"""Proofs about parametric nets with the SMT solver Z3. Import this package only on demand."""
+"""Proofs about parametric nets with the SMT solver Z3. Import `prover` only on demand."""

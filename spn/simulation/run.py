@@ -18,6 +18,7 @@ from spn.core.measure import Delay, Quantile, Reward, Sojourn, atoms
 from spn.core.model import Model, check_overrides, get_folded, shadowing_notes, validate_model
 from spn.core.provenance import digest, provenance
 from spn.core.result import Result, with_missing
+from spn.proofs.constant_measures import reduce_to_tokens, substitute_constant_averages
 from spn.simulation.checkpoint import Identity, identity, open_checkpoint, read_seed
 from spn.simulation.control import Control, Progress, SimulationStoppedError, available_cores
 from spn.simulation.engines.protocol import StopReason
@@ -54,11 +55,10 @@ from spn.simulation.options import (
 )
 from spn.simulation.rounding import add_rounding_error
 from spn.simulation.streams import EngineChoice, Simulator, fresh_seed
-from spn.structural.constant_measures import substitute_constant_averages
 from spn.structural.cyclic_counters import wrap_cyclic_counters
 from spn.structural.lint import lint_built_model
 from spn.structural.symmetry.counts import NotFoldableError
-from spn.structural.symmetry.tokens import average_over_replicas, is_marked_graph, reduce_replicas
+from spn.structural.symmetry.tokens import average_over_replicas, is_marked_graph
 from spn.structural.token_delay import expand_mean_delays, is_mean
 
 
@@ -254,8 +254,8 @@ def _estimate_folded(
 
 def _prepare(model: Model, options: SimulationOptions) -> Model:
     """Return an equivalent model for the estimators, or raise AnalysisError."""
-    if options.horizon is None and (folded := get_folded(model)):
-        model = reduce_replicas(folded) or model
+    if options.horizon is None:
+        model = reduce_to_tokens(model) or model
     model = substitute_constant_averages(expand_mean_delays(model))
     unsupported = list(check_measures_supported(model))
     if unsupported:

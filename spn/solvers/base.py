@@ -22,10 +22,10 @@ from spn.core.measure import reject_passage_rewards
 from spn.core.model import Model
 from spn.core.provenance import provenance
 from spn.core.result import Result
+from spn.proofs.constant_measures import substitute_constant_averages
 from spn.solvers.joint import check_independence
 from spn.statespace.properties import qualify_growth
 from spn.statespace.space import Limits
-from spn.structural.constant_measures import substitute_constant_averages
 from spn.structural.token_delay import expand_mean_delays
 
 

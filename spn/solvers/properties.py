@@ -30,7 +30,6 @@ from spn.core.distributions.triangular import Triangular
 from spn.core.errors import AnalysisError
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import constant, exact, has_power
-from spn.core.expr.symbols import UnsupportedError
 from spn.core.model import Model, Property
 from spn.core.net import semantics
 from spn.core.net.joint import correlated_rows
@@ -48,6 +47,7 @@ from spn.core.net.model import (
 )
 from spn.core.provenance import provenance
 from spn.core.result import PropertyResult, Result
+from spn.proofs.replicas import prove_folded
 from spn.solvers.deterministic.steps import SETTLING, TANGIBLE, State, Steps
 from spn.solvers.deterministic.unboundedness import repeatable_from
 from spn.statespace.extremes import avoid_tiny_draws, favour_extremes, favour_windows
@@ -57,7 +57,6 @@ from spn.statespace.properties import SAFETY, GraphChecker, Monitor, Verdict, de
 from spn.statespace.space import TINY_SPEED, Graph, Ints, Limits
 from spn.statespace.unboundedness import path_to, sequence
 from spn.statespace.witness import FULL_SUPPORT
-from spn.structural.symmetry.tokens import is_large
 from spn.structural.token_identity import find_distinct_tokens
 
 DEFAULT_SECONDS = 30.0  # for all properties of a model, unless a time limit is set
@@ -481,32 +480,23 @@ def _simulate_run(
 def property_results(model: Model, limits: Limits) -> dict[str, PropertyResult]:
     """Return the result for each property, by name."""
     verdicts: dict[str, Verdict] = {}
-    if model.properties and model.net.folded and is_large(model.net):
+    if model.properties and model.net.folded:
         if sum(count_nodes(model.net)) > MAX_UNFOLDED:
             reason = "there are too many replicas to check; try fewer"
             verdicts = {p.name: Verdict(holds=None, reason=reason) for p in model.properties}
         with (
-            suppress(budget.TimeLimitError, UnsupportedError),
+            suppress(budget.TimeLimitError),
             budget.limit(DEFAULT_SECONDS),
             budget.share(0.5),
         ):
-            verdicts.update(_prove_without_unfolding(model))
+            for p in prove_folded(model, model.properties):
+                reason = "by the structure; `spn prove` lists the invariants"
+                verdicts[p.name] = Verdict(holds=True, reason=reason, untimed=True)
     if rest := [p for p in model.properties if p.name not in verdicts]:
         verdicts |= zip(
             (p.name for p in rest), check_properties(model.net, rest, limits), strict=True
         )
     return {p.name: _property_result(model, p, verdicts[p.name]) for p in model.properties}
-
-
-def _prove_without_unfolding(model: Model) -> Iterator[tuple[str, Verdict]]:
-    from spn.proofs.prover import create_provers
-
-    (prover,) = create_provers(model)
-    for p in model.properties:
-        with suppress(UnsupportedError):
-            if prover.prove_property(p) is not None:
-                reason = "by the structure; `spn prove` lists the invariants"
-                yield p.name, Verdict(holds=True, reason=reason, untimed=True)
 
 
 def _property_result(model: Model, p: Property, v: Verdict) -> PropertyResult:

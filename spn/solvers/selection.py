@@ -24,6 +24,7 @@ from spn.core.model import Model, check_overrides, get_folded, validate_model
 from spn.core.net.model import ArcKind, Net, count_nodes, timed_transitions
 from spn.core.provenance import digest
 from spn.core.result import Result, with_missing
+from spn.proofs.constant_measures import reduce_to_tokens, substitute_constant_averages
 from spn.solvers import components, counters, joint, simulation, truncation
 from spn.solvers.base import Solver, check_choice
 from spn.solvers.ctmc import solver as ctmc
@@ -43,9 +44,7 @@ from spn.solvers.state_classes.solver import StateClassSolver
 from spn.solvers.state_limit import state_limit
 from spn.statespace.bounded_search import max_concurrent_clocks
 from spn.structural.bounds import bounds
-from spn.structural.constant_measures import substitute_constant_averages
 from spn.structural.lint import lint_built_model
-from spn.structural.symmetry.tokens import reduce_replicas
 from spn.structural.token_delay import expand_mean_delays
 
 # State limit for properties and verification. Measures use `state_limit`.
@@ -181,8 +180,7 @@ def solve_measures(model: Model, method: str | Solver, options: Mapping[str, Any
 
 def without_replicas(model: Model) -> Model:
     """Return the model with tokens for its replicas if that is exact, and otherwise itself."""
-    folded = get_folded(model)
-    reduced = folded and reduce_replicas(folded)
+    reduced = reduce_to_tokens(model)
     return substitute_constant_averages(reduced) if reduced else model
 
 

@@ -189,3 +189,9 @@ def test_a_prediction_reports_a_deadlock():
     }
     with pytest.raises(spn.SpnError, match="no_deadlock of ad-psgd fails"):
         spn.predict(mechanism="ad-psgd", workers=[2], params=params, seed=1, n_jobs=1)
+
+
+def test_solving_proves_that_cancelled_gradients_are_never_stale():
+    result = spn.solve(spn.load("sgd/backup_workers.spn", workers=32), seed=1)
+    assert result.properties["fresh"].holds
+    assert result["staleness"] == result.measures["staleness"].error == 0

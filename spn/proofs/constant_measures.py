@@ -6,23 +6,52 @@ averages over firings at all.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import replace
 from fractions import Fraction
+from functools import partial
 
 from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import Binary, BinaryOp, Node, Number, as_node
 from spn.core.measure import Average, Throughput
-from spn.core.model import Model
+from spn.core.model import Model, Property, get_folded
 from spn.core.net.enabling import whenever_enabled
+from spn.proofs.replicas import prove_folded
 from spn.structural.exclusion import always
 from spn.structural.incidence import incidence
 from spn.structural.marked_graph import list_empty_places
 from spn.structural.proof import is_conserved, prove
+from spn.structural.symmetry.tokens import reduce_replicas
 
 
 def substitute_constant_averages(model: Model) -> Model:
     """Replace ``E(x | t)`` if x is conserved, or known from circuits or from ``always x == 0 | t``."""
+    return _substitute_averages(model, partial(_constant_value, model))
 
+
+def reduce_to_tokens(model: Model) -> Model | None:
+    """Return the model with tokens for its replicas, or None if that is not exact.
+
+    The reduction drops the properties, so the averages that they determine are replaced first.
+    """
+    folded = get_folded(model)
+    if folded is None:
+        return None
+
+    def find_value(expression: Node, transition: str) -> Fraction | None:
+        declared = _find_zero_claims(folded, expression, transition)
+        return Fraction(0) if declared and list(prove_folded(model, declared)) else None
+
+    return reduce_replicas(_substitute_averages(folded, find_value))
+
+
+def _find_zero_claims(model: Model, expression: Node, transition: str) -> list[Property]:
+    """Return the properties that read ``always expression == 0 | transition``."""
+    claim = whenever_enabled(Binary(BinaryOp.EQ, expression, as_node(0)), transition, model.net)
+    return [p for p in model.properties if p.claim == "always" and p.conditions == (claim,)]
+
+
+def _substitute_averages(model: Model, find_value: Callable[[Node, str], Fraction | None]) -> Model:
     def substitute(node: Node) -> Node:
         if isinstance(node, Binary):
             left = substitute(node.left)
@@ -30,7 +59,7 @@ def substitute_constant_averages(model: Model) -> Model:
             if left is not node.left or right is not node.right:
                 return replace(node, left=left, right=right)
         elif isinstance(node, Average) and node.given:
-            value = _constant_value(model, node.value, node.given)
+            value = find_value(node.value, node.given)
             if value is not None:
                 # The average remains undefined if the transition never fires.
                 return Number(value) + as_node(0) / Throughput(node.given, span=node.span)
@@ -47,10 +76,10 @@ def _constant_value(model: Model, expression: Node, transition: str) -> Fraction
         return None
     if form[0].keys() <= list_empty_places(net, transition):
         return form[1]
-    claim = whenever_enabled(Binary(BinaryOp.EQ, expression, as_node(0)), transition, net)
-    declared = any(p.conditions == (claim,) for p in model.properties)
-    if declared and (prove(net, claim) or always(net, claim)):
-        return Fraction(0)
+    for p in _find_zero_claims(model, expression, transition):
+        (claim,) = p.conditions
+        if list(prove_folded(model, [p])) or prove(net, claim) or always(net, claim):
+            return Fraction(0)
     if is_conserved(incidence(net), form[0]):
         return form[1] + sum(form[0].get(p.name, 0) * p.initial for p in net.places)
     return None
