@@ -266,6 +266,8 @@ class SymbolicEvaluator(Lowering):
             return found[0]
         if not 0 < len(found) <= MAX_CASES or not self._may_split:
             raise UnsupportedError(f"the structure of the net changes with {text}")
+        if isinstance(value, Conditional) and len(self.list_values(value.test, 2)) == 2:
+            raise _SplitError([value.test, ~value.test])
         if isinstance(value, Binary) and value.op in COMPARISONS | LOGICAL:
             raise _SplitError([value, ~value])
         raise _SplitError([equal(value, x) for x in sorted(found)])
@@ -320,7 +322,11 @@ class SymbolicEvaluator(Lowering):
         match op, *operands:
             case (BinaryOp.MUL, int(0), _) | (BinaryOp.MUL, _, int(0)):
                 return 0
-            case (BinaryOp.MUL | BinaryOp.DIV, x, int(1)) | (BinaryOp.MUL, int(1), x):
+            case (BinaryOp.MUL | BinaryOp.DIV, x, int(1)) | (
+                BinaryOp.MUL | BinaryOp.AND,
+                int(1),
+                x,
+            ):
                 return x
             case (BinaryOp.DIV | BinaryOp.MOD, Symbol(first), Symbol(second)) if first == second:
                 return 1 if op is BinaryOp.DIV else 0

@@ -50,7 +50,7 @@ from spn.core.provenance import provenance
 from spn.core.result import PropertyResult, Result
 from spn.solvers.deterministic.steps import SETTLING, TANGIBLE, State, Steps
 from spn.solvers.deterministic.unboundedness import repeatable_from
-from spn.statespace.extremes import avoid_tiny_draws, favour_extremes, favour_windows
+from spn.statespace.extremes import avoid_tiny_draws, change_spread, favour_extremes, favour_windows
 from spn.statespace.fairness import preserves_liveness
 from spn.statespace.packing import pack_markings
 from spn.statespace.properties import SAFETY, GraphChecker, Monitor, Verdict, decide
@@ -66,6 +66,7 @@ SCHEDULE_WORK = 200_000  # timed states times (transitions + clocks)
 SHORT_RUNS_WORK = 500_000  # firings times transitions
 SHORTEST_RUN = 10  # firings per transition
 FIRST_RUNS = 100  # short runs before the long one
+SPREADS = (2.0, 1e-4)  # of lognormal delays that replace shared draws in the first runs
 CORNERS = 32  # runs in which every delay stays at one end of its range
 DEADLINES = 4  # further such runs, in which the longest delays expire early and all others late
 LONG_RUN_WORK = 200_000_000  # firings times (places + transitions)
@@ -87,11 +88,11 @@ Segment = tuple[Ints, Ints, bool]
 
 
 def check_properties(
-    net: Net, properties: Sequence[Property], limits: Limits
+    net: Net, properties: Sequence[Property], limits: Limits, *, try_structure: bool = True
 ) -> tuple[Verdict, ...]:
     """Return the verdict on every property. Those that run out of time are undecided."""
     with budget.limit(DEFAULT_SECONDS if math.isinf(budget.remaining()) else None):
-        verdicts = decide(net, properties, limits, _TIMED_CHECKS)
+        verdicts = decide(net, properties, limits, _TIMED_CHECKS, try_structure=try_structure)
     underflow = Verdict(holds=None, reason="a speed becomes too small to represent")
     return tuple(underflow if _rests_on_underflow(net, v) else v for v in verdicts)
 
@@ -336,6 +337,8 @@ def _plan_runs(net: Net, limits: Limits) -> list[tuple[Callable[[], Net], int]]:
     # Short runs come first because their counterexamples are easier to read.
     plan = [(unchanged if seed % 2 else extremes, short) for seed in range(runs)]
     plan[FIRST_RUNS:FIRST_RUNS] = [*((x, medium) for x in corners), (unchanged, long)]
+    if correlated_rows(net):
+        plan[:0] = [(cache(partial(change_spread, net, sigma)), short) for sigma in SPREADS] * 4
     return [*plan, *[(windows, short)] * (runs // 2), *((x, medium) for x in single_windows)]
 
 

@@ -16,18 +16,21 @@ from spn.core.expr.nodes import Node
 from spn.core.expr.symbols import UnsupportedError, format_formula
 from spn.core.formatting import join_names
 from spn.core.model import Model, Property, validate_model
+from spn.core.net.model import count_nodes
 from spn.core.table import Column, Table
 from spn.lang.symbolic import SymbolicEvaluator
 from spn.proofs.prover import Prover, create_provers, find_property
 from spn.proofs.smt import create_solver, iterate_sizes, list_values
-from spn.solvers.properties import property_results
+from spn.solvers.properties import check_properties
 from spn.statespace.narration import narrate
-from spn.statespace.properties import SAFETY
+from spn.statespace.properties import SAFETY, decide_by_structure
 from spn.statespace.space import Limits
+from spn.structural.marked_graph import precedence_graph
 
 DEFAULT_SECONDS = 60.0
 SIZES = 6  # per parameter, that are checked one by one if there is no proof
 LIMITS = Limits(states=200_000)
+MAX_NODES = 50_000  # of a net that is written out to search for a counterexample
 MAX_SHOWN = 8  # invariants of a proof, unless all are asked for
 NO_DEADLOCK = Property(name="no_deadlock", claim="deadlock_free")
 _NO_TIME = "the time limit was reached"
@@ -251,7 +254,9 @@ class ProofSearch:
         except budget.TimeLimitError:
             obstacle = _NO_TIME
         with budget.share(0.7):
-            outcome = self._check_sizes(p, obstacle) if self.names else _check_one(self.model, p)
+            outcome = (
+                self._check_sizes(p, obstacle) if self.names else self._check_one(self.model, p)
+            )
         if outcome.holds is None:
             with suppress(UnsupportedError, budget.TimeLimitError), budget.share(1):
                 return self.find_proof(p) or outcome
@@ -295,7 +300,7 @@ class ProofSearch:
                 proof = Proof(holds=None)
                 with suppress(budget.TimeLimitError, ModelError, SemanticsError), budget.share(0.5):
                     variant = self.model.with_params(**size)
-                    proof = _check_one(variant, find_property(variant.properties, p))
+                    proof = self._check_one(variant, find_property(variant.properties, p))
                 if proof.holds is False:
                     return replace(proof, size=size, checked=tuple(checked))
                 (checked if proof else unsettled).append(size)
@@ -308,12 +313,19 @@ class ProofSearch:
             reason += f"; it may fail for {format_sizes(unsettled[:1])}"
         return Proof(holds=None, reason=reason, checked=tuple(checked))
 
-
-def _check_one(model: Model, p: Property) -> Proof:
-    """Decide a property for the model's own parameter values."""
-    result = property_results(replace(model, properties=(p,)), LIMITS)[p.name]
-    if result.holds is not False or result.marking is None:
-        return Proof(holds=result.holds, reason=result.reason)
-    story = narrate(model.net, p, result.firings, result.marking)
-    reason = "fails in this run" if p.claim in SAFETY else result.reason
-    return Proof(holds=False, reason=reason, firings=result.firings, story=tuple(story))
+    def _check_one(self, model: Model, p: Property) -> Proof:
+        """Decide a property for the model's own parameter values."""
+        if sum(count_nodes(model.net)) > MAX_NODES:
+            return Proof(holds=None, reason="the net is too large to search; try a smaller size")
+        if self.provers and not precedence_graph(model.net):  # Invariants have already failed.
+            with budget.share(0.75):
+                (verdict,) = check_properties(model.net, [p], LIMITS, try_structure=False)
+            if verdict.holds is None:
+                verdict = decide_by_structure(model.net, p) or verdict
+        else:
+            (verdict,) = check_properties(model.net, [p], LIMITS)
+        if verdict.holds is not False or verdict.marking is None:
+            return Proof(holds=verdict.holds, reason=verdict.reason)
+        story = narrate(model.net, p, verdict.firings, verdict.marking)
+        reason = "fails in this run" if p.claim in SAFETY else verdict.reason
+        return Proof(holds=False, reason=reason, firings=verdict.firings, story=tuple(story))

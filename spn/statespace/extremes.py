@@ -12,11 +12,19 @@ import numpy as np
 
 from spn.core.compiled.clocks import clockwork
 from spn.core.distributions.base import Distribution
-from spn.core.distributions.families import Deterministic, Mixture, Scaled, Shifted, Uniform
-from spn.core.distributions.joint import Column
+from spn.core.distributions.families import (
+    Deterministic,
+    Lognormal,
+    Mixture,
+    Scaled,
+    Shifted,
+    Uniform,
+)
+from spn.core.distributions.joint import Column, SharedDraw
 from spn.core.distributions.leaves import Leaf, leaves
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import conditional, constant, exact
+from spn.core.net.joint import column_uses
 from spn.core.net.model import Net, Timed, timed_transitions
 from spn.statespace.witness import BOUNDED, FULL_SUPPORT, list_ranges
 
@@ -103,6 +111,29 @@ def favour_extremes(net: Net, corner: int, deadlines: int | None = None) -> Net:
             parts = [parts[-is_longest]] if corner else [t.distribution, *parts]
             t = replace(t, distribution=Mixture(parts=tuple((1 / len(parts), d) for d in parts)))
         transitions.append(t)
+    return replace(net, transitions=tuple(transitions))
+
+
+def change_spread(net: Net, sigma: float) -> Net:
+    """Return a net with the same feasible runs, in which unrestricted delays are lognormal.
+
+    With a large `sigma`, replicas soon drift apart, and with a small one they stay in step. Unlike
+    the other variants, this one also changes shared draws.
+    """
+
+    def change(d: Distribution) -> Distribution:
+        if isinstance(d, Scaled | Shifted):
+            return replace(d, distribution=change(d.distribution))
+        if isinstance(d, SharedDraw):
+            return d if d.row in mixed else replace(d, marginal=change(d.marginal))
+        return Lognormal(mu=math.log(d.mean()), sigma=sigma) if d.family in FULL_SUPPORT else d
+
+    # All uses of a draw must change together, and those within mixtures are not reached.
+    mixed = {c.row for t, c in column_uses(net) if len(leaves(t.distribution)) > 1}
+    transitions = (
+        replace(t, distribution=change(t.distribution)) if isinstance(t, Timed) else t
+        for t in net.transitions
+    )
     return replace(net, transitions=tuple(transitions))
 
 

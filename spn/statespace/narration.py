@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from itertools import groupby
 
 from spn.core.expr.nodes import Binary, BinaryOp, Node, places_of
@@ -16,9 +16,9 @@ MAX_LINES = 12  # of each part
 MAX_NAMES = 8  # in a line
 
 
-def narrate(net: Net, p: Property, firings: Sequence[str], tokens: Mapping[str, int]) -> list[str]:
+def narrate(net: Net, p: Property, firings: Sequence[str], marking: Marking) -> list[str]:
     """Describe a run that violates a property, and the marking in which it ends."""
-    marking = tuple(tokens.get(place.name, 0) for place in net.places)
+    tokens = {place.name: n for place, n in zip(net.places, marking, strict=True) if n}
     lines = _abridge(list(_describe_run(net, firings)), MAX_LINES)
     when = "Now" if firings else "Initially"
     if semantics.is_dead(semantics.rules(net), marking) and not p.conditions:

@@ -102,6 +102,8 @@ def decide(
     properties: Sequence[Property],
     limits: Limits,
     timed_checks: Sequence[TimedCheck] = (),
+    *,
+    try_structure: bool = True,
 ) -> tuple[Verdict, ...]:
     """Return the verdict on every property, in order.
 
@@ -116,7 +118,7 @@ def decide(
     def undecided() -> dict[int, Property]:
         return {i: p for i, p in enumerate(properties) if verdicts[i].holds is None}
 
-    for i, p in enumerate(properties):
+    for i, p in enumerate(properties if try_structure else ()):
         with suppress(budget.TimeLimitError), budget.share(0.5):
             budget.check()
             if (proof := decide_by_structure(net, p)) is not None:

@@ -115,10 +115,10 @@ def test_stopping_one_more_of_four_workers_ends_training(name, survived):
     ],
 )
 def test_a_mistake_is_refuted(name, old, new, claim, workers):
-    model = mutate(name, old, new, **({"spread": 1, "bound": 1} if name == "ssp" else {}))
+    model = mutate(name, old, new)
     model = replace(model, properties=tuple(p for p in model.properties if p.name == claim))
     proof = spn.prove(model, "workers")[claim]
-    assert proof.holds is False and proof.size == {"workers": workers}
+    assert proof.holds is False and proof.size == {"workers": workers} and len(proof.firings) < 300
 
 
 @pytest.mark.parametrize("name", slow(sorted({*NAMES} - {"checkpoint", "quorum"})))
@@ -135,6 +135,10 @@ def test_a_counterexample_says_who_waits_for_whom():
     proof = spn.prove(model, "workers")["no_deadlock"]
     assert proof.size == {"workers": 2} and len(proof.story) < 10
     assert "  worker[2].start waits for credit[2], which nothing refills" in proof.story
+
+
+def test_a_deadlock_that_needs_four_workers_in_step():
+    assert spn.prove(spn.load("sgd/ad_psgd.spn", bipartite=False))["no_deadlock"].holds is False
 
 
 def test_a_schedule_that_deadlocks():

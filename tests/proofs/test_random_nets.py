@@ -81,4 +81,3 @@ def test_verdicts_agree_with_exploration(seeds):
             elif proof.holds is False:
                 assert not explore(model.with_params(**proof.size))[name], text
     assert min(outcomes["proved"], outcomes["refuted"]) > 2 * outcomes["undecided"], outcomes
-    print(outcomes)
