@@ -9,12 +9,15 @@ from dataclasses import replace
 import numpy as np
 
 from spn.core.distributions.base import Floats
+from spn.sgd.caveat import Caveat
 from spn.sgd.layout import Layout
 from spn.sgd.profile import DEFAULT_BUCKET, Profile, count_reduced_bytes, reduces_every_pass
 from spn.sgd.reading.groups import Groups, ask_for_layout
 from spn.sgd.schedule import Schedule, estimate_costs, find_schedule, is_gradient
 from spn.sgd.timeline import NS
 from spn.traces.records import Collective
+
+UNKNOWN_WORLD = "the trace has collectives, but does not record how many devices took part"
 
 
 def detect_collectives(job: Profile, groups: Groups, given_size: float | None) -> Profile:
@@ -69,6 +72,18 @@ def detect_collectives(job: Profile, groups: Groups, given_size: float | None) -
 
 def _check_schedule(job: Profile, schedule: Schedule, mechanism: str) -> Iterator[str]:
     passes = job.settings["accumulation"]
+    if job.workers > 1 and not schedule.is_gradient.any():
+        yield Caveat(
+            "the trace shows no exchange of gradients, so its mechanism is unknown: record whole "
+            "training steps, or add an exchange with --mechanism and -p size=BYTES",
+            "W0801",
+            1.0,
+        )
+    if "all_to_all" in schedule.patterns and job.layout.expert == 1 and job.workers > 2:
+        yield (
+            "the trace does not record the group of its all-to-alls, so they are taken to span all "
+            "workers: if experts are divided among fewer, give --layout expert=N"
+        )
     if mechanism == "all-reduce" and passes > 1 and reduces_every_pass(schedule):
         yield (
             f"gradients are reduced in every pass; -p accumulation={passes} "
@@ -90,8 +105,7 @@ def _find_layout(job: Profile, groups: Groups) -> Layout:
     has_kernels = any("Kernel" in t.name or "CollectiveReduce" in t.name for t in step.transfers)
     seconds = np.median([sum(t.end - t.start for t in s.transfers) for s in job.steps])
     if groups.world is None and (has_kernels or seconds > job.step_time / 10):
-        problem = "the trace has collectives, but does not record how many devices took part"
-        raise ask_for_layout(problem, "data=8")
+        raise ask_for_layout(UNKNOWN_WORLD, "data=8")
     # Hybrid sharding reduces within a group, and then each part across the groups.
     layout = groups.complete()
     reductions = [t for t in step.transfers if is_gradient(t, step)]
