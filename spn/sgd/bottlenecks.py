@@ -48,7 +48,7 @@ def describe_bound(model: Model, solved: Estimate) -> dict[str, str]:
         "cycle": f"{1000 * workers / limits[CYCLE]:.5g} ms" if CYCLE in limits else "-",
         "bound": f"{min(limits.values()):.4g}",
         "solved": " ".join(solved.cells()).strip(),
-        "bottleneck changes": _describe_change(model),
+        "bottleneck changes": _describe_change(model) if CYCLE in limits else "not examined",
     }
 
 

@@ -24,7 +24,6 @@ from spn.core.distributions.joint import Column, SharedDraw
 from spn.core.distributions.leaves import Leaf, leaves
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import conditional, constant, exact
-from spn.core.net.joint import column_uses
 from spn.core.net.model import Net, Timed, timed_transitions
 from spn.statespace.witness import BOUNDED, FULL_SUPPORT, list_ranges
 
@@ -124,12 +123,12 @@ def change_spread(net: Net, sigma: float) -> Net:
     def change(d: Distribution) -> Distribution:
         if isinstance(d, Scaled | Shifted):
             return replace(d, distribution=change(d.distribution))
+        if isinstance(d, Mixture):
+            return Mixture(parts=tuple((weight, change(part)) for weight, part in d.parts))
         if isinstance(d, SharedDraw):
-            return d if d.row in mixed else replace(d, marginal=change(d.marginal))
+            return replace(d, marginal=change(d.marginal))
         return Lognormal(mu=math.log(d.mean()), sigma=sigma) if d.family in FULL_SUPPORT else d
 
-    # All uses of a draw must change together, and those within mixtures are not reached.
-    mixed = {c.row for t, c in column_uses(net) if len(leaves(t.distribution)) > 1}
     transitions = (
         replace(t, distribution=change(t.distribution)) if isinstance(t, Timed) else t
         for t in net.transitions
