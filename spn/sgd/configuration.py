@@ -19,6 +19,7 @@ from spn.core.errors import ModelError, make_error
 from spn.core.expr.nodes import exact
 from spn.core.files import write
 from spn.core.formatting import quantity
+from spn.core.measure import Measure
 from spn.core.model import FileSetting, Model, declare_sample_size
 from spn.core.net.model import timed_transitions
 from spn.core.resources import folder
@@ -293,10 +294,19 @@ def keep_throughput(model: Model, tensor: int = 1) -> Model:
         )
         raise make_error(ModelError, "E0201", f"{model.name} has no measure steps", help=help)
     if tensor > 1:
-        measures = tuple(
-            replace(m, body=tensor * m.body) if m.name == "steps" else m for m in measures
-        )
+        measures = tuple(_scale_measure(m, tensor) if m.name == "steps" else m for m in measures)
     return replace(model, measures=measures)
+
+
+def _scale_measure(measure: Measure, factor: int) -> Measure:
+    """Multiply a measure without writing out the replicas of its net."""
+
+    def scale(original: Measure) -> Measure:
+        return replace(original, body=factor * original.body)
+
+    if measure.folded is None:
+        return scale(measure)
+    return scale(measure.folded).defer_unfolding(partial(scale, measure), "body")
 
 
 def _format_csv(table: Table) -> str:

@@ -174,7 +174,9 @@ def _timelines(prediction: Prediction) -> Iterator[Chart]:
     if job and prediction.replayed:
         horizon = min(steps, len(job.runs[0])) * job.step_time
         simulated = _simulate_lanes(prediction.replayed, horizon, seed)
-        measured = _measure_lanes(job, steps, {activity for _, activity in simulated})
+        # The passes of a pipeline alternate, so its recorded steps have no single forward phase.
+        phases = {activity for _, activity in simulated if job.layout.pipeline == 1}
+        measured = _measure_lanes(job, steps, phases)
         yield _span_chart("Measured", measured, horizon, "rank")
         yield _span_chart("Simulated", simulated, horizon)
     focus = prediction.focus

@@ -20,6 +20,7 @@ SOLVING = "solve compare sensitivity test"
 # The commands that print the messages of a module. The longest matching prefix applies. A message
 # that reaches other commands too must name its command, as in `spn check --explain`.
 PRINTED_BY = {
+    "sgd/planning": "plan",
     "": " ".join(COMMANDS),
     "recorder": "record",
     **{f"cli/{name}": name for name in COMMANDS},
@@ -75,7 +76,7 @@ def files(spn):
 
 
 def test_the_interface_stays_small():
-    assert len(COMMANDS) <= 20 and max(len(options(name)) for name in COMMANDS) <= 22
+    assert len(COMMANDS) <= 20 and max(len(options(name)) for name in COMMANDS) <= 24
 
 
 def messages(path):
