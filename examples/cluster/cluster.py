@@ -25,7 +25,7 @@ from pathlib import Path
 import numpy as np
 
 BOUNDS = {"async-ps": math.inf, "ssp": 1, "sync-ps": 0}
-PROFILED_STEPS = 20
+PROFILED_STEPS = 40
 WARM_UP = 5.0  # seconds
 PATIENCE = 60.0  # seconds without a step
 

@@ -177,7 +177,7 @@ def _describe_difference(a: str, b: str, pairs: Pairs, table: ResultTable) -> st
     if not gaps[where]:
         first, second = _simulate_paired(last, table) or (first, second)
     gap = linear_combination([(1, second), (-1, first)], table.measure)
-    text = f"Without a theorem: ({b}) minus ({a}) is {gap}"
+    text = f"{b} differs from {a} by {gap}"
     if "pseudo_values" in first.details:
         text += " in paired runs"
     if where:

@@ -93,10 +93,14 @@ def measure(trees, folder, fresh):
 def list_predictions():
     """Yield a label and the arguments of ``spn predict``."""
     plot = Path(tempfile.gettempdir(), "spn_benchmark.svg")
-    readme = "--mechanism all-reduce,local-sgd --workers 1,2,3,4,6,8 --bandwidth 100Mbit/s"
+    collectives = "--mechanism all-reduce,local-sgd --workers 1,2,3,4,6,8 --bandwidth 100Mbit/s"
+    servers = "--mechanism all-reduce,async-ps --workers 2,4,6,8 --bandwidth 50Mbit/s"
+    trace = ROOT / "examples/worker_trace.json.gz"
+    runs = ROOT / "examples/worker_runs.csv"
+    yield "the README's", [trace, *servers.split(), "--measured", runs, "-o", plot]
     yield (
-        "the README's",
-        [EXAMPLE, *readme.split(), "--measured=examples/measured.csv", "-o", plot],
+        "all-reduce and local SGD, 1 to 8 workers",
+        [EXAMPLE, *collectives.split(), "--measured=examples/measured.csv", "-o", plot],
     )
     for name in FAMILIES:
         yield name, [EXAMPLE, f"--mechanism={name}", "--workers=2,4,8", "--bandwidth=1Gbit/s"]

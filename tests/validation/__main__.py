@@ -46,6 +46,7 @@ def accuracy():
             (
                 name,
                 *errors,
+                mean_error(s.baseline),
                 f"{covered} of {len(s)}",
                 f"{width:.0%}",
                 f"{correct} of {pairs}" if pairs else "",
@@ -56,6 +57,7 @@ def accuracy():
         "mean error",
         "worst",
         "coarse model",
+        "formula",
         "in the interval",
         "median half-width",
         "pairs ranked correctly",

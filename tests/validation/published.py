@@ -74,7 +74,7 @@ def like(row: Row, columns: str = "", **values) -> Row | None:
 
 def bubble_formula(p):
     bubble = (p.workers - 1) / getattr(p, "chunks", 1)
-    bubble *= 1 - 2 * getattr(p, "deferred", 0) * p.duration[1] / sum(p.duration)
+    bubble *= 1 - 2 * getattr(p, "deferred", 0) * p.backward_time[0] / (p.forward_time[0] + p.backward_time[0])
     return p.compute / p.workers * (1 + bubble / p.microbatches)
 
 
@@ -110,8 +110,9 @@ def pipeline_params(r, factor):
         "workers": r.stages,
         "microbatches": r.microbatches,
         "compute": factor * (forward + backward) * r.stages * r.microbatches,
-        "operations": 2,
-        "duration": (forward, backward),
+        "layers": 1,
+        "forward_time": (forward,),
+        "backward_time": (backward,),
         "activation": 0,
         "delay": profile.comm_ms / 1e3,
         "blocking": r.schedule != "ZB-1p",

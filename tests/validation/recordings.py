@@ -40,6 +40,7 @@ class Series:
         options = {"workers": list(measured), "seed": 1, "explain": False} | self.options | changes
         options["params"] = self.options.get("params", {}) | changes.get("params", {})
         prediction = spn.predict(self.files(), **options)
+        values = {a.name: a.value for a in prediction.assumptions}
         records = [
             (
                 n := r["workers"],
@@ -48,11 +49,30 @@ class Series:
                 r["low"],
                 r["high"],
                 r["value"] / measured[n] - 1,
+                n / apply_formula(r["mechanism"], n, values) / measured[n] - 1,
             )
             for r in prediction.to_dict()["rows"]
         ]
         assert len(records) == len(options["workers"]), prediction
-        return np.rec.fromrecords(records, names="workers,measured,value,low,high,error")
+        return np.rec.fromrecords(records, names="workers,measured,value,low,high,error,baseline")
+
+
+def apply_formula(mechanism, workers, values):
+    """Return the step time with mean times and no overlap, or NaN if an input is unknown."""
+    local = values["compute"] * values.get("accumulation", 1) + values.get("update", 0)
+    size = values.get("size", np.nan) * values.get("compression", 1)
+    transfer = size / values.get("bandwidth", np.nan)
+    ring = 2 * (1 - 1 / workers) * transfer
+    match mechanism:
+        case "async-ps" | "ssp":
+            return max(local + 2 * transfer, workers * transfer)
+        case "sync-ps":
+            return local + 2 * workers * transfer
+        case "gpipe" | "1f1b":
+            return local / workers * (1 + (workers - 1) / values["microbatches"])
+        case "fsdp":
+            return local + 1.5 * ring
+    return local + ring / values.get("period", 1)
 
 
 def count_rankings(scores):
