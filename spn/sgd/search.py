@@ -22,6 +22,7 @@ from spn.sgd.recommendation import Goal
 
 SCREENING_PRECISION = 0.02
 FRONT_TOLERANCE = 0.05  # gain that is not worth a simulation unless it can change the choice
+MAX_FRONT_PASSES = 512  # stages times micro-batches, likewise
 Case = tuple[Basis, Plan]
 
 
@@ -127,6 +128,9 @@ class Search:
         def is_beaten(c: Candidate) -> bool:
             bound = bounds[c]
             is_close = self.rank(c, bound) < best
+            passes = c.values.get("stages", 1) * c.values.get("microbatches", 1)
+            if passes > MAX_FRONT_PASSES and not is_close:
+                return True
             for rival, duration in known.items():
                 if c.hardware == rival.hardware:
                     margin = 0.0 if is_close else FRONT_TOLERANCE

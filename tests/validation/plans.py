@@ -256,5 +256,4 @@ def tabulate_choices():
         ours, baseline = np.transpose(list(scores))
         cells = [text for x in (ours, baseline) for text in (sum(x <= 0.05), f"{x.max():+.0%}")]
         rows.append((title, len(ours), *cells))
-        print(rows[-1], ours.round(2), flush=True)
     return ("sweep", "groups", "within 5%", "worst", "baseline within 5%", "its worst"), rows
