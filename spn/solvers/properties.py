@@ -30,7 +30,6 @@ from spn.core.distributions.triangular import Triangular
 from spn.core.errors import AnalysisError
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import constant, exact, has_power
-from spn.core.expr.symbols import UnsupportedError
 from spn.core.model import Model, Property
 from spn.core.net import semantics
 from spn.core.net.joint import correlated_rows
@@ -48,16 +47,16 @@ from spn.core.net.model import (
 )
 from spn.core.provenance import provenance
 from spn.core.result import PropertyResult, Result
+from spn.proofs.replicas import prove_folded
 from spn.solvers.deterministic.steps import SETTLING, TANGIBLE, State, Steps
 from spn.solvers.deterministic.unboundedness import repeatable_from
-from spn.statespace.extremes import avoid_tiny_draws, favour_extremes, favour_windows
+from spn.statespace.extremes import avoid_tiny_draws, change_spread, favour_extremes, favour_windows
 from spn.statespace.fairness import preserves_liveness
 from spn.statespace.packing import pack_markings
 from spn.statespace.properties import SAFETY, GraphChecker, Monitor, Verdict, decide
 from spn.statespace.space import TINY_SPEED, Graph, Ints, Limits
 from spn.statespace.unboundedness import path_to, sequence
 from spn.statespace.witness import FULL_SUPPORT
-from spn.structural.symmetry.tokens import is_large
 from spn.structural.token_identity import find_distinct_tokens
 
 DEFAULT_SECONDS = 30.0  # for all properties of a model, unless a time limit is set
@@ -66,6 +65,7 @@ SCHEDULE_WORK = 200_000  # timed states times (transitions + clocks)
 SHORT_RUNS_WORK = 500_000  # firings times transitions
 SHORTEST_RUN = 10  # firings per transition
 FIRST_RUNS = 100  # short runs before the long one
+SPREADS = (2.0, 1e-4)  # of lognormal delays that replace shared draws in the first runs
 CORNERS = 32  # runs in which every delay stays at one end of its range
 DEADLINES = 4  # further such runs, in which the longest delays expire early and all others late
 LONG_RUN_WORK = 200_000_000  # firings times (places + transitions)
@@ -87,11 +87,11 @@ Segment = tuple[Ints, Ints, bool]
 
 
 def check_properties(
-    net: Net, properties: Sequence[Property], limits: Limits
+    net: Net, properties: Sequence[Property], limits: Limits, *, try_structure: bool = True
 ) -> tuple[Verdict, ...]:
     """Return the verdict on every property. Those that run out of time are undecided."""
     with budget.limit(DEFAULT_SECONDS if math.isinf(budget.remaining()) else None):
-        verdicts = decide(net, properties, limits, _TIMED_CHECKS)
+        verdicts = decide(net, properties, limits, _TIMED_CHECKS, try_structure=try_structure)
     underflow = Verdict(holds=None, reason="a speed becomes too small to represent")
     return tuple(underflow if _rests_on_underflow(net, v) else v for v in verdicts)
 
@@ -336,6 +336,8 @@ def _plan_runs(net: Net, limits: Limits) -> list[tuple[Callable[[], Net], int]]:
     # Short runs come first because their counterexamples are easier to read.
     plan = [(unchanged if seed % 2 else extremes, short) for seed in range(runs)]
     plan[FIRST_RUNS:FIRST_RUNS] = [*((x, medium) for x in corners), (unchanged, long)]
+    if correlated_rows(net):
+        plan[:0] = [(cache(partial(change_spread, net, sigma)), short) for sigma in SPREADS] * 4
     return [*plan, *[(windows, short)] * (runs // 2), *((x, medium) for x in single_windows)]
 
 
@@ -481,32 +483,23 @@ def _simulate_run(
 def property_results(model: Model, limits: Limits) -> dict[str, PropertyResult]:
     """Return the result for each property, by name."""
     verdicts: dict[str, Verdict] = {}
-    if model.properties and model.net.folded and is_large(model.net):
+    if model.properties and model.net.folded:
         if sum(count_nodes(model.net)) > MAX_UNFOLDED:
             reason = "there are too many replicas to check; try fewer"
             verdicts = {p.name: Verdict(holds=None, reason=reason) for p in model.properties}
         with (
-            suppress(budget.TimeLimitError, UnsupportedError),
+            suppress(budget.TimeLimitError),
             budget.limit(DEFAULT_SECONDS),
             budget.share(0.5),
         ):
-            verdicts.update(_prove_without_unfolding(model))
+            for p in prove_folded(model, model.properties):
+                reason = "by the structure; `spn prove` lists the invariants"
+                verdicts[p.name] = Verdict(holds=True, reason=reason, untimed=True)
     if rest := [p for p in model.properties if p.name not in verdicts]:
         verdicts |= zip(
             (p.name for p in rest), check_properties(model.net, rest, limits), strict=True
         )
     return {p.name: _property_result(model, p, verdicts[p.name]) for p in model.properties}
-
-
-def _prove_without_unfolding(model: Model) -> Iterator[tuple[str, Verdict]]:
-    from spn.proofs.prover import create_provers
-
-    (prover,) = create_provers(model)
-    for p in model.properties:
-        with suppress(UnsupportedError):
-            if prover.prove_property(p) is not None:
-                reason = "by the structure; `spn prove` lists the invariants"
-                yield p.name, Verdict(holds=True, reason=reason, untimed=True)
 
 
 def _property_result(model: Model, p: Property, v: Verdict) -> PropertyResult:
