@@ -12,6 +12,7 @@ import numpy as np
 
 from spn.core import budget
 from spn.core.distributions.base import Floats
+from spn.core.net.model import count_nodes
 from spn.core.result import Result
 from spn.experiments.pool import LocalPool
 from spn.experiments.runner import Context
@@ -40,6 +41,7 @@ RESOLUTION = 0.1  # relative difference of two step times that may be partly sam
 SAMPLED_STEPS = 2000
 MAX_SAMPLE_FIRINGS = 2_000_000
 MAX_UNFOLDED = 256
+MAX_UNFOLDED_NODES = 100_000
 
 
 def local_time(values: Mapping[str, float]) -> float:
@@ -188,12 +190,17 @@ def _has_shared_variation(job: Profile) -> bool:
     return bool(np.quantile(recorded, 0.99) > 1.05 * np.quantile(own / own.mean(), 0.99))
 
 
+def can_unfold(configuration: Configuration) -> bool:
+    """Return whether a net is small enough to record the events of all its workers."""
+    return sum(count_nodes(configuration.load().net)) <= MAX_UNFOLDED_NODES
+
+
 def _sample_in_time(
     configuration: Configuration | None, mean: float, seed: int, seconds: float
 ) -> Floats:
     # A worker process still has the deadline from when it was forked.
     with budget.suspended(), suppress(budget.TimeLimitError), budget.limit(seconds):
-        if configuration is not None:
+        if configuration is not None and can_unfold(configuration):
             return sample_step_times(configuration, mean, seed)
     return np.zeros(0)
 

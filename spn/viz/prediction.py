@@ -15,6 +15,7 @@ import numpy as np
 from spn.core.formatting import count
 from spn.core.result_table import Row
 from spn.sgd.configuration import Configuration
+from spn.sgd.diagnosis import can_unfold
 from spn.sgd.prediction import Prediction, find_cost, find_rate
 from spn.sgd.profile import Profile
 from spn.sgd.recommendation import Recommendation, describe_plan
@@ -25,7 +26,6 @@ from spn.viz.document import Prose, Section
 
 SHOWN_STEPS = 3
 SHOWN_RANKS = 8
-MAX_TIMELINE_WORKERS = 1024
 Lanes = dict[tuple[int, str], list[list[float]]]  # starts and ends in seconds, by rank and activity
 _COLOURS = {"compute": 0, "forward": 5, "backward": 0, "optimizer": 2, "communication": 1}
 _BACKGROUND = ("load", "slow_down", "recover")
@@ -171,7 +171,7 @@ def _timelines(prediction: Prediction) -> Iterator[Chart]:
     job = prediction.job
     steps = max(SHOWN_STEPS, prediction.focus.period)
     seed = prediction.seed or 0
-    if job and prediction.replayed:
+    if job and prediction.replayed and can_unfold(prediction.replayed):
         horizon = min(steps, len(job.runs[0])) * job.step_time
         simulated = _simulate_lanes(prediction.replayed, horizon, seed)
         # The passes of a pipeline alternate, so its recorded steps have no single forward phase.
@@ -180,7 +180,7 @@ def _timelines(prediction: Prediction) -> Iterator[Chart]:
         yield _span_chart("Measured", measured, horizon, "rank")
         yield _span_chart("Simulated", simulated, horizon)
     focus = prediction.focus
-    if focus.workers <= MAX_TIMELINE_WORKERS:
+    if can_unfold(focus):
         horizon = steps * _focus_time(prediction)
         title = f"Predicted for {focus.mechanism} with {count(focus.workers, 'worker')}"
         yield _span_chart(title, _simulate_lanes(focus, horizon, seed), horizon)
