@@ -31,7 +31,7 @@ class Plan(Predict):
     deadline: Annotated[
         float | None, option("Longest run, such as 36h or 7d.", "T", parser=parse_duration)
     ] = None
-    budget: Annotated[float | None, option("Highest cost, in the price's currency.", "X")] = None
+    budget: Annotated[str | None, option("Highest cost, such as 9000 or 3M.", "X")] = None
     checkpoint: Checkpoint = None
     scheduler: Annotated[str | None, option("Dask scheduler to search on.", "ADDRESS")] = None
 

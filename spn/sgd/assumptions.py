@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import numpy as np
 
-from spn.core.expr.dimensions import TIME
+from spn.core.expr.dimensions import BANDWIDTH, TIME
 from spn.core.formatting import count
 from spn.core.model import Parameter
 from spn.io.loading import list_own_declarations
@@ -46,7 +46,7 @@ def list_assumptions(
     if job and job.frozen and "weights" not in inputs.params:
         is_recorded = "frozen_bytes" in job.recording.sizes
         origins["weights"] = "measured" if is_recorded else "estimated", "with frozen parameters"
-    for name in origins.keys() & {"size", "per_node", "bandwidth"} if inputs.tensor > 1 else ():
+    for name in origins.keys() & {"size", "per_node"} if inputs.tensor > 1 else ():
         origins[name] = origins[name][0], "for one device of each tensor-parallel group"
     origins |= {name: ("fitted", note) for name, note in fitted.items()}
     noted = [name for name, (_, note) in origins.items() if note]
@@ -73,13 +73,8 @@ def list_assumptions(
             given = inputs.params["bucket"]
             bucket = parse_quantity(given, "bucket", "bytes")
             listed["bucket"] = Assumption("bucket", bucket, str(given), "given", "as traced")
-        # The model holds a group's share of these.
-        for name in listed.keys() & inputs.params.keys() & {"per_node", "bandwidth"}:
-            if inputs.tensor > 1:
-                value = parse_quantity(inputs.params[name], name, parameters[name].kind)
-                listed[name] = Assumption(
-                    name, value, format_quantity(value, parameters[name].dimension), "given"
-                )
+    if inputs.tensor > 1:
+        _restore_node_values(inputs, listed)
     listed |= {entry.name: entry for entry in _list_terms(inputs, configurations[0].workers)}
     yield from listed.values()
     if job:
@@ -87,6 +82,17 @@ def list_assumptions(
     for name, value, text, note in inputs.recording.list_facts():
         is_given = name == "unprofiled step" and not inputs.recording.source
         yield Assumption(name, value, text, "given" if is_given else "measured", note)
+
+
+def _restore_node_values(inputs: Inputs, listed: dict[str, Assumption]) -> None:
+    """Describe a whole node, of which the model holds one device of each tensor-parallel group."""
+    if entry := listed.get("per_node"):
+        listed["per_node"] = replace(
+            entry, value=inputs.per_node, text=str(inputs.per_node), note=""
+        )
+    if (entry := listed.get("bandwidth")) and entry.origin != "assumed":
+        rate = float(entry.value) * min(inputs.tensor, inputs.per_node)
+        listed["bandwidth"] = replace(entry, value=rate, text=format_quantity(rate, BANDWIDTH))
 
 
 def _list_terms(inputs: Inputs, workers: int) -> Iterator[Assumption]:

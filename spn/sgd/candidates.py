@@ -131,7 +131,8 @@ def list_candidates(
     for devices, global_batch in batches.items():
         totals = scale_step(inputs.terms, devices, global_batch)
         workers = devices // inputs.tensor
-        for name in mechanisms:
+        # A single worker has nothing to share, so all mechanisms are the same.
+        for name in mechanisms[:1] if workers == 1 else mechanisms:
             passes = global_batch / inputs.terms["batch"] / workers
             for settings in _list_settings(inputs, name, workers, passes, common):
                 values = {**common, **settings, "workers": workers, "reshard": name != "zero2"}

@@ -58,6 +58,8 @@ class Inputs:
         """The given and the recorded terms of the run, in base units."""
         sizes = self.recording.sizes
         recorded = {"batch": sizes.get("batch_size"), "peak_memory": sizes.get("peak_memory_bytes")}
+        if "size" in self.params:  # The peak is that of another model.
+            del recorded["peak_memory"]
         given = {name: float(term.value) for name, term in self.given_terms.items()}
         return {name: value for name, value in recorded.items() if value} | given
 

@@ -51,11 +51,20 @@ def find_caveats(
                 "computation: record on the cluster's device, or give -p compute=TIME -p update=TIME"
             )
             yield Caveat(message, "W0802")
+        yield from _check_resized(inputs, job)
         yield from (w if isinstance(w, Caveat) else Caveat(w, "W0801") for w in job.warnings)
         outcome = max(outcomes.values(), key=lambda x: (x.synchronised, -x.period))
         yield from _check_stalls(job, outcome)
         if job.mechanism not in PIPELINES:
             yield from _check_ranks(job, outcome)
+
+
+def _check_resized(inputs: Inputs, job: Profile) -> Iterator[Caveat]:
+    kept = [name for name in ("compute", "update") if name not in inputs.params]
+    if job.size and "parameters" in inputs.terms and kept:
+        options = " ".join(f"-p {name}=TIME" for name in kept)
+        message = f"the traced times do not grow with parameters: for another model, give {options}"
+        yield Caveat(message, "W0802")
 
 
 def _check_network(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from spn.core.errors import ModelError, make_error
 from spn.sgd.inputs import Inputs
 from spn.sgd.mechanism import Trait, find_mechanism
 
@@ -29,6 +30,11 @@ def estimate_memory(
         if job and job.mechanism == "gpipe":
             traced["in_flight"] = traced["microbatches"]
         state = _divide_state(inputs, job.mechanism if job else "all-reduce", traced)
+        if "peak_memory" in inputs.given_terms and terms["peak_memory"] < sum(state.values()):
+            listed = ", ".join(f"{name} {size / 1e9:.3g} GB" for name, size in state.items())
+            message = f"peak_memory is less than the state that it should include: {listed}"
+            help = "give -p optimizer_memory=SIZE, or activation_memory instead of peak_memory"
+            raise make_error(ModelError, "E0212", message, help=help)
         rest = max(0.0, terms["peak_memory"] - sum(state.values()) - reserved)
         if activations is None:
             activations = rest / _count_held_passes(traced)
@@ -51,6 +57,8 @@ def find_optimizer_ratio(inputs: Inputs, size: float) -> float | None:
     sizes = inputs.recording.sizes
     if "optimizer_memory" in inputs.terms:
         return inputs.terms["optimizer_memory"] / size
+    if "dtype" in inputs.terms:  # The recorded job may have had another precision.
+        return None
     # ZeRO-1 shards only one of the two recorded sizes.
     if inputs.job and inputs.job.mechanism != "zero1" and sizes.get("trainable_bytes"):
         return sizes.get("optimizer_bytes", 0) / sizes["trainable_bytes"]

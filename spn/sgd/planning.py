@@ -41,11 +41,12 @@ from spn.sgd.prediction import Assumption, format_bytes
 from spn.sgd.reading.read import Files
 from spn.sgd.recommendation import Goal, Recommendation, get_time_and_cost
 from spn.sgd.search import Search
-from spn.sgd.training import parse_list
+from spn.sgd.training import expand_suffix, parse_list
 from spn.simulation.estimators.base import PRECISION
 from spn.simulation.options import require
 
-DEFAULT_WORKERS = sorted(n for k in range(11) for n in (2**k, 3 * 2**k) if n <= 1024)
+ROUND_SIZES = sorted(n for k in range(15) for n in (2**k, 3 * 2**k) if n <= 16_384)
+USUAL_LIMIT = 1024  # devices that are searched unless the global batch can occupy more
 USUAL_MEMORY = 80 * 2**30  # bytes of an A100 or H100
 # These can have one value for each profile, and for each cluster.
 _PER_PROFILE = (
@@ -66,7 +67,7 @@ def plan(  # noqa: PLR0913
     traces: Files = (),
     *,
     deadline: float | str | None = None,
-    budget: float | None = None,
+    budget: float | str | None = None,
     mechanism: str | os.PathLike[str] | Sequence[str] | None = None,
     workers: int | Iterable[int] | None = None,
     cluster: ClusterSource | Sequence[ClusterSource] | None = None,
@@ -88,10 +89,11 @@ def plan(  # noqa: PLR0913
         As for :func:`spn.predict`. Several folders from ``spn record`` are alternative profiles.
     deadline : float or str, optional
         Limit on the expected run time, in seconds or as text such as "3 d".
-    budget : float, optional
+    budget : float or str, optional
         Limit on the expected cost, in the currency of ``price``.
     mechanism, workers : optional
-        What to search. By default the synchronous mechanisms, and 1, 2, 3, 4, 6, ..., 1,024 devices.
+        What to search. By default the synchronous mechanisms, and 1, 2, 3, 4, 6, ..., 1,024 devices,
+        or up to 16,384 if they divide the global batch.
     cluster, bandwidth : optional
         One or several of each.
     params : mapping
@@ -144,7 +146,7 @@ def plan(  # noqa: PLR0913
 
 
 def _read_goal(
-    deadline: Setting | None, budget: float | None, params: Mapping[str, Setting]
+    deadline: Setting | None, budget: Setting | None, params: Mapping[str, Setting]
 ) -> Goal:
     needs = {
         "a goal": (deadline is not None or budget is not None, "--deadline 3d or --budget 5000"),
@@ -162,7 +164,7 @@ def _read_goal(
             raise make_error(DataError, "E0840", f"a plan needs {what}", help=f"give {example}")
     goal = Goal(
         math.inf if deadline is None else parse_quantity(deadline, "deadline", "time"),
-        math.inf if budget is None else parse_quantity(budget, "budget", "number"),
+        math.inf if budget is None else parse_quantity(expand_suffix(budget), "budget", "number"),
     )
     require(goal.deadline > 0, "deadline", "positive", deadline)
     require(goal.budget > 0, "budget", "positive", budget)
@@ -238,10 +240,10 @@ def _list_batches(
     """Return the global batch for each possible number of devices."""
     fixed = inputs.terms.get("global_batch")
     if workers is None:
-        workers = DEFAULT_WORKERS
+        workers = [n for n in ROUND_SIZES if n <= USUAL_LIMIT]
         if fixed:
             most = fixed / inputs.terms["batch"] * inputs.tensor
-            workers = [n for n in range(1, 1025) if n in DEFAULT_WORKERS or most % n == 0]
+            workers += [n for n in (*range(1, USUAL_LIMIT), *ROUND_SIZES) if most % n == 0]
         workers = len(parse_list(inputs.params, "slowdown")) * inputs.tensor or workers
     counts = request.resolve_workers(Inputs(), [], workers, ())
     sharing = reference.tensor * (
@@ -279,7 +281,6 @@ def _fit_profile(
         for n in counts
         if "stages" not in find_mechanism(name).parameters
     ]
-    warnings = [*warnings, *request.check_batch(inputs)]
     return fit_basis(
         inputs, plans or [Plan(mechanisms[0], counts[0])], params, runs, warnings, context
     )
@@ -370,6 +371,12 @@ def _recommend(
             prediction, breakdowns=break_down(inputs, {best.plan: result}, simulate, context)
         )
     violated, summary = goal.judge(rows[best], inputs.capacity)
+    largest = max(c.plan.workers for c in candidates)
+    if best.plan.workers == largest and (violated or goal.deadline == math.inf):
+        summary.append(
+            f"The search ended at {count(largest, 'worker')}. Give --workers to try more, if the "
+            "global batch allows."
+        )
     assumptions = [a for a in prediction.assumptions if a.name not in dict(best.plan.params)]
     if best.basis.assumes_memory:
         assumptions.append(Assumption("memory", USUAL_MEMORY, "80 GiB", "assumed"))

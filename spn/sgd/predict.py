@@ -225,6 +225,7 @@ def read_request(
     inputs = read_inputs(traces, known, cluster, **reading)
     inputs = replace(inputs, given_terms=terms, coarse=detail == "coarse")
     check_terms(inputs.terms)
+    request.check_batch(inputs)
     tensor = inputs.terms.get("tensor", inputs.tensor)
     require(tensor == inputs.tensor, "tensor", f"the traced degree {inputs.tensor}", tensor)
     return inputs
@@ -294,7 +295,7 @@ def _list_plans(
     if job is None and not (measured or params):
         help = "give a profiling trace, or describe the job with --measured or -p"
         raise make_error(DataError, "E0840", "there is nothing to predict from", help=help)
-    warnings = [*request.check_parameters(inputs, mechanisms, params), *request.check_batch(inputs)]
+    warnings = list(request.check_parameters(inputs, mechanisms, params))
     runs: list[Run] = []
     if measured:
         runs, remarks = read_runs(measured, mechanisms, request.list_declared(mechanisms))
@@ -343,7 +344,7 @@ def predict_plans(
         prediction = Prediction(
             rows=tuple(rows.values()),
             measure="steps",
-            summary=tuple(_summarise(plan, rows[plan], inputs.tensor) for plan in last),
+            summary=tuple(_summarise(plan, rows[plan], inputs) for plan in last),
             notes=(
                 *basis.warnings,
                 *_check_memory(inputs, rows),
@@ -502,7 +503,7 @@ def _check_memory(inputs: Inputs, rows: Mapping[Plan, Row]) -> list[str]:
     ]
 
 
-def _summarise(plan: Plan, row: Row, tensor: int) -> str:
+def _summarise(plan: Plan, row: Row, inputs: Inputs) -> str:
     workers = plan.workers
     steps = row.measures["steps"]
     name, unit = find_rate(row.measures)
@@ -512,11 +513,13 @@ def _summarise(plan: Plan, row: Row, tensor: int) -> str:
         f"({format_rate(rate.low)} to {format_rate(rate.high)}), "
         f"{format_time(workers / steps.value)} per step."
     )
+    if "memory" in row.measures and row.measures["memory"].value > inputs.capacity:
+        return f"{summary} It does not fit in memory."
     if "duration" in row.measures:
         summary += f" {describe_run(row.measures)}"
     # Without this, a pipeline would seem faster than data parallelism by the number of its stages.
     stages = parameter_values(row.result).get("stages", 1) if row.result else 1
-    if (group := int(stages * tensor)) > 1 and name == "steps":
+    if (group := int(stages * inputs.tensor)) > 1 and name == "steps":
         summary += (
             f" {group} workers share each batch: {format_rate(steps.value / group)} batches/s."
         )

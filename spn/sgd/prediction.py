@@ -53,7 +53,10 @@ class Breakdown:
     def __str__(self) -> str:
         parts = ", ".join(f"{name} {format_time(seconds)}" for name, seconds in self.parts.items())
         setup = f"{self.mechanism} with {count(self.workers, 'worker')}"
-        return f"A step of {setup}: {parts}. Bottleneck: {self.bottleneck}."
+        bottleneck = self.bottleneck
+        if bottleneck == "compute" and self.parts["network"] > self.parts["compute"] / 2:
+            bottleneck = "compute, then the network"
+        return f"A step of {setup}: {parts}. Bottleneck: {bottleneck}."
 
 
 @dataclass(frozen=True, slots=True)
@@ -149,6 +152,8 @@ class Prediction(ResultTable):
         memory = row.measures.get("memory")
         if memory and (self.capacity < math.inf or not memory.note):
             cells["memory"] = f"{'≥ ' if memory.note else ''}{format_bytes(memory.value)}"
+            if memory.value > self.capacity:
+                cells["fits"] = "no"
         return cells
 
     @property

@@ -151,6 +151,8 @@ class Recommendation(Prediction):
             "Front of time against cost ({candidates:,} plans, {fitting:,} fit in memory, "
             "{simulated:,} simulated)"
         )
+        if hidden := len(self.front) - len(front):
+            title += f"; -v shows {hidden} more"
         return tabulate(rows, title.format_map(self.details["search"]))
 
     def to_dict(self) -> dict[str, Any]:

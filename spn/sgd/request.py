@@ -167,16 +167,17 @@ def keep_global_batch(
     return [n for n in counts if n not in uneven]
 
 
-def check_batch(inputs: Inputs) -> Iterator[str]:
-    """Warn if the given batch is not the one whose time was recorded."""
+def check_batch(inputs: Inputs) -> None:
+    """Reject a given batch that is not the one whose time was recorded."""
     recorded = inputs.recording.sizes.get("batch_size")
     if "tokens" in inputs.terms and "sequence" not in inputs.terms:
         if "batch" not in inputs.given_terms:
             help = "give the tokens in a sample, as in -p sequence=2048"
             raise make_error(ModelError, "E0212", "tokens needs sequence", help=help)
     elif recorded and recorded != inputs.terms["batch"] and "compute" not in inputs.params:
-        message = f"the recorded times are for a batch of {recorded}, and are not rescaled"
-        yield Caveat(f"{message}: record the other batch, or give -p compute=TIME", "W0802")
+        message = f"the recorded times are for a batch of {recorded}"
+        help = "record the other batch, give its time as -p compute=TIME, or raise global_batch"
+        raise make_error(ModelError, "E0212", message, help=help)
 
 
 def _count_replica(inputs: Inputs, mechanisms: Sequence[str]) -> int:

@@ -32,7 +32,14 @@ TERMS = {
     **dict.fromkeys(FAILURE_TERMS, "time in 0 s..1e9 d"),
 }
 _EXPONENTS = {"K": 3, "M": 6, "B": 9, "G": 9, "T": 12}
-_ALTERNATIVES = (("samples", "tokens"), ("parameters", "size"), ("global_batch", "accumulation"))
+_ALTERNATIVES = {
+    ("samples", "tokens"): "sequence converts between them",
+    (
+        "parameters",
+        "size",
+    ): "both describe what is trained; -p weights=SIZE includes frozen parameters",
+    ("global_batch", "accumulation"): "the global batch determines the accumulation",
+}
 # Each term needs one of these others.
 _NEEDS = {
     **dict.fromkeys(("global_batch", "samples", "tokens", "sequence"), ("batch",)),
@@ -48,9 +55,11 @@ def split_terms(
 ) -> tuple[dict[str, Setting], dict[str, Parameter]]:
     """Separate model parameters from terms. A name that the model has `declared` stays with it."""
     params = dict(given)
-    for first, second in _ALTERNATIVES:
+    for (first, second), help in _ALTERNATIVES.items():
         if first in params and second in params and first not in declared:
-            raise make_error(ModelError, "E0212", f"give either {first} or {second}, not both")
+            raise make_error(
+                ModelError, "E0212", f"give either {first} or {second}, not both", help=help
+            )
     if re.fullmatch(r"(?!1 B)\d{1,3}(\.\d+)? ?B", size := str(params.get("size"))):
         help = f"for billions of parameters, give -p parameters={size} -p dtype=bf16"
         raise make_error(ModelError, "E0212", f"size={size} means only a few bytes", help=help)
@@ -70,10 +79,15 @@ def split_terms(
     return params, terms
 
 
-def _parse_term(name: str, value: Setting) -> Parameter:
+def expand_suffix(value: Setting) -> Setting:
+    """Return a number such as "7B" as "7e9", and any other value unchanged."""
     abbreviated = re.fullmatch(r"([\d.]+) ?([KMBGT])", str(value).upper())
-    if abbreviated and TERMS[name].startswith(("count", "number")):
-        value = f"{abbreviated[1]}e{_EXPONENTS[abbreviated[2]]}"
+    return f"{abbreviated[1]}e{_EXPONENTS[abbreviated[2]]}" if abbreviated else value
+
+
+def _parse_term(name: str, value: Setting) -> Parameter:
+    if TERMS[name].startswith(("count", "number")):
+        value = expand_suffix(value)
     return parse(f"param `{name}` : {TERMS[name]}", params={name: value}).parameters[0]
 
 

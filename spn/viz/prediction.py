@@ -102,22 +102,27 @@ def _scaling_chart(prediction: Prediction) -> Chart:
 
 def _front_chart(plans: Recommendation) -> Chart:
     cost = find_cost(plans.measures)
+    unit, seconds = (
+        ("d", 86400) if plans.nearest.measures["duration"].value > 2 * 86400 else ("h", 3600)
+    )
 
     def locate(name: str, rows: Sequence[Row]) -> Series:
-        return _make_series(name, [r.measures["duration"].value / 3600 for r in rows], rows, cost)
+        return _make_series(
+            name, [r.measures["duration"].value / seconds for r in rows], rows, cost
+        )
 
     front = locate("front", plans.front)
-    label = describe_plan(plans.nearest).partition(",")[0]
+    label = describe_plan(plans.nearest).partition(", ")[0]
     series = [front, replace(locate(label, [plans.nearest]), kind="measured")]
-    if (hours := plans.goal.deadline / 3600) < math.inf:
+    if (deadline := plans.goal.deadline / seconds) < math.inf:
         series.append(
-            Series(name="deadline", x=(hours, hours), y=(0, max(front.high)), kind="ideal")
+            Series(name="deadline", x=(deadline, deadline), y=(0, max(front.high)), kind="ideal")
         )
     if (budget := plans.goal.budget) < math.inf:
         series.append(Series(name="budget", x=front.x, y=(budget,) * len(front.x), kind="ideal"))
     return Chart(
         title="Time against cost, with 90 % intervals",
-        x=Axis(title="run time [h]", log=True, whole=True),
+        x=Axis(title=f"run time [{unit}]", log=True, whole=True),
         y=Axis(title=cost.replace("_", " "), low=0),
         series=tuple(series),
     )

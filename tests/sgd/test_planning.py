@@ -184,3 +184,26 @@ def test_a_search_on_dask():
     distributed = pytest.importorskip("distributed")
     with distributed.Client(n_workers=1, threads_per_worker=1, dashboard_address=None) as client:
         assert plan(RUN, budget=790, executor=client)["rows"] == plan(RUN, budget=790)["rows"]
+
+
+def test_the_search_goes_as_far_as_the_global_batch_allows():
+    best = plan(RUN | {"global_batch": 24 * 4096}, budget="3M", workers=None)["best"]
+    assert best["workers"] == 4096
+    assert best["step_time"] == pytest.approx(0.5 + 0.8 * 4095 / 4096)
+
+
+def test_a_peak_below_the_assumed_state_is_rejected():
+    """Pure bf16 Adam keeps 32 GB instead of 96 GB, which leaves 10 GB of activations."""
+    params = LARGE | {"peak_memory": "74 GB"}
+    with pytest.raises(SpnError, match="optimizer_memory"):
+        predict(params, workers=8)
+    table = predict(params | {"optimizer_memory": "32 GB"}, workers=8, mechanism="zero1")
+    assert table["memory"] == pytest.approx([(16 + 16 + 4 + 10) * 1e9])
+
+
+def test_a_recording_does_not_stand_for_another_model_or_batch():
+    table = predict({"parameters": "8B", "dtype": "bf16"}, TRACES / "recording", workers=1)
+    assert table["memory"] == pytest.approx([16 * 8e9])
+    assert "do not grow with parameters" in str(table)
+    with pytest.raises(SpnError, match="for a batch of 8"):
+        predict({"batch": 32}, TRACES / "recording", workers=1)

@@ -74,7 +74,9 @@ def like(row: Row, columns: str = "", **values) -> Row | None:
 
 def bubble_formula(p):
     bubble = (p.workers - 1) / getattr(p, "chunks", 1)
-    bubble *= 1 - 2 * getattr(p, "deferred", 0) * p.backward_time[0] / (p.forward_time[0] + p.backward_time[0])
+    bubble *= 1 - 2 * getattr(p, "deferred", 0) * p.backward_time[0] / (
+        p.forward_time[0] + p.backward_time[0]
+    )
     return p.compute / p.workers * (1 + bubble / p.microbatches)
 
 

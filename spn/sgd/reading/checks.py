@@ -79,12 +79,18 @@ def check_recording(trace: Trace, job: Profile, has_timeline: bool) -> list[str]
             "fewer than three steps were recorded, so warm-up and variation between steps are "
             "unknown: record ten or more, with schedule(wait=1, warmup=2, active=10)"
         )
-    is_pytorch = trace.origin.format == "Kineto" or trace.matching("^aten::|at::native::").any()
-    # FSDP calls RegisterPostBackwardFunction in the forward pass.
-    if is_pytorch and not trace.matching("(?i)(?<!RegisterPost)backward|optimizer|grad").any():
+    if lacks_backward(trace):
         message = "the trace shows no backward pass: record CPU activity of a training loop"
         warnings.append(Caveat(message, "W0801", 1.0))
     return warnings
+
+
+def lacks_backward(trace: Trace) -> bool:
+    """Return whether a trace of PyTorch shows nothing but forward passes."""
+    is_pytorch = trace.origin.format == "Kineto" or trace.matching("^aten::|at::native::").any()
+    # FSDP calls RegisterPostBackwardFunction in the forward pass.
+    has_backward = trace.matching("(?i)(?<!RegisterPost)backward|optimizer|grad").any()
+    return bool(is_pytorch and not has_backward)
 
 
 def _check_regularity(steps: Sequence[Step], passes: float) -> Iterator[str]:

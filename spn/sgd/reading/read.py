@@ -15,7 +15,13 @@ from spn.core.errors import DataError, make_error
 from spn.sgd.layout import Layout, parse_degrees
 from spn.sgd.profile import Profile, Recording, select_typical
 from spn.sgd.reading.chakra import read_graph_steps
-from spn.sgd.reading.checks import check_kernels, check_one_model, check_recording, check_work
+from spn.sgd.reading.checks import (
+    check_kernels,
+    check_one_model,
+    check_recording,
+    check_work,
+    lacks_backward,
+)
 from spn.sgd.reading.collectives import detect_collectives
 from spn.sgd.reading.groups import (
     Groups,
@@ -215,6 +221,10 @@ def _check_marks(trace: Trace, complete: Steps, mark: str | None, warmup: int | 
     warnings = check_level(complete.local[own], numbers)
     has_updates = 2 * (trace.kind == Kind.UPDATE).sum() > len(complete)  # unlike layers
     if complete.marked_by.startswith(PERIODIC) and not has_updates:
+        if lacks_backward(trace):
+            message = f"{trace.origin.path} has neither step marks nor a backward pass"
+            help = "record several whole steps, or name the first operation of a step with --mark"
+            raise make_error(DataError, "E0805", message, help=help)
         warnings.append(
             f"the trace has no step marks, so its {len(complete)} steps are guessed from "
             f"{shorten(complete.marked_by, 120)}: check that they are not layers, and confirm with --mark"
