@@ -982,7 +982,7 @@ def _early_end(m: ErrorContext) -> Diagnostic | None:
     return m.error(
         "E0118",
         f"the statement ends too early: expected {_describe_expected(m.expected)}",
-        "",
+        'write require CONDITION : "message if it fails"' if m.keyword == "require" else "",
         Span(m.source, m.last.end, m.last.end),
     )
 

@@ -90,7 +90,6 @@ class Calibration:
         """Limits of the recording, and the parameters that it does not determine."""
         known = {*self.parameters, *self.given}
         missing = [name for name in ("compute", "size", "bandwidth") if name not in known]
-        defaults = [f"not measured, so models keep their defaults: {', '.join(missing)}"]
         job, link = self.inputs.job, self.inputs.cluster.network
         warnings = [*job.warnings, *self._check_summary(job)] if job else []
         warnings += self.inputs.cluster.warnings
@@ -99,7 +98,9 @@ class Calibration:
                 f"{link.source} is within one machine, but all links get its rate: for several "
                 "machines, give -p per_node=N and the -p bandwidth between them"
             )
-        return warnings + defaults[: len(missing)]
+        if missing:
+            warnings.append(f"not measured, so models keep their defaults: {', '.join(missing)}")
+        return warnings
 
     def _check_summary(self, job: Profile) -> Iterator[str]:
         """Yield warnings about unusual jobs that the parameters misrepresent."""
@@ -151,7 +152,8 @@ class Calibration:
                 f"workers = {job.logged_workers or job.workers}, "
                 f"{job.step_time * 1e3:.6g} ms per step"
             )
-            yield from [f"// read {' '.join(job.source.split())}"] * bool(job.source)
+            if job.source:
+                yield f"// read {' '.join(job.source.split())}"
             yield from (
                 f"// {' '.join(str(problem).split())}"
                 for problem in job.problems

@@ -170,9 +170,8 @@ def _list_settings(
     if Trait.SHARDED_PARAMETERS in traits:
         groups = list_groups("shards", workers)
         if "shards" not in inputs.params:  # A part of a node has no faster links than all of it.
-            groups = [n for n in groups if n == workers or (n / per_node) in (1, 2, 4, 8, 16)] or [
-                1
-            ]
+            groups = [n for n in groups if n == workers or (n / per_node) in (1, 2, 4, 8, 16)]
+            groups = groups or [1]
         yield from (base | {"shards": shards} for shards in reversed(groups))
         return
     yield base

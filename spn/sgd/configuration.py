@@ -646,9 +646,8 @@ def _choose_resolution(
     if Trait.PIPELINE in traits:
         return MAX_PIPELINE_LAYERS, None
     if Trait.BUCKETS in traits:
-        return MAX_LAYERS, parse_quantity(
-            values.get("bucket", DEFAULT_BUCKET), "bucket", "bytes"
-        ) / size
+        bucket = parse_quantity(values.get("bucket", DEFAULT_BUCKET), "bucket", "bytes")
+        return MAX_LAYERS, bucket / size
     if Trait.COLLECTIVES in traits and Trait.LOCAL_STEPS not in traits:
         return MAX_LAYERS, None
     if Trait.SERVER not in traits and mechanism.is_bundled:

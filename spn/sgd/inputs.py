@@ -124,9 +124,8 @@ class Inputs:
         """Return whether the network between nodes may have been measured within one."""
         network = self.cluster.network
         if self.job and network and network is self.job.link:
-            return self.job.steps[
-                0
-            ].on_device  # A trace does not tell which devices share a machine.
+            # A trace does not tell which devices share a machine.
+            return self.job.steps[0].on_device
         return bool(network and network.is_local)
 
 

@@ -19,6 +19,9 @@ def estimate_memory(
     job = inputs.job
     if not ("size" in inputs.params or (job and job.size)) or "weights" not in values:
         return {}
+    if job and job.frozen and "weights" not in inputs.params:
+        # A net that follows the recorded collectives does not know the frozen parameters.
+        values = {**values, "weights": values["size"] + job.frozen}
     terms = inputs.terms
     parts = _divide_state(inputs, mechanism, values)
     activations = terms.get("activation_memory")

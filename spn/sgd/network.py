@@ -68,7 +68,7 @@ class Level:
 def collective_cost(pattern: str, workers: int) -> tuple[float, int]:
     """Return the bytes per link for each byte of payload, and the messages in sequence.
 
-    This inverts the cost of a ring in ``models/library/collective.spn``.
+    This inverts the cost of a ring in ``models/library/costs.spn``.
     """
     hops, depth = workers - 1, math.ceil(math.log2(workers))
     return {
@@ -182,10 +182,12 @@ def _read_nccl_tests(text: str, columns: list[str], file: Path) -> Level:
     link = fit_link(size * volume, np.full(len(size), messages), microseconds * 1e-6, source)
     if (volume, messages) == costs[0]:
         link = fit_curve(list(zip(size, microseconds * 1e-6, strict=True)), ranks, source)
-    warnings = [
-        f"the times in {file.name} are too similar to separate latency from bandwidth, which may "
-        "be higher: run nccl-tests with -b 8 -e 1G -f 2"
-    ] * bool(microseconds.max() < 4 * microseconds.min())
+    warnings = []
+    if microseconds.max() < 4 * microseconds.min():
+        warnings.append(
+            f"the times in {file.name} are too similar to separate latency from bandwidth, which may "
+            "be higher: run nccl-tests with -b 8 -e 1G -f 2"
+        )
     if groups > 1:
         warnings.append(
             f"{file.name} has {groups} groups that ran at once, and the bandwidth is that of one "
@@ -220,11 +222,13 @@ def _read_iperf_text(text: str, file: Path) -> Level:
         for _, number, prefix, unit in [t for t in totals if t[0] == "SUM"] or totals
     ]
     link = _iperf_link(rates[-1] if rates and not _IPERF_UDP.search(text) else 0.0, file)
+    if max(rates) <= MAX_DISAGREEMENT * min(rates):
+        return link
     warning = (
         f"{file.name} has {len(rates)} results from {min(rates) / 125e3:,.0f} to "
         f"{max(rates) / 125e3:,.0f} Mbit/s, of which the last is used: keep one test in one direction"
     )
-    return replace(link, warnings=(warning,) * (max(rates) > MAX_DISAGREEMENT * min(rates)))
+    return replace(link, warnings=(warning,))
 
 
 def _iperf_link(rate: float, file: Path) -> Level:

@@ -403,13 +403,12 @@ def _summarise_result(inputs: Inputs, plan: Plan, result: Result) -> accuracy.Ou
     workers = plan.workers
     values = parameter_values(result) | find_own_means(inputs, mechanism, workers)
     step_time = workers / result["steps"]
+    replicas = workers // inputs.tensor // int(values.get("stages", 1))
     return accuracy.Outcome(
         step_time=step_time,
         efficiency=min(float(np.nan_to_num(local_time(values))) / step_time, 1.0),
         load=next((result[name] for name in LINK_LOADS if name in result.measures), 0.0),
-        synchronised=1
-        if mechanism == "async-ps"
-        else workers // inputs.tensor // int(values.get("stages", 1)),
+        synchronised=1 if mechanism == "async-ps" else replicas,
         period=plan.configure(inputs).period,
         is_contended="downlink" in result.measures and mechanism != "sync-ps" and workers > 1,
     )

@@ -99,8 +99,9 @@ def check_parameters(
             message = f"{mechanism} has no parameter compute or step, so it cannot use the trace"
             raise make_error(ModelError, "E0212", message, help='import "library/worker.spn"')
         if "step" not in (names := find_mechanism(mechanism).parameters):
+            moments = "the mean and the cv" if "spread" in names else "the mean"
             yield (
-                f"{mechanism} gets only the mean{' and the cv' * ('spread' in names)} of the "
+                f"{mechanism} gets only {moments} of the "
                 "traced steps, but the cost of a barrier depends on their distribution: declare "
                 "and use `dist step` in it"
             )

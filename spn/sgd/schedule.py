@@ -41,7 +41,7 @@ class Schedule:
     cycles : list of tuple of Step
         The observations.
     patterns : list of str
-        Names as in ``models/library/collective.spn``.
+        Names as in ``models/library/costs.spn``.
     payloads : ndarray, shape (m,)
         Bytes of the whole tensor, or 0 if unknown.
     is_gradient : ndarray of bool, shape (m,)

@@ -356,9 +356,8 @@ class _Worker:
         if not (chosen & device).any() and calls.sum() == chosen.sum():
             self.launched[chosen] = self.start[calls]  # the backend starts when a thread is free
         uploads = servers & (trace.collective == Collective.RECV)
-        if (
-            uploads.any()
-        ):  # a send ends once the message is buffered, so prefer the receiver's record
+        if uploads.any():
+            # A send ends once the message is buffered, so prefer the receiver's record.
             chosen = chosen & (trace.collective != Collective.SEND)
         return self._by_launch(chosen | uploads)
 

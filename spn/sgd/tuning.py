@@ -204,5 +204,6 @@ def _search_range(name: str, p: Parameter | None, step_time: float) -> tuple[flo
     guess = {"compute": 0.8 * step_time, "update": 0.02 * step_time}.get(name)
     if name == "size" and p.value <= 1:  # the placeholder for a trace without sizes
         guess = 0.1 * step_time * DEFAULT_BANDWIDTH
-    highest = p.high if p.high is not None else 1 if p.kind == "probability" else math.inf
+    limit_of_type = 1 if p.kind == "probability" else math.inf
+    highest = limit_of_type if p.high is None else p.high
     return guess or float(p.value) or 1e-3 * step_time, float(p.low or 0), float(highest)

@@ -23,9 +23,8 @@ SLOW_LINK = 125e6  # bytes/s; traffic that is small even for this link never mat
 CONTENTION = 0.175  # mean of four traces on V100, A800 and H100; see docs/how-to/clusters.md
 SIMILAR_REPLICAS = 0.9  # of the work of the slowest
 MIN_LAYER = 0.15  # of the mean time between gradients; closer ones, such as a bias, share a layer
-Table = dict[
-    str, Sequence[float] | Sequence[str]
-]  # columns in base units, or in the model language
+# Columns in base units, or in the model language.
+Table = dict[str, Sequence[float] | Sequence[str]]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)

@@ -15,6 +15,7 @@ from spn.core.errors import ModelError, SemanticsError, make_error, suggest
 from spn.core.expr.nodes import Node
 from spn.core.expr.symbols import UnsupportedError, format_formula
 from spn.core.formatting import join_names
+from spn.core.keywords import strict_keywords
 from spn.core.model import Model, Property, validate_model
 from spn.core.net.model import count_nodes
 from spn.core.table import Column, Table
@@ -147,6 +148,7 @@ def format_sizes(sizes: Sequence[Size]) -> str:
 
 
 @budget.limited
+@strict_keywords
 def prove(
     model: Model, for_all: str | Sequence[str] = (), *, max_seconds: float | None = None
 ) -> Proofs:

@@ -40,9 +40,8 @@ def check_work(trace: Trace, job: Profile) -> None:
 def check_recording(trace: Trace, job: Profile, has_timeline: bool) -> list[str]:
     """Return warnings about what the trace may misrepresent."""
     warnings = trace.warnings()
-    if (
-        job.mechanism in PIPELINES
-    ):  # A stage computes the gradient of its input for the previous one.
+    if job.mechanism in PIPELINES:
+        # A stage computes the gradient of its input for the previous one.
         warnings = [w for w in warnings if not w.startswith((INPUT_GRADIENTS, ZERO_DURATION))]
     timed = {
         *np.unique(trace.part[trace.timed()]).tolist(),

@@ -25,8 +25,9 @@ def detect_server(job: Profile, trace: Trace, world: int, given_size: float | No
         message = f"{trace.origin.path} shows messages in one direction only"
         help = "record both the worker's receives and its sends, or the worker and the server"
         raise make_error(DataError, "E0840", message, help=help)
-    in_process_group, warnings = trace.origin.format == "Kineto", []
-    workers = max(world - in_process_group, len(job.runs))  # the server is a rank too
+    warnings = []
+    server_ranks = 1 if trace.origin.format == "Kineto" else 0
+    workers = max(world - server_ranks, len(job.runs))
     received = float(np.median([sum(max(t.size, 0) for t in s.receives) for s in job.steps]))
     job = replace(job, layout=Layout(data=workers), size=received or job.size)
     size = job.size or given_size

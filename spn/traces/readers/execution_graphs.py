@@ -29,7 +29,6 @@ from spn.traces.table import NO_DEPENDENCIES, Columns, Table, finish
 _COMPUTE = 4
 _SEND = 5
 _RECV = 6
-_COLLECTIVE = 7
 _KINDS = {
     2: Kind.MEMORY,
     3: Kind.MEMORY,
