@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, replace
 from fractions import Fraction
 from functools import partial
@@ -14,13 +14,15 @@ from spn.core.errors import ModelError, NotApplicableError
 from spn.core.expr.nodes import Exact, Node, Number
 from spn.core.formatting import join_names, number
 from spn.core.model import Model
-from spn.core.net.model import Timed, Transition, timed_transitions
+from spn.core.net.folding import attach_folded
+from spn.core.net.model import Net, Timed, Transition, timed_transitions
 from spn.core.result import Estimate, Result
 from spn.core.result_table import ResultTable, Row
 from spn.experiments.paired import linear_combination
 from spn.experiments.runner import Context, ModelSource, Point, describe_unused, run
 from spn.solvers import Solver
 from spn.solvers.methods import AUTO, METHODS
+from spn.solvers.selection import without_replicas
 
 # relative to the parameter
 EXACT_STEP = Fraction(1, 1024)
@@ -218,46 +220,68 @@ def _factors(origin: Point, relative: Fraction, offsets: Sequence[int]) -> Itera
         if step and not p.kind.startswith("["):
             points = {k: origin.with_params({p.name: p.value + k * step}) for k in steps}
             yield _Factor(p.name, kind, p.value, step, points)
-    capacities = {link.name: link.capacity for link in model.net.links}
-    for t in timed_transitions(model.net):
+    # Replicas that are solved as tokens must stay interchangeable, so they change together.
+    net = model.net
+    if net.folded and without_replicas(model) is not model:
+        net = net.folded
+    capacities = {link.name: link.capacity for link in net.links}
+    for t in timed_transitions(net):
         # The speed of a transfer is set by its links, unless its cap is lower.
         if t.transfer is None or all(
             (t.transfer.cap or math.inf) < capacities[x] for x in t.transfer.links
         ):
             points = {
-                k: replace(origin, transform=partial(_speed_up, t.name, 1 + k * relative))
+                k: replace(
+                    origin, transform=partial(_change_net, _speed_up, t.name, 1 + k * relative)
+                )
                 for k in offsets
             }
             yield _Factor(t.name, "speed", 1.0, relative, points)
-    for link in model.net.links:
-        widen = {k: partial(_widen_link, link.name, 1 + k * relative) for k in offsets}
+    for link in net.links:
+        widen = {k: partial(_change_net, _widen_link, link.name, 1 + k * relative) for k in offsets}
         points = {k: replace(origin, transform=transform) for k, transform in widen.items()}
         yield _Factor(f"link {link.name}", "speed", 1.0, relative, points)
 
 
-def _widen_link(name: str, factor: Fraction, model: Model) -> Model:
+def _change_net(
+    change: Callable[[Set[str], Fraction, Net], Net], name: str, factor: Fraction, model: Model
+) -> Model:
+    """Change one transition or link, or all its copies if `name` is that of their representative."""
+    folded = model.net.folded
+    if not (folded and folded.folding):
+        return replace(model, net=change({name}, factor, model.net))
+    names = {name}
+    if owner := folded.folding.owners.get(name):
+        names = {name.replace(owner.label, str(index)) for index in owner.indices}
+    net = change(names, factor, model.net)
+    if name in {t.name for t in folded.transitions} | {link.name for link in folded.links}:
+        net = attach_folded(net, change({name}, factor, folded))
+    return replace(model, net=net)
+
+
+def _widen_link(names: Set[str], factor: Fraction, net: Net) -> Net:
     """Scale the capacity of a link, and the caps of its transfers that equal it."""
-    (capacity,) = (link.capacity for link in model.net.links if link.name == name)
+    capacity = next(link.capacity for link in net.links if link.name in names)
 
     def scale(t: Transition) -> Transition:
         if (
             isinstance(t, Timed)
             and t.transfer
-            and name in t.transfer.links
+            and not names.isdisjoint(t.transfer.links)
             and t.transfer.cap == capacity
         ):
             return replace(t, transfer=replace(t.transfer, cap=factor * capacity))
         return t
 
-    transitions = tuple(map(scale, model.net.transitions))
+    transitions = tuple(map(scale, net.transitions))
     links = tuple(
-        replace(link, capacity=factor * link.capacity) if link.name == name else link
-        for link in model.net.links
+        replace(link, capacity=factor * link.capacity) if link.name in names else link
+        for link in net.links
     )
-    return replace(model, net=replace(model.net, links=links, transitions=transitions, replicas=()))
+    return replace(net, links=links, transitions=transitions, replicas=())
 
 
-def _speed_up(name: str, factor: Fraction, model: Model) -> Model:
+def _speed_up(names: Set[str], factor: Fraction, net: Net) -> Net:
     def scale(speed: Node) -> Node:  # Several exact methods require a literal speed.
         return Number(factor * speed.value) if isinstance(speed, Number) else Number(factor) * speed
 
@@ -267,10 +291,10 @@ def _speed_up(name: str, factor: Fraction, model: Model) -> Model:
         return replace(t, speed=scale(t.speed))
 
     transitions = tuple(
-        change(t) if isinstance(t, Timed) and t.name == name else t for t in model.net.transitions
+        change(t) if isinstance(t, Timed) and t.name in names else t for t in net.transitions
     )
     # The replicas are no longer interchangeable.
-    return replace(model, net=replace(model.net, transitions=transitions, replicas=()))
+    return replace(net, transitions=transitions, replicas=())
 
 
 def _differentiate(

@@ -18,7 +18,7 @@ def prove_folded(model: Model, properties: Iterable[Property]) -> Iterator[Prope
     if not folding:
         return
     replicas = sum(group.count for group in folding.classes)
-    if replicas <= FEW_REPLICAS and not is_large(model.net):
+    if replicas == 1 or (replicas <= FEW_REPLICAS and not is_large(model.net)):
         return
     from spn.proofs.prover import create_provers
 

@@ -60,7 +60,7 @@ from spn.statespace.witness import FULL_SUPPORT
 from spn.structural.token_identity import find_distinct_tokens
 
 DEFAULT_SECONDS = 30.0  # for all properties of a model, unless a time limit is set
-MAX_UNFOLDED = 10_000  # nodes of a folded net that are written out to check a property
+MAX_UNFOLDED = 10_000  # nodes that unfolding may add in order to check a property
 SCHEDULE_WORK = 200_000  # timed states times (transitions + clocks)
 SHORT_RUNS_WORK = 500_000  # firings times transitions
 SHORTEST_RUN = 10  # firings per transition
@@ -484,7 +484,8 @@ def property_results(model: Model, limits: Limits) -> dict[str, PropertyResult]:
     """Return the result for each property, by name."""
     verdicts: dict[str, Verdict] = {}
     if model.properties and model.net.folded:
-        if sum(count_nodes(model.net)) > MAX_UNFOLDED:
+        folded_nodes = len(model.net.folded.places) + len(model.net.folded.transitions)
+        if sum(count_nodes(model.net)) - folded_nodes > MAX_UNFOLDED:
             reason = "there are too many replicas to check; try fewer"
             verdicts = {p.name: Verdict(holds=None, reason=reason) for p in model.properties}
         with (

@@ -148,3 +148,16 @@ def test_tie_between_bottlenecks_is_reported(mean, is_tie):
         timed u : a -> b ~ exp(mean = {mean})  timed v : b -> a ~ exp(mean = 1)"""
     )
     assert ("The effect of v may be as large" in spn.sensitivity(model).summary[0]) == is_tie
+
+
+def test_folded_workers_have_the_elasticities_of_tokens():
+    """The model passes through other processes, and must stay folded there."""
+    folded = spn.sensitivity(spn.load("sgd/async_ps.spn"), ["steps"], n_jobs=2)
+    tokens = spn.sensitivity(spn.load("intro/async_ps.spn"), ["steps"], n_jobs=1)
+    for first, second, share in [
+        ("bandwidth", "bandwidth", 1),
+        ("speed of link uplink.wire[1]", "speed of link up", 1),
+        ("speed of worker[*].forward[1]", "speed of train", 1 / 3),
+    ]:
+        expected = share * tokens.select(parameter=second)["elasticity"][0]
+        assert folded.select(parameter=first)["elasticity"][0] == pytest.approx(expected)

@@ -14,8 +14,8 @@ slower, it has ``worker[1*]`` and ``worker[25*]``. A node either belongs to a cl
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field, fields
-from typing import TYPE_CHECKING, Any, Self
+from dataclasses import dataclass, field, fields, replace
+from typing import TYPE_CHECKING, Any, Self, SupportsIndex, TypeVar
 
 from spn.core.expr.nodes import Atom, BinaryOp, Function, Node, rebuild_expression
 
@@ -101,6 +101,13 @@ class Unfoldable:
             object.__setattr__(copy, name, value)
         return copy
 
+    def __reduce_ex__(self, protocol: SupportsIndex) -> str | tuple[Any, ...]:
+        # Another process must get the folded form too, or it would choose another method.
+        if self.folded is None:
+            return super().__reduce_ex__(protocol)
+        record: Any = self
+        return attach_folded, (replace(record), self.folded)
+
     if not TYPE_CHECKING:  # The type checker would accept any attribute.
 
         def __getattr__(self, name):
@@ -109,3 +116,12 @@ class Unfoldable:
             value = getattr(self._unfold(), name)
             object.__setattr__(self, name, value)
             return value
+
+
+T = TypeVar("T", bound=Unfoldable)
+
+
+def attach_folded(unfolded: T, folded: T) -> T:
+    """Give a new object its folded form, and return it."""
+    object.__setattr__(unfolded, "_folded", folded)
+    return unfolded
