@@ -373,10 +373,9 @@ def _recommend(
     violated, summary = goal.judge(rows[best], inputs.capacity)
     largest = max(c.plan.workers for c in candidates)
     if best.plan.workers == largest and (violated or goal.deadline == math.inf):
-        summary.append(
-            f"The search ended at {count(largest, 'worker')}. Give --workers to try more, if the "
-            "global batch allows."
-        )
+        is_exhausted = "global_batch" in inputs.terms and best.values["accumulation"] == 1
+        advice = "More need a larger global batch" if is_exhausted else "Give --workers to try more"
+        summary.append(f"The search ended at {count(largest, 'worker')}. {advice}.")
     assumptions = [a for a in prediction.assumptions if a.name not in dict(best.plan.params)]
     if best.basis.assumes_memory:
         assumptions.append(Assumption("memory", USUAL_MEMORY, "80 GiB", "assumed"))

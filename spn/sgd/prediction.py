@@ -153,7 +153,7 @@ class Prediction(ResultTable):
         if memory and (self.capacity < math.inf or not memory.note):
             cells["memory"] = f"{'≥ ' if memory.note else ''}{format_bytes(memory.value)}"
             if memory.value > self.capacity:
-                cells["fits"] = "no"
+                cells["memory"] = f"too much: {cells['memory']}"
         return cells
 
     @property

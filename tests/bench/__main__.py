@@ -170,7 +170,7 @@ def main():
         "`python -m tests.bench` regenerates this page. Repeated runs can differ by a factor of two.\n",
         "## Predictions\n",
         "CPU seconds of `spn predict` on one core, with advice. Unless stated otherwise, the input is the",
-        "example trace with 2, 4 and 8 workers at 1 Gbit/s. The last column is the peak memory",
+        "trace `plain_trace.json.gz` with 2, 4 and 8 workers at 1 Gbit/s. The last column is the peak memory",
         "of this version. A dash marks a prediction that did not converge.\n",
         *format_table(["prediction", *columns, "MB"], measure_predictions(trees.values())),
         "\n## Solvers and simulator\n",
