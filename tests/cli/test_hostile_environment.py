@@ -46,12 +46,14 @@ def shell(command: str, folder: Path) -> subprocess.CompletedProcess[str]:
         pytest.param("spn draw mm1k.spn -o - --format dot >&-", 0, marks=pytest.mark.slow),
     ],
 )
+@pytest.mark.slow
 def test_closed_streams_are_tolerated(command: str, code: int, tmp_path: Path) -> None:
     done = shell(command, tmp_path)
     assert done.returncode == code
     assert "internal error" not in done.stderr and "Traceback" not in done.stderr
 
 
+@pytest.mark.slow
 def test_output_survives_closed_stderr(tmp_path: Path) -> None:
     assert "rate" in shell("spn solve mm1k.spn 2>&-", tmp_path).stdout
 
@@ -146,6 +148,7 @@ def test_a_test_interrupted_before_its_first_estimate(
 
 
 @pytest.mark.skipif(os.name != "posix", reason="sends a signal")
+@pytest.mark.slow
 def test_a_real_signal_prints_the_estimates(tmp_path: Path) -> None:
     """The command has far more time than it needs; how fast it ends is not judged. The signal is
     reset first, for a shell that runs the tests in the background may have it ignored.

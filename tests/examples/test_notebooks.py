@@ -40,6 +40,7 @@ def assert_outputs_are_current(path: Path) -> None:
     assert pictures[0] == pictures[1] > 0
 
 
+@pytest.mark.slow
 def test_the_first_notebook() -> None:
     """The others simulate for longer and are in tests/verify."""
     assert_outputs_are_current(NOTEBOOKS[0])

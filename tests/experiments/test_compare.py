@@ -196,6 +196,7 @@ def test_cost_allows_for_priced_measures_and_missing_names():
     assert any("no hosts in one" in note for note in table.notes)
 
 
+@pytest.mark.slow
 def test_equal_models_have_no_winner_on_a_fine_grid():
     """False alarm: 5 %. Without a correction for the 30 points, it would be 79 %."""
     models, grid = [source("a", "x"), source("b", "x")], {"x": list(range(1, 31))}

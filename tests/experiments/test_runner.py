@@ -83,6 +83,7 @@ def test_interruption_keeps_finished_points(n_jobs):
 
 
 @pytest.mark.skipif(os.name != "posix", reason="sends a signal")
+@pytest.mark.slow
 def test_resume_after_kill(tmp_path):
     model, checkpoint = tmp_path / "queue.spn", tmp_path / "run.jsonl"
     model.write_text(TEXT)

@@ -93,6 +93,7 @@ def test_simulated_elasticities_near_a_change_of_bottleneck(net, expected):
         assert elasticity == pytest.approx(expected.get(name, math.nan), abs=0.05, nan_ok=True)
 
 
+@pytest.mark.slow
 def test_simulated_derivative_near_the_end_of_a_range():
     """A cycle takes 1 + 20 (1 - hit) ms, so the elasticity of its rate is 20 hit / 1.4."""
     model = spn.parse("""param hit : probability = 0.98  place a = 1, b, c

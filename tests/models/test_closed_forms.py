@@ -38,6 +38,7 @@ def test_a_quorum_of_one_restarts_its_step_after_a_failure():
     assert steps == pytest.approx(1 / (5 * math.expm1(1 / 2)), rel=0.03)
 
 
+@pytest.mark.slow
 def test_a_quorum_leaves_a_straggler_behind():
     """A round is a step, the patience and the all-reduce. Failures cost less than 0.01 %."""
     steps = solve_steps("quorum", minimum=1, slowest=1000, patience=0.5, lifetime=1e5, downtime=1)

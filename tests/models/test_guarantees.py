@@ -158,6 +158,7 @@ def test_staleness_in_a_ring_is_not_bounded_below_its_mean():
     assert derive_guarantees(extend("ad_psgd", measure))["max staleness"] == "unbounded (N = 4)"
 
 
+@pytest.mark.slow
 def test_a_quorum_with_guards_and_priorities():
     model = spn.parse("""import "library/worker.spn"
     param minimum : count = workers div 2 + 1 in 1..workers

@@ -292,6 +292,7 @@ def test_passes_draw_independently(name, passes):
     check(solve(name, **params), 2.75 / (2 if name == "local_sgd" else 1))
 
 
+@pytest.mark.slow
 def test_replicas_of_a_pipeline_draw_independently():
     """A step takes 1 s, or 11 s with probability 0.1, and waits for the slower of two workers."""
     table = {"step": "mix(0.9: det(1 s), 0.1: det(11 s))"}

@@ -21,6 +21,7 @@ def test_two_branches(position, threads, seconds):
 
 
 @pytest.mark.parametrize("traced", ["slow", "wide"])
+@pytest.mark.slow
 def test_effect_of_the_order_in_a_recorded_job(traced):
     """Sending the slow branch first gains 19 %. docs/validation.md has the errors."""
     slow, wide = (branch_series(traced, sent).score(workers=[1]) for sent in ("slow", "wide"))

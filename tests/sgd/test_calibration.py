@@ -354,6 +354,7 @@ def test_periodic_patterns_leave_only_the_jitter(tmp_path, patterns):
     assert parameters["spread"] * times.mean() == pytest.approx(0.004, rel=0.2)
 
 
+@pytest.mark.slow
 def test_random_slow_steps_are_seldom_taken_for_periodic():
     """At a significance of 2 %, more than 13 of 200 have probability 1e-4."""
     rng, numbers = np.random.default_rng(0), np.arange(200)
@@ -428,6 +429,7 @@ def test_weight_with_the_shape_of_an_activation(tmp_path):
 
 
 @pytest.mark.parametrize("pattern", ["broadcast", "all_to_all"])
+@pytest.mark.slow
 def test_large_collective_before_the_gradients(tmp_path, pattern):
     """The job is not sharded, and other mechanisms must not gain by omitting that traffic."""
 

@@ -328,6 +328,7 @@ def test_full_disk_does_not_abort_the_run(
     assert saved_checkpoint.read_bytes() == before
 
 
+@pytest.mark.slow
 def test_kinds_of_measure_keep_their_own_replications(tmp_path: Path) -> None:
     """A limit ends the long-run part before it has created all its sets of replications."""
     model = spn.parse("""place q capacity 20, up = 1, down

@@ -160,6 +160,7 @@ def test_a_worker_killed_in_mid_run(client: Any) -> None:
 
 
 @pytest.mark.parametrize("kind", ["threads", "processes", "client"])
+@pytest.mark.slow
 def test_remote_zero_time_loop_raises_the_local_error(
     kind: str, request: pytest.FixtureRequest
 ) -> None:

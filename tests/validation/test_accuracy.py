@@ -28,6 +28,7 @@ def test_sharded_jobs_and_pipelines():
     assert np.abs([s.score(workers=[6], n_jobs=1).error for s in group]).mean() < 0.1
 
 
+@pytest.mark.slow
 def test_socket_and_tensorflow_servers():
     group = PARAMETER_SERVER["socket server, 200 Mbit/s"] + PARAMETER_SERVER["TensorFlow server"]
     errors = np.abs(np.concatenate([s.score(n_jobs=1).error for s in group]))
