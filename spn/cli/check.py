@@ -47,7 +47,7 @@ class Check(ModelCommand):
             return self._explain(self.explain.strip("[] ").upper())
         if not self.files:
             raise BadParameter("name model files, or a code with --explain")
-        records = [self._check(path) for path in model_files(self.files)]
+        records = [self._check(path) for path in model_files(self.files, with_libraries=False)]
         if self.json:
             print_json(records)
         return Code.OK if all(record["ok"] for record in records) else Code.NEGATIVE

@@ -11,6 +11,7 @@ from typing import Any
 
 from typer import BadParameter
 
+from spn.cli.terminal import print_note
 from spn.core.errors import (
     AnalysisError,
     DataError,
@@ -87,11 +88,19 @@ def _missing_file_error(path: Path, *candidates: Iterable[Path]) -> SpnError:
     return make_error(DataError, "E0901", f"there is no file {path}", help=help)
 
 
-def model_files(texts: Iterable[str]) -> list[Path]:
-    """Return the named model files, searching folders recursively."""
+def model_files(texts: Iterable[str], *, with_libraries: bool = True) -> list[Path]:
+    """Return the named model files, searching folders recursively.
+
+    A subfolder ``library`` holds parts of models, which need not be valid by themselves.
+    """
     paths: list[Path] = []
     for text in texts:
         inside = sorted(Path(text).rglob("*.spn")) if Path(text).is_dir() else [model_file(text)]
+        if Path(text).is_dir() and not with_libraries:
+            models = [p for p in inside if "library" not in p.relative_to(text).parts]
+            if models != inside:
+                print_note(f"the library in {text} is examined only through models that import it")
+            inside = models
         if not inside:
             raise make_error(DataError, "E0902", f"there is no .spn file in {text}")
         paths += inside

@@ -149,7 +149,7 @@ class Test(ModelCommand):
             self.reject("with --json", "verbose")
         if self.method not in ("auto", "simulate"):
             self.reject(f"with --method {self.method}", "seed")
-        paths = model_files(self.files)
+        paths = model_files(self.files, with_libraries=False)
         reports = []
         interrupted = False
         try:

@@ -18,10 +18,11 @@ from spn.core.errors import AnalysisError, Diagnostic, make_error
 from spn.core.expr.nodes import Binary, BinaryOp, Number
 from spn.core.measure import Expectation, Measure
 from spn.core.model import Model, override_warnings
+from spn.core.net.folding import attach_folded
 from spn.core.result import Estimate, Result
 from spn.simulation.estimators.transient import LONG_RUN, measure_kinds
 from spn.solvers import simulation
-from spn.solvers.selection import solve, solve_exactly
+from spn.solvers.selection import solve, solve_exactly, without_replicas
 
 CONFIDENCE = 0.999
 ROUNDING = 1e-9  # relative tolerance where none is stated
@@ -118,19 +119,23 @@ def _name_side(side: str, index: int) -> str:
     return f"the {'difference' if side == 'gap' else f'{side} side'} of expectation {index + 1}"
 
 
+def _list_sides(e: Expectation, index: int) -> list[Measure]:
+    both = {"left": e.left, "right": e.right}
+    sides = {name: body for name, body in both.items() if not isinstance(body, Number)}
+    if len(sides) == 2:  # The difference of correlated sides has a much narrower interval.
+        sides["gap"] = Binary(BinaryOp.SUB, e.left, e.right)
+    return [Measure(name=_name_side(name, index), body=body) for name, body in sides.items()]
+
+
 def _solve_sides(
     model: Model, members: Mapping[int, Expectation], method: str, options: Mapping[str, Any]
 ) -> Result:
     measures = []
     for i, e in members.items():
-        sides = {
-            n: body
-            for n, body in (("left", e.left), ("right", e.right))
-            if not isinstance(body, Number)
-        }
-        if len(sides) == 2:  # The difference of correlated sides has a much narrower interval.
-            sides["gap"] = Binary(BinaryOp.SUB, e.left, e.right)
-        measures += [Measure(name=_name_side(name, i), body=body) for name, body in sides.items()]
+        sides = _list_sides(e, i)
+        if e.folded and len(folded := _list_sides(e.folded, i)) == len(sides):
+            sides = list(map(attach_folded, sides, folded))
+        measures += sides
     model = replace(model, measures=tuple(measures), properties=(), warnings=(), overrides=())
 
     def is_decided(estimates: Mapping[str, Estimate]) -> bool:
@@ -141,7 +146,7 @@ def _solve_sides(
 
     result = None
     if method == "auto":
-        result = solve_exactly(model)
+        result = solve_exactly(without_replicas(model))
     elif method != simulation.NAME:
         result = solve(model, method)
     if not isinstance(result, Result):
