@@ -87,7 +87,10 @@ class Check(ModelCommand):
                 else f"codes run from {min(pages)} to {max(pages)}"
             )
             raise make_error(DataError, "E0907", f"there is no code {self.explain}", help=help)
-        print_json({"code": code, "page": pages[code]}) if self.json else echo(pages[code])
+        if self.json:
+            print_json({"code": code, "page": pages[code]})
+        else:
+            echo(pages[code])
         return Code.OK
 
 

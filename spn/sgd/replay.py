@@ -117,9 +117,8 @@ def _as_traced(inputs: Inputs, job: Profile) -> tuple[Inputs, Plan]:
         missing |= {"bandwidth", "delay"}
     params = {name: value for name, value in inputs.params.items() if name in missing}
     cluster = assemble_cluster(None, job.link, (), 1) if job.link else inputs.cluster
-    return replace(inputs, params=params, cluster=cluster, given_terms={}), Plan(
-        job.mechanism, job.layout.devices
-    )
+    traced = replace(inputs, params=params, cluster=cluster, given_terms={})
+    return traced, Plan(job.mechanism, job.layout.devices)
 
 
 def configure_traced(inputs: Inputs, job: Profile) -> Configuration:

@@ -39,28 +39,32 @@ def dominates(first: Net, second: Net) -> bool:
     Both nets must have the same transitions, and may be folded in the same way. Shared links void
     the argument, because a transfer that starts earlier can delay another.
     """
-    operations = {t.name: t for t in second.transitions}
-    if first.folding != second.folding or operations.keys() != {t.name for t in first.transitions}:
+    counterparts = {t.name: t for t in second.transitions}
+    if first.folding != second.folding or counterparts.keys() != {
+        t.name for t in first.transitions
+    }:
         return False
-    weak = _list_edges(first)
-    strong = _list_edges(second)
-    if weak is None or strong is None:
+    first_edges = _list_edges(first)
+    second_edges = _list_edges(second)
+    if first_edges is None or second_edges is None:
         return False
     paths = {
         t: [(x.consumer, x.tokens) for x in edges if x.weights == (ONE, ONE)]
-        for t, edges in strong.items()
+        for t, edges in second_edges.items()
     }
 
     def is_implied(producer: str, edge: _Edge) -> bool:
         parallel = (
-            x for x in strong[producer] if (x.consumer, x.weights) == (edge.consumer, edge.weights)
+            x
+            for x in second_edges[producer]
+            if (x.consumer, x.weights) == (edge.consumer, edge.weights)
         )
         if any(x.tokens <= edge.tokens for x in parallel):
             return True
         return edge.weights == (ONE, ONE) and has_path(paths, producer, edge.consumer, edge.tokens)
 
-    return all(_is_no_slower(t, operations[t.name]) for t in first.transitions) and all(
-        is_implied(producer, edge) for producer, edges in weak.items() for edge in edges
+    return all(_is_no_slower(t, counterparts[t.name]) for t in first.transitions) and all(
+        is_implied(producer, edge) for producer, edges in first_edges.items() for edge in edges
     )
 
 
