@@ -22,8 +22,8 @@ from .experiments.sweep import sweep as sweep
 from .io.loading import export as export
 from .io.loading import load as load
 from .io.loading import parse as parse
-from .sgd.calibrate import calibrate as calibrate
-from .sgd.compare import compare as compare
+from .sgd.comparison.run import compare as compare
+from .sgd.prediction.calibrate import calibrate as calibrate
 from .simulation import simulate as simulate
 from .simulation.estimators.histogram import histogram as histogram
 from .simulation.history import path as path
@@ -39,9 +39,9 @@ from .viz.output import save as save
 from .viz.plot import plot as plot
 
 __version__: str
-from .sgd.cluster import read_cluster as read_cluster
-from .sgd.planning import plan as plan
-from .sgd.predict import predict as predict
+from .sgd.hardware.cluster import read_cluster as read_cluster
+from .sgd.planning.run import plan as plan
+from .sgd.prediction.run import predict as predict
 from .sgd.reading.read import read_profile as read_profile
 from .solvers.prove import Proof as Proof
 from .solvers.prove import Proofs as Proofs

@@ -155,7 +155,7 @@ class Runner:
                 parse(block.text, base=self.folder)
             case "spn fragment":
                 from spn.core.source import Source
-                from spn.lang.parse import parse as parse_only
+                from spn.lang.syntax.parse import parse as parse_only
 
                 parse_only(Source("fragment", block.text))
 

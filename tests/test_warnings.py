@@ -9,7 +9,7 @@ import pytest
 import spn
 from spn.cli.main import main
 from spn.core.model import LARGE_NET, check_overrides
-from spn.sgd.calibrate import read_settings
+from spn.sgd.prediction.calibrate import read_settings
 
 TEXT = """param mean : time = 1 s  param on : bool = false  param factor : number = 2
 dist work = exp(mean = mean)  dist extra = exp(mean = 1 s)

@@ -36,7 +36,7 @@ class Calibrate(TraceCommand):
     ] = None
 
     def run(self) -> int:
-        from spn.sgd.calibrate import calibrate
+        from spn.sgd.prediction.calibrate import calibrate
         from spn.traces.readers.registry import reject_problems
 
         files = [trace_path(name) for name in self.files]

@@ -196,7 +196,7 @@ class ModelCommand(Command):
         """Return the parameter values that come from files."""
         if self.params is None:
             return {}
-        from spn.sgd.calibrate import read_settings
+        from spn.sgd.prediction.calibrate import read_settings
 
         return read_settings(existing_file(self.params))
 
@@ -308,7 +308,7 @@ class AnalysisCommand(ModelCommand):
         values = super().read_parameters()
         if not self.trace:
             return values
-        from spn.sgd.calibrate import calibrate_without_layout
+        from spn.sgd.prediction.calibrate import calibrate_without_layout
 
         paths = [trace_path(name) for name in self.trace]
         note = "options for reading traces belong to `spn calibrate`; pass its output with --params"

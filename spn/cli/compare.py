@@ -57,7 +57,7 @@ class Compare(AnalysisCommand):
         from spn.experiments.compare import first_models
         from spn.experiments.sweep import grid_points
         from spn.io.loading import STDIN, load
-        from spn.sgd.compare import compare
+        from spn.sgd.comparison.run import compare
 
         if self.method not in ("auto", "simulate") and "uncertainty" not in options:
             self.reject(f"with --method {self.method}", "seed", "precision")

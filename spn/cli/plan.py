@@ -38,7 +38,7 @@ class Plan(Predict):
     def run(self) -> int:
         options = self.collect_options() | self.values("deadline", "budget", "checkpoint")
         with limit(self.max_seconds), status.stage("listing plans"), ExitStack() as stack:
-            from spn.sgd.planning import plan
+            from spn.sgd.planning.run import plan
             from spn.simulation.executors import cluster
 
             if self.scheduler:

@@ -28,7 +28,7 @@ from spn.core.errors import DataError, make_error
 from spn.core.table import Table
 
 if TYPE_CHECKING:
-    from spn.sgd.prediction import Prediction
+    from spn.sgd.prediction.result import Prediction
 
 
 @dataclass(kw_only=True)
@@ -130,7 +130,7 @@ class Predict(TraceCommand):
             echo("")
 
         with budget.limit(self.max_seconds), status.stage("modelling the job"):
-            from spn.sgd.predict import predict  # The import counts towards the time limit.
+            from spn.sgd.prediction.run import predict  # The import counts towards the time limit.
 
             prediction = predict(
                 self.files or (), preview=None if self.json else print_table, **options
@@ -139,7 +139,7 @@ class Predict(TraceCommand):
 
     def present(self, prediction: Prediction, shown: Sequence[str | Table] = ()) -> int:
         """Print what has not been `shown`, write the output files and return the exit code."""
-        from spn.sgd.prediction import MAX_WARNINGS
+        from spn.sgd.prediction.result import MAX_WARNINGS
 
         if self.json:
             print_json(data := prediction.to_dict())

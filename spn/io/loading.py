@@ -40,15 +40,15 @@ from spn.core.source import Source
 from spn.io import TARGETS, Format, as_bytes, format_of, target_of
 from spn.io.importer import Choice
 from spn.io.plain import ExportedModel, export_warning, omission_warnings
-from spn.lang import ast
-from spn.lang.ast import Dist, File, Include, Param, Text
 from spn.lang.build import Instantiation
 from spn.lang.distributions import Fitted, Resolver
 from spn.lang.elaborate import elaborate
 from spn.lang.include import Reader, resolve_includes
 from spn.lang.overrides import Setting, names
 from spn.lang.parameters import Given
-from spn.lang.parse import parse as parse_text
+from spn.lang.syntax import ast
+from spn.lang.syntax.ast import Dist, File, Include, Param, Text
+from spn.lang.syntax.parse import parse as parse_text
 from spn.lang.template import check_file
 from spn.structural.extrapolation import flag_extrapolation
 
@@ -308,8 +308,8 @@ def format_model(
 
     If ``freeze`` is true, each ``fit(...)`` is replaced by the fitted distribution.
     """
-    from spn.lang.format import format_source as canonical
-    from spn.lang.freeze import freeze_distributions
+    from spn.lang.source.format import format_source as canonical
+    from spn.lang.source.freeze import freeze_distributions
 
     source, base, _ = _open_source(what)
     return source, freeze_distributions(source, Files(base)) if freeze else canonical(source)
@@ -319,7 +319,7 @@ def unroll_model(
     what: str | os.PathLike[str] | Source, /, *, params: Mapping[str, Setting] | None = None
 ) -> tuple[Source, str]:
     """Return the original source and a version with components, loops and parameters expanded."""
-    from spn.lang.unroll import unroll_file as flat
+    from spn.lang.source.unroll import unroll_file as flat
 
     source, base, name = _open_source(what)
     file = parse_text(source)
@@ -499,7 +499,7 @@ def serialize_model(
     Raises ModelError if the format is unknown (E0850) or cannot express the model (E0851).
     """
     if to == LANGUAGE or (not to and Path(path).suffix == f".{LANGUAGE}"):
-        from spn.lang.netfile import net_text
+        from spn.lang.source.netfile import net_text
 
         size = int(_get_value(model, RECORDED_STEPS))
         return ExportedModel(

@@ -18,10 +18,10 @@ import numpy as np
 from spn.core.expr.evaluate import MAX_BITS, UndefinedError, binary, function
 from spn.core.expr.nodes import BinaryOp, Exact, Function
 from spn.lang.replicas import collapse, map_members
+from spn.lang.syntax.ast import LONG_CHAIN
 
 T = TypeVar("T")
 Scalar = int | Fraction | float
-LONG_CHAIN = 32  # operands; a longer sum or product becomes a balanced tree
 LARGEST = 10**300
 MAX_VECTOR_OPERAND = 2**31  # whose products fit into 64 bits
 

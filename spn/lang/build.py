@@ -51,17 +51,17 @@ from spn.core.net.model import (
 )
 from spn.core.resources import is_bundled
 from spn.core.source import Span
-from spn.lang import ast
 from spn.lang.check import display_unit
 from spn.lang.distributions import Distributions, Resolver
 from spn.lang.evaluate import Frame, ModelTooLargeError
 from spn.lang.expand import Element, ExpandedArc, Expander, Wiring
-from spn.lang.keywords import TRANSFER_ONLY, quoted
 from spn.lang.lower import Lowering
 from spn.lang.overrides import Setting, convert_values, names
 from spn.lang.replicas import NotSymmetricError, Partition
 from spn.lang.scope import EvaluationError, Kind, Report
 from spn.lang.studies import SweepEvaluator, check_query
+from spn.lang.syntax import ast
+from spn.lang.syntax.keywords import TRANSFER_ONLY, quoted
 from spn.lang.template import Template
 from spn.lang.unused import warn_isolated
 from spn.structural.lint import SourceHints, check_dead_nodes, lint_net

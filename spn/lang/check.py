@@ -12,13 +12,14 @@ from spn.core.errors import closest_match
 from spn.core.expr.dimensions import BANDWIDTH, DATA, NUMBER, TIME
 from spn.core.expr.nodes import BinaryOp
 from spn.core.net.model import Memory, Order
-from spn.lang import ast, joint
+from spn.lang import joint
 from spn.lang.distributions import check_distribution, fix_dimension, is_distribution
 from spn.lang.infer import CONDITION, Context, Type, as_number, describe_dimension
-from spn.lang.keywords import TRANSFER_ONLY, quoted
 from spn.lang.queries import QueryChecker
 from spn.lang.scope import Kind
-from spn.lang.units import UNITS, Unit, unit_of
+from spn.lang.syntax import ast
+from spn.lang.syntax.keywords import TRANSFER_ONLY, quoted
+from spn.lang.syntax.units import UNITS, Unit, unit_of
 
 KINDS = {
     "count": Type(),

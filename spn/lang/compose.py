@@ -7,11 +7,10 @@ from dataclasses import dataclass, replace
 
 from spn.core.expr.dimensions import Dimension
 from spn.core.source import position
-from spn.lang import ast, joint
+from spn.lang import joint
 from spn.lang.check import Checker, kind_of
 from spn.lang.distributions import check_distribution
 from spn.lang.infer import Context, Type, describe_dimension
-from spn.lang.keywords import quoted
 from spn.lang.scope import (
     FORMALS,
     IN_BRANCH,
@@ -23,7 +22,9 @@ from spn.lang.scope import (
     Report,
     Symbol,
 )
-from spn.lang.units import UNITS
+from spn.lang.syntax import ast
+from spn.lang.syntax.keywords import quoted
+from spn.lang.syntax.units import UNITS
 
 MAX_INSTANCES = 40  # nesting depth
 JOINABLE = ("when", "resets", "speed")

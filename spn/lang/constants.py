@@ -14,14 +14,14 @@ from spn.core import budget
 from spn.core.distributions.base import Floats
 from spn.core.expr.nodes import exact
 from spn.core.model import Parameter
-from spn.lang import ast
 from spn.lang.arithmetic import Scalar, to_scalar
 from spn.lang.compose import arguments_of
 from spn.lang.evaluate import Evaluator, Frame, Index, InvalidValueError, Value, format_index
-from spn.lang.keywords import quoted
 from spn.lang.parameters import bind_parameter, check_value, type_problem
 from spn.lang.replicas import NotSymmetricError, find_distinct, map_members
 from spn.lang.scope import EvaluationError, Module, Report
+from spn.lang.syntax import ast
+from spn.lang.syntax.keywords import quoted
 
 MAX_KNOWN = 1000  # values that a file remembers
 SHORT_ARRAY = 64  # elements; a parameter up to this length is checked even if it is not used

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from spn.core.errors import closest_match
 from spn.core.expr.dimensions import Dimension
-from spn.lang import ast
 from spn.lang.infer import Context, Inference, describe_dimension
+from spn.lang.syntax import ast
 
 _READING = ("name", "mark", "column", "unit", "pattern")
 FILE_OPTIONS = {

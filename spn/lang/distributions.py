@@ -30,14 +30,15 @@ from spn.core.distributions.phases import Phases, take_part
 from spn.core.errors import Diagnostic, Severity, SpnError, closest_match
 from spn.core.expr.dimensions import DATA, NUMBER, TIME, Dimension
 from spn.core.expr.nodes import Exact, Node, Number
-from spn.lang import ast, joint
+from spn.lang import joint
 from spn.lang.distribution_files import check_file, file_arguments, unify_dimensions
 from spn.lang.evaluate import Frame
 from spn.lang.infer import Context, Inference, describe_dimension
-from spn.lang.keywords import COMBINATORS, quoted
 from spn.lang.lower import Lowering
 from spn.lang.scope import EvaluationError, Kind, Report
-from spn.lang.units import suggest_unit
+from spn.lang.syntax import ast
+from spn.lang.syntax.keywords import COMBINATORS, quoted
+from spn.lang.syntax.units import suggest_unit
 
 T = TypeVar("T")
 

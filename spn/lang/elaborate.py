@@ -17,7 +17,6 @@ from spn.core.errors import ModelError, make_error
 from spn.core.model import Model
 from spn.core.net.model import count_nodes
 from spn.core.resources import is_bundled
-from spn.lang import ast
 from spn.lang.build import Builder, Instantiation
 from spn.lang.distributions import Resolver
 from spn.lang.evaluate import MAX_STATEMENTS, Evaluator, ModelTooLargeError
@@ -25,6 +24,7 @@ from spn.lang.include import Reader
 from spn.lang.overrides import Setting
 from spn.lang.replicas import MAX_REPLICAS, NotSymmetricError, Partition
 from spn.lang.scope import EvaluationError, Report
+from spn.lang.syntax import ast
 from spn.lang.template import check_file
 
 SMALL_NET = 2000  # nodes; a user's net up to this size is written out to check all its replicas

@@ -34,7 +34,6 @@ from spn.core.expr.nodes import (
 )
 from spn.core.net.folding import Aggregate, ReplicaClass
 from spn.core.source import Span
-from spn.lang import ast
 from spn.lang.arithmetic import (
     Scalar,
     calculate,
@@ -45,10 +44,11 @@ from spn.lang.arithmetic import (
     to_scalar,
 )
 from spn.lang.infer import is_constant
-from spn.lang.keywords import quoted
 from spn.lang.replicas import NotSymmetricError, Partition, Vector, collapse, list_members
 from spn.lang.scope import EvaluationError, Kind, Report, Scope
-from spn.lang.units import UNITS
+from spn.lang.syntax import ast
+from spn.lang.syntax.keywords import quoted
+from spn.lang.syntax.units import UNITS
 
 MAX_INTEGER = 2**53
 MAX_STATEMENTS = 500_000  # after expansion, counting empty loop iterations

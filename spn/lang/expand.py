@@ -17,15 +17,16 @@ from spn.core.expr.nodes import as_node
 from spn.core.net.folding import ReplicaClass
 from spn.core.net.model import FLUSH, OUTPUT, ArcKind, Instance, Member, Replicas
 from spn.core.source import Span, position
-from spn.lang import ast, joint
+from spn.lang import joint
 from spn.lang.compose import arguments_of, kind_of_formal
 from spn.lang.constants import check_type, list_definitions
 from spn.lang.evaluate import Frame, InvalidValueError
-from spn.lang.keywords import quoted
 from spn.lang.lower import Lowering
 from spn.lang.names import Declaration
 from spn.lang.replicas import NotSymmetricError
 from spn.lang.scope import Component, EvaluationError, Kind
+from spn.lang.syntax import ast
+from spn.lang.syntax.keywords import quoted
 
 PLACE = Kind.PLACE  # Looking up a member of an enumeration is slow in Python 3.11.
 NODES = {Kind.PLACE: "places", Kind.LINK: "links", Kind.TRANSITION: "transitions"}  # of a Member

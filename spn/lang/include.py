@@ -17,8 +17,8 @@ from typing import Protocol
 from spn.core.errors import ModelError, SpnError, closest_match, make_error
 from spn.core.formatting import shorten
 from spn.core.source import Source
-from spn.lang import ast
-from spn.lang.parse import parse, parse_constant
+from spn.lang.syntax import ast
+from spn.lang.syntax.parse import parse, parse_constant
 
 LABEL_COLUMN = "name"  # describes a row for the reader and sets nothing
 MAX_IMPORTS = 200  # files

@@ -7,11 +7,11 @@ from dataclasses import dataclass, field
 
 from spn.core.errors import ModelError, SpnError
 from spn.core.source import Source, Span, position
-from spn.lang import ast
 from spn.lang.include import MAX_IMPORTS, Reader, resolve_includes
-from spn.lang.keywords import quoted
-from spn.lang.parse import parse
 from spn.lang.scope import Module, Report, declare
+from spn.lang.syntax import ast
+from spn.lang.syntax.keywords import quoted
+from spn.lang.syntax.parse import parse
 
 
 @dataclass(slots=True)

@@ -17,13 +17,13 @@ from spn.core.measure import (
     Utilisation,
 )
 from spn.core.net.folding import ReplicaClass
-from spn.lang import ast
 from spn.lang.arithmetic import to_exact, to_scalar
 from spn.lang.evaluate import Evaluator, Frame, Value
-from spn.lang.keywords import MEASURES
 from spn.lang.names import Names
 from spn.lang.replicas import Partition
 from spn.lang.scope import EvaluationError, Kind, Report
+from spn.lang.syntax import ast
+from spn.lang.syntax.keywords import MEASURES
 
 TARGETS = {
     "throughput": (Kind.TRANSITION,),

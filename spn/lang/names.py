@@ -8,11 +8,11 @@ from dataclasses import dataclass, field
 
 from spn.core.net.folding import ReplicaClass
 from spn.core.source import Span
-from spn.lang import ast
 from spn.lang.evaluate import Evaluator, Frame, Index, format_index
-from spn.lang.keywords import quoted
 from spn.lang.replicas import NotSymmetricError
 from spn.lang.scope import EvaluationError, Kind
+from spn.lang.syntax import ast
+from spn.lang.syntax.keywords import quoted
 
 # Looking up a member of an enumeration is slow in Python 3.11.
 DIST = Kind.DIST

@@ -12,12 +12,12 @@ import numpy as np
 from spn.core.distributions.base import Distribution, to_floats
 from spn.core.errors import Diagnostic, ModelError, closest_match
 from spn.core.source import Source
-from spn.lang import ast
 from spn.lang.check import kind_of
 from spn.lang.infer import Type
-from spn.lang.keywords import quoted
 from spn.lang.parameters import Given
-from spn.lang.parse import parse_constant
+from spn.lang.syntax import ast
+from spn.lang.syntax.keywords import quoted
+from spn.lang.syntax.parse import parse_constant
 
 Setting = Given | Distribution | Sequence[float]
 

@@ -12,12 +12,12 @@ from spn.core.expr.dimensions import NUMBER
 from spn.core.expr.nodes import Exact, exact
 from spn.core.model import FileSetting, Parameter
 from spn.core.source import Source, Span
-from spn.lang import ast
 from spn.lang.check import Checker, kind_of
 from spn.lang.infer import Context, Type
-from spn.lang.keywords import quoted
-from spn.lang.parse import parse_constant
 from spn.lang.scope import EvaluationError, Report, Scope
+from spn.lang.syntax import ast
+from spn.lang.syntax.keywords import quoted
+from spn.lang.syntax.parse import parse_constant
 
 # A number in base units, or model source such as "10 Gbit/s".
 Given = int | float | Fraction | str | bool

@@ -7,10 +7,10 @@ from dataclasses import dataclass
 from spn.core.errors import closest_match
 from spn.core.expr.dimensions import NUMBER, TIME
 from spn.core.expr.nodes import COMPARISONS, BinaryOp
-from spn.lang import ast
 from spn.lang.infer import USAGE, Context, Inference, Type, as_number, excerpt
-from spn.lang.keywords import CLAIMS, PLAIN_CLAIMS, quoted
 from spn.lang.scope import Kind, Symbol
+from spn.lang.syntax import ast
+from spn.lang.syntax.keywords import CLAIMS, PLAIN_CLAIMS, quoted
 
 BOUNDS = (BinaryOp.LE, BinaryOp.GT)
 CLAIM_USAGE = {

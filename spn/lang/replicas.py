@@ -15,7 +15,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from spn.core.net.folding import ReplicaClass
-from spn.lang import ast
+from spn.lang.syntax import ast
 
 MAX_REPLICAS = 2**24
 

@@ -16,9 +16,9 @@ from spn.core.distributions.families import FAMILIES
 from spn.core.errors import Diagnostic, closest_match
 from spn.core.expr.dimensions import Dimension
 from spn.core.source import Span
-from spn.lang import ast
-from spn.lang.keywords import COMBINATORS, FUNCTIONS, MEASURES, quoted
-from spn.lang.units import UNITS, is_unit
+from spn.lang.syntax import ast
+from spn.lang.syntax.keywords import COMBINATORS, FUNCTIONS, MEASURES, quoted
+from spn.lang.syntax.units import UNITS, is_unit
 
 
 class Kind(StrEnum):

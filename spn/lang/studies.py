@@ -10,14 +10,14 @@ from fractions import Fraction
 from spn.core.expr.nodes import Exact
 from spn.core.measure import Delay, Horizon, Passage, Quantile, Special
 from spn.core.model import Parameter
-from spn.lang import ast
 from spn.lang.arithmetic import LARGEST
 from spn.lang.constants import define_constant
 from spn.lang.evaluate import Evaluator, Frame
-from spn.lang.keywords import quoted
 from spn.lang.parameters import check_value
 from spn.lang.scope import EvaluationError, Module, Report
-from spn.lang.units import is_unit
+from spn.lang.syntax import ast
+from spn.lang.syntax.keywords import quoted
+from spn.lang.syntax.units import is_unit
 
 MAX_POINTS = 10_000  # of a sweep
 SHORTEST_INTERVAL = 1e-9  # relative to its end; its length then has seven correct digits

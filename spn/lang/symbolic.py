@@ -32,7 +32,6 @@ from spn.core.model import Property
 from spn.core.net.folding import ReplicaClass
 from spn.core.net.model import FLUSH, Immediate, Net, Place, Timed, place_index, transition_index
 from spn.core.source import Span
-from spn.lang import ast
 from spn.lang.arithmetic import to_scalar
 from spn.lang.build import Builder, Instantiation
 from spn.lang.compose import arguments_of
@@ -42,6 +41,7 @@ from spn.lang.lower import Lowering
 from spn.lang.names import Names
 from spn.lang.replicas import NotSymmetricError, Partition
 from spn.lang.scope import EvaluationError, Kind, Report
+from spn.lang.syntax import ast
 
 MAX_CASES = 16
 MAX_STATEMENTS = 20_000

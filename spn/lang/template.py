@@ -7,7 +7,6 @@ from dataclasses import dataclass
 
 from spn.core.errors import SpnError
 from spn.core.source import Source
-from spn.lang import ast
 from spn.lang.compose import Composition, sort_components
 from spn.lang.constants import Constants
 from spn.lang.include import Reader, resolve_includes
@@ -16,6 +15,7 @@ from spn.lang.libraries import Libraries, transitive_imports
 from spn.lang.overrides import Setting, select_texts, substitute_texts
 from spn.lang.replicas import list_candidates
 from spn.lang.scope import Module, Report
+from spn.lang.syntax import ast
 from spn.lang.unused import warn_unused
 
 MAX_TEMPLATES = 64

@@ -12,10 +12,10 @@ from spn.core.model import RECORDED_STEPS
 from spn.core.net.model import Net
 from spn.core.resources import is_bundled
 from spn.core.source import Span
-from spn.lang import ast
 from spn.lang.compose import kind_of_formal
-from spn.lang.keywords import quoted
 from spn.lang.scope import Kind, Scope
+from spn.lang.syntax import ast
+from spn.lang.syntax.keywords import quoted
 
 IDENTIFIER = re.compile(r"[^\W\d]\w*")
 # A comment that is an arithmetic expression, after a statement.

@@ -16,7 +16,7 @@ checked in rational arithmetic.
 All transitions must be exponential, with constant speed and plain arcs. A transition with a single
 unit input may have k or infinitely many servers if all consumers of that place do, giving
 theta_p(n) = min(k, n). Such state machines are the networks of Gordon and Newell 1967 (Oper. Res.
-15, 254). For BCMP networks, see :mod:`spn.structural.stations`.
+15, 254). For BCMP networks, see :mod:`spn.solvers.product_form.stations`.
 """
 
 from __future__ import annotations

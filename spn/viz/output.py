@@ -84,7 +84,7 @@ def _save_figure(
     models: Sequence[Model],
     command: str,
 ) -> None:
-    from spn.sgd.prediction import Prediction
+    from spn.sgd.prediction.result import Prediction
     from spn.viz.plot import Plot, plot, table_charts
     from spn.viz.prediction import format_report, list_charts
 

@@ -14,11 +14,11 @@ import numpy as np
 
 from spn.core.formatting import count
 from spn.core.result_table import Row
-from spn.sgd.configuration import Configuration
-from spn.sgd.diagnosis import can_unfold
-from spn.sgd.prediction import Prediction, find_cost, find_rate
-from spn.sgd.profile import Profile
-from spn.sgd.recommendation import Recommendation, describe_plan
+from spn.sgd.job.profile import Profile
+from spn.sgd.model.configuration import Configuration
+from spn.sgd.planning.result import Recommendation, describe_plan
+from spn.sgd.prediction.breakdown import can_unfold
+from spn.sgd.prediction.result import Prediction, find_cost, find_rate
 from spn.simulation.timeline import record_activities, write_timeline
 from spn.traces.intervals import union
 from spn.viz.chart import Axis, Chart, Series

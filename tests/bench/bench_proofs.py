@@ -3,7 +3,7 @@
 import time
 
 import spn
-from spn.sgd.guarantees import derive_guarantees
+from spn.sgd.comparison.guarantees import derive_guarantees
 from tests.models.test_guarantees import SYMMETRIC
 
 if __name__ == "__main__":

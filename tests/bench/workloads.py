@@ -55,8 +55,8 @@ def predict(*arguments):
 def configurations(trace, *mechanisms):
     """The same for 1,000 plans with 8 to 1,024 workers and 125 bandwidths."""
     from spn.experiments.runner import Context
-    from spn.sgd.inputs import read_inputs
-    from spn.sgd.plan import Plan, evaluate
+    from spn.sgd.model.inputs import read_inputs
+    from spn.sgd.model.scenario import Plan, evaluate
 
     plans = [
         Plan(mechanisms[k % len(mechanisms)], 2**n, (("bandwidth", 1e9 + k * 1e8), ("stages", 4)))
@@ -100,7 +100,7 @@ def timeline():
 def kanban():
     """CPU seconds and peak GB of the whole process for a plain ``spn solve``."""
     from spn.cli.main import main
-    from spn.lang.netfile import net_text
+    from spn.lang.source.netfile import net_text
     from tests.bench.scalable import kanban
 
     with tempfile.TemporaryDirectory() as folder, redirect_stdout(io.StringIO()):

@@ -27,8 +27,8 @@ from spn.core.expr.nodes import (
 )
 from spn.core.expr.text import decimal, name, to_text
 from spn.core.source import Source
-from spn.lang import ast
-from spn.lang.parse import parse_constant
+from spn.lang.syntax import ast
+from spn.lang.syntax.parse import parse_constant
 
 PLACES = ("a", "queue", "worker 1", "in", "größe", "_x9")
 a, b, c = tokens("a"), tokens("b"), tokens("c")
@@ -142,7 +142,7 @@ def test_non_identifiers_are_backquoted() -> None:
 
 
 def test_every_word_that_the_language_reserves_is_quoted() -> None:
-    from spn.lang.keywords import RESERVED
+    from spn.lang.syntax.keywords import RESERVED
 
     assert all(name(word) == f"`{word}`" for word in RESERVED)
 

@@ -13,11 +13,11 @@ from hypothesis import given
 
 from spn.core.errors import ModelError
 from spn.core.source import Source
-from spn.lang import ast
-from spn.lang.concrete_syntax import pieces
-from spn.lang.format import WIDTH, format_source
-from spn.lang.parse import parse
-from spn.lang.write import RULES, format_file
+from spn.lang.source.format import WIDTH, format_source
+from spn.lang.source.write import RULES, format_file
+from spn.lang.syntax import ast
+from spn.lang.syntax.concrete_syntax import pieces
+from spn.lang.syntax.parse import parse
 
 from .test_docs import EXAMPLES
 from .test_robust import EVERYTHING
@@ -145,7 +145,7 @@ property p : always #a + #b <= n  sweep n in 1..3, m in [1, 2]  expect m == 1 wi
 @pytest.mark.parametrize("text", [EVERYTHING, COMPONENTS], ids=["everything", "components"])
 @pytest.mark.parametrize("width", [20, 45, 70])
 def test_other_widths_are_stable_too(text: str, width: int) -> None:
-    import spn.lang.format as module
+    import spn.lang.source.format as module
 
     before, module.WIDTH = module.WIDTH, width
     try:

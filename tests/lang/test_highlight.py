@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from spn.core.resources import grammar
-from spn.lang.keywords import CONTEXTUAL, RESERVED
-from spn.lang.units import UNITS
+from spn.lang.syntax.keywords import CONTEXTUAL, RESERVED
+from spn.lang.syntax.units import UNITS
 
 from .test_format import TEXTS
 
@@ -20,7 +20,7 @@ pygments = pytest.importorskip(
 )
 from pygments.token import Error, Keyword, Name, Operator, Text  # noqa: E402
 
-from spn.lang.highlight import CALLED, SpnLexer  # noqa: E402
+from spn.lang.source.highlight import CALLED, SpnLexer  # noqa: E402
 
 ROOT = Path(__file__).resolve().parents[2]
 TEXTMATE: dict[str, Any] = json.loads(
@@ -80,7 +80,10 @@ def test_pygments_distinguishes_token_types(text: str, kind: Any) -> None:
 
 def test_pygments_finds_the_lexer() -> None:
     text = (ROOT / "pyproject.toml").read_text(encoding="utf-8")
-    assert '[project.entry-points."pygments.lexers"]\nspn = "spn.lang.highlight:SpnLexer"' in text
+    assert (
+        '[project.entry-points."pygments.lexers"]\nspn = "spn.lang.source.highlight:SpnLexer"'
+        in text
+    )
     assert SpnLexer.aliases == ["spn"] and SpnLexer.filenames == ["*.spn"]
 
 

@@ -13,8 +13,8 @@ from spn.core.errors import ModelError
 from spn.core.net.model import Timed, timed_transitions
 from spn.core.source import Source
 from spn.io.loading import load, parse, unroll_model
-from spn.lang.netfile import net_text
-from spn.lang.parse import parse as tree_of
+from spn.lang.source.netfile import net_text
+from spn.lang.syntax.parse import parse as tree_of
 
 LISTED = """
 dist step = joint(forward = [10 ms, 30 ms, 12 ms], backward = [21 ms, 64 ms, 25 ms])

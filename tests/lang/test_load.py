@@ -17,10 +17,10 @@ from spn.core.model import Model
 from spn.core.net.model import Timed
 from spn.core.source import Source
 from spn.io.loading import load, parse
-from spn.lang.ast import Text
 from spn.lang.distributions import Fitted
 from spn.lang.elaborate import elaborate
-from spn.lang.parse import parse as parse_tree
+from spn.lang.syntax.ast import Text
+from spn.lang.syntax.parse import parse as parse_tree
 
 TEXT = """
 param workers : count = 4 in 1..64

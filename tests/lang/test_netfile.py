@@ -27,8 +27,8 @@ from spn.core.net.builder import NetBuilder
 from spn.core.net.model import Memory, Net
 from spn.core.source import Source
 from spn.io.loading import load, parse
-from spn.lang.format import format_source
-from spn.lang.netfile import distribution_text, net_text
+from spn.lang.source.format import format_source
+from spn.lang.source.netfile import distribution_text, net_text
 from tests.core.distributions.samples import ALL, identify
 from tests.models.shipped import FLAT
 

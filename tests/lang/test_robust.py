@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from spn.core.errors import ModelError, SpnError, render
 from spn.io.loading import parse
-from spn.lang.scan import tokens
+from spn.lang.syntax.scan import tokens
 
 from .test_language import SGD
 

@@ -11,7 +11,7 @@ import pytest
 
 from spn.core.errors import ModelError, render
 from spn.core.source import Source
-from spn.lang.parse import parse
+from spn.lang.syntax.parse import parse
 
 GOLDEN = Path(__file__).parent / "golden"
 

@@ -11,11 +11,11 @@ from spn.core.model import Model
 from spn.core.net.model import Timed
 from spn.core.source import Source
 from spn.io.loading import format_model, load, parse, unroll_model
-from spn.lang import ast
-from spn.lang.concrete_syntax import nodes
-from spn.lang.format import format_source as canonical
-from spn.lang.parse import parse as tree
-from spn.lang.write import decimal
+from spn.lang.source.format import format_source as canonical
+from spn.lang.source.write import decimal
+from spn.lang.syntax import ast
+from spn.lang.syntax.concrete_syntax import nodes
+from spn.lang.syntax.parse import parse as tree
 from tests.marks import slow
 from tests.models.shipped import COMPLETE
 

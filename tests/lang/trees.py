@@ -10,9 +10,9 @@ from hypothesis import strategies as st
 from spn.core.expr.nodes import COMPARISONS, BinaryOp, UnaryOp
 from spn.core.net.model import ArcKind
 from spn.core.source import Source, Span
-from spn.lang import ast
-from spn.lang.keywords import CLAIMS, PLAIN_CLAIMS
-from spn.lang.parse import is_condition
+from spn.lang.syntax import ast
+from spn.lang.syntax.keywords import CLAIMS, PLAIN_CLAIMS
+from spn.lang.syntax.parse import is_condition
 
 NOWHERE = Source("made", "")
 SPAN = Span(NOWHERE, 0, 0)
@@ -37,7 +37,7 @@ texts = st.text(
 
 def path(steps: list[tuple[ast.Name, list[Any]]]) -> ast.Name:
     """A name of several steps; its text is as written, without spaces."""
-    from spn.lang.write import write
+    from spn.lang.source.write import write
 
     actual = tuple(ast.Step(n.text, tuple(i), SPAN) for n, i in steps)
     if len(actual) == 1 and not actual[0].indices:

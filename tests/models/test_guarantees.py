@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 import spn
-from spn.sgd.guarantees import derive_guarantees
+from spn.sgd.comparison.guarantees import derive_guarantees
 from tests.models.shipped import FOLDER
 from tests.proofs.exhaustive import explore
 

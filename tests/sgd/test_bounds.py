@@ -5,7 +5,7 @@ import re
 import pytest
 
 import spn
-from spn.sgd.inputs import read_inputs
+from spn.sgd.model.inputs import read_inputs
 from tests.sgd.synthetic import BANDWIDTH, step_time, write_job
 from tests.sgd.test_predict import DATA, inputs_of, predict
 

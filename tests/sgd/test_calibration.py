@@ -12,10 +12,10 @@ import spn
 from spn.cli.main import main
 from spn.core import budget
 from spn.core.errors import DataError
-from spn.sgd.calibrate import read_settings
-from spn.sgd.measured import read_runs
-from spn.sgd.network import read_benchmark
-from spn.sgd.slow_steps import find_periodic_steps
+from spn.sgd.hardware.network import read_benchmark
+from spn.sgd.job.slow_steps import find_periodic_steps
+from spn.sgd.prediction.calibrate import read_settings
+from spn.sgd.prediction.measured import read_runs
 from tests.sgd.synthetic import ELEMENTS, step_time, write_job
 from tests.sgd.test_stragglers import write_trace
 
@@ -256,7 +256,7 @@ def test_deadline_during_the_explanation_keeps_the_prediction(monkeypatch):
         budget._deadline.set(0.0)
         budget.check()
 
-    monkeypatch.setattr(import_module("spn.sgd.diagnosis"), "break_down", expire)
+    monkeypatch.setattr(import_module("spn.sgd.prediction.breakdown"), "break_down", expire)
     params = {"compute": 0.1, "size": 1, "spread": 0}
     table = spn.predict(workers=2, params=params, max_seconds=600, seed=1, n_jobs=1)
     assert table["step_time"][0] > 0.1 and "no time was left" in " ".join(table.notes)

@@ -6,9 +6,9 @@ import numpy as np
 import pytest
 
 import spn
-from spn.sgd.measured import fit_parameters, read_runs
-from spn.sgd.network import read_benchmark
-from spn.sgd.variation import expected_wait, sample_steps
+from spn.sgd.hardware.network import read_benchmark
+from spn.sgd.job.variation import expected_wait, sample_steps
+from spn.sgd.prediction.measured import fit_parameters, read_runs
 
 ROOT = Path(__file__).parents[2]
 IPERF = "[ ID] Interval  Transfer  Bitrate\n[  5] 0.00-10.00 sec  1.1 GBytes  {} receiver\n"

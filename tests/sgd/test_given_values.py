@@ -6,8 +6,8 @@ import numpy as np
 import pytest
 
 import spn
-from spn.sgd.measured import read_runs
-from spn.sgd.network import read_benchmark
+from spn.sgd.hardware.network import read_benchmark
+from spn.sgd.prediction.measured import read_runs
 from spn.traces.fitting.files import fit_file
 from tests.sgd.synthetic import step_time, write_job
 

@@ -4,8 +4,8 @@ import numpy as np
 import pytest
 
 import spn
+from spn.sgd.job.slow_steps import find_level_change
 from spn.sgd.reading.read import detect_job
-from spn.sgd.slow_steps import find_level_change
 from spn.traces.summary import summary
 from tests.sgd.test_predict import inputs_of, predict
 

@@ -14,7 +14,7 @@ from spn.cli.main import main
 from spn.core.distributions.order_statistics import expected_maximum
 from spn.core.model import check_overrides
 from spn.io.loading import format_model, unroll_model
-from spn.sgd.calibrate import read_settings
+from spn.sgd.prediction.calibrate import read_settings
 from spn.traces.fitting.maxima import estimate_maximum
 
 TIMES = np.random.default_rng(0).lognormal(-1.5, 0.3, 40).round(5)  # support 10 workers

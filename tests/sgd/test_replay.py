@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 import spn
-from spn.sgd import schedule
+from spn.sgd.job import schedule
 from tests.sgd.synthetic import step_time, write_job
 
 QUICK = {"workers": 2, "seed": 1, "explain": False, "n_jobs": 1}

@@ -22,7 +22,7 @@ from spn.core.net.check import check
 from spn.core.net.model import Net, Place, Timed
 from spn.core.result import Estimate
 from spn.io.loading import parse
-from spn.lang.netfile import net_text
+from spn.lang.source.netfile import net_text
 from spn.simulation import simulate
 from spn.simulation.common_random_numbers import choice_words, synchronised_trajectory
 from spn.simulation.engines.compiled import CompiledTrajectory

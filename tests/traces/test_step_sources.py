@@ -15,8 +15,8 @@ import numpy as np
 import pytest
 
 import spn
+from spn.sgd.job.slow_steps import is_smoothed
 from spn.sgd.reading.read import detect_job
-from spn.sgd.slow_steps import is_smoothed
 from spn.traces.fitting import fit_file
 from spn.traces.statistics import is_running_total
 from spn.traces.summary import summary

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 import spn
-from spn.sgd.inputs import read_inputs
+from spn.sgd.model.inputs import read_inputs
 from tests.sgd.synthetic import write_job
 from tests.sgd.test_bounds import TRAFFIC, check_bandwidth_bound
 

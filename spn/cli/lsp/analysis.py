@@ -10,9 +10,9 @@ from spn.core.errors import Diagnostic, ModelError, SpnError
 from spn.core.model import Model
 from spn.core.source import Source, Span
 from spn.io.loading import Files, elaborate_file
-from spn.lang import ast
-from spn.lang.parse import parse
-from spn.lang.scan import begins_statement, depth_after, tokens
+from spn.lang.syntax import ast
+from spn.lang.syntax.parse import parse
+from spn.lang.syntax.scan import begins_statement, depth_after, tokens
 
 MAX_REPAIRS = 8  # how often broken statements are taken out to read the rest
 MAX_LIBRARIES = 8  # files that import files

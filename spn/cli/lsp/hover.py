@@ -12,8 +12,8 @@ from spn.core.formatting import count
 from spn.core.model import Model
 from spn.core.net.model import ArcKind, Place, Timed, Transition
 from spn.core.source import Span
-from spn.lang import ast
-from spn.lang.write import decimal, write
+from spn.lang.source.write import decimal, write
+from spn.lang.syntax import ast
 from spn.structural.bounds import bounds
 
 MAX_PLACES = 300  # invariants of larger nets take too long for a tooltip

@@ -13,11 +13,11 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 
 from spn.core.source import Span
-from spn.lang import ast
 from spn.lang.compose import kind_of_formal
 from spn.lang.lower import TARGETS
 from spn.lang.scope import Kind
-from spn.lang.units import is_unit
+from spn.lang.syntax import ast
+from spn.lang.syntax.units import is_unit
 
 
 class Space(StrEnum):

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from spn.cli.lsp.names import Names
 from spn.core.source import Span
-from spn.lang import ast
+from spn.lang.syntax import ast
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,8 +9,8 @@ from spn.cli.lsp.analysis import Analysis, analyse
 from spn.cli.lsp.names import Names, Occurrence, Space, Symbol
 from spn.core.errors import ModelError, Severity, make_error
 from spn.core.source import Source, Span
-from spn.lang.keywords import RESERVED
-from spn.lang.units import is_unit
+from spn.lang.syntax.keywords import RESERVED
+from spn.lang.syntax.units import is_unit
 
 
 @dataclass(frozen=True, slots=True)

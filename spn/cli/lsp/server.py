@@ -25,7 +25,7 @@ from spn.cli.lsp.text import Lines, lines
 from spn.core.errors import Diagnostic, Severity, SpnError
 from spn.core.source import Source, Span
 from spn.core.version import __version__
-from spn.lang.format import format_source
+from spn.lang.source.format import format_source
 
 DEBOUNCE_SECONDS = 0.05  # between the last edit and the diagnostics
 

@@ -7,7 +7,7 @@ from dataclasses import replace
 import numpy as np
 
 from spn.core.errors import DataError, make_error
-from spn.sgd.timeline import NS, Step, describe_transfer
+from spn.sgd.job.steps import NS, Step, describe_transfer
 from spn.traces.records import Ints, Kind, Layer, Trace
 
 

@@ -8,8 +8,8 @@ import numpy as np
 
 from spn.core.errors import DataError, make_error
 from spn.sgd.caveat import Caveat
-from spn.sgd.profile import PIPELINES, Profile, select_training, select_typical
-from spn.sgd.timeline import Step, merge_gradients
+from spn.sgd.job.profile import PIPELINES, Profile, select_training, select_typical
+from spn.sgd.job.steps import Step, merge_gradients
 from spn.traces.classify import GRADIENT
 from spn.traces.records import INPUT_GRADIENTS, ZERO_DURATION, Flags, Layer, Trace
 from spn.traces.steps import LAUNCH, MAX_LOST_KERNELS

@@ -10,11 +10,11 @@ import numpy as np
 
 from spn.core.distributions.base import Floats
 from spn.sgd.caveat import Caveat
-from spn.sgd.layout import Layout
-from spn.sgd.profile import DEFAULT_BUCKET, Profile, count_reduced_bytes, reduces_every_pass
+from spn.sgd.job.layout import Layout
+from spn.sgd.job.profile import DEFAULT_BUCKET, Profile, count_reduced_bytes, reduces_every_pass
+from spn.sgd.job.schedule import Schedule, estimate_costs, find_schedule, is_gradient
+from spn.sgd.job.steps import NS
 from spn.sgd.reading.groups import Groups, ask_for_layout
-from spn.sgd.schedule import Schedule, estimate_costs, find_schedule, is_gradient
-from spn.sgd.timeline import NS
 from spn.traces.records import Collective
 
 UNKNOWN_WORLD = "the trace has collectives, but does not record how many devices took part"

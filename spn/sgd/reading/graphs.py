@@ -16,9 +16,9 @@ from operator import and_, or_
 import numpy as np
 
 from spn.core.distributions.base import Floats
-from spn.sgd.profile import OperationGraph
-from spn.sgd.schedule import MAX_SCALAR_BYTES
-from spn.sgd.timeline import NS, Step
+from spn.sgd.job.profile import OperationGraph
+from spn.sgd.job.schedule import MAX_SCALAR_BYTES
+from spn.sgd.job.steps import NS, Step
 from spn.traces.intervals import union
 from spn.traces.records import Collective, Flags, Ints, Kind, Trace
 

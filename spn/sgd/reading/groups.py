@@ -11,9 +11,9 @@ from typing import Any
 import numpy as np
 
 from spn.core.errors import DataError, SpnError, make_error
-from spn.sgd.layout import Layout
-from spn.sgd.schedule import MAX_SCALAR_BYTES, MIN_BLOCKED_SHARE, REDUCTIONS
-from spn.sgd.timeline import POINT_TO_POINT, Step, Transfer
+from spn.sgd.job.layout import Layout
+from spn.sgd.job.schedule import MAX_SCALAR_BYTES, MIN_BLOCKED_SHARE, REDUCTIONS
+from spn.sgd.job.steps import POINT_TO_POINT, Step, Transfer
 from spn.traces.ranks import Position
 from spn.traces.records import Collective, Trace
 

@@ -8,11 +8,11 @@ import numpy as np
 
 from spn.core.errors import DataError, make_error
 from spn.core.formatting import count
-from spn.sgd.network import Level, collective_cost
-from spn.sgd.profile import Profile
+from spn.sgd.hardware.network import Level, collective_cost
+from spn.sgd.job.profile import Profile
+from spn.sgd.job.steps import NS
 from spn.sgd.reading.groups import Groups, ask_for_layout
 from spn.sgd.reading.tables import make_step, report_warmup
-from spn.sgd.timeline import NS
 from spn.traces.intervals import length_before, union
 from spn.traces.records import Kind, Trace
 from spn.traces.steps import count_warmup

@@ -12,8 +12,16 @@ from typing import Any
 import numpy as np
 
 from spn.core.errors import DataError, make_error
-from spn.sgd.layout import Layout, parse_degrees
-from spn.sgd.profile import Profile, Recording, select_typical
+from spn.sgd.job.layout import Layout, parse_degrees
+from spn.sgd.job.profile import Profile, Recording, select_typical
+from spn.sgd.job.steps import (
+    NS,
+    POINT_TO_POINT,
+    Step,
+    count_as_work,
+    measure_steps,
+    merge_gradients,
+)
 from spn.sgd.reading.chakra import read_graph_steps
 from spn.sgd.reading.checks import (
     check_kernels,
@@ -43,7 +51,6 @@ from spn.sgd.reading.tables import (
     make_step,
     report_warmup,
 )
-from spn.sgd.timeline import NS, POINT_TO_POINT, Step, count_as_work, measure_steps, merge_gradients
 from spn.traces import read
 from spn.traces import steps as find_steps
 from spn.traces.files import list_files

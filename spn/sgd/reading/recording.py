@@ -12,9 +12,9 @@ import numpy as np
 from spn.core.errors import DataError, make_error
 from spn.core.formatting import count
 from spn.sgd.caveat import Caveat
-from spn.sgd.profile import RECORDED_SIZES, Profile, Recording
-from spn.sgd.schedule import find_schedule
-from spn.sgd.timeline import NS, Step
+from spn.sgd.job.profile import RECORDED_SIZES, Profile, Recording
+from spn.sgd.job.schedule import find_schedule
+from spn.sgd.job.steps import NS, Step
 from spn.traces import Layer, Trace
 
 MIN_PAUSE = 3  # relative to the 95th percentile, which still includes regular waits for data

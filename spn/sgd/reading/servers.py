@@ -8,11 +8,11 @@ from pathlib import Path
 import numpy as np
 
 from spn.core.errors import DataError, make_error
-from spn.sgd.layout import Layout
-from spn.sgd.network import Level, weighted_rate
-from spn.sgd.profile import Profile
+from spn.sgd.hardware.network import Level, weighted_rate
+from spn.sgd.job.layout import Layout
+from spn.sgd.job.profile import Profile
+from spn.sgd.job.steps import NS, Step
 from spn.sgd.reading.graphs import read_operation_graph
-from spn.sgd.timeline import NS, Step
 from spn.traces.intervals import union
 from spn.traces.records import Collective, Kind, Trace
 

@@ -9,8 +9,8 @@ import numpy as np
 from spn.core.errors import DataError, make_error
 from spn.core.formatting import count, join_names
 from spn.sgd.caveat import Caveat
-from spn.sgd.slow_steps import find_level_change, is_smoothed
-from spn.sgd.timeline import NS, Step
+from spn.sgd.job.slow_steps import find_level_change, is_smoothed
+from spn.sgd.job.steps import NS, Step
 from spn.traces.readers.table_roles import GROUP_RATIO
 from spn.traces.records import Ints, Trace
 from spn.traces.table_steps import Run, TableSteps

@@ -28,7 +28,7 @@ from spn.core.net.model import INFINITE, Timed
 from spn.solvers.fork_join.lattice import Time
 from spn.solvers.fork_join.makespan import Arrivals, mean_queueing_delay, needs
 from spn.solvers.fork_join.round_times import Times, Timing, sum_distribution, work_factor
-from spn.structural.rounds import Phase
+from spn.solvers.fork_join.rounds import Phase
 
 # The cost of the emptying time grows with both numbers.
 MAX_TOKENS = 150  # at the last station

@@ -1,7 +1,7 @@
 """Mean times in a fork-join phase whose tokens do not delay one another.
 
 In a phase, tokens move along parallel branches until a final join consumes them all. A stage is one
-transition on a branch. See :mod:`spn.structural.rounds`.
+transition on a branch. See :mod:`spn.solvers.fork_join.rounds`.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from spn.core.distributions.shifted import Shifted
 from spn.core.expr.nodes import Exact, constant
 from spn.core.net.model import Net, Timed
 from spn.solvers.fork_join.lattice import Largest, Sum, Time, mean_of_largest_time
-from spn.structural.rounds import BEGINNING, Join, Path, Phase
+from spn.solvers.fork_join.rounds import BEGINNING, Join, Path, Phase
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

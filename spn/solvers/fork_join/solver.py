@@ -1,6 +1,6 @@
 """The fork-join method: steady state from expected maxima of independent times.
 
-:mod:`spn.structural.rounds` defines the supported nets. Every measure follows from the mean firing
+:mod:`spn.solvers.fork_join.rounds` defines the supported nets. Every measure follows from the mean firing
 times of the joins, so no state space is needed. Maxima of single distributions use quadrature
 (:mod:`spn.core.distributions.order_statistics`). Sums and nested joins use
 :mod:`spn.solvers.fork_join.lattice`, and shared links and servers
@@ -35,9 +35,9 @@ from spn.solvers.ctmc.queries import ROUNDING, propagate_error
 from spn.solvers.deterministic.rational_measures import exact_value
 from spn.solvers.fork_join.contention import Contention, find_contention, unsupported_transfers
 from spn.solvers.fork_join.round_times import Times, Timing, work_factor
+from spn.solvers.fork_join.rounds import CODE, Phase, rounds
 from spn.statespace.rewards import reward_value
 from spn.statespace.space import Limits
-from spn.structural.rounds import CODE, Phase, rounds
 
 NAME = "fork-join"
 TOLERANCE = 1e-6  # relative error up to which a result has converged

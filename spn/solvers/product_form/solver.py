@@ -1,6 +1,6 @@
 """The product-form method for closed queueing networks.
 
-:mod:`spn.structural.stations` defines the supported nets. Values follow from the normalising
+:mod:`spn.solvers.product_form.stations` defines the supported nets. Values follow from the normalising
 constants and depend only on mean service times. Averages over firings use the arrival theorem
 (Sevcik and Mitrani 1981, J. ACM 28, 358, doi:10.1145/322248.322257; Lavenberg and Reiser 1980, J.
 Appl. Probab. 17, 1048).
@@ -45,9 +45,9 @@ from spn.solvers.base import Solver
 from spn.solvers.ctmc.queries import ROUNDING, propagate_error
 from spn.solvers.markov.gth import gth
 from spn.solvers.product_form.convolution import MAX_WORK, Convolution, Floats, Queue, work
+from spn.solvers.product_form.stations import CODE, Chain, Network, Stage, stations
 from spn.statespace.rewards import reward_value
 from spn.statespace.space import Limits, Rates
-from spn.structural.stations import CODE, Chain, Network, Stage, stations
 
 NAME = "product-form"
 

@@ -44,9 +44,14 @@ from spn.core.net.model import (
     immediate_transitions,
     timed_transitions,
 )
-from spn.structural.fusion import fuse_series, is_persistent, map_measures, simplify_average
 from spn.structural.marked_graph import precedence_graph
 from spn.structural.symmetry.counts import Folder, NotFoldableError, combine
+from spn.structural.symmetry.fusion import (
+    fuse_series,
+    is_persistent,
+    map_measures,
+    simplify_average,
+)
 from spn.structural.symmetry.groups import Group, Part
 from spn.structural.symmetry.windows import number_rounds
 

@@ -16,8 +16,8 @@ from spn.cli.lsp.rename import apply_edits, rename
 from spn.cli.lsp.text import lines
 from spn.core.errors import ModelError, Severity
 from spn.core.source import Source
-from spn.lang.concrete_syntax import pieces
-from spn.lang.keywords import (
+from spn.lang.syntax.concrete_syntax import pieces
+from spn.lang.syntax.keywords import (
     AFTER_ARCS,
     CLAIMS,
     CONTINUED,

@@ -8,7 +8,7 @@ import pytest
 
 import spn
 from spn.core.distributions.arithmetic import maximum
-from spn.sgd.calibrate import read_settings
+from spn.sgd.prediction.calibrate import read_settings
 from spn.traces.fitting.families import AUTO, ESTIMATED
 from spn.traces.fitting.maxima import estimate_maximum, find_mismatch, match_mean
 

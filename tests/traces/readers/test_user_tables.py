@@ -14,7 +14,7 @@ import numpy as np
 import pytest
 
 import spn
-from spn.sgd.inputs import read_inputs
+from spn.sgd.model.inputs import read_inputs
 from spn.sgd.reading.read import detect_job
 from spn.traces import read_rows
 from spn.traces.fitting import bootstrap, durations

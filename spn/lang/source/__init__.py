@@ -1,0 +1,1 @@
+"""Writing, formatting and highlighting of model files."""

@@ -1,0 +1,1 @@
+"""Parsing of model files into syntax trees."""

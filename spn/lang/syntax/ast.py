@@ -1,0 +1,651 @@
+"""Abstract syntax tree of a model file, with source spans and unresolved names."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
+from fractions import Fraction
+from typing import TypeVar, dataclass_transform
+
+from spn.core.expr.dimensions import Dimension
+from spn.core.expr.nodes import BinaryOp, Exact, UnaryOp
+from spn.core.net.model import ArcKind
+from spn.core.source import Source, Span
+
+T = TypeVar("T")
+LONG_CHAIN = 32  # operands; a longer sum or product becomes a balanced tree
+
+
+@dataclass_transform(frozen_default=True, field_specifiers=(field,))
+def _node(*, kw_only: bool = False) -> Callable[[type[T]], type[T]]:
+    """Declare a dataclass that is frozen for the type checker only.
+
+    A large model expands to millions of nodes, and freezing triples the cost of creating one.
+    """
+    return dataclass(slots=True, unsafe_hash=True, kw_only=kw_only)
+
+
+# --- expressions ----------------------------------------------------------------------------------
+
+
+@_node()
+class Name:
+    """An identifier, without backquotes.
+
+    A qualified or indexed name such as ``w[2].idle`` also has a ``path``, which expansion removes.
+    """
+
+    text: str
+    span: Span = field(compare=False, repr=False)
+    in_quotes: bool = False
+    path: tuple[Step, ...] = ()
+
+
+@_node()
+class Step:
+    """A part of a path: ``w[2]`` and ``idle`` in ``w[2].idle``."""
+
+    text: str
+    indices: tuple[Expr, ...]
+    span: Span = field(compare=False, repr=False)
+
+
+@_node()
+class Star:
+    """The wildcard index ``*``."""
+
+    span: Span = field(compare=False, repr=False)
+
+
+@_node()
+class Value:
+    """A constant in base units that expansion substitutes for a name."""
+
+    value: Exact
+    dimension: Dimension
+    span: Span = field(compare=False, repr=False)
+
+
+@_node()
+class Range:
+    """``variable in low..high``, both ends included."""
+
+    variable: Name
+    low: Expr
+    high: Expr
+    span: Span = field(compare=False, repr=False)
+
+
+@_node()
+class Number:
+    """A numeric literal without a unit."""
+
+    value: Fraction
+    span: Span = field(compare=False, repr=False)
+
+
+@_node()
+class Quantity:
+    """A number and the unit written right after it."""
+
+    value: Fraction
+    unit: Name
+    span: Span = field(compare=False, repr=False)
+
+
+@_node()
+class Truth:
+    """The literal ``true`` or ``false``."""
+
+    value: bool
+    span: Span = field(compare=False, repr=False)
+
+
+@_node()
+class Text:
+    """A string in double quotes."""
+
+    value: str
+    span: Span = field(compare=False, repr=False)
+
+
+@_node()
+class Marking:
+    """``#place``."""
+
+    place: Name
+    span: Span = field(compare=False, repr=False)
+
+
+@_node()
+class Unary:
+    """``-x`` or ``not x``."""
+
+    op: UnaryOp
+    operand: Expr
+    span: Span = field(compare=False, repr=False)
+
+
+@_node()
+class Binary:
+    """An infix operation, such as ``a + b`` or ``a and b``."""
+
+    op: BinaryOp
+    left: Expr
+    right: Expr
+    span: Span = field(compare=False, repr=False)
+
+
+@_node()
+class Conditional:
+    """``if(test, then, otherwise)``."""
+
+    test: Expr
+    then: Expr
+    otherwise: Expr
+    span: Span = field(compare=False, repr=False)
+
+
+@_node()
+class ListOf:
+    """A list literal, ``[a, b, c]``."""
+
+    items: tuple[Expr, ...]
+    span: Span = field(compare=False, repr=False)
+
+
+@_node()
+class Argument:
+    """A call argument: ``value``, ``name = value``, ``weight : value`` or ``value | given``."""
+
+    value: Expr
+    span: Span = field(compare=False, repr=False)
+    name: Name | None = None
+    weight: Expr | None = None
+    given: Name | None = None
+
+
+@_node()
+class Call:
+    """A function, distribution or measure applied to arguments."""
+
+    function: Name
+    arguments: tuple[Argument, ...]
+    span: Span = field(compare=False, repr=False)
+
+
+@_node()
+class Reduction:
+    """``sum(body for i in 1..n, …)``; likewise min, max, all, any."""
+
+    function: Name
+    body: Expr
+    ranges: tuple[Range, ...]
+    span: Span = field(compare=False, repr=False)
+
+
+@_node()
+class Timed:
+    """A transient measure: ``at end`` (``start`` is None) or ``[total] over start..end``."""
+
+    measure: Call
+    start: Expr | None
+    end: Expr
+    total: bool
+    span: Span = field(compare=False, repr=False)
+
+
+@_node()
+class Until:
+    """``time until condition``, and in P(…) ``time until condition <= bound``."""
+
+    condition: Expr
+    op: BinaryOp | None
+    bound: Expr | None
+    span: Span = field(compare=False, repr=False)
+
+
+@_node()
+class FromTo:
+    """A token delay ``time from t1 to t2``, optionally compared with ``bound``."""
+
+    first: Name
+    second: Name
+    op: BinaryOp | None
+    bound: Expr | None
+    span: Span = field(compare=False, repr=False)
+
+
+Written = (
+    Name
+    | Number
+    | Quantity
+    | Truth
+    | Text
+    | Marking
+    | Unary
+    | Binary
+    | Conditional
+    | ListOf
+    | Call
+    | Timed
+    | Until
+    | FromTo
+)
+Expr = Written | Reduction | Star | Value
+
+
+# --- statements -----------------------------------------------------------------------------------
+
+
+@_node(kw_only=True)
+class Statement:
+    """Base class of statements. ``doc`` is the preceding ``///`` comment."""
+
+    span: Span = field(compare=False, repr=False)
+    doc: str = ""
+
+
+# The indices of a declaration: w[i in 1..n], or w[i] inside a loop.
+Index = tuple[Range | Expr, ...]
+
+
+@_node(kw_only=True)
+class UnitsNone(Statement):
+    """``units none``."""
+
+
+@_node(kw_only=True)
+class Param(Statement):
+    """A ``param``, or a ``let`` if ``derived``, which the caller cannot override.
+
+    A ``let`` with ``formals`` is a function.
+    """
+
+    name: Name
+    index: Index = ()
+    formals: tuple[Formal, ...] = ()
+    derived: bool = False
+    type: Expr
+    default: Expr | None = None
+    low: Expr | None = None
+    high: Expr | None = None
+
+
+@_node(kw_only=True)
+class Require(Statement):
+    """``require condition : "message"``."""
+
+    condition: Expr
+    message: Text
+
+
+@_node(kw_only=True)
+class Traits(Statement):
+    """``traits word, word``."""
+
+    words: tuple[Name, ...]
+
+
+@_node(kw_only=True)
+class Dist(Statement):
+    """``dist name = distribution``."""
+
+    name: Name
+    index: Index = ()
+    distribution: Expr
+
+
+@_node(kw_only=True)
+class Link(Statement):
+    """``link name(capacity = ...)``."""
+
+    name: Name
+    index: Index = ()
+    arguments: tuple[Argument, ...]
+
+
+@_node(kw_only=True)
+class Place:
+    """One place of a ``place`` statement."""
+
+    name: Name
+    index: Index = ()
+    initial: Expr | None = None
+    capacity: Expr | None = None
+    order: Name | None = None
+    span: Span = field(compare=False, repr=False)
+
+
+@_node(kw_only=True)
+class Places(Statement):
+    """A ``place`` statement, which declares one or more places."""
+
+    items: tuple[Place, ...]
+
+
+@_node(kw_only=True)
+class ArcItem:
+    """An arc whose multiplicity is the product of ``factors``."""
+
+    kind: ArcKind
+    factors: tuple[Expr, ...]
+    place: Name
+    span: Span = field(compare=False, repr=False)
+
+
+@_node(kw_only=True)
+class Clause:
+    """``word value``, ``resets names``; ``servers inf`` has no value."""
+
+    word: str
+    value: Expr | None = None
+    names: tuple[Name, ...] = ()
+    span: Span = field(compare=False, repr=False)
+
+
+@_node(kw_only=True)
+class Transition(Statement):
+    """A transition, immediate if ``distribution`` is None; ``over`` lists its links."""
+
+    name: Name
+    index: Index = ()
+    arcs: tuple[ArcItem, ...]
+    distribution: Expr | None
+    over: tuple[Name, ...]
+    clauses: tuple[Clause, ...]
+
+
+@_node(kw_only=True)
+class Measure(Statement):
+    """A ``measure`` statement, with an optional display unit."""
+
+    name: Name
+    index: Index = ()
+    unit: Expr | None
+    body: Expr
+
+
+@_node(kw_only=True)
+class Expect(Statement):
+    """``expect left op right``, with an optional tolerance and parameter settings."""
+
+    left: Expr
+    op: BinaryOp
+    right: Expr
+    tolerance: Expr | None
+    absolute: bool
+    where: tuple[Setting, ...] = ()
+
+
+@_node(kw_only=True)
+class Setting:
+    """``parameter = value`` after ``where``."""
+
+    name: Name
+    value: Expr
+    span: Span = field(compare=False, repr=False)
+
+
+@_node(kw_only=True)
+class Property(Statement):
+    """A property declaration; ``called`` marks call syntax, as in ``home(...)``."""
+
+    name: Name
+    claim: Name
+    arguments: tuple[Expr, ...]
+    called: bool = False
+    given: Name | None = None  # the transition in ``always condition | t``
+
+
+@_node(kw_only=True)
+class Axis:
+    """A sweep axis ``name in low..high``; for a list, ``low`` holds it and ``high`` is None."""
+
+    name: Name
+    low: Expr
+    high: Expr | None
+    span: Span = field(compare=False, repr=False)
+
+
+@_node(kw_only=True)
+class Sweep(Statement):
+    """A ``sweep`` statement over the product of its axes."""
+
+    axes: tuple[Axis, ...]
+
+
+@_node(kw_only=True)
+class Formal:
+    """A component parameter, typed as a ``param`` or as dist, place, link or transition."""
+
+    name: Name
+    type: Expr
+    default: Expr | None = None
+    span: Span = field(compare=False, repr=False)
+
+
+@_node(kw_only=True)
+class Component(Statement):
+    """``component name(formals) { body }``."""
+
+    name: Name
+    formals: tuple[Formal, ...]
+    body: tuple[Statement, ...]
+
+
+@_node(kw_only=True)
+class Use(Statement):
+    """``use library.component name[index](arguments)``."""
+
+    library: Name | None
+    component: Name
+    name: Name
+    index: Index = ()
+    arguments: tuple[Argument, ...]
+
+
+@_node(kw_only=True)
+class Import(Statement):
+    """``import "file" as name``."""
+
+    file: Text
+    name: Name
+
+
+@_node(kw_only=True)
+class Include(Statement):
+    """``import "file"``."""
+
+    file: Text
+
+
+@_node(kw_only=True)
+class For(Statement):
+    """``for i in low..high { body }``."""
+
+    range: Range
+    body: tuple[Statement, ...]
+
+
+@_node(kw_only=True)
+class If(Statement):
+    """``if test { then } else { otherwise }``, decided by parameter values."""
+
+    test: Expr
+    then: tuple[Statement, ...]
+    otherwise: tuple[Statement, ...] = ()
+
+
+@_node(kw_only=True)
+class Join(Statement):
+    """Additional arcs and clauses for a transition that is declared elsewhere."""
+
+    transition: Name
+    arcs: tuple[ArcItem, ...]
+    over: tuple[Name, ...] = ()
+    clauses: tuple[Clause, ...]
+
+
+@_node(kw_only=True)
+class File:
+    """The syntax tree of one model file."""
+
+    source: Source
+    statements: tuple[Statement, ...]
+    doc: str = ""
+
+
+# --- walking --------------------------------------------------------------------------------------
+
+
+def children(node: Expr) -> tuple[Expr, ...]:
+    """Return the direct subexpressions, including indices and range bounds."""
+    match node:
+        case Unary(operand=operand):
+            return (operand,)
+        case Binary(left=left, right=right):
+            return (left, right)
+        case Conditional(test=test, then=then, otherwise=otherwise):
+            return (test, then, otherwise)
+        case ListOf(items=items):
+            return items
+        case Call(arguments=arguments):
+            indices = (i for a in arguments if a.given for i in children(a.given))
+            return (*(e for a in arguments for e in (a.weight, a.value) if e is not None), *indices)
+        case Name(path=path) | Marking(place=Name(path=path)):
+            return tuple(i for step in path for i in step.indices)
+        case Reduction(body=body, ranges=ranges):
+            return (body, *(e for r in ranges for e in (r.low, r.high)))
+        case Timed(measure=measure, start=start, end=end):
+            return tuple(e for e in (measure, start, end) if e is not None)
+        case FromTo(first=first, second=second, bound=bound):
+            return (*children(first), *children(second), *(() if bound is None else (bound,)))
+        case Until(condition=condition, bound=bound):
+            return (condition,) if bound is None else (condition, bound)
+        case _:
+            return ()
+
+
+def choices(type_: Expr) -> tuple[Name, ...]:
+    """Return the words of a type such as ``[ideal, tcp]``, or nothing for any other type."""
+    items = type_.items if isinstance(type_, ListOf) else ()
+    words = tuple(item for item in items if isinstance(item, Name) and not item.path)
+    return words if len(words) == len(items) else ()
+
+
+def number_choices(statement: Statement) -> Iterator[tuple[int, Name]]:
+    """Yield the words that the types of a parameter or function declare, with their numbers."""
+    if isinstance(statement, Param):
+        yield from enumerate(choices(statement.type))
+        for formal in statement.formals:
+            yield from enumerate(choices(formal.type))
+
+
+def list_traits(file: File) -> frozenset[str]:
+    """Return the words of all ``traits`` statements."""
+    return frozenset(w.text for s in file.statements if isinstance(s, Traits) for w in s.words)
+
+
+def list_shape(node: Expr) -> tuple[int, ...] | None:
+    """Return the lengths of nested lists, or None if those of one level differ."""
+    if not isinstance(node, ListOf):
+        return ()
+    inner, *others = {list_shape(item) for item in node.items} or {()}
+    return None if inner is None or others else (len(node.items), *inner)
+
+
+def list_items(node: Expr) -> list[Expr]:
+    """Flatten possibly nested lists; any other expression is its own only item."""
+    return (
+        [e for item in node.items for e in list_items(item)] if isinstance(node, ListOf) else [node]
+    )
+
+
+def walk(node: Expr) -> Iterator[Expr]:
+    """Yield a node and its descendants."""
+    stack = [node]
+    while stack:
+        top = stack.pop()
+        yield top
+        stack.extend(children(top))
+
+
+def names(node: Expr) -> Iterator[Name]:
+    """Yield the names in an expression, including those in indices."""
+    return (n for n in walk(node) if isinstance(n, Name))
+
+
+def expressions(statement: Statement) -> Iterator[Expr]:  # noqa: PLR0912
+    """Return the top-level expressions of a statement, excluding nested blocks."""
+    roots: list[Expr | None] = []
+    match statement:
+        case Param(type=kind, default=default, low=low, high=high):
+            roots = [*_index(statement.index), kind, default, low, high]
+            roots += [formal.default for formal in statement.formals]
+        case Dist(distribution=distribution):
+            roots = [*_index(statement.index), distribution]
+        case Link(index=index, arguments=arguments):
+            roots = [*_index(index), *(a.value for a in arguments)]
+        case Places(items=items):
+            roots = [
+                e for item in items for e in (item.initial, item.capacity, *_index(item.index))
+            ]
+        case Transition(
+            index=index, arcs=arcs, distribution=distribution, over=over, clauses=clauses
+        ):
+            roots = [
+                *_index(index),
+                *_of_arcs(arcs),
+                distribution,
+                *_paths(over),
+                *_of_clauses(clauses),
+            ]
+        case Join(transition=transition, arcs=arcs, clauses=clauses):
+            roots = [*_paths((transition, *statement.over)), *_of_arcs(arcs), *_of_clauses(clauses)]
+        case Component(formals=formals):
+            roots = [e for f in formals for e in (f.type, f.default)]
+        case Use(index=index, arguments=arguments):
+            roots = [*_index(index), *(a.value for a in arguments)]
+        case For(range=each):
+            roots = [each.low, each.high]
+        case If(test=test) | Require(condition=test):
+            roots = [test]
+        case Measure(unit=unit, body=body):
+            roots = [*_index(statement.index), unit, body]
+        case Expect(left=left, right=right, tolerance=tolerance, where=where):
+            roots = [left, right, tolerance, *(s.value for s in where)]
+        case Property(arguments=arguments):
+            roots = list(arguments)
+        case Sweep(axes=axes):
+            roots = [e for a in axes for e in (a.low, a.high)]
+    return (e for e in roots if e is not None)
+
+
+def _index(index: Index) -> list[Expr]:
+    return [
+        e for slot in index for e in ((slot.low, slot.high) if isinstance(slot, Range) else (slot,))
+    ]
+
+
+def _of_arcs(arcs: tuple[ArcItem, ...]) -> list[Expr]:
+    return [e for a in arcs for e in (*a.factors, *_paths((a.place,)))]
+
+
+def _of_clauses(clauses: tuple[Clause, ...]) -> list[Expr]:
+    return [e for c in clauses for e in (c.value, *_paths(c.names)) if e is not None]
+
+
+def _paths(names: tuple[Name, ...]) -> list[Expr]:
+    return [n for n in names if n.path]
+
+
+def child_statements(statement: Statement) -> tuple[Statement, ...]:
+    """Return the statements directly inside a statement's blocks."""
+    match statement:
+        case Component(body=body) | For(body=body):
+            return body
+        case If(then=then, otherwise=otherwise):
+            return (*then, *otherwise)
+        case _:
+            return ()

@@ -1,0 +1,95 @@
+"""Reserved and contextual keywords of the model language."""
+
+from __future__ import annotations
+
+import re
+from functools import lru_cache
+
+PLAIN = frozenset(
+    {
+        "param",
+        "let",
+        "require",
+        "traits",
+        "dist",
+        "link",
+        "place",
+        "timed",
+        "immediate",
+        "measure",
+        "expect",
+        "property",
+        "sweep",
+        "units",
+    }
+)
+COMPOSED = frozenset({"component", "use", "import", "for", "if", "join"})
+STATEMENTS = PLAIN | COMPOSED
+CONTINUED = frozenset({"else"})
+CLAUSES = frozenset({"flush", "when", "weight", "priority", "resets"})
+OPERATORS = frozenset({"in", "and", "or", "not", "mod", "div", "true", "false"})
+
+RESERVED = STATEMENTS | CONTINUED | CLAUSES | OPERATORS
+
+TIMED_ONLY = frozenset({"servers", "memory", "speed", "scaled"})
+TRANSFER_ONLY = frozenset({"share", "cap", "latency"})
+AFTER_ARCS = (
+    TIMED_ONLY | TRANSFER_ONLY | frozenset({"when", "weight", "priority", "resets", "over"})
+)
+
+CONTEXTUAL = (
+    TIMED_ONLY
+    | TRANSFER_ONLY
+    | frozenset(  # keywords only in certain positions
+        {
+            "none",
+            "capacity",
+            "order",
+            "over",
+            "within",
+            "abs",
+            "inf",
+            "as",
+            "at",
+            "total",
+            "where",
+            "always",
+            "invariant",
+            "time",
+            "until",
+            "from",
+            "to",
+        }
+    )
+)
+
+TYPES = ("count", "number", "probability", "bool", "time", "bytes")
+FUNCTIONS = ("abs", "floor", "ceil", "min", "max", "sqrt", "ln", "exp")
+MEASURES = ("P", "E", "throughput", "utilisation", "sojourn", "quantile")
+PLAIN_CLAIMS = ("live", "bounded", "deadlock_free", "reversible")
+CLAIMS = ("always", "invariant", *PLAIN_CLAIMS, "home", "leads")
+REDUCTIONS = ("sum", "min", "max", "all", "any")  # over an index
+# Distributions with a grammar of their own.
+COMBINATORS = (
+    "mix",
+    "shift",
+    "scale",
+    "total",
+    "maximum",
+    "shared",
+    "part",
+    "phases",
+    "fit",
+    "joint",
+)
+
+
+# w[2].idle
+_PATH = re.compile(r"[^\W\d]\w*(?:\[[^\]`\n]*\])?(?:\.[^\W\d]\w*(?:\[[^\]`\n]*\])?)*\Z")
+
+
+@lru_cache(maxsize=256)
+def quoted(name: str) -> str:
+    """Put a name in backquotes if it is reserved or is not an identifier or path."""
+    bare = (name.isidentifier() or _PATH.match(name)) and name not in RESERVED
+    return name if bare else f"`{name}`"

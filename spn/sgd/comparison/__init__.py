@@ -1,0 +1,1 @@
+"""Comparison of mechanisms by their measures and their guarantees."""

@@ -1,0 +1,174 @@
+"""Comparison of models, with what can be proved about those that are training mechanisms."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+from spn.core import budget
+from spn.core.model import Model
+from spn.core.result_table import MODEL, ResultTable
+from spn.core.table import Column, Table
+from spn.experiments.compare import first_models, run_comparison
+from spn.experiments.runner import Point
+from spn.experiments.sweep import Grid, Models
+from spn.io.loading import Setting
+from spn.sgd.comparison.bottlenecks import describe_bound
+from spn.sgd.comparison.ordering import Alternative, add_ordering
+from spn.simulation.options import require
+from spn.solvers import Solver
+
+MAX_ALTERNATIVES = 8  # with more than this, only the last one of each model is examined
+SECONDS = 30.0  # for the theorems, and for the bounds
+SCOPE = "Guarantees are for arbitrary delays and every valid number of workers N, unless values are given."
+
+
+def compare(
+    models: Models,
+    grid: Grid | None = None,
+    method: str | Solver = "auto",
+    *,
+    measure: str | None = None,
+    params: Mapping[str, Setting] | None = None,
+    **options: Any,
+) -> ResultTable:
+    """Compare models, or parameter values of one model, by one measure.
+
+    Parameters
+    ----------
+    models, grid, method, params
+        As for :func:`spn.sweep`. Without a grid, each model is solved once.
+    measure : str, optional
+        By default the first measure that all models have, or ``examples`` if one is a pipeline.
+    **options
+        Those of :func:`spn.sweep`, and the following in any combination. A ``horizon`` without a
+        ``precision`` selects common random numbers, which sharpens differences.
+
+    Other Parameters
+    ----------------
+    difference : bool
+        Add differences and ratios to the first model or, for one model, the first grid value.
+    crossing : (str, value, value)
+        A parameter and a range in which to find where two models are equal.
+    best : {"max", "min"}
+        Name the best of all rows.
+    indifference : float
+        Keep simulating until `best` is right with probability ``confidence``, provided that it
+        leads by this much, in the unit of the measure. Requires ``horizon``.
+    guarantees : bool or None
+        Add what is proved about each training mechanism, a bound on its throughput, and theorems on
+        which is faster.
+        The default, None, does so if a model is built on the library of mechanisms.
+    properties : bool
+        Also check the declared properties at each point.
+    prices : mapping of str to float
+        Hourly prices of parameters or measures, such as ``{"workers": 3.06}``. Adds ``cost``.
+
+    Returns
+    -------
+    ResultTable
+        ``summary`` states the conclusions, and ``details`` holds ``saturation``, ``crossings``,
+        ``best``, ``guarantees``, ``bounds`` and ``dominance``.
+        A rate over ``workers``, ``nodes``, ``gpus``, ``servers`` or ``processors``
+        also gets the column ``efficiency``.
+
+    Raises
+    ------
+    SpnError
+        If a model is invalid, a name is unknown, or no point can be solved.
+
+    Examples
+    --------
+    >>> spn.compare(["sgd/async_ps.spn", "sgd/ring.spn"], {"workers": [8, 16]}).summary[0]
+    'For workers = 8 to 16, ring has the highest value of steps.'
+    """
+    wanted = options.pop("guarantees", None)
+    require(wanted in (None, True, False), "guarantees", "true or false", wanted)
+    return run_comparison(
+        models,
+        grid,
+        method,
+        measure=measure,
+        params=params,
+        conclude=partial(_conclude, wanted=wanted),
+        **options,
+    )
+
+
+def _is_mechanism(model: Model, wanted: bool | None) -> bool:
+    names = {m.name for m in model.measures}
+    return bool(names & {"staleness", "step_time"}) if wanted else {"steps", "step_time"} <= names
+
+
+def _conclude(table: ResultTable, points: list[Point], wanted: bool | None) -> ResultTable:
+    if wanted is False or len(table.rows) != len(points):
+        return table
+    points = [replace(point, measures=None, properties=True) for point in points]
+    try:
+        with budget.share(0.9):
+            names = {
+                name for name, model in first_models(points).items() if _is_mechanism(model, wanted)
+            }
+            alternatives = [
+                Alternative(row.coordinates, point.load(), row.result)
+                for row, point in zip(table.rows, points, strict=True)
+                if row.result and row.coordinates[MODEL] in names
+            ]
+            if alternatives:
+                shown = _select_shown(alternatives)
+                table = _add_guarantees(table, shown)
+                with budget.limit(SECONDS):
+                    table = add_ordering(table, alternatives)
+                    table = _add_bounds(table, shown)
+            elif wanted:
+                table = table.annotate(
+                    "Note that guarantees need a mechanism with the measure staleness or step_time; "
+                    "the option properties checks a model's own properties."
+                )
+    except budget.TimeLimitError:
+        table = table.annotate("The search for theorems and bounds ran out of time.")
+    return table
+
+
+def _select_shown(alternatives: list[Alternative]) -> list[Alternative]:
+    """Keep the largest cluster of each configuration."""
+    largest: dict[object, Alternative] = {}
+    for x in alternatives:
+        key = tuple(value for name, value in x.coordinates.items() if name != "workers")
+        largest[key] = max(largest.get(key, x), x, key=lambda y: y.coordinates.get("workers", 0))
+    if len(largest) > MAX_ALTERNATIVES:
+        largest = {x.coordinates[MODEL]: x for x in largest.values()}
+    return list(largest.values())
+
+
+def _add_guarantees(table: ResultTable, alternatives: Sequence[Alternative]) -> ResultTable:
+    from spn.sgd.comparison.guarantees import derive_guarantees
+
+    rows = []
+    for k, x in enumerate(alternatives):
+        label = table.label(
+            {name: value for name, value in x.coordinates.items() if name != "workers"}
+        )
+        with budget.share(1 / (len(alternatives) - k + 1)):
+            rows.append({MODEL: label, **derive_guarantees(x.model)})
+    return replace(table, appendix=(_tabulate(rows, "guarantees"), SCOPE)).annotate(guarantees=rows)
+
+
+def _add_bounds(table: ResultTable, alternatives: Sequence[Alternative]) -> ResultTable:
+    rows = [
+        {MODEL: table.label(x.coordinates), **cells}
+        for x in alternatives
+        if "steps" in x.result.measures
+        and (cells := describe_bound(x.model, x.result.measures["steps"]))
+    ]
+    if rows:
+        table = replace(
+            table, appendix=(*table.appendix, _tabulate(rows, "upper bounds on steps (1/s)"))
+        )
+    return table.annotate(bounds=rows)
+
+
+def _tabulate(rows: Sequence[Mapping[str, str]], title: str) -> Table:
+    return Table(tuple(map(Column, rows[0])), tuple(tuple(row.values()) for row in rows), title)

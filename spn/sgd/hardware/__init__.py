@@ -1,0 +1,1 @@
+"""The devices and networks on which a job runs."""

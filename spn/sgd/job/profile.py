@@ -1,0 +1,249 @@
+"""What the traces of a training job show."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from dataclasses import asdict, dataclass, field
+from itertools import groupby
+from typing import Any
+
+import numpy as np
+
+from spn.core.distributions.base import Floats
+from spn.core.expr.dimensions import DATA, TIME
+from spn.core.formatting import quantity
+from spn.sgd.hardware.network import Level
+from spn.sgd.job.layout import Layout
+from spn.sgd.job.schedule import Schedule, is_gradient
+from spn.sgd.job.steps import Step
+from spn.traces.records import Ints, Problem
+
+DEFAULT_BUCKET = 25 * 2**20  # bytes, as in DistributedDataParallel
+SERVER_MECHANISMS = ("async-ps", "sync-ps", "ssp")
+PIPELINES = ("gpipe", "1f1b")
+RECORDED_SIZES = {
+    "trainable_bytes": "trainable parameters",
+    "frozen_bytes": "frozen parameters",
+    "optimizer_bytes": "optimizer state",
+    "peak_memory_bytes": "peak device memory",
+    "batch_size": "batch size",
+}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Recording:
+    """What is known about a job besides its trace.
+
+    ``step_time`` and ``profiled_time`` are the mean seconds per step without and with the profiler.
+    ``source`` says how the first was measured, and is empty if the user gave it. ``sizes`` has the
+    keys that the recorder writes.
+    """
+
+    step_time: float | None = None
+    profiled_time: float | None = None
+    source: str = ""
+    sizes: dict[str, int] = field(default_factory=dict)
+
+    def list_facts(self) -> Iterator[tuple[str, float, str, str]]:
+        """Yield the name, value in base units, text and note of each fact."""
+        if self.step_time and self.profiled_time:
+            overhead = self.profiled_time - self.step_time
+            note = f"{100 * overhead / self.step_time:+z.0f} %; removed for predictions"
+            yield "unprofiled step", self.step_time, quantity(self.step_time, TIME, 3), self.source
+            yield "profiler overhead", overhead, quantity(overhead, TIME, 3), note
+        for key, value in self.sizes.items():
+            text = str(value) if key == "batch_size" else quantity(value, DATA, 3)
+            yield RECORDED_SIZES[key], value, text, ""
+
+    def describe(self) -> Iterator[str]:
+        """Yield a line for each fact."""
+        for name, _, text, note in self.list_facts():
+            yield f"{name}: {text} ({note})" if note else f"{name}: {text}"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True, eq=False)
+class OperationGraph:
+    """The n operations of a worker with parallel branches, and its k transfers in each direction.
+
+    Attributes
+    ----------
+    times : ndarray, shape (steps, n)
+        Seconds of each operation, in topological order.
+    edges : ndarray, shape (edges, 2)
+        The second operation of each pair waits for the first.
+    threads : int
+        Operations that can run at the same time.
+    parallelism : float
+        Time of all operations, relative to that of a step which waits for no transfer.
+    tensors : list of str
+        Names of the parameters, first those on which the longest computation depends.
+    reader, writer : ndarray, shape (k,)
+        The operation that waits for each pull, and for which each push waits.
+    reads, writes : ndarray, shape (k,)
+        Their bytes.
+    position : ndarray, shape (k,), or None
+        Position of each pull in the order of arrival, if that is fixed.
+    """
+
+    times: Floats
+    edges: Ints
+    threads: int
+    parallelism: float
+    tensors: list[str]
+    reader: Ints
+    writer: Ints
+    reads: Floats
+    writes: Floats
+    position: Ints | None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True, eq=False)
+class Profile:
+    """What the traces of one training job show.
+
+    Attributes
+    ----------
+    steps : list of Step
+        Complete steps of all traced workers.
+    mechanism : str
+        Name of the traced mechanism. A single process counts as ``all-reduce`` with one worker.
+    layout : Layout
+        Degrees of parallelism of the whole job, traced or not.
+    logged_workers : int
+        For a log or table of whole steps, the number of workers in its run, and otherwise 0. Such
+        steps do not show their communication, so ``workers`` is 1.
+    size : float or None
+        Bytes of all gradients, if recorded. With tensor parallelism, one device's share of them.
+    frozen : float
+        Bytes of the parameters that get no gradient, likewise.
+    period : float or None
+        Mean seconds from one step to the next, by the step marks or without the profiler.
+    settings : dict
+        Detected values of model parameters, such as ``bucket`` and ``period``, in base units.
+    link : Level or None
+        The network, if data crossed it.
+    schedule : Schedule or None
+        The collectives, if there are any.
+    graph : OperationGraph or None
+        The parallel branches of a server's worker, if any are recorded.
+    overheads : ndarray, shape (collectives,)
+        Seconds that each collective took beyond its transfer time.
+    recording : Recording
+        What ``spn record`` or the user added to the trace.
+    path : str
+        Name of the input, for messages.
+    problems : tuple of Problem
+        Defects of the files.
+    source : str
+        For a log or table, what was read as a step.
+    warnings : tuple of str
+        Limits of the recording that affect predictions.
+    """
+
+    steps: list[Step]
+    mechanism: str = "all-reduce"
+    layout: Layout = field(default_factory=Layout)
+    logged_workers: int = 0
+    size: float | None = None
+    frozen: float = 0
+    period: float | None = None
+    settings: dict[str, float] = field(default_factory=dict)
+    link: Level | None = None
+    schedule: Schedule | None = None
+    graph: OperationGraph | None = None
+    overheads: Floats = field(default_factory=lambda: np.zeros(0))
+    recording: Recording = field(default_factory=Recording)
+    path: str = ""
+    problems: tuple[Problem, ...] = ()
+    source: str = ""
+    warnings: tuple[str, ...] = ()
+
+    def to_dict(self) -> dict[str, Any]:
+        """Return the main facts, in seconds and bytes."""
+        return {
+            "mechanism": self.mechanism,
+            "workers": self.logged_workers or self.layout.devices,
+            "layout": asdict(self.layout),
+            "steps": max(map(len, self.runs)),
+            "step_time": self.step_time,
+            "size": self.size,
+            "weights": self.weights,
+        }
+
+    def __repr__(self) -> str:
+        steps = f"{len(self.steps)} steps of {quantity(self.step_time, TIME, 4)}"
+        return f"Profile({self.mechanism}, {self.layout}, {steps})"
+
+    @property
+    def workers(self) -> int:
+        """The workers of the traced job's model, each of which is a tensor-parallel group."""
+        return self.layout.workers
+
+    @property
+    def weights(self) -> float | None:
+        """Bytes of all parameters, trained or frozen, if recorded."""
+        return self.size and self.size + self.frozen
+
+    @property
+    def stages(self) -> list[list[Step]]:
+        """The steps of each pipeline stage, by replica and then by time."""
+        return [[s for s in self.steps if s.stage == i] for i in range(self.layout.pipeline)]
+
+    @property
+    def step_time(self) -> float:
+        """Mean seconds per step, over whole cycles if steps differ periodically."""
+        period = self.schedule.period if self.schedule else 1
+        return float(np.mean([s.duration for run in self.runs for s in run[len(run) % period :]]))
+
+    @property
+    def shows_passes(self) -> bool:
+        """Whether the recording shows how many backward passes a step has."""
+        return any(step.gradient_times.size for step in self.steps)
+
+    @property
+    def shows_mechanism(self) -> bool:
+        """Whether the recording shows how workers combine their results."""
+        if self.schedule:
+            return bool(self.schedule.is_gradient.any())
+        return self.workers > 1
+
+    @property
+    def has_layers(self) -> bool:
+        """Whether the recording shows when gradients are ready or sent."""
+        return any(step.gradient_times.size or step.transfers for step in self.steps)
+
+    @property
+    def runs(self) -> list[list[Step]]:
+        """The steps of each traced worker."""
+        return [list(run) for _, run in groupby(self.steps, key=lambda step: step.worker)]
+
+
+def select_training(steps: Sequence[Step]) -> list[Step]:
+    """Return the steps that compute gradients, or all if the recording shows none."""
+    return [step for step in steps if step.gradient_times.size] or list(steps)
+
+
+def select_typical(steps: Sequence[Step]) -> list[Step]:
+    """Return the steps with the mean number of passes and the most common number of gradients."""
+    shapes = Counter(step.gradient_times.shape for step in select_training(steps))
+    mean = np.mean([passes for passes, _ in shapes.elements()])
+    shape = min(shapes, key=lambda shape: (abs(shape[0] - mean), -shapes[shape]))
+    return [step for step in steps if step.gradient_times.shape == shape]
+
+
+def reduces_every_pass(schedule: Schedule) -> bool:
+    """Return whether a job that accumulates gradients already reduces them in its first pass."""
+    step = schedule.cycles[0][0]
+    early = [t for t in step.transfers if is_gradient(t, step) and t.issued < step.backward[-1]]
+    return bool(early) and 3 * sum(max(t.size, 0) for t in early) >= count_reduced_bytes(schedule)
+
+
+def count_reduced_bytes(schedule: Schedule) -> float:
+    """Return the bytes of gradients in the step that reduces most."""
+    return float(
+        max(
+            sum(max(t.size, 0) for t in s.transfers if is_gradient(t, s))
+            for s in schedule.cycles[0]
+        )
+    )

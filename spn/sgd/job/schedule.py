@@ -1,0 +1,257 @@
+"""The recurring sequence of collectives in a job: what waits for each, and what each costs."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from itertools import groupby, pairwise
+from typing import Any
+
+import numpy as np
+from numpy.typing import ArrayLike, NDArray
+
+from spn.core.distributions.base import Floats
+from spn.sgd.hardware.network import Level, collective_cost, fit_link
+from spn.sgd.job.steps import MAX_BURST_GAP_NS, NS, Step, Transfer
+from spn.traces.records import Collective, Flags
+
+REDUCTIONS = (Collective.ALL_REDUCE, Collective.REDUCE_SCATTER, Collective.REDUCE)
+MAX_SCALAR_BYTES = 256  # smaller reductions are of losses and norms
+MIN_BLOCKED_SHARE = 0.25  # of a reduction's duration; shorter stalls are contention for the device
+_PATTERNS = {
+    Collective.ALL_GATHER: "all_gather",
+    Collective.GATHER: "all_gather",
+    Collective.REDUCE_SCATTER: "reduce_scatter",
+    Collective.SCATTER: "reduce_scatter",
+    Collective.ALL_TO_ALL: "all_to_all",
+    Collective.BROADCAST: "broadcast",
+    Collective.REDUCE: "broadcast",
+    Collective.SEND: "exchange",
+    Collective.RECV: "exchange",
+}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True, eq=False)
+class Schedule:
+    """The m collectives of a cycle of ``period`` steps, observed in n cycles of any workers.
+
+    Attributes
+    ----------
+    cycles : list of tuple of Step
+        The observations.
+    patterns : list of str
+        Names as in ``models/library/costs.spn``.
+    payloads : ndarray, shape (m,)
+        Bytes of the whole tensor, or 0 if unknown.
+    is_gradient : ndarray of bool, shape (m,)
+        Which collectives reduce gradients.
+    deferred : ndarray of bool, shape (m,)
+        Which of those are awaited only after the backward pass.
+    issued, awaited : ndarray, shape (n, m)
+        Seconds on the local clock since the start of the cycle.
+    """
+
+    period: int
+    cycles: list[tuple[Step, ...]]
+    patterns: list[str]
+    payloads: Floats
+    is_gradient: Flags
+    deferred: Flags
+    issued: Floats
+    awaited: Floats
+
+    @property
+    def spreads(self) -> Flags:
+        """Which collectives are of a kind that distributes sharded parameters."""
+        return np.isin(self.patterns, ("all_gather", "broadcast", "tree_broadcast"))
+
+    @property
+    def buckets(self) -> Flags:
+        """Which collectives are the overlapped all-reduces of DistributedDataParallel."""
+        return self.deferred & np.isin(self.patterns, "all_reduce") & (self.period == 1)
+
+
+def is_gradient(transfer: Transfer, step: Step) -> bool:
+    """Return whether a transfer reduces gradients or averages parameters."""
+    in_forward = step.gradient_times.size and transfer.issued < step.backward[0]
+    reduces = transfer.pattern in REDUCTIONS or transfer.pattern is Collective.NONE
+    return reduces and not in_forward and not 0 <= transfer.size <= MAX_SCALAR_BYTES
+
+
+def find_schedule(steps: Sequence[Step], world: int) -> Schedule:
+    """Find the cycle of collectives that most steps follow."""
+    period, cycles = _find_cycles(steps)
+    first = [(t, step) for step in cycles[0] for t in step.transfers]
+    transfers = [[t for step in cycle for t in step.transfers] for cycle in cycles]
+    sizes = np.median([[max(t.size, 0) for t in row] for row in transfers], axis=0)
+    patterns = [_pattern(t) for t, _ in first]
+    gradient = np.array([is_gradient(*pair) for pair in first], dtype=bool)
+    blocks = (
+        np.mean([[_blocks(t, s, world) for s in c for t in s.transfers] for c in cycles], axis=0)
+        >= 0.5
+    )
+    early = np.mean(
+        [[t.finished <= s.optimizer[0] for s in c for t in s.transfers] for c in cycles], axis=0
+    )
+    deferred = gradient & ~blocks & (early >= 0.5)
+    times = np.array([_issue_and_wait(cycle, blocks, deferred) for cycle in cycles])
+    return Schedule(
+        period=period,
+        cycles=cycles,
+        patterns=patterns,
+        payloads=sizes * [world if p == "all_gather" else 1 for p in patterns],
+        is_gradient=gradient,
+        deferred=deferred,
+        issued=times[:, 0],
+        awaited=times[:, 1],
+    )
+
+
+def _pattern(transfer: Transfer) -> str:
+    if transfer.name == "gloo:broadcast":  # NCCL pipelines a broadcast along a ring instead
+        return "tree_broadcast"
+    return _PATTERNS.get(transfer.pattern, "all_reduce")
+
+
+def _signature(step: Step) -> tuple[Collective, ...]:
+    return tuple(t.pattern for t in step.transfers)
+
+
+def _find_cycles(steps: Sequence[Step]) -> tuple[int, list[tuple[Step, ...]]]:
+    runs = [list(run) for _, run in groupby(steps, key=lambda step: step.worker)]
+    signatures = [_signature(step) for step in runs[0]]
+    reducing = [any(is_gradient(t, step) for t in step.transfers) for step in runs[0]]
+    # A period must repeat to be believed, unless it explains steps without any gradient exchange.
+    longest = len(signatures) if any(reducing) and not all(reducing) else (len(signatures) + 1) // 2
+    period = next((p for p in range(1, longest + 1) if signatures[p:] == signatures[:-p]), 1)
+    windows = [tuple(run[i : i + period]) for run in runs for i in range(len(run) - period + 1)]
+    # Concurrent collectives can be recorded in either order, which their sizes reveal.
+    keys = [
+        tuple(tuple((t.pattern, t.size > MAX_SCALAR_BYTES) for t in s.transfers) for s in window)
+        for window in windows
+    ]
+    counts = Counter(keys)
+    typical = max(counts, key=lambda key: (counts[key], len(key[-1])))
+    return period, [window for window, key in zip(windows, keys, strict=True) if key == typical]
+
+
+def _blocks(transfer: Transfer, step: Step, world: int) -> bool:
+    """Return whether work waited for a transfer, other than for gradients at the end of a pass."""
+    if not is_gradient(transfer, step):
+        return transfer.blocked > 0 or world == 1
+    last = max(t.issued for t in step.transfers if is_gradient(t, step))
+    if transfer.finished > step.optimizer[0]:
+        return transfer.blocked > 0
+    material = transfer.blocked > MIN_BLOCKED_SHARE * (transfer.end - transfer.start)
+    return world > 1 and material and transfer.finished < last
+
+
+def _issue_and_wait(cycle: tuple[Step, ...], blocks: Flags, deferred: Flags) -> Floats:
+    """Return when each collective is issued and awaited, as an array of shape (2, m)."""
+    times, offset, first = np.zeros((2, len(blocks))), 0.0, 0
+    for step in cycle:
+        own = slice(first, first + len(step.transfers))
+        issued, finished = (
+            np.array([(t.issued, t.finished) for t in step.transfers]).reshape(-1, 2).T
+        )
+        # A collective that was never waited for is needed by the time the next one is issued.
+        points = np.sort([*issued, step.optimizer[0], step.local])
+        awaited = np.where(blocks[own], finished, points[np.searchsorted(points, finished)])
+        awaited[deferred[own]] = finished[deferred[own]].max(initial=0.0)
+        times[:, own] = offset + issued, offset + awaited
+        offset, first = offset + step.local, own.stop
+    return times
+
+
+def rebucket(schedule: Schedule, overheads: Floats, bucket: float) -> tuple[Schedule, Floats]:
+    """Replace the recorded buckets by ones that hold the fraction `bucket` of all gradients.
+
+    Returns the schedule and the overheads of its collectives, whose sum is unchanged.
+    """
+    steps, old = [cycle[0] for cycle in schedule.cycles], schedule.buckets
+    sizes, shares, closing = np.abs(steps[0].gradient_sizes), [0.0], []
+    for tensor, share in enumerate(sizes / sizes.sum()):
+        shares[-1] += share
+        if shares[-1] >= bucket or tensor == len(sizes) - 1:
+            closing.append(tensor)
+            shares.append(0.0)
+    new = np.array(shares[:-1])
+    ready = np.array([step.gradient_times[-1, closing] for step in steps])
+    order = np.argsort(np.hstack([schedule.issued[:, ~old], ready]).mean(axis=0), kind="stable")
+
+    def splice(recorded: NDArray[Any], values: ArrayLike) -> NDArray[Any]:
+        added = np.broadcast_to(values, (*recorded.shape[:-1], len(new)))
+        return np.concatenate([recorded[..., ~old], added], axis=-1)[..., order]
+
+    return replace(
+        schedule,
+        patterns=splice(np.array(schedule.patterns), "all_reduce").tolist(),
+        payloads=splice(schedule.payloads, new * schedule.payloads[old].sum()),
+        is_gradient=splice(schedule.is_gradient, True),
+        deferred=splice(schedule.deferred, True),
+        issued=splice(schedule.issued, ready),
+        awaited=splice(schedule.awaited, schedule.awaited[:, old].max(axis=1, keepdims=True)),
+    ), splice(overheads, new * overheads[old].sum())
+
+
+def estimate_costs(schedule: Schedule, world: int) -> tuple[Level | None, Floats]:
+    """Estimate the network, and the seconds that each collective takes beyond its transfer time.
+
+    The duration of a collective is not its service time. Concurrent collectives share the links,
+    so they are timed together as one burst. Every rank but the last to arrive waits for the others,
+    so the shortest duration on any rank is used, which needs no common clock. If some ranks were
+    not traced, waiting for them remains in the durations, and the faster bursts give the bandwidth.
+    """
+    if world == 1 or not schedule.patterns:
+        return None, np.zeros(len(schedule.patterns))
+    volumes, messages = np.array(
+        [collective_cost(p, world) for p in schedule.patterns], dtype=float
+    ).T
+    volumes *= schedule.payloads
+    rounds = defaultdict(list)
+    for cycle in schedule.cycles:
+        rounds[cycle[0].number].append(
+            [(s.start + t.start, s.start + t.end) for s in cycle for t in s.transfers]
+        )
+    ranks = max(map(len, rounds.values()))
+    bursts = [
+        b for spans in rounds.values() if len(spans) == ranks for b in _find_bursts(np.array(spans))
+    ]
+    sized = [
+        (volumes[b].sum(), messages[b].sum(), t.sum())
+        for b, t in bursts
+        if t.sum() > 0 and schedule.payloads[b].max() > MAX_SCALAR_BYTES
+    ]
+    link, modelled = None, np.zeros(len(volumes))
+    if sized:
+        sent, counts, seconds = np.array(sized).T
+        link = fit_link(sent, counts, seconds, f"collectives on {ranks} of {world} ranks")
+        link = replace(link, size=world)
+        if ranks < world:
+            # Waiting only lengthens a transfer, so the fastest large one is closest to the truth.
+            rate = (sent / seconds)[sent >= sent.max() / 4].max()
+            source = f"{link.source}; a lower bound, since they may include waiting"
+            link = Level(size=world, bandwidth=float(rate), origin="estimated", source=source)
+        modelled = volumes / link.bandwidth + messages * (link.latency or 0.0)
+    excess = []
+    for burst, service in bursts:
+        slower = np.maximum(service - modelled[burst], 1e-12)
+        excess.append((service - modelled[burst]).sum() * slower / slower.sum())
+    # The model generates waiting itself, so count as little of it as the trace allows.
+    level = 0.5 if ranks >= world else 0.25
+    overheads = np.quantile(np.concatenate(excess).reshape(-1, len(volumes)), level, axis=0)
+    return link, np.maximum(overheads, 0.0)
+
+
+def _find_bursts(spans: Floats) -> list[tuple[slice, Floats]]:
+    """Group overlapping collectives, given (start, end) pairs of shape (ranks, m, 2).
+
+    Returns each group with the busy time that its members add on the rank that was busy least.
+    """
+    starts, ends = spans[..., 0], np.maximum.accumulate(spans[..., 1], axis=1)
+    previous = np.hstack([starts[:, :1], ends[:, :-1]])
+    added = np.maximum(ends - np.maximum(starts, previous), 0.0)
+    separate = np.flatnonzero((starts - previous > MAX_BURST_GAP_NS * NS).all(axis=0))
+    bursts = [slice(a, b) for a, b in pairwise([0, *separate.tolist(), starts.shape[1]])]
+    return [(b, added[added[:, b].sum(axis=1).argmin(), b]) for b in bursts]

@@ -1,0 +1,1 @@
+"""The mechanism and the parameter values that model a job."""

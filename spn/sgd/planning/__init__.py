@@ -1,0 +1,1 @@
+"""The search for the hardware and parallelism that meet a deadline or a budget."""

@@ -1,0 +1,183 @@
+"""The plans that a search considers, and what is known about them without their nets."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from spn.sgd.job.workload import has_other_traffic
+from spn.sgd.model.configuration import COARSE_LAYERS
+from spn.sgd.model.inputs import Inputs
+from spn.sgd.model.mechanism import Trait, find_mechanism
+from spn.sgd.model.memory import estimate_memory
+from spn.sgd.model.scenario import Plan, list_parameters
+from spn.sgd.model.terms import scale_step
+from spn.sgd.prediction.breakdown import INSTANT
+from spn.sgd.prediction.run import Basis
+
+MAX_STAGES = 32
+BUCKET_FACTORS = (1 / 4, 1 / 16, 4)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True, eq=False)
+class Candidate:
+    """A plan for one profile on one cluster.
+
+    ``values`` are the main parameters of its net. ``duration`` is that of the run if a step took
+    one second, and ``price`` is per second.
+    """
+
+    basis: Basis
+    cluster: str
+    plan: Plan
+    values: Mapping[str, float]
+    memory: float
+    duration: float
+    price: float
+
+    @property
+    def hardware(self) -> tuple[str, int]:
+        """What is paid for. Among plans on the same hardware, the fastest is also the cheapest."""
+        return self.cluster, self.plan.workers
+
+    @property
+    def traits(self) -> frozenset[Trait]:
+        """The traits of the mechanism."""
+        return find_mechanism(self.plan.mechanism).traits
+
+    def improves_on(self, other: Candidate) -> bool:
+        """Return whether `other` differs only in gathering its parameters a second time."""
+        is_zero2 = self.plan.mechanism == "zero2" and self.basis is other.basis
+        return is_zero2 and replace(self.plan, mechanism="fsdp") == other.plan
+
+    def relax(self) -> Plan:
+        """Return a plan that only computes from one barrier to the next. Many candidates share it."""
+        passes = 1 if Trait.SHARDED_PARAMETERS in self.traits else self.values["accumulation"]
+        plan = Plan(
+            "all-reduce", self.plan.workers // int(self.values.get("stages", 1)), coarse=True
+        )
+        idle = {"update": 0, "loading": 0, "per_node": 1}
+        return plan.with_params({**INSTANT, **idle, "accumulation": passes})
+
+    def bound_step_time(self, relaxed: float) -> float:
+        """Return a lower bound in seconds, given the step time of the `relaxed` plan."""
+        mechanism = find_mechanism(self.plan.mechanism)
+        if not (mechanism.is_bundled and self.traits >= {Trait.SYNCHRONOUS, Trait.COLLECTIVES}):
+            return 0.0
+        values = self.values
+        passes = values["accumulation"]
+        stages = values.get("stages", 1)
+        transfer = self._bound_transfer()
+        update = values["update"] / stages
+        if Trait.SHARDED_OPTIMIZER in self.traits and self.basis.inputs.job:
+            update /= values["workers"]
+        # The last layer's transfer overlaps nothing, and the others slow the computation.
+        inputs = self.basis.inputs
+        last = 1 / inputs.get_count("layers", COARSE_LAYERS)
+        if inputs.job or inputs.params.keys() & {"parameter_bytes", "gradient_bytes"}:
+            last = 0.0
+        exposed = transfer * (last + (1 - last) * values["contention"])
+        if Trait.SHARDED_PARAMETERS in self.traits:
+            return passes * max(relaxed + exposed, transfer) + update
+        if Trait.SHARDED_OPTIMIZER in self.traits:  # Half of it follows the update.
+            exposed = (exposed + transfer) / 2
+        if Trait.PIPELINE not in self.traits:
+            return max(relaxed + exposed, (passes - 1) * values["compute"] + transfer) + update
+        bubble = (stages - 1) * values["compute"] * passes / values["microbatches"]
+        if mechanism.name not in ("1f1b", "gpipe"):
+            bubble = 0.0
+        # The first stage ends last, and then reduces its gradients.
+        busy = (relaxed + bubble) / stages
+        return (busy + transfer if last else max(busy, transfer)) + update
+
+    def _bound_transfer(self) -> float:
+        """Return the least seconds for which reducing the gradients occupies a link."""
+        values = self.values
+        stages = values.get("stages", 1)
+        nodes = math.ceil(values["workers"] / values["per_node"])
+        replicas = values["workers"] / stages
+        far = min(nodes, replicas)
+        between = (far - 1) / nodes / values["bandwidth"]
+        within = (1 - far / replicas) / stages / values["local_bandwidth"]
+        return 2 * values["size"] * values["compression"] * max(between, within)
+
+
+def choose_mechanisms(inputs: Inputs) -> list[str]:
+    """Return the mechanisms that train the job as it is trained now, the simplest first."""
+    job = inputs.job
+    names = ["all-reduce", "zero1", "zero2", "fsdp"]
+    if inputs.params.keys() & {"activation", "stages"} or (job and job.layout.pipeline > 1):
+        names.append("1f1b")
+    if job:
+        traits = find_mechanism(job.mechanism).traits
+        has_size = job.size or "size" in inputs.params
+        if Trait.SYNCHRONOUS not in traits or has_other_traffic(job) or not has_size:
+            return [job.mechanism]
+        names = list(dict.fromkeys([*names, job.mechanism]))
+    fixed = inputs.params.keys() & {"stages", "shards"}
+    return [name for name in names if fixed <= find_mechanism(name).parameters] or names
+
+
+def list_candidates(
+    basis: Basis, cluster: str, mechanisms: Sequence[str], batches: Mapping[int, float]
+) -> Iterator[Candidate]:
+    """Yield the plans that process the global batch which `batches` has for their workers."""
+    inputs = basis.inputs
+    plans = [Plan(name, min(batches)) for name in ("all-reduce", *mechanisms[:1])]
+    if find_mechanism(mechanisms[0]).is_bundled:
+        plans.pop()
+    common = {name: float(p.value) for name, p in list_parameters(inputs, plans[::-1]).items()}
+    for devices, global_batch in batches.items():
+        totals = scale_step(inputs.terms, devices, global_batch)
+        workers = devices // inputs.tensor
+        # A single worker has nothing to share, so all mechanisms are the same.
+        for name in mechanisms[:1] if workers == 1 else mechanisms:
+            passes = global_batch / inputs.terms["batch"] / workers
+            for settings in _list_settings(inputs, name, workers, passes, common):
+                values = {**common, **settings, "workers": workers, "reshard": name != "zero2"}
+                yield Candidate(
+                    basis=basis,
+                    cluster=cluster,
+                    plan=Plan(name, devices).with_params(settings),
+                    values=values,
+                    memory=sum(estimate_memory(inputs, name, values).values()),
+                    duration=totals["duration"],
+                    price=inputs.terms.get("price", 1) * devices / 3600,
+                )
+
+
+def _list_settings(
+    inputs: Inputs, mechanism: str, workers: int, passes: float, values: Mapping[str, float]
+) -> Iterator[dict[str, float]]:
+    """Yield the ways in which a mechanism makes so many `passes` for each worker."""
+    traits = find_mechanism(mechanism).traits
+    per_node = int(min(values["per_node"], workers))
+
+    def list_groups(name: str, most: int) -> list[int]:
+        sizes = [inputs.get_count(name)] if name in inputs.params else range(2, most + 1)
+        return [n for n in sizes if workers % n == 0 and 0 in (n % per_node, per_node % n)]
+
+    if Trait.PIPELINE in traits:
+        for stages in list_groups("stages", inputs.get_count("layers", MAX_STAGES)):
+            if (total := round(passes * stages, 9)).is_integer():
+                microbatches = replace(inputs, job=None).get_count("microbatches", int(total))
+                yield {"stages": stages, "accumulation": int(total), "microbatches": microbatches}
+        return
+    if not round(passes, 9).is_integer():
+        return
+    base: dict[str, float] = {"accumulation": round(passes)}
+    if Trait.SHARDED_PARAMETERS in traits:
+        groups = list_groups("shards", workers)
+        if "shards" not in inputs.params:  # A part of a node has no faster links than all of it.
+            groups = [n for n in groups if n == workers or (n / per_node) in (1, 2, 4, 8, 16)]
+            groups = groups or [1]
+        yield from (base | {"shards": shards} for shards in reversed(groups))
+        return
+    yield base
+    if Trait.BUCKETS in traits and "bucket" not in inputs.params and workers > 1:
+        current = min(values["bucket"], values["size"])
+        smallest = 0 if inputs.job else values["size"] / values["layers"]
+        for bucket in (2 ** round(math.log2(current * factor)) for factor in BUCKET_FACTORS):
+            if max(bucket, current) > smallest and min(bucket, current) < values["size"]:
+                yield base | {"bucket": bucket}

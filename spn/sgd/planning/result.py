@@ -1,0 +1,172 @@
+"""The result of :func:`spn.plan`, and the goal that it serves."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from spn.core.formatting import count
+from spn.core.result import value_to_json
+from spn.core.result_table import Row
+from spn.core.table import Table
+from spn.sgd.prediction.result import (
+    Prediction,
+    convert_row,
+    describe_run,
+    find_cost,
+    format_bytes,
+    format_duration,
+    format_rate,
+    tabulate,
+)
+
+SHOWN_PLANS = 9
+
+
+def get_time_and_cost(row: Row) -> tuple[float, float]:
+    """Return the expected seconds and cost of a run, without rounding errors that would break ties."""
+    cost = row.measures[find_cost(row.measures)].value
+    return row.measures["duration"].value, float(f"{cost:.9g}")
+
+
+@dataclass(frozen=True, slots=True)
+class Goal:
+    """The longest run in seconds, and its highest cost."""
+
+    deadline: float = math.inf
+    budget: float = math.inf
+
+    def rank(self, duration: float, cost: float) -> tuple[float, float, float]:
+        """Return a key that is smallest for the best run, or else for the nearest one."""
+        excess = max(1, duration / self.deadline, cost / self.budget)
+        return (excess, cost, duration) if self.deadline < math.inf else (excess, duration, cost)
+
+    def judge(self, row: Row, capacity: float) -> tuple[list[str], list[str]]:
+        """Return the constraints that a plan violates, and the sentences that present it."""
+        limits = {
+            "deadline": ("duration", self.deadline, format_duration),
+            "budget": ("cost", self.budget, format_rate),
+            "memory": ("memory", capacity, format_bytes),
+        }
+        violated = {}
+        margins = []
+        for name, (measure, limit, form) in limits.items():
+            if limit == math.inf or not (estimate := row.measures.get(measure)):
+                continue
+            if estimate.value > limit:
+                violated[name] = f"the {name} of {form(limit)}"
+            elif name != "memory":
+                verdict = "still holds" if estimate.high <= limit else "does not hold"
+                margins.append(f"The {name} of {form(limit)} {verdict} at the slow end.")
+        lead = "Cheapest plan that meets the deadline"
+        if violated:
+            lead = f"No plan stays within {' and '.join(violated.values())}. The nearest"
+        elif self.deadline == math.inf:
+            lead = "Fastest plan within the budget"
+        return list(violated), [
+            f"{lead}: {describe_plan(row)}.",
+            describe_run(row.measures),
+            *margins,
+        ]
+
+
+def describe_plan(row: Row) -> str:
+    """Name the mechanism, hardware and settings of a row."""
+    plan = row.coordinates
+    text = f"{plan['mechanism']} with {count(plan['workers'], 'worker')}"
+    if plan["cluster"]:
+        text += f" on {plan['cluster']}"
+    batch = f"global batch {row.measures['global_batch'].value:,}"
+    return ", ".join([text, *_list_settings(row), batch])
+
+
+def _list_settings(row: Row) -> Iterator[str]:
+    plan = row.coordinates
+    passes = "microbatches" if "stages" in plan else "accumulation"
+    for name in ("batch", "tensor", "stages", "shards", passes):
+        if name in plan and (plan[name] > 1 or name == "batch"):
+            yield f"{name}={plan[name]:g}"
+    if "bucket" in plan:
+        yield f"bucket_cap_mb={plan['bucket'] / 2**20:g}"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True, repr=False)
+class Recommendation(Prediction):
+    """The fastest plan found for each cluster and number of workers, and the best of them.
+
+    Attributes
+    ----------
+    goal : Goal
+        The deadline and the budget.
+    nearest : Row
+        The best plan or, if none is feasible, the one that comes closest. ``focus`` is its model.
+    violated : sequence of str
+        Which of "deadline", "budget" and "memory" it exceeds.
+    """
+
+    goal: Goal
+    nearest: Row
+    violated: Sequence[str]
+
+    @property
+    def best(self) -> Row | None:
+        """The recommended plan, or None if none is feasible."""
+        return None if self.violated else self.nearest
+
+    @property
+    def front(self) -> list[Row]:
+        """The plans that no other beats in both time and cost, from the cheapest to the fastest."""
+        front: list[Row] = []
+        for row in sorted(self.rows, key=get_time_and_cost):
+            if not front or get_time_and_cost(row)[1] < get_time_and_cost(front[-1])[1]:
+                front.append(row)
+        return front[::-1]
+
+    def _format_table(self, verbose: bool) -> Table:
+        front = self.front
+        if not verbose:
+            start = max(
+                0, min(front.index(self.nearest) - SHOWN_PLANS // 2, len(front) - SHOWN_PLANS)
+            )
+            front = front[start : start + SHOWN_PLANS]
+        rows = []
+        for row in front:
+            cells = self._format_row(row)
+            names = ["cluster"] if "cluster" in self.varying else []
+            names += [
+                "mechanism",
+                "workers",
+                "efficiency",
+                "run time",
+                "cost",
+                "device hours",
+                "memory",
+            ]
+            cells = {name: cells.get(name, "") for name in names}
+            cells["settings"] = " ".join(_list_settings(row))
+            rows.append({" ": "*" if row is self.best else "", **cells})
+        title = (
+            "Front of time against cost ({candidates:,} plans, {fitting:,} fit in memory, "
+            "{simulated:,} simulated)"
+        )
+        if hidden := len(self.front) - len(front):
+            title += f"; -v shows {hidden} more"
+        return tabulate(rows, title.format_map(self.details["search"]))
+
+    def to_dict(self) -> dict[str, Any]:
+        """Convert to the data of a prediction, with ``best``, ``nearest`` and ``violated``."""
+        front = self.front
+        rows = [
+            {"cost": None, "memory": None} | convert_row(r) | {"front": r in front}
+            for r in self.rows
+        ]
+        nearest = rows[self.rows.index(self.nearest)]
+        extra = {
+            "rows": rows,
+            "best": self.best and nearest,
+            "nearest": nearest,
+            "violated": self.violated,
+        }
+        return Prediction.to_dict(self) | dict(value_to_json(extra))

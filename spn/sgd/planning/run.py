@@ -1,0 +1,416 @@
+"""The choice of hardware and parallelism for a deadline or a budget."""
+
+from __future__ import annotations
+
+import math
+import os
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import fields, replace
+from functools import partial
+from itertools import product
+from pathlib import Path
+from typing import Any, Literal
+
+from spn.core.errors import DataError, ModelError, make_error
+from spn.core.formatting import count
+from spn.core.result_table import Row
+from spn.experiments.runner import Context
+from spn.io.loading import Setting
+from spn.sgd.caveat import Caveat
+from spn.sgd.hardware.cluster import Cluster, parse_quantity
+from spn.sgd.model.inputs import Inputs
+from spn.sgd.model.mechanism import find_mechanism
+from spn.sgd.model.scenario import Plan, try_plans
+from spn.sgd.model.terms import expand_suffix, parse_list
+from spn.sgd.planning.candidates import Candidate, choose_mechanisms, list_candidates
+from spn.sgd.planning.result import Goal, Recommendation, get_time_and_cost
+from spn.sgd.planning.search import Search
+from spn.sgd.prediction import request
+from spn.sgd.prediction.advice import SMALL_DEVICE
+from spn.sgd.prediction.breakdown import break_down
+from spn.sgd.prediction.measured import read_runs
+from spn.sgd.prediction.result import Assumption, format_bytes
+from spn.sgd.prediction.run import (
+    Basis,
+    add_interval,
+    fit_basis,
+    list_values,
+    merge_bandwidth,
+    predict_plans,
+    read_request,
+    split_options,
+    with_unknowns,
+)
+from spn.sgd.reading.read import Files
+from spn.simulation.estimators.base import PRECISION
+from spn.simulation.options import require
+
+ROUND_SIZES = sorted(n for k in range(15) for n in (2**k, 3 * 2**k) if n <= 16_384)
+USUAL_LIMIT = 1024  # devices that are searched unless the global batch can occupy more
+USUAL_MEMORY = 80 * 2**30  # bytes of an A100 or H100
+# These can have one value for each profile, and for each cluster.
+_PER_PROFILE = (
+    "batch",
+    "tensor",
+    "compute",
+    "update",
+    "size",
+    "activation",
+    "activation_memory",
+    "peak_memory",
+)
+_PER_CLUSTER = ("price", "memory", "lifetime")
+ClusterSource = Cluster | str | os.PathLike[str]
+
+
+def plan(  # noqa: PLR0913
+    traces: Files = (),
+    *,
+    deadline: float | str | None = None,
+    budget: float | str | None = None,
+    mechanism: str | os.PathLike[str] | Sequence[str] | None = None,
+    workers: int | Iterable[int] | None = None,
+    cluster: ClusterSource | Sequence[ClusterSource] | None = None,
+    bandwidth: float | str | Sequence[float | str] | None = None,
+    params: Mapping[str, Setting] | None = None,
+    detail: Literal["fine", "coarse"] = "fine",
+    measured: str | os.PathLike[str] | None = None,
+    explain: bool = True,
+    **options: Any,
+) -> Recommendation:
+    """Find the cheapest way to train by a deadline, or the fastest within a budget.
+
+    The search varies the workers, mechanism, sharding, pipeline stages, accumulation and buckets.
+    It keeps ``global_batch`` if that is given, and otherwise the batch per worker.
+
+    Parameters
+    ----------
+    traces : path or sequence of paths
+        As for :func:`spn.predict`. Several folders from ``spn record`` are alternative profiles.
+    deadline : float or str, optional
+        Limit on the expected run time, in seconds or as text such as "3 d".
+    budget : float or str, optional
+        Limit on the expected cost, in the currency of ``price``.
+    mechanism, workers : optional
+        What to search. By default the synchronous mechanisms, and 1, 2, 3, 4, 6, ..., 1,024 devices,
+        or up to 16,384 if they divide the global batch.
+    cluster, bandwidth : optional
+        One or several of each.
+    params : mapping
+        Parameters and terms, including ``samples`` or ``tokens``; see docs/how-to/plan.md. A given
+        parameter is not searched.
+    detail, measured, explain, **options
+        As for :func:`spn.predict`, with ``checkpoint`` and ``executor`` as for :func:`spn.sweep`.
+
+    Returns
+    -------
+    Recommendation
+        Its ``best`` is None if no plan is feasible.
+
+    Raises
+    ------
+    SpnError
+        If an input is missing or invalid.
+
+    Examples
+    --------
+    >>> job = {"compute": "1 s", "size": "1 GB", "batch": 10, "samples": 100_000}
+    >>> spn.plan(deadline="1 h", workers=[2, 4, 8], bandwidth="100 Gbps", params=job).focus.workers
+    4
+    """
+    reading = split_options(plan, detail, options)
+    params = params or {}
+    goal = _read_goal(deadline, budget, params)
+    counts = list(workers) if isinstance(workers, Iterable) else workers
+    networks = list(product(list_values(cluster), list_values(bandwidth)))
+    with Context.from_options("simulate", options).session() as context:
+        profiles = []
+        for files, own in _list_profiles(traces, params):
+            variants: dict[str, Inputs] = {}
+            job = None
+            for (source, rate), values in zip(
+                networks, _distribute(own, _PER_CLUSTER, len(networks)), strict=True
+            ):
+                given = merge_bandwidth(values, rate)
+                inputs = read_request(
+                    files, mechanism, given, source, detail, reading | {"job": job}
+                )
+                job = inputs.job
+                variants[" at ".join(str(x) for x in (inputs.cluster.name, rate) if x)] = inputs
+            require(
+                len(variants) == len(networks), "clusters", "of different names", list(variants)
+            )
+            profiles.append(variants)
+        candidates = _list_all(profiles, mechanism, counts, params, measured, context)
+        return _recommend(candidates, goal, context, explain)
+
+
+def _read_goal(
+    deadline: Setting | None, budget: Setting | None, params: Mapping[str, Setting]
+) -> Goal:
+    needs = {
+        "a goal": (deadline is not None or budget is not None, "--deadline 3d or --budget 5000"),
+        "the length of the run": (
+            params.keys() & {"samples", "tokens"},
+            "-p samples=N or -p tokens=N",
+        ),
+        "a price for its budget": (
+            budget is None or "price" in params,
+            "-p price=X per worker and hour",
+        ),
+    }
+    for what, (is_given, example) in needs.items():
+        if not is_given:
+            raise make_error(DataError, "E0840", f"a plan needs {what}", help=f"give {example}")
+    goal = Goal(
+        math.inf if deadline is None else parse_quantity(deadline, "deadline", "time"),
+        math.inf if budget is None else parse_quantity(expand_suffix(budget), "budget", "number"),
+    )
+    require(goal.deadline > 0, "deadline", "positive", deadline)
+    require(goal.budget > 0, "budget", "positive", budget)
+    return goal
+
+
+def _split_commas(value: Setting) -> list[Setting]:
+    return list_values(value) if isinstance(value, str) else [value]
+
+
+def _distribute(
+    params: Mapping[str, Setting], names: Sequence[str], copies: int
+) -> list[dict[str, Setting]]:
+    """Return copies of the parameters that each have one item of lists such as "2.5,4"."""
+    lists = {name: _split_commas(params[name]) for name in names if name in params}
+    for name, items in lists.items():
+        expected = f"one value, or one for each cluster or profile ({copies})"
+        require(len(items) in (1, copies), name, expected, params[name])
+    return [{**params, **{n: x[i % len(x)] for n, x in lists.items()}} for i in range(copies)]
+
+
+def _list_profiles(
+    traces: Files, params: Mapping[str, Setting]
+) -> Iterator[tuple[Files, dict[str, Setting]]]:
+    """Pair the files and the values of each micro-batch size or tensor degree that was timed."""
+    paths = [traces] if isinstance(traces, str | os.PathLike) else list(traces)
+    folders = [path for path in paths if Path(path, "rank0.recording.json").exists()]
+    others = [path for path in paths if path not in folders]
+    files = [[folder, *others] for folder in folders] or [others]
+    if len(files) == 1:
+        files *= len(_split_commas(params.get("compute", 0)))
+    return zip(files, _distribute(params, _PER_PROFILE, len(files)), strict=True)
+
+
+def _list_all(
+    profiles: Sequence[Mapping[str, Inputs]],
+    mechanism: str | os.PathLike[str] | Sequence[str] | None,
+    workers: int | list[int] | None,
+    params: Mapping[str, Setting],
+    measured: str | os.PathLike[str] | None,
+    context: Context,
+) -> list[Candidate]:
+    """Return the candidates of all profiles, each of which has inputs for every cluster."""
+    reference = next(iter(profiles[0].values()))
+    is_single = len(profiles) == 1 or not measured
+    require(is_single, "with measured runs, the number of profiles", "1", len(profiles))
+    candidates: list[Candidate] = []
+    for variants in profiles:
+        first = next(iter(variants.values()))
+        names = request.resolve_mechanisms(mechanism or choose_mechanisms(first), first.job)
+        counts = list(_list_batches(first, reference, workers)) or [first.tensor]
+        basis = _fit_profile(first, names, counts, with_unknowns(first, params), measured, context)
+        fitted = {n: v for n, v in basis.inputs.params.items() if v is not first.params.get(n)}
+        for name, inputs in variants.items():
+            cluster = replace(inputs.cluster, memory=inputs.cluster.memory or USUAL_MEMORY)
+            tuning = replace(
+                basis.tuning, inputs=replace(inputs.with_params(fitted), cluster=cluster)
+            )
+            own = replace(basis, tuning=tuning, assumes_memory=inputs.capacity == math.inf)
+            if inputs is not first:
+                own = replace(own, runs=())
+            if batches := _list_batches(inputs, reference, workers):
+                candidates += list_candidates(own, name, names, batches)
+    if not candidates:
+        message = "no number of workers fills whole nodes and divides the batch into whole passes"
+        raise make_error(ModelError, "E0212", message, help="change --workers or global_batch")
+    return candidates
+
+
+def _list_batches(
+    inputs: Inputs, reference: Inputs, workers: int | list[int] | None
+) -> dict[int, float]:
+    """Return the global batch for each possible number of devices."""
+    fixed = inputs.terms.get("global_batch")
+    if workers is None:
+        workers = [n for n in ROUND_SIZES if n <= USUAL_LIMIT]
+        if fixed:
+            most = fixed / inputs.terms["batch"] * inputs.tensor
+            workers += [n for n in (*range(1, USUAL_LIMIT), *ROUND_SIZES) if most % n == 0]
+        workers = len(parse_list(inputs.params, "slowdown")) * inputs.tensor or workers
+    counts = request.resolve_workers(Inputs(), [], workers, ())
+    sharing = reference.tensor * (
+        reference.job.layout.pipeline if reference.job else reference.get_count("stages")
+    )
+    per_device = reference.terms["batch"] * reference.get_count("accumulation") / sharing
+    whole = [n for n in counts if n % inputs.tensor == n % min(n, inputs.per_node) == 0]
+    return {n: fixed or per_device * n for n in whole}
+
+
+def _fit_profile(
+    inputs: Inputs,
+    mechanisms: list[str],
+    counts: list[int],
+    params: Mapping[str, Setting],
+    measured: str | os.PathLike[str] | None,
+    context: Context,
+) -> Basis:
+    for name in mechanisms:
+        is_usable = "accumulation" in find_mechanism(name).parameters
+        require(is_usable, "a mechanism in a plan", "built on library/workload.spn", name)
+    # A search expects that some mechanisms lack a parameter, so only the errors matter.
+    list(request.check_parameters(inputs, mechanisms, params))
+    if inputs.job is None and not measured:
+        request.require_step_time(mechanisms, set(params))
+    if "size" not in params:
+        request.check_size(inputs, mechanisms, counts)
+    default = request.resolve_mechanisms(None if inputs.job else mechanisms[0], inputs.job)
+    runs, warnings = (
+        read_runs(measured, default, request.list_declared(mechanisms)) if measured else ([], [])
+    )
+    plans = [
+        Plan(name, n)
+        for name in mechanisms
+        for n in counts
+        if "stages" not in find_mechanism(name).parameters
+    ]
+    return fit_basis(
+        inputs, plans or [Plan(mechanisms[0], counts[0])], params, runs, warnings, context
+    )
+
+
+def _find_finalists(
+    search: Search, candidates: list[Candidate], fitting: list[Candidate]
+) -> list[Candidate]:
+    """Return the best plan on each hardware, or else the one that needs the least memory."""
+    precision = search.context.options.get("precision") or PRECISION
+    if groups := search.screen(fitting):
+        rivals = min(groups, key=lambda group: min(map(search.rank, group)))
+        search.evaluate(rivals, precision)
+        rivals[:] = search.select_fastest(rivals)
+    elif search.failures:
+        raise next(iter(search.failures.values()))
+    else:
+        groups = [[min(candidates, key=lambda c: c.memory / c.basis.inputs.capacity)]]
+    finalists = [_restore_schedule(group[0]) for group in groups]
+    search.evaluate(finalists, precision)
+    if not (solved := [c for c in finalists if c in search.results]):
+        raise search.failures[finalists[0]]
+    return solved
+
+
+def _restore_schedule(candidate: Candidate) -> Candidate:
+    """Leave out what the trace implies, so that its recorded collectives apply as in a prediction.
+
+    Candidates are compared without them, because only one mechanism would pay their overhead.
+    """
+    inputs = candidate.basis.inputs
+    if inputs.job is None:
+        return candidate
+    plan = candidate.plan
+    implied = {
+        "accumulation": inputs.get_count("accumulation"),
+        "shards": inputs.get_count("shards", plan.workers // inputs.tensor),
+    }
+    shorter = replace(
+        plan, params=tuple(item for item in plan.params if item not in implied.items())
+    )
+    return (
+        replace(candidate, plan=shorter)
+        if "collectives" in shorter.configure(inputs).tables
+        else candidate
+    )
+
+
+def _describe_candidate(candidate: Candidate, shows_batch: bool) -> dict[str, Any]:
+    plan = candidate.plan
+    inputs = candidate.basis.inputs
+    coordinates = {
+        "mechanism": plan.mechanism,
+        "workers": plan.workers,
+        "cluster": candidate.cluster,
+    }
+    if shows_batch:
+        coordinates["batch"] = inputs.terms["batch"]
+    return coordinates | {
+        "tensor": inputs.tensor,
+        "accumulation": candidate.values["accumulation"],
+        **dict(plan.params),
+    }
+
+
+def _recommend(
+    candidates: list[Candidate], goal: Goal, context: Context, explain: bool
+) -> Recommendation:
+    search = Search(context, goal)
+    fitting = [c for c in candidates if c.memory <= c.basis.inputs.capacity]
+    shows_batch = len({c.basis.inputs.terms["batch"] for c in candidates}) > 1
+    rows = {
+        c: Row(
+            _describe_candidate(c, shows_batch),
+            add_interval(c.basis, c.plan, search.results[c], 0.0),
+        )
+        for c in _find_finalists(search, candidates, fitting)
+    }
+    best = min(rows, key=lambda c: goal.rank(*get_time_and_cost(rows[c])))
+    inputs = best.basis.inputs
+    table = search.tabulate(best)
+    prediction, _ = predict_plans(best.basis, [best.plan], context, table)
+    result = prediction.rows[0].result
+    rows[best] = replace(rows[best], result=result)
+    if explain and result:
+        simulate = partial(try_plans, inputs, context=context)
+        prediction = replace(
+            prediction, breakdowns=break_down(inputs, {best.plan: result}, simulate, context)
+        )
+    violated, summary = goal.judge(rows[best], inputs.capacity)
+    largest = max(c.plan.workers for c in candidates)
+    if best.plan.workers == largest and (violated or goal.deadline == math.inf):
+        is_exhausted = "global_batch" in inputs.terms and best.values["accumulation"] == 1
+        advice = "More need a larger global batch" if is_exhausted else "Give --workers to try more"
+        summary.append(f"The search ended at {count(largest, 'worker')}. {advice}.")
+    assumptions = [a for a in prediction.assumptions if a.name not in dict(best.plan.params)]
+    if best.basis.assumes_memory:
+        assumptions.append(Assumption("memory", USUAL_MEMORY, "80 GiB", "assumed"))
+    simulated = sum(c in search.results for c in fitting)
+    prediction = replace(
+        prediction,
+        rows=tuple(rows.values()),
+        summary=tuple(summary),
+        notes=(*_list_doubts(search, best, rows[best]), *prediction.notes),
+        assumptions=tuple(assumptions),
+        details={
+            "search": {
+                "candidates": len(candidates),
+                "fitting": len(fitting),
+                "simulated": simulated,
+            }
+        },
+    )
+    inherited = {field.name: getattr(prediction, field.name) for field in fields(prediction)}
+    return Recommendation(**inherited, goal=goal, nearest=rows[best], violated=violated)
+
+
+def _list_doubts(search: Search, best: Candidate, row: Row) -> Iterator[str]:
+    if search.failures:
+        reason = next(iter(search.failures.values())).diagnostics[0].message
+        yield f"failed to solve {count(len(search.failures), 'plan')}: {reason}"
+    if len({c.basis.inputs.cluster.name for c in search.results}) > 1:
+        yield Caveat("all clusters are taken to compute as fast as the profiled device", "W0802")
+    capacity = best.basis.inputs.capacity
+    if not (memory := row.measures.get("memory")):
+        return
+    if best.basis.assumes_memory and memory.value > SMALL_DEVICE / 2:
+        yield Caveat("a device is taken to have 80 GiB: give --cluster or -p memory=SIZE", "W0802")
+    if memory.note and capacity / 2 < memory.value <= capacity:
+        message = (
+            f"the plan fits only if activations need under {format_bytes(capacity - memory.value)}"
+        )
+        yield Caveat(f"{message}: give -p activation_memory=SIZE, or use spn record", "W0802")

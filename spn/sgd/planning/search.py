@@ -1,0 +1,159 @@
+"""Branch and bound over candidate plans."""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+
+from spn.core import budget
+from spn.core.errors import RunInterruptedError, SpnError, make_error
+from spn.core.result import Result
+from spn.core.result_table import ResultTable, Row
+from spn.experiments.paired import ROUNDING
+from spn.experiments.runner import Context, run
+from spn.sgd.model.mechanism import Trait
+from spn.sgd.model.memory import fits_memory
+from spn.sgd.model.scenario import SIMULATION, Plan, parameter_values
+from spn.sgd.planning.candidates import Candidate
+from spn.sgd.planning.result import Goal
+from spn.sgd.prediction.run import Basis
+
+SCREENING_PRECISION = 0.02
+FRONT_TOLERANCE = 0.05  # gain that is not worth a simulation unless it can change the choice
+MAX_FRONT_PASSES = 512  # stages times micro-batches, likewise
+Case = tuple[Basis, Plan]
+
+
+@dataclass(slots=True)
+class Search:
+    """The simulations of one search. ``failures`` has the candidates that could not be solved."""
+
+    context: Context
+    goal: Goal
+    rows: dict[Case, Row] = field(default_factory=dict)
+    results: dict[Candidate, Result] = field(default_factory=dict)
+    feasible: set[Candidate] = field(default_factory=set)  # fit in memory according to their nets
+    failures: dict[Candidate, SpnError] = field(default_factory=dict)
+
+    def simulate(self, cases: Iterable[Case], precision: float) -> None:
+        """Add the cases to ``rows``, unless they are already known to this precision."""
+        missing = []
+        for case in dict.fromkeys(cases):
+            steps = self.rows.get(case, Row({})).measures.get("steps")
+            if not steps or (steps.error or 0.0) > precision * steps.value:
+                missing.append(case)
+        points = [plan.point(basis.inputs) for basis, plan in missing]
+        points = [replace(point, variant=f"{point.variant} {precision}") for point in points]
+        context = replace(self.context, options={**self.context.options, "precision": precision})
+        try:
+            rows = run(points, SIMULATION, context).rows if points else ()
+        except RunInterruptedError:
+            raise
+        except SpnError as error:  # All points failed, but other candidates may not.
+            rows = (Row({}, error=error),) * len(points)
+        if len(rows) < len(points):
+            raise make_error(RunInterruptedError, "E0690", "interrupted")
+        budget.check()
+        self.rows.update(zip(missing, rows, strict=True))
+
+    def evaluate(self, candidates: Sequence[Candidate], precision: float) -> None:
+        """Add the candidates to ``results`` or ``failures``."""
+        self.simulate(((c.basis, c.plan) for c in candidates), precision)
+        for candidate in candidates:
+            row = self.rows[candidate.basis, candidate.plan]
+            if row.result:
+                self.results[candidate] = row.result
+                values = parameter_values(row.result)
+                if fits_memory(candidate.basis.inputs, candidate.plan.mechanism, values):
+                    self.feasible.add(candidate)
+            elif row.error:
+                self.failures[candidate] = row.error
+
+    def tabulate(self, candidate: Candidate) -> ResultTable:
+        """Return the simulation of one candidate as a table."""
+        return ResultTable(
+            rows=(self.rows[candidate.basis, candidate.plan],), seed=self.context.seed
+        )
+
+    def get_duration(self, candidate: Candidate, end: str = "value") -> float:
+        """Return the seconds of the run at the "value", "low" or "high" end of its throughput."""
+        steps: float = getattr(self.results[candidate].measures["steps"], end)
+        return candidate.duration * candidate.plan.workers / steps if steps > 0 else math.inf
+
+    def screen(self, candidates: Sequence[Candidate]) -> list[list[Candidate]]:
+        """Return for each hardware the candidates that may be the fastest on it, in their order.
+
+        Each round simulates the most promising candidate of each size, and then drops those
+        whose lower bound shows that they are neither faster nor cheaper than a simulated one.
+        """
+        # Pipelines have the largest nets, and their bubble alone often rules them out.
+        pipelines = [c for c in candidates if Trait.PIPELINE in c.traits]
+        self._explore([c for c in candidates if Trait.PIPELINE not in c.traits])
+        bounds = {
+            c: c.duration * c.bound_step_time(c.values["compute"] * c.values["accumulation"])
+            for c in pipelines
+        }
+        self._explore(self._prune(pipelines, bounds))
+        groups = defaultdict(list)
+        for candidate in (c for c in candidates if c in self.feasible):
+            groups[candidate.hardware].append(candidate)
+        return [self.select_fastest(group) for group in groups.values()]
+
+    def select_fastest(self, group: Sequence[Candidate]) -> list[Candidate]:
+        """Return the candidates whose interval reaches the shortest duration."""
+        shortest = min(map(self.get_duration, group)) * (1 + ROUNDING)
+        return [c for c in group if self.get_duration(c, "high") <= shortest]
+
+    def rank(self, candidate: Candidate, duration: float | None = None) -> tuple[float, ...]:
+        """Return the goal's sort key for a duration, by default the simulated one."""
+        duration = self.get_duration(candidate) if duration is None else duration
+        return self.goal.rank(duration, duration * candidate.price)
+
+    def _explore(self, candidates: Sequence[Candidate]) -> None:
+        bounds = self._bound_durations(candidates)
+        waiting = sorted(candidates, key=lambda c: bounds[c] * c.price)
+        while waiting := self._prune(waiting, bounds):
+            chosen = list({c.plan.workers: c for c in reversed(waiting)}.values())
+            self.evaluate(chosen, SCREENING_PRECISION)
+            waiting = [c for c in waiting if c not in chosen]
+
+    def _prune(
+        self, waiting: list[Candidate], bounds: Mapping[Candidate, float]
+    ) -> list[Candidate]:
+        known = {c: self.get_duration(c, "high") * (1 - ROUNDING) for c in self.feasible}
+        best = min(map(self.rank, known), default=(math.inf,))
+
+        def is_beaten(c: Candidate) -> bool:
+            bound = bounds[c]
+            is_close = self.rank(c, bound) < best
+            passes = c.values.get("stages", 1) * c.values.get("microbatches", 1)
+            if passes > MAX_FRONT_PASSES and not is_close:
+                return True
+            for rival, duration in known.items():
+                if c.hardware == rival.hardware:
+                    margin = 0.0 if is_close else FRONT_TOLERANCE
+                    if duration <= bound * (1 + margin) or rival.improves_on(c):
+                        return True
+                elif duration <= bound and duration * rival.price <= bound * c.price:
+                    return True
+            return False
+
+        return [c for c in waiting if not is_beaten(c)]
+
+    def _bound_durations(self, candidates: Sequence[Candidate]) -> Mapping[Candidate, float]:
+        # Without a network, all clusters are the same.
+        profiles: dict[object, Basis] = {}
+        cases = {}
+        for c in candidates:
+            profile = c.basis.inputs.job, c.basis.inputs.tensor, c.values["compute"]
+            cases[c] = profiles.setdefault(profile, c.basis), c.relax()
+        self.simulate(cases.values(), SCREENING_PRECISION)
+        bounds = {}
+        for c, (basis, plan) in cases.items():
+            result = self.rows[basis, plan].result
+            relaxed = plan.workers / result["steps"] if result else 0.0
+            # Rounding keeps equal bounds equal, so that the simplest plan is tried first.
+            bounds[c] = float(f"{c.duration * c.bound_step_time(relaxed):.11g}")
+        return bounds

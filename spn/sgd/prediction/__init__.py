@@ -1,0 +1,1 @@
+"""Prediction of throughput, with its intervals, assumptions and advice."""

@@ -1,0 +1,253 @@
+"""Faults of a job, and changes that would make it faster."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+from typing import NamedTuple
+
+import numpy as np
+
+from spn.core.expr.dimensions import BANDWIDTH, DATA
+from spn.core.formatting import join_names
+from spn.core.result import Result
+from spn.experiments.paired import significant_difference
+from spn.io.loading import Setting
+from spn.sgd.job.workload import has_other_traffic
+from spn.sgd.model.configuration import COARSE_LAYERS, Configuration, configure, find_unequal_inputs
+from spn.sgd.model.inputs import Inputs
+from spn.sgd.model.mechanism import Trait, find_mechanism
+from spn.sgd.model.memory import estimate_memory, fits_memory
+from spn.sgd.model.scenario import Plan, parameter_values
+from spn.sgd.prediction.result import Change, ChangeKind, Prediction, format_quantity
+
+Simulate = Callable[[Sequence[Plan]], list[Result | None]]  # None if invalid
+MIN_GAIN = 0.02
+MAX_CHANGES = {"fault": 3, "setting": 3, "optimisation": 2}
+SMALL_DEVICE = 16e9  # bytes of memory that advice relies on if the device is unknown
+SLOW_RANK = 1.1  # local time relative to the median rank
+MAX_SHARDED_WORKERS = 64  # With several servers, each worker has links of its own to simulate.
+# The drawback, kind and framework setting of doubling a parameter.
+_DOUBLED: dict[str, tuple[str, ChangeKind, str]] = {
+    "accumulation": ("twice the global batch", "optimisation", "no_sync()"),
+    "period": ("staler parameters", "optimisation", "PeriodicModelAverager(period={})"),
+    "bound": ("staler gradients", "optimisation", ""),
+    "prefetch": ("memory", "setting", "set_modules_to_forward_prefetch"),
+    "microbatches": ("smaller kernels", "setting", "n_microbatches={}"),
+    "shards": ("more servers", "setting", ""),
+}
+FRAMEWORK_NAMES = {
+    "all-reduce": "DistributedDataParallel",
+    "zero1": "ZeroRedundancyOptimizer",
+    "zero2": "fully_shard(reshard_after_forward=False)",
+    "fsdp": "fully_shard",
+    "hsdp": "ShardingStrategy.HYBRID_SHARD",
+    "local-sgd": "PostLocalSGDOptimizer",
+    "gpipe": "ScheduleGPipe",
+    "1f1b": "Schedule1F1B",
+}
+
+
+class Trial(NamedTuple):
+    """A change of one parameter or of the mechanism (`subject`), simulated with its baseline."""
+
+    subject: str
+    change: Change
+    before: Result | None
+    after: Result | None
+
+
+def try_changes(
+    inputs: Inputs, prediction: Prediction, results: Mapping[Plan, Result], simulate: Simulate
+) -> Iterator[Trial]:
+    """Simulate repairs and common changes of the prediction's focus, one at a time."""
+    job = inputs.job
+    focus = prediction.focus
+    known = {plan.mechanism: r for plan, r in results.items() if plan.workers == focus.workers}
+    result = known[focus.mechanism]
+    traits = find_mechanism(focus.mechanism).traits
+    if not result.converged or not traits:
+        return
+    yield from _try_repairs(inputs, focus, result, simulate)
+    if focus.workers == 1 or (job and job.size is None and "size" not in inputs.params):
+        return
+    parts = next((b.parts for b in prediction.breakdowns if b.mechanism == focus.mechanism), {})
+    least = MIN_GAIN * sum(parts.values())
+    if parts and parts["network"] + parts["waiting"] < least:
+        return  # All changes shorten those two parts.
+    values = parameter_values(result)
+    if fits_memory(inputs, focus.mechanism, values):
+        if job and "bucket" in job.settings and Trait.BUCKETS in traits:
+            values.setdefault("bucket", job.settings["bucket"])
+        candidates = list(_list_doublings(inputs, focus, values))
+        if not parts or parts["network"] >= least:
+            candidates += _list_network_changes(inputs, values)
+        yield from _try_parameters(inputs, focus, candidates, result, simulate)
+    yield from _try_mechanisms(inputs, focus, known, simulate)
+
+
+def _try_repairs(
+    inputs: Inputs, focus: Configuration, result: Result, simulate: Simulate
+) -> Iterator[Trial]:
+    def run(name: str, value: Setting) -> Result | None:
+        return simulate([Plan(focus.mechanism, focus.workers, ((name, value),))])[0]
+
+    fault = partial(Change, gain=0, kind="fault")
+    if inputs.job and "workers" in focus.tables:
+        times = {run[0].label: np.mean([s.local for s in run]) for run in inputs.job.runs}
+        usual = np.quantile(list(times.values()), 0.5, method="lower")
+        if slow := [f"rank {rank}" for rank, time in times.items() if time > SLOW_RANK * usual]:
+            factors = np.array(focus.tables["workers"]["slowdown"])
+            repaired = factors.clip(max=np.quantile(factors, 0.5, method="lower"))
+            text = (
+                f"computing takes {max(times.values()) / usual - 1:.0%} longer on "
+                f"{join_names(slow)} than on the others. At their speed"
+            )
+            yield Trial("slowdown", fault(text), result, run("slowdown", tuple(repaired.tolist())))
+    if parameter_values(result).get("loading"):
+        text = "steps wait for the data loader. With enough num_workers to keep up"
+        yield Trial("loading", fault(text), result, run("loading", 0))
+    if inputs.slow_link:
+        name, measured, nominal = inputs.slow_link
+        text = (
+            f"the measured link runs at {format_quantity(measured, BANDWIDTH)}, far below the "
+            f"nominal {format_quantity(nominal, BANDWIDTH)}. From the one rate to the other"
+        )
+        yield Trial("link", fault(text), run(name, measured), run(name, nominal))
+
+
+def _is_affordable(inputs: Inputs, current: str, before: Result, other: str, after: Result) -> bool:
+    """Return whether a change is known to fit in memory, or needs no more than the job has."""
+    old = estimate_memory(inputs, current, parameter_values(before))
+    new = estimate_memory(inputs, other, parameter_values(after))
+    if "activations" in new and inputs.capacity < math.inf:
+        return sum(new.values()) <= inputs.capacity
+    # Otherwise half of a device stays free for the activations.
+    free = (SMALL_DEVICE if math.isinf(inputs.capacity) else inputs.capacity) / 2
+    return sum(new.values()) <= min(inputs.capacity, max(free, sum(old.values())))
+
+
+def _try_parameters(
+    inputs: Inputs,
+    focus: Configuration,
+    candidates: Sequence[tuple[str, Setting, Change]],
+    result: Result,
+    simulate: Simulate,
+) -> Iterator[Trial]:
+    base = Plan(focus.mechanism, focus.workers)
+    plans = [base.with_params({name: value}) for name, value, _ in candidates]
+    baselines: dict[object, Result | None] = {focus.file: result}
+    for (name, _, change), plan, after in zip(candidates, plans, simulate(plans), strict=True):
+        if not (after and _is_affordable(inputs, base.mechanism, result, base.mechanism, after)):
+            continue
+        # Compare like with like if the change drops the recorded schedule, as an `apply` does.
+        if (file := plan.configure(inputs).file) not in baselines:
+            (baselines[file],) = simulate([base.with_params({"apply": "det(update)"})])
+        if name == "accumulation":  # A step then has twice the samples.
+            doubled = {"steps": after.measures["steps"].scaled(2)}
+            yield Trial(name, change, baselines[file], replace(after, measures=doubled, details={}))
+        else:
+            yield Trial(name, change, baselines[file], after)
+
+
+def _try_mechanisms(
+    inputs: Inputs, focus: Configuration, known: Mapping[str, Result], simulate: Simulate
+) -> Iterator[Trial]:
+    """Try the mechanisms whose results are `known`, and the common alternatives."""
+    if inputs.job and has_other_traffic(inputs.job):
+        return  # Other models would gain by omitting that traffic.
+    mechanism = focus.mechanism
+    traits = find_mechanism(mechanism).traits
+    before = known[mechanism]
+    common = ["all-reduce", "local-sgd"]
+    if Trait.SHARDED_PARAMETERS in traits:
+        common = ["all-reduce", "zero1"]
+        if inputs.tensor < inputs.per_node < focus.workers:
+            common.append("hsdp")
+    for other in dict.fromkeys([*known, *common]):
+        other_traits = find_mechanism(other).traits
+        # A pipeline's step covers one batch in all, not one per worker.
+        if other == mechanism or Trait.PIPELINE in traits ^ other_traits:
+            continue
+        unequal = find_unequal_inputs(inputs, (mechanism, other), focus.workers)
+        if unequal or configure(inputs, other, focus.workers).omissions != focus.omissions:
+            continue
+        after = known.get(other) or simulate([Plan(other, focus.workers)])[0]
+        if after and _is_affordable(inputs, mechanism, before, other, after):
+            change = Change(f"use {other}", 0, setting=FRAMEWORK_NAMES.get(other, ""))
+            if Trait.SYNCHRONOUS not in traits & other_traits:
+                change = replace(change, kind="optimisation", cost=_name_drawback(other, after))
+            elif Trait.SHARDED_OPTIMIZER in traits and other != "fsdp":
+                change = replace(change, cost="memory")
+            yield Trial(other, change, before, after)
+
+
+def _name_drawback(mechanism: str, result: Result) -> str:
+    traits = find_mechanism(mechanism).traits
+    if Trait.LOCAL_STEPS in traits and (period := parameter_values(result).get("period")):
+        return f"averages only every {period:g} steps"
+    if Trait.SERVER in traits and Trait.BARRIER not in traits:
+        return "stale gradients"
+    return "may change convergence"
+
+
+def select_changes(trials: Iterable[Trial]) -> tuple[tuple[Change, ...], list[str]]:
+    """Return the best changes whose gains exceed their errors, and those that did not converge."""
+    best: dict[str, Change] = {}
+    unconverged = []
+    for subject, change, before, after in trials:
+        if before is None or after is None:
+            continue
+        if not (before.converged and after.converged):
+            unconverged.append(change.description)
+            continue
+        gain = significant_difference(before, after, "steps") / before["steps"]
+        if subject not in best or gain > best[subject].gain + MIN_GAIN / 2:
+            best[subject] = replace(change, gain=gain)
+    ranked = sorted(best.values(), key=lambda change: -change.gain)
+    changes = []
+    for kind, most in MAX_CHANGES.items():
+        changes += [c for c in ranked if c.kind == kind and c.gain > MIN_GAIN][:most]
+    return tuple(changes), unconverged
+
+
+def _list_network_changes(
+    inputs: Inputs, values: Mapping[str, float]
+) -> Iterator[tuple[str, Setting, Change]]:
+    if "bandwidth" in values:
+        doubled = 2 * values["bandwidth"] * min(inputs.tensor, inputs.per_node)
+        text = f"double the bandwidth to {format_quantity(doubled, BANDWIDTH)}"
+        yield "bandwidth", doubled, Change(text, 0)
+    if values.get("compression") == 1 and not inputs.has_half_precision:
+        hook = "bf16_compress_hook" if "bucket" in values else ""
+        text = "compress gradients to half their size"
+        yield "compression", 0.5, Change(text, 0, "rounding error", "optimisation", hook)
+    if "bucket" not in values:
+        return
+    if inputs.job and not inputs.job.has_layers and values.get("layers") == 1:
+        text = f"overlap the backward pass (-p layers={COARSE_LAYERS})"
+        yield "layers", COARSE_LAYERS, Change(text, 0, "none; the job may do so already")
+    current = min(values["bucket"], values["size"]) or values["size"] / 64
+    for bucket in (2 ** round(math.log2(current * factor)) for factor in (0.25, 0.0625, 4)):
+        text = f"use buckets of {format_quantity(bucket, DATA)}"
+        yield "bucket", bucket, Change(text, 0, setting=f"bucket_cap_mb={bucket / 2**20:g}")
+
+
+def _list_doublings(
+    inputs: Inputs, focus: Configuration, values: Mapping[str, float]
+) -> Iterator[tuple[str, Setting, Change]]:
+    traits = find_mechanism(focus.mechanism).traits
+    current = dict(values)
+    if Trait.SERVER not in traits or focus.workers > MAX_SHARDED_WORKERS:
+        current.pop("shards", None)
+    if "steps_per_cycle" in values:
+        current["accumulation"] = inputs.get_count("accumulation")
+    if Trait.BUCKETS not in traits or "global_batch" in inputs.terms:
+        current.pop("accumulation", None)
+    for name, (cost, kind, setting) in _DOUBLED.items():
+        if name in current:
+            doubled = max(1, 2 * round(current[name]))
+            text = f"raise {name} to {doubled}"
+            yield name, doubled, Change(text, 0, cost, kind, setting.format(doubled))

@@ -1,0 +1,364 @@
+"""The parameters of a traced job for coarse models, and files that hold them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import asdict, dataclass, replace
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+from spn.core.distributions.base import Floats
+from spn.core.errors import DataError, ModelError, make_error
+from spn.core.model import RECORDED_STEPS, FileSetting
+from spn.core.source import Source
+from spn.io.loading import Setting
+from spn.lang.syntax import ast
+from spn.lang.syntax.concrete_syntax import nodes
+from spn.lang.syntax.parse import parse
+from spn.sgd.job.profile import PIPELINES, Profile, reduces_every_pass
+from spn.sgd.job.variation import find_loader, list_loader_waits, separate_workers
+from spn.sgd.job.workload import build_workload, has_other_traffic, other_communication
+from spn.sgd.model.configuration import NEGLIGIBLE
+from spn.sgd.model.inputs import Inputs, read_inputs
+from spn.sgd.prediction.result import format_time
+from spn.sgd.reading.collectives import UNKNOWN_WORLD
+from spn.sgd.reading.read import Files
+from spn.traces.fitting import Fit, fit
+from spn.traces.fitting.clean import equal
+from spn.traces.fitting.files import RESOLUTION
+from spn.traces.fitting.select import LEAST
+
+MAX_RANK_DIFFERENCE = 0.05  # lasting difference between ranks, relative to the mean of a pass
+# Parameters that a model may lack without a note, since they belong to certain mechanisms.
+_OPTIONAL = (
+    "accumulation",
+    "compression",
+    "microbatches",
+    "period",
+    "bound",
+    "local_bandwidth",
+    "local_delay",
+)
+_MEANS = {"step": "compute", "apply": "update"}  # each distribution is scaled to this parameter
+# name: type, unit, its size in base units, meaning
+_PARAMETERS = {
+    "compute": ("time", "ms", 1e-3, "forward and backward pass"),
+    "host": ("time", "ms", 1e-3, "the device waits for the host; added to compute when read"),
+    "spread": (
+        "number",
+        "",
+        1,
+        "coefficient of variation; informative only, since step overrides it",
+    ),
+    "accumulation": ("count", "", 1, "passes per step"),
+    "microbatches": ("count", "", 1, "the same passes, for a pipeline"),
+    "period": ("count", "", 1, "local steps between averages"),
+    "bound": ("count", "", 1, "steps that a worker may be ahead"),
+    "compression": ("number", "", 1, "fraction sent; a model without it gets size * compression"),
+    "update": ("time", "ms", 1e-3, "optimizer step"),
+    "size": ("bytes", "B", 1, "all gradients"),
+    "bandwidth": ("bytes/s", "B/s", 1, "payload rate of a link"),
+    "delay": ("time", "us", 1e-6, "latency of a message"),
+    "local_bandwidth": ("bytes/s", "B/s", 1, "within a node; used with -p per_node=N"),
+    "local_delay": ("time", "us", 1e-6, "within a node; used with -p per_node=N"),
+    RECORDED_STEPS: ("count", "", 1, "for the warning about extrapolated tails"),
+}
+_CONSTANT_UPDATE = "det(update)"  # as in predict, if no update was recorded
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class Calibration:
+    """Parameters in seconds and bytes, and the fitted distributions ``step`` and ``apply``.
+
+    ``str()`` gives a parameter file, in which the distributions are scaled to the means ``compute``
+    and ``update``. Parameters named in ``given`` are set elsewhere, and not reported as missing.
+    """
+
+    parameters: dict[str, float]
+    distributions: dict[str, Fit]
+    inputs: Inputs
+    given: frozenset[str] = frozenset()
+
+    def settings(self) -> dict[str, Setting]:
+        """Return the values as overrides for :func:`spn.load`."""
+        return _parse_settings(Source("<calibration>", str(self)))
+
+    @property
+    def warnings(self) -> list[str]:
+        """Limits of the recording, and the parameters that it does not determine."""
+        known = {*self.parameters, *self.given}
+        missing = [name for name in ("compute", "size", "bandwidth") if name not in known]
+        job, link = self.inputs.job, self.inputs.cluster.network
+        warnings = [*job.warnings, *self._check_summary(job)] if job else []
+        warnings += self.inputs.cluster.warnings
+        if link and link.is_local:
+            warnings.append(
+                f"{link.source} is within one machine, but all links get its rate: for several "
+                "machines, give -p per_node=N and the -p bandwidth between them"
+            )
+        if missing:
+            warnings.append(f"not measured, so models keep their defaults: {', '.join(missing)}")
+        return warnings
+
+    def _check_summary(self, job: Profile) -> Iterator[str]:
+        """Yield warnings about unusual jobs that the parameters misrepresent."""
+        if job.settings["accumulation"] > 1 and job.schedule and reduces_every_pass(job.schedule):
+            yield "models reduce once per step, unlike the traced job: use spn predict"
+        if find_loader(job):
+            yield "waits for the data loader count as work, although it prefetches: use spn predict"
+        if len(job.runs) > 1:
+            slowest = max(build_workload(job, 1, has_barrier=False).slowdown) - 1
+            if slowest > MAX_RANK_DIFFERENCE:
+                yield (
+                    f"one rank is {slowest:.0%} slower than the average, but models omit lasting "
+                    "differences between ranks: use spn predict"
+                )
+
+    def remarks(self) -> list[str]:
+        """Return the warnings, and notes on what else :func:`spn.predict` takes from the inputs."""
+        job, link = self.inputs.job, self.inputs.cluster.network
+        notes: dict[str, object] = {
+            "bandwidth may have been measured within one machine": self.inputs.may_be_local()
+            and not (link and link.is_local),
+            "bandwidth is that of a ring over all devices: set per_node only for a single node": link
+            and link.size
+            and not link.is_local
+            and "local_bandwidth" in self.parameters,
+        }
+        if job:
+            overhead = job.overheads.sum() / (job.schedule.period if job.schedule else 1)
+            notes |= {
+                "unlike spn predict, this omits layers and buckets, so communication does not "
+                "overlap computation": job.has_layers,
+                f"unlike spn predict, this omits {format_time(overhead)} per step that collectives "
+                "take beyond their transfer time": overhead > NEGLIGIBLE * job.step_time,
+                "compute includes the wait for collectives other than gradients, whose traffic is "
+                "not modelled": has_other_traffic(job),
+                f"update is the time for one of {job.workers} shards; spn predict rescales it for "
+                "other numbers": job.mechanism in ("zero1", "fsdp") and job.workers > 1,
+            }
+        notes |= dict.fromkeys(self.inputs.recording.describe(), True)
+        return [f"warning: {' '.join(warning.split())}" for warning in self.warnings] + [
+            f"note: {note}" for note, applies in notes.items() if applies
+        ]
+
+    def _lines(self) -> Iterator[str]:
+        job = self.inputs.job
+        if job:
+            yield (
+                f"// {Path(job.path).name}: {job.mechanism}, "
+                f"workers = {job.logged_workers or job.workers}, "
+                f"{job.step_time * 1e3:.6g} ms per step"
+            )
+            if job.source:
+                yield f"// read {' '.join(job.source.split())}"
+            yield from (
+                f"// {' '.join(str(problem).split())}"
+                for problem in job.problems
+                if not any(warning.startswith(problem.what) for warning in job.warnings)
+            )
+        yield from (
+            f"// network: {link.source}"
+            for link in dict.fromkeys(self.inputs.cluster.levels.values())
+        )
+        yield from (f"// {remark}" for remark in self.remarks())
+        for name, value in self.parameters.items():
+            kind, unit, factor, meaning = _PARAMETERS[name]
+            digits = f"{value:.0f}" if unit.startswith("B") else f"{value / factor:.7g}"
+            yield f"param {name} : {kind} = {f'{digits} {unit}'.strip()}  // {meaning}"
+        for name, fitted in self.distributions.items():
+            shape, mean = fitted.distribution.literal("s"), fitted.distribution.mean()
+            yield f"dist {name} = scale({shape}, {_MEANS[name]} / {mean * 1e3:.7g} ms)"
+        if job and "apply" not in self.distributions:
+            yield f"dist apply = {_CONSTANT_UPDATE}"
+
+    def __repr__(self) -> str:
+        return "\n".join(self._lines())
+
+    def to_dict(self) -> dict[str, Any]:
+        """Convert to JSON-compatible data in base units."""
+        link = self.inputs.cluster.network
+        job = self.inputs.job
+        return {
+            "parameters": self.parameters,
+            "distributions": {
+                name: fitted.to_dict() for name, fitted in self.distributions.items()
+            },
+            "steps": {"used": self.parameters.get(RECORDED_STEPS, 0)},
+            "size": self.parameters.get("size"),
+            "link": link
+            and {"capacity": link.bandwidth, "latency": link.latency, "of": link.source},
+            "problems": [asdict(problem) for problem in job.problems] if job else [],
+            "notes": [remark.partition(": ")[2] for remark in self.remarks()],
+        }
+
+
+def calibrate(traces: Files, **options: Any) -> Calibration:
+    """Summarise a job as the parameters of a coarse model.
+
+    The traces are interpreted exactly as by :func:`spn.predict`.
+
+    Parameters
+    ----------
+    traces : path or sequence of paths
+        Traces of one job, or the output of nccl-tests or iperf3, or both.
+    **options
+        ``mark`` and ``warmup`` as for :func:`spn.traces.steps`, and the options of
+        :func:`spn.read_trace`. ``step_time`` is as for :func:`spn.predict`.
+
+    Returns
+    -------
+    Calibration
+        Pass its ``settings()`` to :func:`spn.load`.
+
+    Raises
+    ------
+    DataError
+        If a file cannot be read, has no complete step, or is of a pipeline.
+
+    Examples
+    --------
+    >>> calibration = spn.calibrate("examples/training_trace.json.gz")
+    >>> "compute" in calibration.settings()
+    True
+    """
+    inputs = read_inputs(traces, {"per_node": 1}, **options)
+    job, parameters, distributions = inputs.job, {}, {}
+    if job is not None:
+        if job.mechanism in PIPELINES:
+            message = (
+                "the ranks of a pipeline differ, so one set of parameters cannot describe them"
+            )
+            raise make_error(DataError, "E0840", message, help="use spn predict")
+        times, updates = _list_times(job)
+        passes = job.settings["accumulation"]
+        distributions = {"step": _fit(times)} | ({"apply": _fit(updates)} if updates.any() else {})
+        host = float(np.mean([step.idle for step in job.steps])) / passes
+        parameters = {"compute": times.mean() - host} | ({"host": host} if host else {})
+        parameters |= {"spread": distributions["step"].distribution.cv(), "update": updates.mean()}
+        parameters |= {
+            name: value
+            for name, value in job.settings.items()
+            if name in _PARAMETERS and (name != "accumulation" or job.shows_passes)
+        }
+        parameters |= ({"size": job.size} if job.size else {}) | {RECORDED_STEPS: len(times)}
+    parameters |= inputs.cluster.list_rates()
+    return Calibration(parameters, distributions, inputs)
+
+
+def calibrate_without_layout(traces: Files) -> Calibration:
+    """Calibrate a job, but only its local work and bytes if the number of devices is unknown."""
+    try:
+        return calibrate(traces)
+    except DataError as error:
+        if UNKNOWN_WORLD not in str(error):
+            raise
+    return calibrate(traces, layout="data=1")
+
+
+def _list_times(job: Profile) -> tuple[Floats, Floats]:
+    """Return the seconds of independent passes, and those of the updates."""
+    phases = [
+        (s.local - s.update + other_communication(s, job), s.update + s.server_update)
+        for s in job.steps
+    ]
+    alone = replace(job, logged_workers=0)  # Parameters describe a log as it is.
+    times, updates = separate_workers(alone, np.array(phases), job.steps, has_barrier=False).times.T
+    times += list_loader_waits(job, job.steps).mean()  # Coarse models have no loader.
+    passes = job.settings["accumulation"]
+    varied = np.maximum(times.mean() + (times - times.mean()) * np.sqrt(passes), RESOLUTION)
+    return varied * times.mean() / varied.mean() / passes, updates
+
+
+def _fit(seconds: Floats) -> Fit:
+    seconds = np.round(seconds, 12)  # An empirical distribution would show the rounding errors.
+    can_choose = len(seconds) >= LEAST or equal(seconds[seconds > 0], RESOLUTION)
+    return (
+        fit(seconds, seed=0, resolution=RESOLUTION) if can_choose else fit(seconds, "gamma", seed=0)
+    )
+
+
+def read_settings(path: str | Path) -> dict[str, Setting]:
+    """Read a parameter file as overrides for :func:`spn.load`, or raise DataError."""
+    try:
+        return _parse_settings(Source(str(path), Path(path).read_text(encoding="utf-8")))
+    except (OSError, UnicodeDecodeError) as error:
+        raise make_error(DataError, "E0801", f"{path} cannot be read: {error}") from None
+    except ModelError as error:
+        help = "write one line for each value, such as: param workers : count = 16"
+        raise ModelError(*(replace(d, help=help) for d in error.diagnostics)) from None
+
+
+def _parse_settings(source: Source) -> dict[str, Setting]:
+    values: dict[str, FileSetting] = {}
+    for s in parse(source).statements:
+        match s:
+            case ast.Dist(distribution=value) | ast.Param(default=value, low=None, high=None) if (
+                value and not s.index and s.name.text not in values
+            ):
+                values[s.name.text] = FileSetting(_anchor_paths(value))
+            case _:
+                message = (
+                    "a parameter file must have only param and dist statements with values, "
+                    "each name once, and no ranges or indices"
+                )
+                raise make_error(DataError, "E0802", message, span=s.span)
+    size = values.pop(RECORDED_STEPS, "0")
+    if not size.isdecimal():
+        message = f"{RECORDED_STEPS} in {source.name} must be a non-negative integer, got {size}"
+        raise make_error(DataError, "E0802", message)
+    if not int(size):  # The file was written by hand, so each value is meant to have an effect.
+        return {name: str(value) for name, value in values.items()}
+    if {"host", "compute"} <= values.keys():
+        values["compute"] = FileSetting(f"({values['compute']}) + ({values.pop('host')})")
+    for name in values.keys() - (_PARAMETERS.keys() - {"spread"}):
+        values[name].sample_size = int(size)
+    _add_fallbacks(values)
+    step, compute = values.get("step"), values.get("compute")
+    if step and compute and not compute.needs and step.substitute({"compute": ""}) == step:
+        return {**values, "compute": str(compute)}  # An edited step may leave it without effect.
+    return dict(values)
+
+
+def _anchor_paths(value: ast.Expr) -> str:
+    """Return the text of a value, with the folder added to data files that lie next to its source."""
+    text, folder = value.span.text, Path(value.span.source.name).parent
+    firsts = (n.arguments[0].value for n in nodes(value) if isinstance(n, ast.Call) and n.arguments)
+    for file in sorted(firsts, key=lambda node: -node.span.start):
+        if isinstance(file, ast.Text) and (path := folder / file.value).exists():
+            start, end = (at - value.span.start for at in (file.span.start, file.span.end))
+            text = f'{text[:start]}"{path.as_posix()}"{text[end:]}'
+    return text
+
+
+def _add_fallbacks(values: dict[str, FileSetting]) -> None:
+    """Adapt a calibration to models with fewer parameters; one without passes gets whole steps."""
+    for name, mean in _MEANS.items():
+        if name in values and mean in values:
+            values[name].constants = {mean: str(values[mean])}
+    for name in values.keys() & _OPTIONAL:
+        values[name].needs = name
+    if "compression" in values and "size" in values:
+        sent = FileSetting(f"({values['size']}) * ({values['compression']})")
+        values["size"].needs, values["size"].fallback = "compression", sent
+    if passes := values.get("accumulation"):
+        _add_whole_steps(values, passes)
+
+
+def _add_whole_steps(values: dict[str, FileSetting], passes: str) -> None:
+    """Give a model without accumulation the sum of all passes in place of one."""
+    templates = {
+        "compute": f"({passes}) * ({{}})",
+        "spread": f"({{}}) / sqrt({passes})",
+        "step": "{}" if passes == "1" else f"total({passes}: {{}})",
+    }
+    for name in templates.keys() & values.keys():
+        value = values[name]
+        # In such a model, compute is the time of the whole step.
+        one_pass = value.substitute({"compute": f"compute / ({passes})"})
+        whole = FileSetting(templates[name].format(one_pass))
+        whole.constants = {n: f"({passes}) * ({v})" for n, v in value.constants.items()}
+        whole.sample_size, whole.passes = value.sample_size, str(passes)
+        value.needs, value.fallback = "accumulation", whole

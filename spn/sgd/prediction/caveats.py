@@ -1,0 +1,191 @@
+"""Warnings about what a prediction cannot check, each with its estimated effect."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+
+import numpy as np
+
+from spn.core.distributions.base import SAMPLES_PER_MEMBER, largest_supported_group
+from spn.core.formatting import count
+from spn.sgd.caveat import Caveat
+from spn.sgd.job.profile import PIPELINES, Profile
+from spn.sgd.job.variation import find_loader
+from spn.sgd.job.workload import build_workload, has_other_traffic, other_communication
+from spn.sgd.model.configuration import Configuration, follows_schedule
+from spn.sgd.model.inputs import Inputs
+from spn.sgd.model.mechanism import Trait, find_mechanism
+from spn.sgd.prediction.assumptions import ONE_LAYER
+from spn.sgd.prediction.intervals import Outcome, bound_stalls, list_own_times, recording_error
+from spn.sgd.prediction.result import Assumption, format_time
+from spn.traces.fitting.independence import independence
+
+USUAL_BANDWIDTH = 12.5e9  # bytes/s between machines, only for ranking a warning
+MIN_EFFECT = 0.05  # of a step, for a finding to be reported at all
+
+
+def find_caveats(
+    inputs: Inputs, assumptions: Sequence[Assumption], outcomes: Mapping[Configuration, Outcome]
+) -> Iterator[str]:
+    """Yield the warnings, given the outcome of each mechanism with the most workers."""
+    job = inputs.job
+    assumed = {a.name: a.text for a in assumptions if a.origin == "assumed"}
+    for a in assumptions:
+        if a.origin == "given" and a.note == ONE_LAYER:
+            yield Caveat(f"{a.name} has no effect: {a.note}", "W0202")
+    if job is None and "size" in assumed:
+        yield Caveat("without a trace, the model's default is used for size", "W0802")
+    if job and "activation" in assumed:
+        message = f"activations between stages are taken to be {assumed['activation']}"
+        yield Caveat(f"{message}: set -p activation=SIZE", "W0802")
+    workers = max(configuration.workers for configuration in outcomes)
+    exposed = max(1 - outcome.efficiency for outcome in outcomes.values())
+    yield from _check_network(inputs, assumed, workers, exposed)
+    for configuration, outcome in outcomes.items():
+        yield from _check_mechanism(inputs, configuration, outcome)
+    if job:
+        is_cpu = job.shows_passes and not job.steps[0].on_device and job.steps[0].operators
+        if is_cpu and inputs.cluster.name and "compute" not in inputs.params:
+            message = (
+                f"the trace has no GPU, and {inputs.cluster.name} does not change its speed of "
+                "computation: record on the cluster's device, or give -p compute=TIME -p update=TIME"
+            )
+            yield Caveat(message, "W0802")
+        yield from _check_resized(inputs, job)
+        yield from (w if isinstance(w, Caveat) else Caveat(w, "W0801") for w in job.warnings)
+        outcome = max(outcomes.values(), key=lambda x: (x.synchronised, -x.period))
+        yield from _check_stalls(job, outcome)
+        if job.mechanism not in PIPELINES:
+            yield from _check_ranks(job, outcome)
+
+
+def _check_resized(inputs: Inputs, job: Profile) -> Iterator[Caveat]:
+    kept = [name for name in ("compute", "update") if name not in inputs.params]
+    if job.size and "parameters" in inputs.terms and kept:
+        options = " ".join(f"-p {name}=TIME" for name in kept)
+        message = f"the traced times do not grow with parameters: for another model, give {options}"
+        yield Caveat(message, "W0802")
+
+
+def _check_network(
+    inputs: Inputs, assumed: Mapping[str, str], workers: int, exposed: float
+) -> Iterator[Caveat]:
+    if "bandwidth" in assumed and "size" not in assumed and workers > inputs.per_node:
+        message = (
+            "the network was not measured, and the intervals hold only if it has "
+            f"{assumed['bandwidth']}: give --cluster or --bandwidth, or add the output of nccl-tests or iperf3"
+        )
+        yield Caveat(message, "W0803", exposed)
+    cluster = inputs.cluster
+    yield from (Caveat(message, "W0803") for message in cluster.warnings)
+    if (
+        cluster.node
+        and cluster.node is not cluster.network
+        and inputs.per_node == 1
+        and not cluster.name
+    ):
+        message = f"{cluster.node.source} is within one machine and is not used: give -p per_node=N"
+        yield Caveat(message, "W0803")
+    traced = inputs.job.layout.devices if inputs.job else 1
+    if inputs.may_be_local() and "bandwidth" not in inputs.params and workers > traced:
+        message = (
+            "added workers get links as fast as the measured ones; if those were within one "
+            "machine, give --cluster, or -p per_node=N and the --bandwidth between machines"
+        )
+        effect = None
+        if inputs.job and inputs.job.size:
+            transfer = 2 * inputs.job.size / USUAL_BANDWIDTH
+            effect = max(exposed, transfer / (transfer + inputs.job.step_time))
+        yield Caveat(message, "W0803", effect)
+
+
+def _check_mechanism(
+    inputs: Inputs, configuration: Configuration, outcome: Outcome
+) -> Iterator[Caveat]:
+    job = inputs.job
+    name = configuration.mechanism
+    if configuration.omissions:
+        message = (
+            f"{name} has no parameter for {' or '.join(configuration.omissions)}, so it does not "
+            "describe the recorded job: use a model that is built on the library"
+        )
+        yield Caveat(message, "W0804")
+    if job is None or "collectives" in configuration.tables:
+        return
+    if follows_schedule(Inputs(job=job), name):
+        message = f"these settings replace the recorded collectives by the library's {name}"
+        yield Caveat(f"{message}, which the replay does not check", "W0804", 1 - outcome.efficiency)
+    if configuration.values.get("backend") == "gloo" and configuration.workers > 1:
+        message = (
+            f"the trace has no GPU, so {name} is modelled as over gloo, but without its hooks and "
+            f"copies: trace two ranks of {name}, or set -p backend=nccl"
+        )
+        yield Caveat(message, "W0804")
+    is_wrapped = Trait.SHARDED_PARAMETERS in find_mechanism(name).traits
+    if is_wrapped and job.has_layers and "layers" not in inputs.params and outcome.load:
+        message = (
+            f"{name} takes each of {configuration.values.get('layers')} layers as a "
+            "wrapped unit with its own collectives: give the number of units as -p layers=N"
+        )
+        yield Caveat(message, "W0802", min(outcome.load, 1 - outcome.efficiency))
+    if has_other_traffic(job):
+        message = (
+            f"the job also has large collectives that are not gradients: for {name} they keep their "
+            "recorded waiting time and do not load the network"
+        )
+        blocked = np.mean([other_communication(step, job) for step in job.steps])
+        yield Caveat(message, "W0804", float(blocked) / outcome.step_time or None)
+    times = list_own_times(job)
+    test = independence(times) if name in ("ssp", "gossip") else None
+    if test and test.doubtful and times.std() > MIN_EFFECT * times.mean():
+        message = f"slow steps come in runs, which {name} absorbs less well than the model assumes"
+        yield Caveat(message, "W0804", times.std() / outcome.step_time)
+
+
+def _check_stalls(job: Profile, outcome: Outcome) -> Iterator[Caveat]:
+    if loader := find_loader(job):
+        message = (
+            f"steps wait for the data loader, which needs {format_time(loader.period)} per step; "
+            "each added worker is assumed to get an equally fast one"
+        )
+        if loader.has_caught_up:
+            message = (
+                "only the early steps wait for the data loader, so this is taken for a warm-up: "
+                f"if it recurs, give -p 'loading={format_time(loader.period)}'"
+            )
+        waits = float(np.mean([step.loading for step in job.steps]))
+        yield Caveat(message, "W0805", waits / max(job.step_time, outcome.step_time))
+    shortest, longest = bound_stalls(job, outcome)
+    effect = max(longest - outcome.step_time, outcome.step_time - shortest) / outcome.step_time
+    if effect > MIN_EFFECT:
+        message = (
+            "one worker cannot show whether its slow steps coincide on all workers, so a "
+            f"step may take {format_time(shortest)} to {format_time(longest)}: trace two ranks"
+        )
+        yield Caveat(message, "W0806", effect)
+
+
+def _check_ranks(job: Profile, outcome: Outcome) -> Iterator[Caveat]:
+    workers = outcome.synchronised
+    if workers > max(job.workers, largest_supported_group(len(job.steps))):
+        message = (
+            f"the slowest of {workers:,} workers is extrapolated from {count(len(job.steps), 'step')}, "
+            f"which can miss rare slow ones: record {SAMPLES_PER_MEMBER * workers:,} steps"
+        )
+        yield Caveat(message, "W0403", recording_error(job, outcome))
+    if 1 < len(job.runs) != workers:
+        excess = build_workload(job, 1, has_barrier=False).slowdown.max() - 1
+        if excess > MIN_EFFECT:
+            message = (
+                f"one traced rank is {excess:.0%} slower than their average, and one in "
+                f"{len(job.runs)} workers is assumed to be like it"
+            )
+            yield Caveat(message, "W0807", excess * outcome.efficiency)
+    # Waiting in a collective is taken either for its overhead or for a lower bandwidth.
+    blocked = float(np.mean([step.duration - step.local for step in job.steps])) / job.step_time
+    if job.schedule and len(job.runs) < job.workers and blocked > MIN_EFFECT:
+        message = (
+            f"with {len(job.runs)} of {job.workers} ranks traced, waiting for peers cannot be "
+            "told from transfer time: give the traces of all ranks"
+        )
+        yield Caveat(message, "W0803", blocked)

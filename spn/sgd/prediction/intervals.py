@@ -1,0 +1,175 @@
+"""How far a prediction may be off."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass
+from functools import lru_cache
+
+import numpy as np
+from scipy import special
+
+from spn.core.distributions.base import Floats, largest_supported_group
+from spn.sgd.job.profile import PIPELINES, Profile
+from spn.sgd.job.slow_steps import find_slow_steps
+from spn.sgd.job.variation import (
+    expected_wait,
+    find_host_stalls,
+    find_loader,
+    list_loader_waits,
+    sample_steps,
+    separate_workers,
+)
+from spn.traces.fitting.independence import independence
+from spn.traces.fitting.maxima import estimate_maximum
+
+CONFIDENCE = 0.9
+Z = 1.645
+# Relative standard deviations of the model error; docs/validation.md gives their coverage.
+RUN_ERROR = 0.025  # between two runs of a job, with and without the profiler
+COORDINATION_ERROR = 0.07  # of the time spent communicating and waiting
+DOUBLING_ERROR = 0.01  # for each doubling of the workers beyond those observed
+CONTENTION_ERROR = 0.12  # on a saturated link, where workers lock into or out of phase
+SINGLE_STEP_ERROR = 0.15  # of a mean that rests on one step
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Outcome:
+    """A simulated configuration.
+
+    Attributes
+    ----------
+    step_time : float
+        Mean seconds per step.
+    efficiency, load : float
+        Fractions of a step in which a worker computes, and in which the busiest link is in use.
+    synchronised, period : int
+        Workers that wait for each other, and the steps after which they do.
+    is_contended : bool
+        Whether unsynchronised workers use the link in both directions.
+    """
+
+    step_time: float
+    efficiency: float
+    load: float
+    synchronised: int
+    period: int
+    is_contended: bool
+
+
+def bound_step_time(
+    job: Profile | None, outcome: Outcome, doublings: float, errors: Floats
+) -> tuple[float, float]:
+    """Return the ends of a 90 % interval for the step time, in seconds.
+
+    `doublings` counts how often the workers double beyond those observed. `errors` holds further
+    half-widths on a logarithmic scale, towards shorter and towards longer steps.
+    """
+    model_error = Z * math.hypot(
+        RUN_ERROR,
+        COORDINATION_ERROR * (1 - outcome.efficiency),
+        DOUBLING_ERROR * doublings,
+        CONTENTION_ERROR * outcome.load**2 if outcome.is_contended else 0.0,
+    )
+    shortest = longest = outcome.step_time
+    widths = np.hypot(model_error, errors)
+    if job:
+        widths = np.hypot(widths, recording_error(job, outcome))
+        widths[0] = math.hypot(widths[0], _hidden_host_time(job, outcome))
+        shortest, longest = bound_stalls(job, outcome)
+    return shortest * math.exp(-widths[0]), longest * math.exp(widths[1])
+
+
+def sampling_error(job: Profile, attribute: str) -> float:
+    """Return the relative half-width of a 90 % interval for the mean of a step attribute."""
+    period = job.schedule.period if job.schedule and attribute == "duration" else 1
+    steps = min(map(len, job.runs))
+    seconds = [[getattr(step, attribute) for step in run[:steps]] for run in job.runs]
+    if find_loader(job):
+        seconds -= np.array([[step.loading for step in run[:steps]] for run in job.runs])
+    # Workers wait for each other, so only different steps count as independent.
+    times = np.mean(seconds, axis=0)
+    times = times[: steps - steps % period].reshape(-1, period).mean(axis=1)
+    if len(times) < 2:
+        return math.nan
+    test = independence(times)
+    size = max(2.0, test.effective) if test and test.doubtful else len(times)
+    quantile = special.stdtrit(size - 1, (1 + CONFIDENCE) / 2)
+    return float(quantile * times.std(ddof=1) / math.sqrt(size) / times.mean())
+
+
+@lru_cache(maxsize=2)
+def list_own_times(job: Profile) -> Floats:
+    """Return the seconds of the recorded steps, with only their independent variation."""
+    local = np.array([[step.local] for step in job.steps])
+    return separate_workers(job, local, job.steps).times[:, 0]
+
+
+def recording_error(job: Profile, outcome: Outcome) -> float:
+    """Return the relative half-width that results from recording only some steps."""
+    error = sampling_error(job, "local")
+    if math.isnan(error):
+        return Z * SINGLE_STEP_ERROR * outcome.efficiency
+    if job.mechanism not in PIPELINES:  # A bubble grows with the work, unlike a transfer.
+        error *= outcome.efficiency
+    times = np.sort(list_own_times(job))
+    times /= times.mean()
+    group = min(outcome.synchronised, max(2, largest_supported_group(len(times))), len(times))
+    if group > 1 and times.std() > 1e-6:
+        maximum, deviation = estimate_maximum(times, group)
+        wait = expected_wait(times, outcome.synchronised) * outcome.efficiency
+        # The estimate rests on about one duration in each group.
+        quantile = special.stdtrit(max(2, len(times) / group - 1), (1 + CONFIDENCE) / 2)
+        wait_error = quantile * deviation / (maximum - 1) * min(1 - outcome.efficiency, wait)
+        # The mean and the spread of a sample are correlated to the extent that it is skewed.
+        correlation = np.clip(np.mean((times - 1) ** 3) / times.std() ** 3 / math.sqrt(2), 0, 1)
+        error = math.sqrt(error**2 + wait_error**2 + 2 * correlation * error * wait_error)
+    loader = find_loader(job)
+    return max(error, Z * loader.error) if loader else error
+
+
+def bound_stalls(job: Profile, outcome: Outcome) -> tuple[float, float]:
+    """Return the step times under the best and the worst explanation of one device's stalls.
+
+    At worst, every worker stalls at other times. At best, slow work coincides on all workers, and
+    the host's stalls belong to the recording: to the profiler, or to a loader with a cold cache.
+    """
+    step_time = outcome.step_time
+    if len(job.runs) > 1 or job.mechanism in PIPELINES:
+        return step_time, step_time
+
+    def wait(seconds: Floats, workers: float = outcome.synchronised) -> float:
+        return expected_wait(sample_steps(seconds[:, None], outcome.period)[:, 0], workers)
+
+    if job.logged_workers > 1:  # A step is already the slowest of that many.
+        logged = np.array([step.local for step in job.steps])
+        change = wait(logged, outcome.synchronised / job.logged_workers)
+        return max(step_time + min(change, 0), step_time / 2), step_time + max(change, 0)
+    own = list_own_times(job)
+    gain = max(0.0, wait(own) - wait(own[~find_slow_steps(own)]))
+    gain = min(gain, step_time * (1 - outcome.efficiency))
+    stalls = find_host_stalls(job, job.steps)
+    gain += step_time * outcome.efficiency * stalls.mean() / own.mean()
+    loader = find_loader(job)
+    longest = step_time
+    if loader and not loader.is_steady:
+        waits = list_loader_waits(job, job.steps)
+        stalls = stalls + waits
+        longest = max(step_time, loader.period)
+        if not loader.has_caught_up:
+            gain += np.clip(loader.period + waits.mean() - step_time, 0, waits.mean())
+    shortest = max(step_time - gain, step_time * outcome.load, step_time * outcome.efficiency / 2)
+    return min(shortest, step_time), longest + wait(stalls)
+
+
+def _hidden_host_time(job: Profile, outcome: Outcome) -> float:
+    """Return the largest gain in log throughput if the host works during added communication.
+
+    The models keep the gaps in which the device waited for the host. A host that never waits for
+    its device can close them while the device is blocked.
+    """
+    waits = list_loader_waits(job, job.steps).mean()
+    idle = np.mean([step.idle for step in job.steps]) - waits
+    blocked = np.mean([step.duration - step.local for step in job.steps]) + waits
+    added = 1 - max(outcome.efficiency, outcome.load) - blocked / outcome.step_time
+    return -math.log1p(-max(0.0, min(added, idle / outcome.step_time)))

@@ -1,0 +1,168 @@
+"""The check of a model against the job from which it was built."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass, replace
+
+import numpy as np
+
+from spn.core.expr.dimensions import TIME
+from spn.core.formatting import count, number, quantity
+from spn.experiments.runner import Context
+from spn.sgd.hardware.cluster import assemble_cluster
+from spn.sgd.job.profile import Profile
+from spn.sgd.model.configuration import Configuration
+from spn.sgd.model.inputs import Inputs
+from spn.sgd.model.scenario import Plan, evaluate, try_plans
+from spn.sgd.prediction.intervals import sampling_error
+
+TOLERANCE = 0.05
+MAX_TOLERANCE = 0.15  # however few and noisy the steps are
+_INSTANT = 1e15  # bytes/s
+_NETWORK = ("bandwidth", "delay", "per_node", "local_bandwidth", "local_delay")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Replay:
+    """The traced configuration as measured and as simulated. Times are seconds per step.
+
+    Attributes
+    ----------
+    measured : float
+        The period of the step marks, or the time without the profiler.
+    modelled : float
+        The result of the local work, the bytes and the network alone.
+    overhead : float
+        What predictions add to it, because collectives took longer than their bytes explain.
+    waiting : float
+        Time in which a traced worker was blocked by communication.
+    tolerance : float
+        The relative sampling error of the measurement, limited to between 5 and 15 %.
+    bandwidth : float or None
+        The rate that the trace shows, in bytes per second.
+    on_given_network : float or None
+        What `modelled` would be on the network of the predictions, if that replaces this rate.
+    """
+
+    mechanism: str
+    workers: int
+    steps: int
+    measured: float
+    modelled: float
+    overhead: float
+    waiting: float
+    tolerance: float
+    bandwidth: float | None = None
+    on_given_network: float | None = None
+
+    @property
+    def unexplained(self) -> float:
+        """The measured time for which the model has no cause; negative if it is too slow."""
+        return self.measured - self.modelled
+
+    @property
+    def error(self) -> float:
+        """Relative error of the modelled step time."""
+        return self.modelled / self.measured - 1
+
+    @property
+    def misfit(self) -> float:
+        """The error that remains in predictions, on a logarithmic scale."""
+        return abs(math.log((self.modelled + self.overhead) / self.measured))
+
+    @property
+    def ok(self) -> bool:
+        """Whether the model explains the measured time."""
+        return abs(self.error) <= self.tolerance
+
+    def __str__(self) -> str:
+        text = self._describe_result()
+        if self.on_given_network is None or self.bandwidth is None:
+            return text
+        error = self.on_given_network / self.measured - 1
+        text += (
+            f" It uses the traced {number(self.bandwidth / 125e6, 3)} Gbit/s. The given network "
+            f"yields {quantity(self.on_given_network, TIME, 3)} ({100 * error:+z.0f} %)"
+        )
+        if abs(error) > self.tolerance:
+            return f"{text} and would FAIL the replay, so the trace does not confirm it."
+        return f"{text}."
+
+    def _describe_result(self) -> str:
+        gap = "unexplained" if self.unexplained >= 0 else "too much"
+        text = (
+            f"Replay{'' if self.ok else ' FAILED'} ({self.mechanism}, {count(self.workers, 'worker')}, "
+            f"{count(self.steps, 'step')}): {quantity(self.measured, TIME, 3)} per step measured, "
+            f"{quantity(self.modelled, TIME, 3)} modelled, {abs(self.unexplained) * 1e3:,.1f} ms "
+            f"({100 * abs(self.error):.1f} %) {gap}."
+        )
+        if self.ok and self.waiting < self.tolerance * self.measured:
+            return f"{text} The job hardly waits for its network, so this does not test it."
+        if self.ok:
+            return text
+        if self.overhead > self.unexplained / 2 > 0:
+            return f"{text} Predictions add {quantity(self.overhead, TIME, 3)} to the collectives on any network."
+        return f"{text} Predictions may be off by as much."
+
+
+def _as_traced(inputs: Inputs, job: Profile) -> tuple[Inputs, Plan]:
+    """Drop the user's changes, but keep the given values that the trace does not determine."""
+    missing = {"activation"} - job.settings.keys()
+    if job.schedule and not job.shows_mechanism:  # No gradients were sent, whatever their size.
+        inputs = replace(inputs, job=replace(job, size=None))
+    elif job.size is None:
+        missing.add("size")
+    if job.link is None:
+        missing |= {"bandwidth", "delay"}
+    params = {name: value for name, value in inputs.params.items() if name in missing}
+    cluster = assemble_cluster(None, job.link, (), 1) if job.link else inputs.cluster
+    traced = replace(inputs, params=params, cluster=cluster, given_terms={})
+    return traced, Plan(job.mechanism, job.layout.devices)
+
+
+def configure_traced(inputs: Inputs, job: Profile) -> Configuration:
+    """Return the model of the job as it was traced."""
+    inputs, plan = _as_traced(inputs, job)
+    return plan.configure(inputs)
+
+
+def replay_job(inputs: Inputs, context: Context) -> Replay | None:
+    """Simulate the traced job. Return None if the result could only repeat the model's inputs."""
+    job = inputs.job
+    if job is None or job.period is None or (job.workers == 1 and job.link is None):
+        return None
+    given = inputs
+    inputs, plan = _as_traced(given, job)
+    # The library's example values say nothing about this job, so unknown transfers take no time.
+    if inputs.cluster.network is None and "bandwidth" not in inputs.params:
+        plan = plan.with_params({"bandwidth": _INSTANT})
+    if "activation" not in {*job.settings, *inputs.params}:
+        plan = plan.with_params({"activation": 1})
+    plans = [plan]
+    if collectives := plan.configure(inputs).tables.get("collectives"):
+        plans.append(plan.with_params({"overhead": (0.0,) * len(collectives["overhead"])}))
+    rows = [evaluate(inputs, [one], context).rows[0] for one in plans]
+    predicted, modelled = (plan.workers / rows[i].measures["steps"].value for i in (0, -1))
+    return Replay(
+        mechanism=job.mechanism,
+        workers=plan.workers,
+        steps=max(map(len, job.runs)),
+        measured=job.period,
+        modelled=modelled,
+        overhead=predicted - modelled,
+        waiting=float(np.mean([step.duration - step.local for step in job.steps])),
+        tolerance=min(float(np.fmax(TOLERANCE, sampling_error(job, "duration"))), MAX_TOLERANCE),
+        bandwidth=job.link.bandwidth if job.link else None,
+        on_given_network=_try_network(inputs, given, plans[-1], context) if job.link else None,
+    )
+
+
+def _try_network(traced: Inputs, given: Inputs, plan: Plan, context: Context) -> float | None:
+    """Return the step time of the traced job on the given network, if that is another one."""
+    params = {name: given.params[name] for name in _NETWORK if name in given.params}
+    if not params and given.cluster.network == traced.cluster.network:
+        return None
+    inputs = replace(traced.with_params(params), cluster=given.cluster)
+    (result,) = try_plans(inputs, [plan], context)
+    return plan.workers / result["steps"] if result else None

@@ -1,0 +1,308 @@
+"""Checks of the mechanisms, workers and parameters that a prediction is asked for."""
+
+from __future__ import annotations
+
+import math
+import os
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+
+import numpy as np
+
+from spn.core.errors import DataError, ModelError, make_error, suggest
+from spn.core.formatting import join_names
+from spn.core.model import (
+    UNKNOWN_PASSES,
+    FileSetting,
+    Model,
+    Override,
+    describe_overrides,
+    override_warnings,
+)
+from spn.io.loading import Setting
+from spn.sgd.caveat import Caveat
+from spn.sgd.job.profile import Profile
+from spn.sgd.model.configuration import (
+    Configuration,
+    configure,
+    find_unequal_inputs,
+    is_traced_bucket,
+    keep_throughput,
+)
+from spn.sgd.model.inputs import Inputs
+from spn.sgd.model.mechanism import Trait, canonical_name, find_mechanism, list_mechanisms
+from spn.sgd.model.terms import TERMS, parse_list
+from spn.sgd.prediction.measured import Run
+from spn.simulation.options import require
+
+_SIZE_ADVICE = (
+    "give the bytes of all gradients, as in -p size=100MB, or record backward() with "
+    "record_shapes=True"
+)
+
+
+def require_step_time(mechanisms: Sequence[str], given: set[str]) -> None:
+    """Reject a prediction that would rest on the example time of a library model."""
+    for mechanism in mechanisms:
+        names = find_mechanism(mechanism).parameters & {"compute", "step", "step_time"}
+        if names and not names & {*given, *find_mechanism(mechanism).own_declarations}:
+            help = f"give a trace or a log, or the time on one device, as in -p {min(names)}=300ms"
+            raise make_error(DataError, "E0840", "the time of a step is unknown", help=help)
+
+
+def resolve_mechanisms(
+    mechanism: str | os.PathLike[str] | Sequence[str] | None, job: Profile | None
+) -> list[str]:
+    """Return the standard names of the mechanisms, by default the traced one."""
+    if mechanism is None:
+        return [job.mechanism if job else "all-reduce"]
+    names = (
+        os.fspath(mechanism).split(",") if isinstance(mechanism, str | os.PathLike) else mechanism
+    )
+    require(len(names) > 0, "mechanism", "at least one name", names)
+    return list(dict.fromkeys(canonical_name(os.fspath(name)) for name in names))
+
+
+def list_declared(mechanisms: Iterable[str]) -> set[str]:
+    """Return the parameters that any of the mechanisms has."""
+    return {name for m in mechanisms for name in find_mechanism(m).parameters}
+
+
+def check_parameters(
+    inputs: Inputs, mechanisms: Sequence[str], params: Mapping[str, Setting]
+) -> Iterator[str]:
+    """Reject parameters that cannot apply, and warn about those that apply in part."""
+    declared, job = list_declared(mechanisms), inputs.job
+    for name in params:
+        if name not in declared:
+            message = f"{name} is not a parameter of {' or '.join(mechanisms)}"
+            help = suggest(name, {*declared, *TERMS})
+            if owners := [m for m in list_mechanisms() if name in find_mechanism(m).parameters]:
+                help = f"it belongs to other mechanisms, such as {join_names(owners[:3])}"
+            raise make_error(ModelError, "E0212", message, help=help)
+        if lacking := [m for m in mechanisms if name not in find_mechanism(m).parameters]:
+            yield (
+                f"there is no parameter {name} in {', '.join(lacking)}, so it affects only the "
+                "other mechanisms"
+            )
+        if job and not inputs.coarse and name in ("spread", "step"):
+            message = f"{name} has no effect on operations taken from a trace"
+            raise make_error(ModelError, "E0212", message, help="add --detail coarse")
+        has_nodes = inputs.per_node > 1 or {"per_node", "colocated"} & set(params)
+        if name in ("local_bandwidth", "local_delay") and not has_nodes:
+            message = f"{name} has no effect with one worker per node"
+            raise make_error(ModelError, "E0212", message, help="add -p per_node=N")
+    for mechanism in mechanisms if inputs.job else ():
+        if not {"compute", "step"} & find_mechanism(mechanism).parameters:
+            message = f"{mechanism} has no parameter compute or step, so it cannot use the trace"
+            raise make_error(ModelError, "E0212", message, help='import "library/worker.spn"')
+        if "step" not in (names := find_mechanism(mechanism).parameters):
+            moments = "the mean and the cv" if "spread" in names else "the mean"
+            yield (
+                f"{mechanism} gets only {moments} of the "
+                "traced steps, but the cost of a barrier depends on their distribution: declare "
+                "and use `dist step` in it"
+            )
+
+
+def resolve_workers(
+    inputs: Inputs,
+    mechanisms: Sequence[str],
+    workers: int | Iterable[int] | None,
+    runs: Sequence[Run],
+) -> list[int]:
+    """Return the numbers of workers, by default the traced one and powers of two."""
+    job = inputs.job
+    traced = (job.logged_workers or job.layout.devices) if job else 1
+    node = inputs.per_node
+    replica = _count_replica(inputs, mechanisms)
+    if workers is None and (listed := parse_list(inputs.params, "slowdown")):
+        workers = len(listed) * inputs.tensor
+    if workers is None:
+        most = (
+            8 * replica
+            if "stages" in list_declared(mechanisms) and replica == inputs.tensor
+            else 64
+        )
+        powers = {
+            n for i in range(20) if traced // 16 < (n := replica * 2**i) <= max(most, 4 * traced)
+        }
+        whole = math.lcm(node, replica)
+        return sorted({n - n % whole or n for n in (traced, *powers)} | {r.workers for r in runs})
+    counts = list(dict.fromkeys(workers)) if isinstance(workers, Iterable) else [workers]
+    valid = all(isinstance(n, int | np.integer) and n > 0 for n in counts)
+    require(valid and bool(counts), "workers", "positive integers", workers)
+    broken = [n for n in counts if n % replica]
+    uneven = [n for n in counts if n > node and n % node]
+    # A range stands for its whole nodes and replicas.
+    is_range = len(counts) == max(counts) - min(counts) + 1 > len({*uneven, *broken})
+    require(
+        is_range or not broken,
+        "workers",
+        f"multiples of {replica}, the devices that hold one copy of the model",
+        broken,
+    )
+    require(
+        is_range or not uneven, "workers beyond one node", f"multiples of per_node ({node})", uneven
+    )
+    return sorted(map(int, set(counts) - {*uneven, *broken}))
+
+
+def keep_global_batch(
+    inputs: Inputs, mechanisms: Sequence[str], counts: list[int], is_default: bool
+) -> list[int]:
+    """Return the numbers of workers that divide the global batch, as all listed ones must."""
+    if "global_batch" not in inputs.terms:
+        return counts
+    for name in mechanisms:
+        can_accumulate = "accumulation" in find_mechanism(name).parameters
+        require(can_accumulate, "with global_batch, a mechanism", "able to accumulate", name)
+    uneven = [n for n in counts if any(round(inputs.count_passes(m, n), 9) % 1 for m in mechanisms)]
+    is_range = is_default or len(counts) == counts[-1] - counts[0] + 1
+    if uneven == counts or (uneven and not is_range):
+        message = f"{uneven[0]} workers cannot divide the global batch into whole passes"
+        help = "global_batch must be a multiple of batch times the data-parallel workers"
+        raise make_error(ModelError, "E0212", message, help=help)
+    return [n for n in counts if n not in uneven]
+
+
+def check_batch(inputs: Inputs) -> None:
+    """Reject a given batch that is not the one whose time was recorded."""
+    recorded = inputs.recording.sizes.get("batch_size")
+    if "tokens" in inputs.terms and "sequence" not in inputs.terms:
+        if "batch" not in inputs.given_terms:
+            help = "give the tokens in a sample, as in -p sequence=2048"
+            raise make_error(ModelError, "E0212", "tokens needs sequence", help=help)
+    elif recorded and recorded != inputs.terms["batch"] and "compute" not in inputs.params:
+        message = f"the recorded times are for a batch of {recorded}"
+        help = "record the other batch, give its time as -p compute=TIME, or raise global_batch"
+        raise make_error(ModelError, "E0212", message, help=help)
+
+
+def _count_replica(inputs: Inputs, mechanisms: Sequence[str]) -> int:
+    """Return the number of devices by which the job grows, keeping its traced layout."""
+    kept = list_declared(mechanisms) & {"stages", "shards"} - inputs.params.keys()
+    settings = inputs.job.settings if inputs.job else {}
+    return inputs.tensor * math.prod(int(settings.get(name, 1)) for name in kept)
+
+
+def check_size(inputs: Inputs, mechanisms: Sequence[str], counts: Sequence[int]) -> list[str]:
+    """If the size of the gradients is needed but unknown, allow only a replay, with a warning."""
+    job = inputs.job
+    if (
+        job is None
+        or job.size
+        or all(Trait.PIPELINE in find_mechanism(m).traits for m in mechanisms)
+    ):
+        return []
+    is_changed = list(mechanisms) != [job.mechanism] or (job.workers > 1 and inputs.params)
+    if is_changed or set(counts) - {inputs.tensor, job.layout.devices}:
+        message = "the trace does not record the size of the gradients"
+        raise make_error(DataError, "E0840", message, help=_SIZE_ADVICE)
+    return [
+        Caveat(f"gradient sizes are unknown, so the job is only replayed: {_SIZE_ADVICE}", "W0802")
+    ]
+
+
+def check_models(
+    inputs: Inputs, mechanisms: Sequence[str], counts: list[int], runs: Sequence[Run]
+) -> Iterator[str]:
+    """Warn where the given or measured values do not reach the models as intended."""
+    yield from _warn_own_nodes(inputs, mechanisms)
+    yield from _warn_unused(inputs, mechanisms, counts, runs)
+    yield from _warn_replaced(inputs, mechanisms, counts[-1])
+    yield from _warn_unequal(inputs, mechanisms, counts[-1])
+
+
+def _warn_unused(
+    inputs: Inputs, mechanisms: Sequence[str], counts: list[int], runs: Sequence[Run]
+) -> Iterator[str]:
+    """Warn about each given parameter that has no effect on the predicted models."""
+    given, job = inputs.params, inputs.job
+    cases = [(m, n, given) for n in reversed(counts) for m in mechanisms]
+    cases += [(r.mechanism, r.workers, {**given, **dict(r.params)}) for r in runs]
+    names = dict.fromkeys(name for *_, params in cases for name in params)
+    names.pop("batch", None)  # It also converts steps to samples.
+    if job and is_traced_bucket(job, given):
+        del names["bucket"]
+    if job and "accumulation" in names and not job.shows_passes:
+        yield (f"{UNKNOWN_PASSES.message}: {UNKNOWN_PASSES.help}")
+
+    def family(mechanism: str) -> str:
+        # Bundled mechanisms share their parameters, but a user's file may override one.
+        return mechanism if mechanism.endswith(".spn") else "the bundled mechanisms"
+
+    def build(mechanism: str, workers: int, params: Mapping[str, Setting]) -> Model:
+        changed = replace(inputs, params=params)
+        return keep_throughput(configure(changed, mechanism, workers).load())
+
+    def overrides(group: str, name: str) -> Iterator[Override]:
+        for m, n, params in (case for case in cases if family(case[0]) == group):
+            with suppress(ModelError):  # The table reports an invalid configuration.
+                is_given = name in params and not isinstance(params[name], FileSetting)
+                # A size also scales the recorded collectives, before any model is built.
+                if (
+                    is_given
+                    and name in find_mechanism(m).parameters
+                    and not (job and name == "size")
+                ):
+                    yield Override(name, params, partial(build, m, n), build(m, n, params))
+
+    families = dict.fromkeys(family(m) for m, *_ in cases)
+    yield from describe_overrides({m: map(partial(overrides, m), names) for m in families})
+    for m in (m for m in mechanisms if m.endswith(".spn")):
+        with suppress(ModelError):
+            yield from _describe_unused_declarations(configure(inputs, m, counts[-1]))
+
+
+def _warn_replaced(inputs: Inputs, mechanisms: Sequence[str], workers: int) -> Iterator[str]:
+    """Warn about the declarations in a user's model that measurements take the place of."""
+    for mechanism in mechanisms:
+        if own := find_mechanism(mechanism).own_declarations:
+            measured = configure(inputs, mechanism, workers).replaced_names
+            measured -= {"workers", *inputs.params}
+            if "step" in inputs.params:
+                measured.discard("spread")
+            if names := [name for name in own if name in measured]:
+                yield (
+                    f"the recorded values replace {join_names(names)} of {mechanism}: "
+                    "to keep a value, give it with -p"
+                )
+
+
+def _warn_unequal(inputs: Inputs, mechanisms: Sequence[str], workers: int) -> Iterator[str]:
+    """Warn if mechanisms are compared on different workloads or networks."""
+    first, *others = mechanisms
+    for other in others:
+        if names := find_unequal_inputs(inputs, (first, other), workers):
+            yield (
+                f"{first} and {other} each use their own {join_names(names)}, so they are not "
+                "comparable: give common values with -p"
+            )
+
+
+def _warn_own_nodes(inputs: Inputs, mechanisms: Sequence[str]) -> Iterator[str]:
+    """Warn if a model groups its workers into nodes, of which the measurements know nothing."""
+    if "per_node" in inputs.params or inputs.per_node > 1 or not inputs.cluster.levels:
+        return
+    for mechanism in mechanisms:
+        with suppress(ModelError):  # The table reports an invalid configuration.
+            model = configure(replace(inputs, coarse=True), mechanism, inputs.tensor).load()
+            yield from [
+                f"{mechanism} has {p.value} workers in a node, but measurements are used for the "
+                f"links within nodes only if you give -p per_node={p.value}"
+                for p in model.parameters
+                if p.name == "per_node" and p.value > 1
+            ]
+
+
+def _describe_unused_declarations(configuration: Configuration) -> list[str]:
+    """Return the warnings about declarations without effect in a user's model."""
+    model, replaced = configuration.load(), configuration.replaced_names
+    unused = [w for w in model.warnings if w.code == "W0202"]
+    unused = [w for w in unused if w.span and w.span.text not in replaced]
+    reported = replaced | {w.span.text for w in unused if w.span}
+    unused += override_warnings([o] for o in model.overrides if o.name not in reported)
+    return [w.headline() for w in unused]

@@ -1,0 +1,377 @@
+"""The result of :func:`spn.predict` and its text and JSON forms."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import asdict, dataclass
+from typing import Any, Literal, get_args
+
+from spn.core.expr.dimensions import BANDWIDTH, Dimension
+from spn.core.formatting import count, number, quantity
+from spn.core.result import Estimate, value_to_json
+from spn.core.result_table import ResultTable, Row
+from spn.core.table import Align, Column, Table
+from spn.sgd.caveat import Caveat, rank_caveats
+from spn.sgd.hardware.network import Origin
+from spn.sgd.job.profile import Profile
+from spn.sgd.model.configuration import Configuration
+from spn.sgd.prediction.measured import Run
+from spn.sgd.prediction.replay import Replay
+
+MAX_WARNINGS = 3
+MIN_SHOWN_EFFECT = 0.02  # two runs of a job differ by as much
+ChangeKind = Literal["fault", "setting", "optimisation"]
+_CHANGE_TITLES = {
+    "setting": "same training",
+    "optimisation": "changes the optimisation",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Assumption:
+    """An input of a prediction, with its value in base units and as text."""
+
+    name: str
+    value: float | str
+    text: str
+    origin: Origin
+    note: str = ""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Breakdown:
+    """Step time of one configuration in seconds: its percentiles, and the parts of its mean."""
+
+    mechanism: str
+    workers: int
+    median: float
+    p99: float
+    parts: dict[str, float]
+    bottleneck: str
+
+    def __str__(self) -> str:
+        parts = ", ".join(f"{name} {format_time(seconds)}" for name, seconds in self.parts.items())
+        setup = f"{self.mechanism} with {count(self.workers, 'worker')}"
+        bottleneck = self.bottleneck
+        if bottleneck == "compute" and self.parts["network"] > self.parts["compute"] / 2:
+            bottleneck = "compute, then the network"
+        return f"A step of {setup}: {parts}. Bottleneck: {bottleneck}."
+
+
+@dataclass(frozen=True, slots=True)
+class Change:
+    """A possible change, its relative gain in throughput, and its drawback.
+
+    ``kind`` is "fault" for a repair, "setting" if the training stays the same, and "optimisation"
+    if it does not. ``setting`` says how to make the change in PyTorch.
+    """
+
+    description: str
+    gain: float
+    cost: str = ""
+    kind: ChangeKind = "setting"
+    setting: str = ""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True, repr=False)
+class Prediction(ResultTable):
+    """Predicted throughput by mechanism and number of workers.
+
+    The measures are ``steps`` (worker steps per second, with a 90 % prediction interval),
+    ``step_time`` (seconds), ``efficiency`` (a single worker's step time divided by this) and, if
+    the model has it, ``link_load`` (the fraction of the time in which the busiest link is in use).
+    As far as the inputs allow, there are also ``samples_per_second``, ``tokens_per_second``,
+    ``duration`` (seconds), ``device_hours``, ``cost`` and ``memory`` (bytes per device).
+
+    Attributes
+    ----------
+    replay : Replay or None
+        Check of the model against the trace, unless that is of one worker or a log.
+    assumptions : tuple of Assumption
+        Each input and where it comes from.
+    breakdowns : tuple of Breakdown
+        Where the time goes, for each mechanism with the most workers.
+    changes : tuple of Change
+        The best changes to ``focus``.
+    runs : tuple of (Run, float)
+        Measured runs and their predicted throughputs.
+    focus, replayed : Configuration
+        The models of the first mechanism with the most workers, and of the replay.
+    job : Profile or None
+        What the trace shows.
+    memory : str
+        What fills a device in ``focus``.
+    capacity : float
+        Bytes of memory on a device; infinite if unknown.
+    """
+
+    focus: Configuration
+    memory: str = ""
+    capacity: float = math.inf
+    replayed: Configuration | None = None
+    job: Profile | None = None
+    replay: Replay | None = None
+    assumptions: tuple[Assumption, ...] = ()
+    breakdowns: tuple[Breakdown, ...] = ()
+    changes: tuple[Change, ...] = ()
+    runs: tuple[tuple[Run, float], ...] = ()
+
+    def to_table(self) -> Table:
+        """Tabulate the predictions, next to measured values if there are any."""
+        measured = {
+            (run.mechanism, run.workers): run.value for run, _ in self.runs if run.is_comparable
+        }
+        rows = []
+        for row in self.rows:
+            cells = self._format_row(row)
+            value = measured.pop((row.coordinates["mechanism"], row.coordinates["workers"]), None)
+            if row.result and value:
+                ratio = row.result["steps"] / value
+                cells["measured"] = format_rate(row.result[find_rate(row.measures)[0]] / ratio)
+                cells["error"] = _signed(ratio - 1)
+            rows.append(cells)
+        return tabulate(rows)
+
+    def _format_row(self, row: Row) -> dict[str, str]:
+        cells = {name: str(value) for name, value in row.coordinates.items()}
+        if "bandwidth" in cells:
+            cells["bandwidth"] = format_quantity(row.coordinates["bandwidth"], BANDWIDTH)
+        name, unit = find_rate(self.measures)
+        if not row.result:
+            return cells | {unit: "failed"}
+        rate = row.measures[name]
+        cells[unit] = format_rate(rate.value)
+        cells["90 % interval"] = f"{format_rate(rate.low)} to {format_rate(rate.high)}"
+        cells["step time"] = format_time(row.result["step_time"])
+        cells["efficiency"] = _percent(row.result["efficiency"])
+        if "duration" in row.measures:
+            cells["run time"] = format_duration(row.result["duration"])
+            cost = find_cost(row.measures)
+            cells[cost.replace("_", " ")] = format_rate(row.result[cost])
+        memory = row.measures.get("memory")
+        if memory and (self.capacity < math.inf or not memory.note):
+            cells["memory"] = f"{'≥ ' if memory.note else ''}{format_bytes(memory.value)}"
+            if memory.value > self.capacity:
+                cells["memory"] = f"too much: {cells['memory']}"
+        return cells
+
+    @property
+    def caveats(self) -> list[Caveat]:
+        """All warnings, the one with the largest estimated effect first."""
+        return rank_caveats(self.warnings())
+
+    def _warning_lines(self, verbose: bool) -> Iterator[str]:
+        caveats = self.caveats
+        shown = [c for c in caveats if c.weight >= MIN_SHOWN_EFFECT][:MAX_WARNINGS]
+        for caveat in caveats:
+            # A point that is missing or did not converge is never passed over.
+            is_failure = caveat.startswith(("failed", "interrupted", "NOT CONVERGED"))
+            if verbose or is_failure or caveat.code == "W0808" or caveat in shown:
+                yield caveat.headline()
+
+    def leading_blocks(self, verbose: bool = False) -> Iterator[str | Table]:
+        """Yield the summary, the checks and caveats, and the table."""
+        yield from self.summary
+        if self.job and self.job.source:
+            yield f"Read {self.job.source}"
+        if self.replay:
+            yield str(self.replay)
+        elif self.job and not self.job.source:
+            steps = f"{count(len(self.job.steps), 'step')} of {format_time(self.job.step_time)}"
+            yield f"Read {steps}. Checking the model needs a timeline of several workers."
+        yield from self._warning_lines(verbose)
+        yield self._format_table(verbose)
+
+    def _format_table(self, verbose: bool) -> Table:
+        return self.to_table()
+
+    def blocks(self, verbose: bool = False) -> Iterator[str | Table]:
+        """Yield the leading blocks, the explanation and the inputs."""
+        yield from self.leading_blocks(verbose)
+        if verbose and self.breakdowns:
+            yield self._breakdown_table()
+        else:
+            yield from map(str, self.breakdowns)
+        if self.memory:
+            yield self.memory
+        yield from self._advice_blocks()
+        yield from self._input_blocks(verbose)
+        staged = any(a.name == "microbatches" for a in self.assumptions)
+        remark = "; the stages of a pipeline share one batch" if staged else ""
+        if "global_batch" in self.measures:
+            yield f"Seed {self.seed}."
+        else:
+            yield f"Steps are summed over all workers{remark}. Seed {self.seed}."
+
+    def _advice_blocks(self) -> Iterator[str | Table]:
+        for change in self.changes:
+            if change.kind == "fault":
+                yield f"Found: {change.description}: +{_percent(change.gain)}."
+        title = f"Best changes to {self.focus.mechanism} with {count(self.focus.workers, 'worker')}"
+        for kind, heading in _CHANGE_TITLES.items():
+            columns = Column(heading), Column("gain", Align.RIGHT), Column("how"), Column("cost")
+            changes = [change for change in self.changes if change.kind == kind]
+            if rows := [
+                (c.description, f"+{_percent(c.gain)}", c.setting, c.cost) for c in changes
+            ]:
+                yield Table(columns, tuple(rows), title)
+                title = ""
+
+    def _input_blocks(self, verbose: bool) -> Iterator[str | Table]:
+        if verbose:
+            rows = tuple((a.name, a.text, a.origin, a.note) for a in self.assumptions)
+            yield Table(tuple(map(Column, ("input", "value", "origin", "note"))), rows)
+            return
+        # The table names the predicted mechanisms; this entry is about the trace.
+        shown = [a for a in self.assumptions if (a.name, a.origin) != ("mechanism", "assumed")]
+        for origin in get_args(Origin):
+            if values := [f"{a.name} {a.text}" for a in shown if a.origin == origin]:
+                yield f"{origin.capitalize()}: {', '.join(values)}."
+        hidden = len(self.caveats) - len(list(self._warning_lines(verbose)))
+        more = f" and shows {count(hidden, 'more warning')}" if hidden else ""
+        yield f"--verbose explains these inputs{more}."
+
+    def _breakdown_table(self) -> Table:
+        parts = dict.fromkeys(name for b in self.breakdowns for name in b.parts)
+        rows = [
+            (name, *(format_time(b.parts.get(name, math.nan)) for b in self.breakdowns))
+            for name in parts
+        ]
+        rows.append(("median step", *(format_time(b.median) for b in self.breakdowns)))
+        rows.append(("99th percentile", *(format_time(b.p99) for b in self.breakdowns)))
+        rows.append(("bottleneck", *(b.bottleneck for b in self.breakdowns)))
+        columns = (Column(f"{b.mechanism} ({b.workers})", Align.RIGHT) for b in self.breakdowns)
+        return Table((Column("time per step"), *columns), tuple(rows))
+
+    def to_dict(self) -> dict[str, Any]:
+        """Convert to JSON-compatible data in seconds, bytes and worker steps per second."""
+        rows = [convert_row(row) for row in self.rows if row.result]
+        replay = self.replay and asdict(self.replay) | {
+            "error": self.replay.error,
+            "unexplained": self.replay.unexplained,
+            "ok": self.replay.ok,
+        }
+        doubts = [str(self.replay)] if self.replay and not self.replay.ok else []
+        data = ResultTable.to_dict(self)
+        del data["notes"]
+        extra = {
+            "rows": rows,
+            "memory": self.memory,
+            "replay": replay,
+            "traced": self.job and self.job.to_dict(),
+            "warnings": doubts + list(map(str, self.caveats)),
+            "diagnostics": [
+                {"code": c.code, "message": str(c), "effect": c.effect} for c in self.caveats
+            ],
+            "measured": [
+                asdict(r) | {"params": dict(r.params), "predicted": p} for r, p in self.runs
+            ],
+            **{
+                key: [asdict(x) for x in getattr(self, key)]
+                for key in ("assumptions", "breakdowns", "changes")
+            },
+        }
+        return data | dict(value_to_json(extra))
+
+
+def convert_row(row: Row) -> dict[str, Any]:
+    """Return the coordinates and measures of a row as one record, in base units."""
+    record = dict(row.coordinates)
+    for name, estimate in row.measures.items():
+        if name == "steps":
+            record |= {"value": estimate.value, "low": estimate.low, "high": estimate.high}
+        else:
+            record[name] = estimate.value
+        if name in ("duration", "cost"):
+            record |= {f"{name}_low": estimate.low, f"{name}_high": estimate.high}
+        if name == "memory":
+            record["memory_is_lower_bound"] = bool(estimate.note)
+    return record
+
+
+def tabulate(rows: list[dict[str, str]], title: str = "") -> Table:
+    """Return a table of cells that are keyed by their column."""
+    names = dict.fromkeys(name for row in rows for name in row)
+    words = ("mechanism", "cluster", "settings")
+    columns = tuple(Column(name, Align.LEFT if name in words else Align.RIGHT) for name in names)
+    return Table(columns, tuple(tuple(row.get(name, "") for name in names) for row in rows), title)
+
+
+def find_rate(measures: Mapping[str, object]) -> tuple[str, str]:
+    """Return the measure of throughput that is closest to the user's terms, and its unit."""
+    for unit in ("tokens", "samples"):
+        if f"{unit}_per_second" in measures:
+            return f"{unit}_per_second", f"{unit}/s"
+    return "steps", "steps/s"
+
+
+def find_cost(measures: Mapping[str, object]) -> str:
+    """Return the measure of cost, for which device hours stand in without a price."""
+    return "cost" if "cost" in measures else "device_hours"
+
+
+def describe_run(measures: Mapping[str, Estimate]) -> str:
+    """Say how long the whole run takes and what it costs."""
+
+    def with_interval(name: str, form: Callable[[float], str]) -> str:
+        estimate = measures[name]
+        return f"{form(estimate.value)} ({form(estimate.low)} to {form(estimate.high)})"
+
+    hours = format_rate(measures["device_hours"].value)
+    text = f"The run takes {with_interval('duration', format_duration)} and {hours} device hours"
+    if "cost" in measures:
+        text += f", and costs {with_interval('cost', format_rate)}"
+    if "goodput" in measures:
+        text += (
+            f". Failures and a checkpoint every {format_duration(measures['checkpoint_interval'].value)} "
+            f"take {100 * (1 - measures['goodput'].value):.2g} % of that"
+        )
+    return f"{text}."
+
+
+def format_duration(seconds: float) -> str:
+    """Format the length of a run, such as 33.3 h."""
+    for unit, length in (("d", 86400), ("h", 3600), ("min", 60)):
+        if seconds >= 2 * length:
+            return f"{format_rate(seconds / length)} {unit}"
+    return format_time(seconds)
+
+
+def format_bytes(size: float) -> str:
+    """Format an amount of memory, always in decimal units so that amounts can be compared."""
+    return f"{format_rate(size / 1e9)} GB" if size >= 1e9 else f"{format_rate(size / 1e6)} MB"
+
+
+def format_time(seconds: float) -> str:
+    """Format a time to three digits, or a dash if it is unknown."""
+    if math.isnan(seconds):
+        return "-"
+    return (
+        f"{format_rate(seconds)} s"
+        if seconds >= 0.9994
+        else f"{number(round(max(0.0, seconds) * 1e3, 1 if seconds > 1e-3 else 2), 3)} ms"
+    )
+
+
+def format_quantity(value: float, dimension: Dimension, digits: int = 3) -> str:
+    """Format a value in base units, with link rates in bits per second as they are usually sold."""
+    if dimension != BANDWIDTH or not 1e3 <= 8 * value < 1e15:
+        return quantity(float(f"{value:.12g}"), dimension, digits)
+    power = int(math.log10(8 * value) // 3)
+    return f"{float(f'{8 * value / 1000**power:.{digits}g}'):g} {' kMGT'[power]}bit/s"
+
+
+def format_rate(value: float) -> str:
+    """Format a number to three significant digits, without an exponent."""
+    value = float(f"{value:.3g}")
+    decimals = 2 - math.floor(math.log10(value)) if 0 < value < math.inf else 0
+    return f"{value:,.{max(0, decimals)}f}"
+
+
+def _percent(share: float) -> str:
+    return "" if math.isnan(share) else f"{100 * share:.0f} %"
+
+
+def _signed(share: float) -> str:
+    return f"{round(100 * share, 1) + 0.0:+.1f} %"

@@ -1,0 +1,64 @@
+"""Checks that the mechanism of a prediction keeps its own properties."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import replace
+from functools import cache
+
+from spn.core import budget
+from spn.core.errors import AnalysisError, ModelError, make_error
+from spn.core.result import PropertyResult
+from spn.core.result_table import Row
+from spn.sgd.caveat import Caveat
+from spn.sgd.model.inputs import Inputs
+from spn.sgd.model.mechanism import Trait, find_mechanism
+from spn.sgd.model.scenario import Plan, build_model
+from spn.solvers.properties import property_results
+from spn.statespace.space import Limits
+
+SECONDS = 5.0  # for all plans
+_HELP = "`spn prove MODEL --for-all workers` shows how"
+LIMITS = Limits(states=20_000)
+
+
+def check_plans(inputs: Inputs, plans: Sequence[Plan]) -> tuple[dict[Plan, Row], list[Caveat]]:
+    """Return failed rows for the plans that can deadlock, and warnings about other properties."""
+    rows = {}
+    check = cache(lambda plan: _check_plan(inputs, plan))
+    warnings: dict[tuple[str, str], Caveat] = {}
+    plans = sorted(filter(_may_fail, plans), key=lambda plan: plan.workers)
+    with budget.limit(min(SECONDS, budget.remaining() / 2)):
+        for plan in plans:
+            for name in (name for name, outcome in check(plan).items() if not outcome):
+                # A run that fails among many workers can be too rare to find.
+                trials = (plan, replace(plan, workers=2 * inputs.tensor))
+                failed = next(
+                    (x for x in trials if name in check(x) and check(x)[name].holds is False), None
+                )
+                if failed is None:
+                    continue
+                message = f"property {name} of {plan.mechanism} fails with {failed.workers} workers"
+                if failed is not plan:
+                    message += ", and could not be proved for more"
+                if check(plan)[name].claim == "deadlock_free":
+                    error = make_error(
+                        AnalysisError, "E0404", f"training can deadlock: {message}", help=_HELP
+                    )
+                    rows[plan] = Row(plan.configure(inputs).point().coordinates, error=error)
+                else:
+                    warnings.setdefault((plan.mechanism, name), Caveat(f"{message}; {_HELP}"))
+    return rows, list(warnings.values())
+
+
+def _check_plan(inputs: Inputs, plan: Plan) -> dict[str, PropertyResult]:
+    with suppress(budget.TimeLimitError, ModelError), budget.share(0.4):
+        return property_results(build_model(inputs, replace(plan, coarse=True)), LIMITS)
+    return {}
+
+
+def _may_fail(plan: Plan) -> bool:
+    """Exempt the bundled servers and collectives, whose properties the tests prove for every size."""
+    mechanism = find_mechanism(plan.mechanism)
+    return not (mechanism.is_bundled and mechanism.traits & {Trait.SERVER, Trait.COLLECTIVES})
