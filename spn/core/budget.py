@@ -1,7 +1,12 @@
-"""A wall-clock deadline shared by all stages of a computation.
+"""Limits on a computation: allowances of counted work, and one wall-clock deadline.
 
-Long loops call :func:`check`. Limits nest, and the earliest deadline applies. The deadline is a
-context variable, so a new thread starts without one.
+An attempt that may be given up, such as a proof or an exact method, runs under :func:`allow` and
+reports its work to :func:`spend`. Work is counted, so the outcome is the same on a busy machine.
+One unit takes roughly a microsecond: a loop whose body takes 50 µs spends 50 units per pass.
+
+The clock serves only the overall time limit of a call. Long loops call :func:`check` or
+:func:`spend`. Limits nest, and the earliest deadline applies. Both kinds of limit are context
+variables, so a new thread starts without them.
 """
 
 from __future__ import annotations
@@ -11,16 +16,34 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from contextvars import ContextVar
+from dataclasses import dataclass
 from functools import wraps
 from numbers import Real
 from typing import ParamSpec, TypeVar, cast
 
-from spn.core.errors import AnalysisError, SpnError, make_error
+from spn.core.errors import AnalysisError, LimitExceededError, SpnError, make_error
 
 P = ParamSpec("P")
 T = TypeVar("T")
 
+WORK_PER_SECOND = 1_000_000
+
+
+@dataclass(slots=True)
+class _Allowance:
+    left: float
+
+
 _deadline: ContextVar[float] = ContextVar("deadline", default=math.inf)
+_allowances: ContextVar[tuple[_Allowance, ...]] = ContextVar("allowances", default=())
+
+
+class WorkLimitError(LimitExceededError):
+    """An attempt used up its allowance of work."""
+
+
+class _AllowanceError(Exception):
+    """Signal that unwinds to the block whose allowance, the only argument, is used up."""
 
 
 class TimeLimitError(AnalysisError):
@@ -43,6 +66,43 @@ def check() -> None:
     """Abandon the enclosing :func:`limit` block if its deadline has passed."""
     if time.monotonic() >= _deadline.get():
         raise _DeadlineError
+
+
+def spend(work: float) -> None:
+    """Charge work to all enclosing :func:`allow` blocks, and check the deadline."""
+    allowances = _allowances.get()
+    for allowance in allowances:
+        allowance.left -= work
+    for allowance in allowances:
+        if allowance.left < 0:
+            raise _AllowanceError(allowance)
+    check()
+
+
+def remaining_work() -> float:
+    """Return the work that may still be spent, or infinity outside :func:`allow`."""
+    return min((allowance.left for allowance in _allowances.get()), default=math.inf)
+
+
+@contextmanager
+def allow(work: float) -> Iterator[None]:
+    """Limit the work of a block.
+
+    Raises
+    ------
+    WorkLimitError
+        If the block spends more. If an enclosing block runs out first, that one raises.
+    """
+    allowance = _Allowance(work)
+    token = _allowances.set((*_allowances.get(), allowance))
+    try:
+        yield
+    except _AllowanceError as signal:
+        if signal.args[0] is not allowance:
+            raise
+        raise make_error(WorkLimitError, "E0602", "the computation takes too much work") from None
+    finally:
+        _allowances.reset(token)
 
 
 def limit(seconds: float | None) -> AbstractContextManager[None]:
