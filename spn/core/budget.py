@@ -35,6 +35,7 @@ class _Allowance:
 
 
 _deadline: ContextVar[float] = ContextVar("deadline", default=math.inf)
+_granted: ContextVar[float] = ContextVar("granted", default=math.inf)
 _allowances: ContextVar[tuple[_Allowance, ...]] = ContextVar("allowances", default=())
 
 
@@ -60,6 +61,14 @@ class _DeadlineError(Exception):
 def remaining() -> float:
     """Return the seconds until the deadline, or infinity if there is none."""
     return max(0.0, _deadline.get() - time.monotonic())
+
+
+def granted() -> float:
+    """Return the enclosing time limit in seconds as it was given, or infinity if there is none.
+
+    Unlike :func:`remaining`, this does not depend on the clock, so it may size an allowance.
+    """
+    return _granted.get()
 
 
 def check() -> None:
@@ -128,7 +137,7 @@ def limit(seconds: float | None) -> AbstractContextManager[None]:
             "E0705",
             f"max_seconds must be a non-negative number of seconds, got {seconds!r}",
         )
-    return _until(min(_deadline.get(), time.monotonic() + seconds))
+    return _until(min(_deadline.get(), time.monotonic() + seconds), min(granted(), seconds))
 
 
 def limited(function: Callable[P, T]) -> Callable[P, T]:
@@ -144,12 +153,12 @@ def limited(function: Callable[P, T]) -> Callable[P, T]:
 
 def share(fraction: float) -> AbstractContextManager[None]:
     """Limit a block to a positive fraction of the remaining time."""
-    return limit(fraction * remaining())
+    return _until(time.monotonic() + fraction * remaining(), granted())
 
 
 def suspended() -> AbstractContextManager[None]:
     """Lift the deadline for a block that keeps time itself and returns partial results."""
-    return _until(math.inf)
+    return _until(math.inf, math.inf)
 
 
 def time_limit_error() -> SpnError:
@@ -163,11 +172,13 @@ def time_limit_error() -> SpnError:
 
 
 @contextmanager
-def _until(deadline: float) -> Iterator[None]:
-    token = _deadline.set(deadline)
+def _until(deadline: float, seconds: float) -> Iterator[None]:
+    deadline_token = _deadline.set(deadline)
+    granted_token = _granted.set(seconds)
     try:
         yield
     except _DeadlineError:
         raise time_limit_error() from None
     finally:
-        _deadline.reset(token)
+        _deadline.reset(deadline_token)
+        _granted.reset(granted_token)
