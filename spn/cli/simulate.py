@@ -27,7 +27,7 @@ class Simulate(AnalysisCommand):
     """Estimate the measures of a model by simulation, with confidence intervals.
 
     Options for -O:
-      estimation        confidence=C  absolute=W  warmup=T  estimator=batches|regenerative
+      estimation        confidence=C  absolute=W  warmup=T
       resources         max_firings=N  n_jobs=N  cluster=ADDRESS
       imported files    lossy=true
       rare events       splitting=auto|EXPR  levels=A,B,...

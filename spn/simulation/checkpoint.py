@@ -26,7 +26,8 @@ from spn.core.version import __version__
 from spn.simulation.engines.snapshot import Snapshot
 from spn.simulation.record import BatchBoundary, FinalState, Record, Replication, RunLog
 
-FORMAT = b"spn checkpoint 9\n"
+MAGIC = b"spn checkpoint "
+FORMAT = MAGIC + b"10\n"
 
 Arrays = Mapping[str, NDArray[Any]]
 
@@ -174,7 +175,7 @@ def _check_identity(path: Path, stored: Identity, current: Identity) -> None:
 def _decode(path: Path, content: bytes) -> tuple[Identity, Record]:
     """Decode a checkpoint, raising DataError if it is damaged."""
     if not content.startswith(FORMAT):
-        other = content.startswith(FORMAT[:-2])
+        other = content.startswith(MAGIC)
         message = (
             f"{path} is a checkpoint in the format of another version of spn"
             if other

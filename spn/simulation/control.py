@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 import threading
 import time
@@ -12,11 +13,15 @@ from spn.simulation.executors import ExecutionBackend
 from spn.simulation.progress import Progress, Reporter
 from spn.simulation.record import Record
 
-__all__ = ["Control", "Progress", "SimulationStoppedError", "available_cores"]
+__all__ = ["Control", "FiringLimitError", "Progress", "SimulationStoppedError", "available_cores"]
 
 
 class SimulationStoppedError(Exception):
     """A limit was reached or the user interrupted. Public functions never raise this."""
+
+
+class FiringLimitError(SimulationStoppedError):
+    """A replication has exceeded its allowance of firings."""
 
 
 @dataclass(slots=True)
@@ -25,6 +30,9 @@ class Control:
 
     ``backend`` runs the work units, or is None for local threads. ``record`` stores completed work
     for a checkpoint, or is None.
+
+    While threads run, ``firings`` depends on their speed, so it must not stop any of them.
+    :mod:`spn.simulation.parallel` gives each run its own allowance instead.
     """
 
     n_jobs: int
@@ -34,6 +42,7 @@ class Control:
     record: Record | None = None
     backend: ExecutionBackend | None = None
     firings: int = 0
+    replication_allowance: float = math.inf
     interrupted: bool = False
     abandoned: bool = False  # a work unit failed, so the others should stop
     started: float = field(default_factory=time.monotonic)
@@ -57,23 +66,31 @@ class Control:
         """Return the elapsed seconds."""
         return time.monotonic() - self.started
 
+    def is_out_of_time(self) -> bool:
+        """Return whether the time limit has passed."""
+        return self.seconds() > self.max_seconds
+
+    def remaining_firings(self) -> float:
+        """Return the unused part of the limit on firings."""
+        return max(0, self.max_firings - self.firings)
+
     def max_growth(self, firings: float) -> float:
         """Return the factor by which the limit on firings lets a sample of `firings` grow."""
-        return 1 + max(0, self.max_firings - self.firings) / max(1, firings)
+        return 1 + self.remaining_firings() / max(1, firings)
 
     def exhausted(self) -> str:
         """Describe the limit that was reached, or return "" if none was."""
         if self.interrupted:
             return "interrupted"
-        if self.seconds() > self.max_seconds:
+        if self.is_out_of_time():
             return "stopped at the time limit"
         if self.firings >= self.max_firings:
             return f"stopped after {self.firings} firings"
         return ""
 
     def check(self) -> None:
-        """Raise SimulationStoppedError if the run must end, and run periodic tasks if due."""
-        if self.abandoned or self.exhausted():
+        """Raise SimulationStoppedError at the time limit or on request, and run periodic tasks."""
+        if self.abandoned or self.interrupted or self.is_out_of_time():
             raise SimulationStoppedError
         if threading.get_ident() == self._owner:
             self.tick()

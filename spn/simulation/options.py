@@ -12,7 +12,6 @@ import numpy as np
 
 from spn.core.errors import AnalysisError, make_error
 from spn.simulation.estimators.intervals import Interval
-from spn.simulation.estimators.regenerative import REGENERATIVE, Estimator
 from spn.simulation.streams import EngineChoice
 
 
@@ -28,7 +27,6 @@ class SimulationOptions:
     warmup: float | None
     absolute: float | None = None
     precise_for: tuple[str, ...] | None = None
-    estimator: Estimator = "auto"
     default_tolerance: bool = False  # neither precision nor absolute was given
 
     def excess(self, interval: Interval, unit_factor: float) -> float:
@@ -85,17 +83,8 @@ def check_options(options: SimulationOptions) -> None:
         require(value is None or 0 < value < math.inf, name, "positive and finite", value)
     replications = options.replications
     warmup = options.warmup
-    estimator = options.estimator
     require(0 < options.confidence < 1, "confidence", "between 0 and 1", options.confidence)
     require(options.seed >= 0, "seed", "a non-negative integer", options.seed)
     require(replications is None or replications >= 2, "replications", "at least 2", replications)
     end = options.horizon or math.inf
     require(warmup is None or 0 <= warmup < end, "warmup", "between 0 and the horizon", warmup)
-    estimators = get_args(Estimator)
-    require(estimator in estimators, "estimator", f"one of {', '.join(estimators)}", estimator)
-    if options.horizon is not None or replications is not None:
-        require(
-            estimator == "auto", "estimator", "omitted with a horizon or replications", estimator
-        )
-    if estimator == REGENERATIVE:
-        require(warmup is None, "warmup", "omitted with the regenerative estimator", warmup)

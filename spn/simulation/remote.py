@@ -6,6 +6,7 @@ therefore costs little, and interruptions are noticed quickly.
 
 from __future__ import annotations
 
+import math
 import pickle
 import time
 from collections.abc import Callable, Sequence
@@ -16,7 +17,7 @@ from functools import lru_cache
 
 import numpy as np
 
-from spn.simulation.control import Control, SimulationStoppedError
+from spn.simulation.control import Control, FiringLimitError, SimulationStoppedError
 from spn.simulation.engines.protocol import Engine, Floats
 from spn.simulation.engines.snapshot import Snapshot
 from spn.simulation.record import FinalState, Replication, RunLog
@@ -31,7 +32,7 @@ Task = Callable[[Simulator], Replicator]
 
 @dataclass(frozen=True, slots=True)
 class RemainingBudget:
-    """The remaining seconds and firings of a simulation."""
+    """The remaining seconds of a simulation, and the firings that a replication may take."""
 
     seconds: float
     firings: float
@@ -50,15 +51,14 @@ class Segment:
     batch: int
     missing: int
     firings: int
+    max_firings: float
     last: Floats
     snapshot: Snapshot | None
 
 
 def remaining_budget(control: Control) -> RemainingBudget:
     """Return the unused part of the limits."""
-    return RemainingBudget(
-        control.max_seconds - control.seconds(), control.max_firings - control.firings
-    )
+    return RemainingBudget(control.max_seconds - control.seconds(), control.replication_allowance)
 
 
 def serialize_simulator(simulator: Simulator) -> bytes:
@@ -80,7 +80,10 @@ def restore_simulator(payload: bytes, remaining: RemainingBudget) -> Simulator:
     """Rebuild a simulator with the given limits."""
     simulator = copy(_load_simulator(payload))
     simulator.control = Control(
-        n_jobs=1, max_seconds=remaining.seconds, max_firings=remaining.firings
+        n_jobs=1,
+        max_seconds=remaining.seconds,
+        max_firings=math.inf,
+        replication_allowance=remaining.firings,
     )
     return simulator
 
@@ -94,6 +97,7 @@ def run_segment(payload: bytes, segment: Segment, remaining: RemainingBudget) ->
     stream = segment.maker(simulator, segment.number, simulator.trajectory(segment.number), track)
     stream.batch = segment.batch
     stream.firings = segment.firings
+    stream.max_firings = segment.max_firings
     stream.last = segment.last
     stream.catch_up()
     simulator.control.started = time.monotonic()  # replaying does not count as run time
@@ -105,23 +109,26 @@ def run_segment(payload: bytes, segment: Segment, remaining: RemainingBudget) ->
 
 def run_replication_group(
     payload: bytes, task: Task, numbers: Sequence[int], remaining: RemainingBudget
-) -> dict[int, Replication]:
+) -> dict[int, Replication | None]:
     """Run as many of the replications as fit into the duration of a unit."""
     simulator = restore_simulator(payload, remaining)
     replicate = task(simulator)
-    done: dict[int, Replication] = {}
+    done: dict[int, Replication | None] = {}
     with suppress(SimulationStoppedError):
         for k in numbers:
             done[k] = run_replication(simulator, replicate, k)
-            if simulator.control.seconds() > LONGEST:
+            if done[k] is None or simulator.control.seconds() > LONGEST:
                 break
     return done
 
 
-def run_replication(simulator: Simulator, replicate: Replicator, number: int) -> Replication:
-    """Run the replication with the given number."""
+def run_replication(simulator: Simulator, replicate: Replicator, number: int) -> Replication | None:
+    """Run the replication with the given number; return None if it exceeds its allowance."""
     engine = simulator.trajectory(number)
-    row, end = replicate(engine)
+    try:
+        row, end = replicate(engine)
+    except FiringLimitError:
+        return None
     firings = engine.firings + end.earlier_firings
     activity = np.append(engine.time, engine.counters()) if number < OBSERVED else None
     return Replication(

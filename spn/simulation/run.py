@@ -33,7 +33,6 @@ from spn.simulation.estimators.base import (
 )
 from spn.simulation.estimators.delays import TokenDelayEstimation
 from spn.simulation.estimators.intervals import measure_function
-from spn.simulation.estimators.regenerative import REGENERATIVE, Estimator
 from spn.simulation.estimators.steady_quantiles import SteadyStateQuantiles
 from spn.simulation.estimators.terminating import PassageEstimation, TransientEstimation
 from spn.simulation.estimators.transient import (
@@ -82,7 +81,6 @@ def simulate(  # noqa: PLR0913
     engine: EngineChoice = "auto",
     executor: object = None,
     checkpoint: str | PathLike[str] | None = None,
-    estimator: Estimator = "auto",
 ) -> Result:
     """Estimate the measures of a model by simulation.
 
@@ -94,8 +92,9 @@ def simulate(  # noqa: PLR0913
     model : Model
         The model. Its properties are not checked; see :func:`spn.solve`.
     seed : int, optional
-        Equal seeds give equal results for any `n_jobs` and, in the event simulator, for any
-        `engine` and `executor`. By default a new seed is drawn and recorded in ``Result.provenance``.
+        Equal seeds give equal results for any `n_jobs`, `executor` and `checkpoint`, unless
+        `max_seconds` ends the run. By default a new seed is drawn and recorded in
+        ``Result.provenance``.
     precision : float, optional
         Target half-width relative to the value. If neither this nor `absolute` is given it is 0.01,
         and 0.001 absolute is also enough for probabilities, utilisations and mean token counts.
@@ -126,16 +125,13 @@ def simulate(  # noqa: PLR0913
         stop.
     engine : {"auto", "python", "compiled"}
         "compiled" is the event simulator, and "python" its slow reference version. "auto" uses the
-        max-plus recursion for the long-run throughputs of a net without races, unless an option
-        such as `checkpoint` or `executor` needs the event simulator.
+        max-plus recursion for the long-run throughputs of a net without races, unless `horizon`,
+        `warmup` or `replications` is given.
     executor : concurrent.futures.Executor or distributed.Client, optional
         Runs the work instead of local threads.
     checkpoint : path, optional
         File to which the state is saved every few seconds. If it exists, the simulation resumes and
         gives the same result as an uninterrupted one.
-    estimator : {"auto", "batches", "regenerative"}
-        How long runs are divided. "auto" uses regenerative cycles if a pilot run regenerates at
-        least once in 50 firings, and batch means otherwise.
 
     Returns
     -------
@@ -197,7 +193,6 @@ def simulate(  # noqa: PLR0913
         replications=replications,
         horizon=horizon,
         warmup=warmup,
-        estimator=estimator,
     )
     check_options(options)
     with budget.limit(max_seconds):
@@ -243,7 +238,9 @@ def _estimate_folded(
 ) -> Result | None:
     """Run the max-plus recursion on the folded net, or return None if it does not apply."""
     folded = get_folded(model)
-    if folded and _may_use_recursion(options, control, engine) and is_marked_graph(folded.net):
+    if folded and _may_use_recursion(options, engine) and is_marked_graph(folded.net):
+        if control.record is not None:
+            control.record.select_part(-1)  # The other estimators may still take over.
         with suppress(NoRecursionError, NotFoldableError):
             linear = average_over_replicas(replace(folded, properties=()))
             return MaxPlusEstimation(
@@ -312,7 +309,7 @@ def _estimate(
 ) -> Result:
     """Estimate measures of one kind."""
     has_joins = any(count_inputs(t) > 1 for t in model.net.transitions)
-    if kind == LONG_RUN and has_joins and _may_use_recursion(options, control, engine):
+    if kind == LONG_RUN and has_joins and _may_use_recursion(options, engine):
         try:
             return MaxPlusEstimation(model, options, control, until, engine).result()
         except NoRecursionError:
@@ -341,14 +338,10 @@ def _estimate(
     return replace(result, details={**result.details, **totals}, seconds=control.seconds())
 
 
-def _may_use_recursion(options: SimulationOptions, control: Control, engine: EngineChoice) -> bool:
+def _may_use_recursion(options: SimulationOptions, engine: EngineChoice) -> bool:
     """Return whether no option asks for the event simulator."""
     own_plan = (options.horizon, options.replications, options.warmup)
-    return (
-        all(x is None for x in (*own_plan, control.record, control.backend))
-        and options.estimator != REGENERATIVE
-        and engine == "auto"
-    )
+    return engine == "auto" and all(x is None for x in own_plan)
 
 
 def _find_window_notes(model: Model, horizon: float | None) -> Iterator[str]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Sequence
 from concurrent.futures import FIRST_EXCEPTION, Future, ThreadPoolExecutor, wait
 from typing import Any, ClassVar, Literal, TypeVar
@@ -12,7 +13,7 @@ from spn.core.compiled import compile_net
 from spn.core.errors import AnalysisError, make_error
 from spn.core.measure import Reward
 from spn.core.net.model import Marking, Net, with_marking
-from spn.simulation.control import Control, SimulationStoppedError
+from spn.simulation.control import Control, FiringLimitError, SimulationStoppedError
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.direct import clock_rates, obstacle, slower
 from spn.simulation.engines.protocol import Engine, Floats, StopReason
@@ -97,6 +98,8 @@ class Simulator:
         while firings > 0:
             self.control.check()
             before = engine.firings
+            if before > self.control.replication_allowance:
+                raise FiringLimitError
             try:
                 ending = engine.run(min(firings, chunk), horizon)
             finally:
@@ -147,7 +150,7 @@ class Stream:
     Each entry of ``rows`` holds the duration and the reward totals of a batch. The run starts at
     time 0, or continues from a given ``engine``. Batches already in ``track`` are not simulated
     again. Subclasses that keep more state than a track can store set ``TRACED`` to False and always
-    run locally from the start.
+    run locally from the start. No batch starts once the run has made ``max_firings`` firings.
     """
 
     TRACED: ClassVar[bool] = True
@@ -169,6 +172,7 @@ class Stream:
         self.log = ActivityLog(simulator.net)
         self.absorbed = False
         self.firings = self.engine.firings
+        self.max_firings = math.inf
         self.last = observe(self.engine)
         self._drew = False
 
@@ -188,12 +192,20 @@ class Stream:
         self._drew = self._drew or logged or self.simulator.drew(self.engine, self.number)
         return self._drew
 
+    def is_short_of(self, count: int) -> bool:
+        """Return whether the run is not absorbed and has fewer than ``count`` batches."""
+        return len(self.rows) < count and not self.absorbed
+
+    def can_extend(self, count: int) -> bool:
+        """Return whether the run is short of ``count`` batches and has firings left."""
+        return self.is_short_of(count) and self.firings < self.max_firings
+
     def extend(self, count: int, *, simulate: bool = True) -> None:
-        """Run until there are ``count`` batches or the net is absorbed.
+        """Run until there are ``count`` batches, the net is absorbed or no firings are left.
 
         Without ``simulate``, only logged batches are used. A batch of zero duration joins the next.
         """
-        while len(self.rows) < count and not self.absorbed:
+        while self.can_extend(count):
             observation = self.advance_to(self.firings + self.batch, simulate=simulate)
             if observation is None:
                 return

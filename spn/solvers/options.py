@@ -22,7 +22,6 @@ _PRESCRIPTIVE = (
     "confidence",
     "replications",
     "warmup",
-    "estimator",
     "engine",
     "executor",
     "checkpoint",

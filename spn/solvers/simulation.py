@@ -53,7 +53,6 @@ class Simulation(Solver):
     engine: str | None = None
     executor: object = None
     checkpoint: str | PathLike[str] | None = None
-    estimator: str | None = None
 
     def check(self, model: Model) -> list[Diagnostic]:
         """Return a diagnostic for each unsupported measure. Correlated work is allowed."""

@@ -75,9 +75,8 @@ def assert_resumes(
 
 
 CASES: dict[str, tuple[str, dict[str, Any]]] = {
-    "batches": ("basics/mm1k.spn", {"precision": 0.1, "estimator": "batches"}),
-    "cycles": ("basics/mm1k.spn", {"precision": 0.1, "estimator": "regenerative"}),
-    "clocks": ("basics/shared_link.spn", {"precision": 0.02, "estimator": "batches"}),
+    "batches": ("basics/mm1k.spn", {"precision": 0.1}),
+    "clocks": ("basics/shared_link.spn", {"precision": 0.02}),
     "classes": ("basics/initial_choice.spn", {"precision": 0.02}),
     "replications": ("basics/mm1k.spn", {"horizon": 200.0, "precision": 0.1}),
     "fixed number": ("basics/md1k.spn", {"replications": 70}),
@@ -156,7 +155,6 @@ def test_nothing_is_simulated_twice(tmp_path: Path) -> None:
     options: dict[str, Any] = {
         "seed": 1,
         "precision": 0.1,
-        "estimator": "batches",
         "checkpoint": path,
     }
     first = spn.simulate(model, **options)
@@ -167,7 +165,7 @@ def test_nothing_is_simulated_twice(tmp_path: Path) -> None:
 
 def test_interrupted_and_resumed_to_the_target_precision(tmp_path: Path) -> None:
     model, path = spn.load("basics/mm1k.spn"), tmp_path / "run.ckpt"
-    options: dict[str, Any] = {"precision": 0.05, "estimator": "batches"}
+    options: dict[str, Any] = {"precision": 0.05}
     seen: list[int] = []
 
     def interrupt(progress: Progress) -> None:
@@ -202,7 +200,7 @@ def test_limits_may_be_raised(tmp_path: Path) -> None:
     limit.
     """
     model, path = spn.load("basics/mm1k.spn"), tmp_path / "run.ckpt"
-    options: dict[str, Any] = {"precision": 0.05, "seed": 9, "estimator": "batches"}
+    options: dict[str, Any] = {"precision": 0.05, "seed": 9}
     assert not spn.simulate(model, checkpoint=path, max_firings=200_000, **options).converged
     assert comparable_fields(spn.simulate(model, checkpoint=path, **options)) == comparable_fields(
         spn.simulate(model, **options)
@@ -217,7 +215,7 @@ def test_killed_at_any_moment(tmp_path: Path) -> None:
 import spn
 from spn.simulation import record
 record.EVERY, record.SHARE = 0.0, 1e9
-options = dict(seed=4, precision=0.015, estimator="batches")
+options = dict(seed=4, precision=0.015)
 print(spn.simulate(spn.load("basics/mm1k.spn"), checkpoint={str(path)!r}, **options).to_dict()["measures"])
 """
     kills = 0
@@ -236,7 +234,7 @@ print(spn.simulate(spn.load("basics/mm1k.spn"), checkpoint={str(path)!r}, **opti
             process.send_signal(signal.SIGKILL)
             kills += 1
         process.communicate()
-    alone = spn.simulate(spn.load("basics/mm1k.spn"), seed=4, precision=0.015, estimator="batches")
+    alone = spn.simulate(spn.load("basics/mm1k.spn"), seed=4, precision=0.015)
     assert kills
     assert out.strip() == str(alone.to_dict()["measures"])
 

@@ -92,7 +92,6 @@ def test_run_reports_progress() -> None:
         spn.load("basics/mm1k.spn"),
         seed=1,
         precision=0.05,
-        estimator="batches",
         progress=seen.append,
     )
     assert result.converged and len(seen) > 2

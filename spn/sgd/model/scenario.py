@@ -21,7 +21,7 @@ from spn.sgd.model.inputs import Inputs
 from spn.solvers import Simulation
 
 MAX_TRIAL_FIRINGS = 1_000_000  # for each of the many variants that a fit tries
-SIMULATION = Simulation(estimator="batches")  # measured durations leave no regeneration
+SIMULATION = Simulation()
 
 
 @dataclass(frozen=True, slots=True)

@@ -32,15 +32,6 @@ from spn.simulation.estimators.batch_means import (
 from spn.simulation.estimators.convergence.facts import Problem, Severity, family_labels
 from spn.simulation.estimators.convergence.influence import find_thresholds
 from spn.simulation.estimators.mixture import MAX_CLASSES, MixtureCollector, NoClassReachedError
-from spn.simulation.estimators.regenerative import (
-    REGENERATIVE,
-    NoRegenerationError,
-    RegenerationChecker,
-    RegenerativeBatches,
-    describe_point,
-    find_point,
-    regeneration_error,
-)
 from spn.simulation.estimators.transient import over_horizon
 from spn.simulation.streams import Stream
 
@@ -211,20 +202,6 @@ class AverageEstimation(Estimation):
             return self._one_long_run()
 
     def _one_long_run(self) -> Outcome | None:
-        """Sample regenerative cycles if the net regenerates often enough, else batches."""
-        required = self.options.estimator == REGENERATIVE
-        if required or (self.options.estimator == "auto" and self.options.warmup is None):
-            try:
-                entries = RegenerationChecker(self.model.net)
-                point = find_point(self.simulator, entries, required=required)
-                self.reason = (
-                    "long-run averages, by regenerative cycles: "
-                    f"{describe_point(self.model.net, point)}"
-                )
-                return self._collect(RegenerativeBatches(self.simulator, entries, point))
-            except NoRegenerationError as error:
-                if required:
-                    raise regeneration_error(error) from None
         self.reason = "long-run averages, by batches of independent long runs"
         return self._collect(Batches(self.simulator, self.options.warmup, watched=self._watched))
 

@@ -704,6 +704,5 @@ class Estimation:
             "replications": options.replications,
             "horizon": options.horizon,
             "warmup": options.warmup,
-            "estimator": None if options.estimator == "auto" else options.estimator,
         }
         return {name: value for name, value in recorded.items() if value is not None}

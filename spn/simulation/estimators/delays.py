@@ -114,8 +114,8 @@ class TokenStream(Stream):
         self._rng = np.random.default_rng(number)
 
     def extend(self, count: int, *, simulate: bool = True) -> None:
-        """Run until there are ``count`` batches or the net is absorbed."""
-        while simulate and len(self.rows) < count and not self.absorbed:
+        """Run until there are ``count`` batches, the net is absorbed or no firings are left."""
+        while simulate and self.can_extend(count):
             if len(self.open) < self.batch:
                 self._advance()
                 continue

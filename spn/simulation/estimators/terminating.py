@@ -92,7 +92,7 @@ class TransientEstimation(Estimation):
 
     def _notes(self, sample: Outcome) -> Iterable[str]:
         yield from super()._notes(sample)
-        for name in ("horizon", "warmup", "estimator"):
+        for name in ("horizon", "warmup"):
             if name in self._recorded_options():
                 yield f"the option {name} has no effect on transient and first-passage measures"
 

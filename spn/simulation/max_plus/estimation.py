@@ -9,47 +9,29 @@ from typing import Any
 
 import numpy as np
 
-from spn import kernels
 from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import Node
 from spn.core.measure import FiringRate, Reward, RunningClocks, TimeAverage
 from spn.core.net.model import transition_index
 from spn.simulation.common_random_numbers import describe_replications
-from spn.simulation.control import Control, SimulationStoppedError
+from spn.simulation.control import Control
 from spn.simulation.engines.protocol import Counter, Floats
-from spn.simulation.estimators.base import Estimation
-from spn.simulation.estimators.batch_means import Outcome, Sample
+from spn.simulation.estimators.base import PRECISION, Estimation
+from spn.simulation.estimators.batch_means import BIAS_PER_DRIFT, Outcome, Sample
 from spn.simulation.estimators.convergence.facts import Problem, Severity
 from spn.simulation.estimators.convergence.tails import check_moments, check_tails
+from spn.simulation.estimators.intervals import Function, averages
 from spn.simulation.estimators.value_ranges import ValueRanges
-from spn.simulation.max_plus.delays import DelaySampler, Streams
 from spn.simulation.max_plus.graph import NoRecursionError, PrecedenceGraph
+from spn.simulation.max_plus.runs import Runner
 from spn.simulation.streams import EngineChoice
 
 RUNS = 16
 FIRST_FIRINGS = 2**12  # of a warm-up; fewer would cost about as much time
-BLOCK = 2**19  # firings that are computed at a time
-
-
-class State:
-    """What the kernel keeps of a run.
-
-    Attributes
-    ----------
-    ends : ndarray
-        The ends of recent cycles, laid out as the graph describes.
-    row_starts : ndarray, shape (2, shared draws)
-        The latest start that used each draw, in even and in odd cycles.
-    waits : ndarray, shape (edges,)
-        The mean seconds that the tokens of a cycle spent on each edge that ``is_measured``, summed
-        over the cycles.
-    """
-
-    def __init__(self, graph: PrecedenceGraph, rewards: Floats) -> None:
-        self.ends = np.zeros(graph.offsets[-1])
-        self.row_starts = np.zeros((2, (graph.rows + graph.widths).max()))
-        self.waits = np.zeros(len(graph.sources))
-        self.is_measured = rewards[:, 2:].any(axis=0).astype(np.int64)
+WARM_UP_PER_LAG = 8  # cycles for each further cycle by which an operation may run ahead
+SIGNIFICANT = 4.0  # standard errors; noise exceeds this once in 1,000 tests with 16 runs
+ROUNDING = 1e-9  # relative drift that is attributed to rounding
+MAX_DRIFT = 0.25  # of the precision; with more, runs are extended if the limits allow it
 
 
 class Runs:
@@ -59,92 +41,89 @@ class Runs:
 
     Attributes
     ----------
-    rewards : ndarray, shape (rewards, 2 + edges)
-        The reward per second, per cycle, and per second of waiting on each edge.
     cycles : int
         The measured cycles of all runs in the last sample.
+    drift : float
+        The relative difference between the speeds of operations, if it is more than noise.
     bias : float
-        The relative error due to where these begin and end.
+        The relative error due to that, and to where the measured cycles begin and end.
     """
 
-    def __init__(
-        self, graph: PrecedenceGraph, rewards: Floats, seed: int, control: Control
-    ) -> None:
-        self.graph = graph
-        self.rewards = rewards
-        self.seed = seed
+    def __init__(self, runner: Runner, control: Control) -> None:
+        self.runner = runner
         self.control = control
-        self.sampler = DelaySampler(graph)
-        self.firings_per_cycle = int(graph.widths.sum())
+        cheap = FIRST_FIRINGS / runner.firings_per_cycle
+        required = WARM_UP_PER_LAG * (runner.graph.lags.max() - 1)
         # With powers of two, similar nets measure the same cycles, which keeps them paired.
-        self.warm_up = _round_up(
-            max(2 * graph.lags.max() - 1, FIRST_FIRINGS / self.firings_per_cycle)
-        )
+        self.warm_up = _round_up(max(1, cheap, required))
         self.cycles = 0
+        self.drift = 0.0
         self.bias = 0.0
+        self._periods = np.empty((RUNS, 2, 0))  # the rows of the second quarter and the last half
         self._sample: Sample | None = None
 
     def extend(self) -> None:
         """Simulate runs of the planned length."""
-        starts, ends, waits = map(np.array, zip(*map(self._run, range(RUNS)), strict=True))
-        durations = ends.max(axis=1) - starts.max(axis=1)
-        if not (np.isfinite(durations).all() and durations.all()):
-            raise NoRecursionError("a run took no time, or an infinite time")
-        # In the steady state, all operations take equally long for the same number of cycles.
-        mismatch = abs((ends - starts).mean(axis=0) / durations.mean() - 1).max()
-        # A small mismatch is mostly noise, so it is added to the sampling error in quadrature.
-        error = float(2 * durations.std(ddof=1) / durations.mean()) / math.sqrt(RUNS)
-        self.bias = math.hypot(mismatch, error) - error
-        measured = 3 * self.warm_up
-        self.cycles = RUNS * measured
-        totals = np.column_stack([durations, np.full(RUNS, measured), waits])
-        rows = np.column_stack([durations, totals @ self.rewards.T])
+        observed = self.runner.run_all(RUNS, self.warm_up, self.control)
+        totals, ends = np.split(observed, [1 + len(self.runner.rewards)], axis=2)
+        self._periods = np.diff(totals, axis=1)
+        if not self._periods[:, :, 0].all():
+            raise NoRecursionError("a run took no time")
+        rows = totals[:, -1] - totals[:, 0]
+        self._compare_speeds(ends[:, -1] - ends[:, 0], rows[:, 0])
+        self.cycles = RUNS * 3 * self.warm_up
         self._sample = Sample(
             rows=rows,
             each=rows,
             streams=RUNS,
             replications=RUNS,
             batches=1,
-            warm_up=float(starts.max(axis=1).mean()),
-            exposure=float(durations.sum()),
+            warm_up=float(totals[:, 0, 0].mean()),
+            exposure=float(rows[:, 0].sum()),
         )
 
-    def _run(self, number: int) -> tuple[Floats, Floats, Floats]:
-        """Return each operation's latest end before and after the measured cycles, and the waits."""
-        state = State(self.graph, self.rewards)
-        recursion = kernels.Recursion(self.graph, self.sampler, state)
-        streams = Streams((self.seed, number))
-        self._advance(recursion, streams, 0, self.warm_up)
-        starts = np.maximum.reduceat(state.ends, self.graph.offsets[:-1])
-        state.waits[:] = 0.0
-        self._advance(recursion, streams, self.warm_up, 4 * self.warm_up)
-        return starts, np.maximum.reduceat(state.ends, self.graph.offsets[:-1]), state.waits
+    def _compare_speeds(self, spans: Floats, durations: Floats) -> None:
+        """Set the drift and the bias from the seconds that the operations took in each run.
 
-    def _advance(
-        self, recursion: kernels.Recursion, streams: Streams, start: int, stop: int
-    ) -> None:
-        control = self.control
-        block = math.ceil(BLOCK / self.firings_per_cycle)
-        for cycle in range(start, stop, block):
-            # The collector plans for the limit on firings, which must not lose the first sample.
-            if control.interrupted or control.seconds() > control.max_seconds:
-                raise SimulationStoppedError
-            control.tick()
-            draws = self.sampler.draw(streams, min(block, stop - cycle))
-            if (overtaken := recursion.advance(draws, cycle)) >= 0:
-                name = self.graph.operations[overtaken].name
-                raise NoRecursionError(f"jobs of different cycles meet at {name}")
-            control.count(len(draws) * self.firings_per_cycle)
+        In the steady state, all take equally long for the same number of cycles. While workers are
+        still spreading out, the last one is slower than that and the average one is faster.
+        """
+        differences = (spans - durations[:, None]) / durations.mean()
+        self.drift = _find_significant_mean(differences)
+        # What remains is mostly noise, so it is added to the sampling error in quadrature.
+        mismatch = abs(differences.mean(axis=0)).max()
+        error = float(2 * durations.std(ddof=1) / durations.mean()) / math.sqrt(RUNS)
+        self.bias = max(self.drift, math.hypot(mismatch, error) - error)
+
+    def estimate_change(self, measure: Function) -> float:
+        """Return by how much a measure still changes during the runs, or 0 if that is noise."""
+
+        def change(periods: Floats) -> float:
+            return measure(averages(periods[:, 1])) - measure(averages(periods[:, 0]))
+
+        overall = change(self._periods)
+        if not ROUNDING * abs(measure(averages(self._periods[:, 1]))) < abs(overall) < math.inf:
+            return 0.0
+        without_one = np.array([change(np.delete(self._periods, k, axis=0)) for k in range(RUNS)])
+        pseudo_values = RUNS * overall - (RUNS - 1) * without_one
+        return _find_significant_mean(pseudo_values[:, None])
 
     def grow(self, factors: Sequence[float]) -> bool:
         """Plan longer runs; return False if the limit on firings does not allow them."""
         self.warm_up *= _round_up(max(factors))
-        planned = RUNS * 4 * self.warm_up * self.firings_per_cycle
-        return self.control.firings + planned <= self.control.max_firings
+        planned = RUNS * 4 * self.warm_up * self.runner.firings_per_cycle
+        return planned <= self.control.remaining_firings()
 
     def sample(self) -> Sample | None:
         """Return one row for each of the last complete runs."""
         return self._sample
+
+
+def _find_significant_mean(values: Floats) -> float:
+    """Return the largest absolute mean of a column that differs significantly from 0, or 0."""
+    means = abs(values.mean(axis=0))
+    errors = values.std(axis=0, ddof=1) / math.sqrt(len(values))
+    return float(means[means > SIGNIFICANT * errors].max(initial=0.0))
 
 
 def _round_up(value: float) -> int:
@@ -175,13 +154,14 @@ class MaxPlusEstimation(Estimation):
         for reward, row in zip(self.rewards, rewards, strict=True):
             self._express(reward, row)
         self.reason = "long-run averages, by independent runs of the max-plus recursion"
-        self._runs = Runs(self._precedence, rewards, self.options.seed, self.control)
+        runner = Runner(self.model.net, self._precedence, rewards, self.options.seed)
+        self._runs = Runs(runner, self.control)
         # Without randomness, the recursion pays only if it avoids writing out the replicas.
-        if not (self._runs.sampler.size or self.model.net.folding):
+        if not (runner.sampler.size or self.model.net.folding):
             raise NoRecursionError("no delay is random")
 
     def _express(self, reward: Reward, row: Floats) -> None:
-        """Fill a row of ``Runs.rewards``. Averages follow from Little's law."""
+        """Fill a row of ``Runner.rewards``. Averages follow from Little's law."""
         places = self._precedence.places
         form = linear_form(reward.value) if isinstance(reward, TimeAverage | FiringRate) else None
         match reward:
@@ -207,6 +187,20 @@ class MaxPlusEstimation(Estimation):
 
     def _sample(self) -> Outcome | None:
         return self._collect(self._runs)
+
+    def _judge(self, sample: Outcome) -> Sequence[float]:
+        growth = max(super()._judge(sample))
+        # The interval allows for the drift, but the value should not lie at its edge.
+        if self._runs.drift > MAX_DRIFT * (self.options.precision or PRECISION):
+            growth = max(growth, 2.0)
+        return [growth]
+
+    def _widen_interval(self, sample: Outcome, name: str) -> None:
+        super()._widen_interval(sample, name)
+        # A buffer can still be filling when the speeds on its two sides nearly agree.
+        if any(isinstance(reward, TimeAverage) for reward in self.facts.terms[name]):
+            change = self._runs.estimate_change(self.functions[name])
+            self.assessment.allow_for_bias(name, BIAS_PER_DRIFT * change)
 
     def _check_ergodicity(self, sample: Outcome) -> None:
         """Accept all runs: a strongly connected graph has a single cycle time."""

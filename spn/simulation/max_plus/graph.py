@@ -18,13 +18,14 @@ from spn.core.distributions.joint import columns_of
 from spn.core.expr.nodes import ONE, constant
 from spn.core.net.folding import Folding
 from spn.core.net.model import INPUT, OUTPUT, Net, Timed, Transition
+from spn.simulation.executors import ControlFlowError
 from spn.structural.incidence import constant as multiplicity
 from spn.structural.marked_graph import is_strongly_connected
 
 MAX_STORED_TIMES = 2**26
 
 
-class NoRecursionError(Exception):
+class NoRecursionError(ControlFlowError):
     """The recursion does not apply; the message says why."""
 
 

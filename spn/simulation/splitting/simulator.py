@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 
 from spn.core.measure import Reward, TimeAverage
 from spn.core.net.model import Net
-from spn.simulation.control import Control
+from spn.simulation.control import Control, SimulationStoppedError
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.protocol import Engine, StopReason
 from spn.simulation.splitting.importance import Importance
@@ -60,6 +60,8 @@ class SplittingSimulator(Simulator):
         """Count firings; :class:`spn.simulation.control.SimulationStoppedError` at a limit."""
         self.control.count(firings)
         self.control.check()
+        if not self.control.remaining_firings():
+            raise SimulationStoppedError
 
     def drew(self, engine: Engine, stream: int) -> bool:
         """Return True, because splitting only makes sense for random nets."""
