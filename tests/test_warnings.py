@@ -8,7 +8,7 @@ import pytest
 
 import spn
 from spn.cli.main import main
-from spn.core.model import LARGE_NET, check_overrides
+from spn.core.model import check_overrides
 from spn.sgd.prediction.calibrate import read_settings
 
 TEXT = """param mean : time = 1 s  param on : bool = false  param factor : number = 2
@@ -55,12 +55,12 @@ def test_overrides_without_effect(params, expected):
 
 
 @pytest.mark.parametrize(("on", "expected"), [("false", ["factor"]), ("true", []), ("n > 9", [])])
-def test_overrides_of_a_large_net(on, expected):
+def test_a_condition_decides_the_effect(on, expected):
     text = "param n : count = 2  param idle_count : count = 1 " + TEXT.replace("if on", f"if {on}")
     text += "for i in 1..n { timed idle[i] : !p -> ~ det(1 s) }"
-    warnings = check_overrides(spn.parse(text, n=LARGE_NET, factor=3)).warnings
+    warnings = check_overrides(spn.parse(text, n=10, factor=3)).warnings
     assert re.findall(r"parameter (\w+) has no effect", str(warnings)) == expected
-    warnings = check_overrides(spn.parse(text, n=LARGE_NET, idle_count=5)).warnings
+    warnings = check_overrides(spn.parse(text, n=10, idle_count=5)).warnings
     assert "parameter idle_count has no effect" in str(warnings)
 
 
@@ -227,9 +227,3 @@ def test_parameter_without_effect_on_one_of_two_models():
     table = spn.compare({"free": spn.parse(TEXT), "fixed": fixed}, {"mean": [0.5, 2]}, n_jobs=1)
     assert "parameter mean has no effect with these settings in fixed" in "".join(table.notes)
     assert unused(table) == ["mean"]
-
-
-def test_unfinished_check_is_reported(monkeypatch):
-    monkeypatch.setattr("spn.core.model.RELOAD_SECONDS", 1e-12)
-    assert "no time to check" in str(spn.solve(spn.parse(TEXT, factor=3)))
-    assert "no time to check" not in str(spn.solve(spn.parse(TEXT)))

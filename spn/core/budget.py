@@ -27,6 +27,9 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 WORK_PER_SECOND = 1_000_000
+OPERATIONS_PER_UNIT = 1000  # multiplications in compiled code
+CALL_WORK = 10  # for the Python code around them
+KERNEL_INTERVAL = 30_000_000  # CHECK_INTERVAL of spn/kernels/common.pxd
 
 
 @dataclass(slots=True)
@@ -86,6 +89,21 @@ def spend(work: float) -> None:
         if allowance.left < 0:
             raise _AllowanceError(allowance)
     check()
+
+
+def spend_arithmetic(operations: float) -> None:
+    """Charge one pass of a loop that makes this many multiplications in NumPy or a kernel."""
+    spend(CALL_WORK + operations / OPERATIONS_PER_UNIT)
+
+
+def spend_kernel_interval() -> None:
+    """Charge the work that a matrix kernel does between two calls of its callback."""
+    spend_arithmetic(KERNEL_INTERVAL)
+
+
+def spend_kernel_remainder(operations: float) -> None:
+    """Charge the part of a matrix kernel's multiplications that followed its last callback."""
+    spend_arithmetic(operations % KERNEL_INTERVAL)
 
 
 def remaining_work() -> float:
@@ -152,8 +170,17 @@ def limited(function: Callable[P, T]) -> Callable[P, T]:
 
 
 def share(fraction: float) -> AbstractContextManager[None]:
-    """Limit a block to a positive fraction of the remaining time."""
+    """Limit a block to a positive fraction of the remaining time.
+
+    This divides the overall limit among parts that are all needed, such as the points of a sweep.
+    A part that runs out must say so. To try one method before another, use :func:`allow`.
+    """
     return _until(time.monotonic() + fraction * remaining(), granted())
+
+
+def resume(seconds_left: float, seconds_granted: float) -> AbstractContextManager[None]:
+    """Continue the time limit of another process in a block."""
+    return _until(time.monotonic() + seconds_left, seconds_granted)
 
 
 def suspended() -> AbstractContextManager[None]:

@@ -3,20 +3,16 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import suppress
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
-from functools import cached_property
 from itertools import tee
 from types import MappingProxyType
 from typing import Any
 
-from spn.core import budget
 from spn.core.display import NotebookDisplay
-from spn.core.distributions.deterministic import Deterministic
 from spn.core.errors import AnalysisError, Diagnostic, ModelError, Severity, make_error
 from spn.core.expr.dimensions import NUMBER, RATE, Dimension, base_unit
-from spn.core.expr.nodes import Exact, Node, Tokens, exact
+from spn.core.expr.nodes import Exact, Node, Tokens
 from spn.core.expr.text import name as quote
 from spn.core.formatting import join_names
 from spn.core.measure import Average, Expectation, Measure, Throughput, check_measures
@@ -25,8 +21,6 @@ from spn.core.net.model import Net, count_nodes
 from spn.core.source import Source, Span
 
 RECORDED_STEPS = "recorded_steps"  # the parameter in which generated files state their sample size
-LARGE_NET = 1000  # transitions from which overrides are first tested on a net of the default size
-RELOAD_SECONDS = 5.0  # for the tests of all overrides
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -232,13 +226,6 @@ def get_folded(model: Model) -> Model | None:
     return replace(model, net=model.net.folded, **parts)
 
 
-def _are_equal(first: Model, second: Model) -> bool:
-    """Compare two models, without unfolding them if both are folded."""
-    if (one := get_folded(first)) and (other := get_folded(second)):
-        return one == other and one.net.folding == other.net.folding
-    return count_nodes(first.net) == count_nodes(second.net) and first == second
-
-
 def declare_sample_size(size: int) -> str:
     """Return the statement that keeps W0403 for a model in which literals replace the data."""
     return f"param {RECORDED_STEPS} : count = {size}  // for the warning about extrapolated tails"
@@ -271,110 +258,49 @@ UNKNOWN_PASSES = Diagnostic(
     help="leave it out if that step already includes all passes",
     severity=Severity.WARNING,
 )
-UNCHECKED_OVERRIDES = Diagnostic(
-    code="W0202",
-    message="there was no time to check that every given parameter has an effect",
-    help="try the same settings on a smaller model",
-    severity=Severity.WARNING,
-)
 
 
 @dataclass(frozen=True, eq=False)
 class Override:
-    """One of the ``settings`` from which ``build`` made ``model``."""
+    """A value that was given to a model, or that its file declares in place of an imported one.
+
+    ``find_effect`` takes the name and ``is_tested``, which says whether expectations count.
+    """
 
     name: str
-    settings: Mapping[str, Any]
-    build: Callable[[Mapping[str, Any]], Model]
-    model: Model
-    is_tested: bool = False  # whether a change of the expectations alone counts as an effect
+    span: Span | None
+    find_effect: Callable[[str, bool], bool | None]
+    is_given: bool = True
+    is_tested: bool = False
 
-    @cached_property
+    @property
     def has_effect(self) -> bool | None:
-        """Whether the model depends on the value, or may do so; None for the default value."""
-        budget.check()
-        own = {(p.name, p.value) for p in self.model.parameters if p.name == self.name}
-        others = {n: v for n, v in self.settings.items() if n != self.name}
-        is_swept = any(self.name in s.names for s in self.model.sweeps)
-        with suppress(ModelError):
-            if count_nodes(self.model.net)[1] > LARGE_NET and self._affects_default_size():
-                return True
-            for other in [self.build(others)] if own else self._build_probes(others):
-                expected = (other if self.is_tested else self.model).expectations
-                sweeps = (self.model if is_swept else other).sweeps
-                aligned = replace(
-                    other, parameters=self.model.parameters, expectations=expected, sweeps=sweeps
-                )
-                if not _are_equal(self.model, aligned):
-                    return True
-            return None if own & {(p.name, p.value) for p in other.parameters} else False
-        return True
-
-    def _build_probes(self, others: Mapping[str, Any]) -> Iterator[Model]:
-        """Yield the model with other values of a distribution or array, which may have its default."""
-        try:
-            yield self.build({**others, self.name: Deterministic(value=exact(0.1234567))})
-        except ModelError:  # It is an array of numbers, or of conditions.
-            yield self.build(others)
-            for value in (0, 1, 2):
-                with suppress(ModelError):
-                    yield self.build({**others, self.name: value})
-
-    def _affects_default_size(self) -> bool:
-        """Return whether the parameter matters in a net that is cheaper to build."""
-        counts = {p.name for p in self.model.parameters if p.kind == "count"} & {*self.settings}
-        net = self.model.net
-        if net.folded and len(net.folded.transitions) < count_nodes(net)[1]:
-            # Default counts may give fewer replicas and so a larger net, as with pipeline stages.
-            larger = {p.name: p.value + 1 for p in self.model.parameters if p.name == self.name}
-            if self.name not in counts:
-                return False
-            return count_nodes(self.build({**self.settings, **larger}).net) != count_nodes(net)
-        if counts <= {self.name}:  # Nothing smaller can be built, or the plain test is small.
-            return False
-        settings = {n: v for n, v in self.settings.items() if n not in counts}
-        small = self.build(settings)
-        if self.name in counts:  # Its given value may be what makes the net large.
-            settings |= {p.name: p.value + 1 for p in small.parameters if p.name == self.name}
-            small = self.build(settings)
-        return replace(self, settings=settings, model=small).has_effect is not False
+        """Whether the model may depend on the value; None if not, but it is the default."""
+        return self.find_effect(self.name, self.is_tested)
 
 
-def override_warnings(groups: Iterable[Iterable[Override]], share: float = 1) -> list[Diagnostic]:
+def override_warnings(groups: Iterable[Iterable[Override]]) -> list[Diagnostic]:
     """Return W0202 if some parameters change none of the models in which they are set.
 
-    A group holds the overrides of one parameter, and is consumed until one has an effect. The check
-    takes at most a quarter of its `share` of the remaining time.
+    A group holds the overrides of one parameter, and is consumed until one has an effect.
     """
     unused: list[Override] = []
-    warnings = []
-    if not (groups := list(groups)):
-        return []
-    try:
-        with budget.limit(min(RELOAD_SECONDS, share * budget.remaining() / 4)):
-            for group in groups:
-                first, again = tee(group)
-                if not any(o.has_effect for o in first):
-                    unused += [o for o in again if o.has_effect is False][:1]
-    except budget.TimeLimitError:
-        warnings.append(UNCHECKED_OVERRIDES)
+    for group in groups:
+        first, again = tee(group)
+        if not any(o.has_effect for o in first):
+            unused += [o for o in again if o.has_effect is False][:1]
     if not unused:
-        return warnings
+        return []
     names = join_names([o.name for o in unused])
-    (first_unused, *others) = unused
-    subject = f"parameters {names} have" if others else f"parameter {names} has"
-    return [
-        *warnings,
-        Diagnostic(
-            code="W0202",
-            message=f"{subject} no effect with these settings",
-            span=next(
-                (p.span for p in first_unused.model.parameters if p.name == first_unused.name), None
-            ),
-            help="check which other settings override or disable it, or leave it out",
-            severity=Severity.WARNING,
-        ),
-    ]
+    subject = f"parameters {names} have" if len(unused) > 1 else f"parameter {names} has"
+    warning = Diagnostic(
+        code="W0202",
+        message=f"{subject} no effect with these settings",
+        span=unused[0].span,
+        help="check which other settings override or disable it, or leave it out",
+        severity=Severity.WARNING,
+    )
+    return [warning]
 
 
 def describe_overrides(models: Mapping[str, Iterable[Iterable[Override]]]) -> list[str]:
@@ -384,7 +310,7 @@ def describe_overrides(models: Mapping[str, Iterable[Iterable[Override]]]) -> li
     """
     owners: dict[str, list[str]] = {}
     for name, groups in models.items():
-        for warning in override_warnings(groups, 1 / len(models)):
+        for warning in override_warnings(groups):
             owners.setdefault(warning.headline(), []).append(name)
     return [
         headline if len(names) == len(models) else f"{headline} in {join_names(names)}"
@@ -395,7 +321,7 @@ def describe_overrides(models: Mapping[str, Iterable[Iterable[Override]]]) -> li
 def check_overrides(model: Model, *, is_tested: bool = False) -> Model:
     """Return the model with a warning if some of its overrides have no effect."""
     reported = {w.span.text for w in model.warnings if w.code == "W0202" and w.span}
-    unchecked = (o for o in model.overrides if o.name in o.settings or o.name not in reported)
+    unchecked = (o for o in model.overrides if o.is_given or o.name not in reported)
     unused = override_warnings([replace(o, is_tested=is_tested)] for o in unchecked)
     return replace(model, warnings=(*model.warnings, *unused), overrides=())
 

@@ -10,7 +10,7 @@ import re
 import stat
 import tempfile
 from contextlib import suppress
-from functools import cache, lru_cache
+from functools import cache
 from pathlib import Path
 
 from spn.core.errors import DataError, make_error
@@ -35,10 +35,14 @@ def folder(name: str) -> Path:
     )
 
 
-@lru_cache(maxsize=256)
 def is_bundled(source: Source) -> bool:
-    """Return whether a file belongs to the models of this installation."""
-    return Path(source.name).is_relative_to(folder("models"))
+    """Return whether a file has the text of a bundled model, whatever its name or folder."""
+    return source.text in _read_bundled_texts()
+
+
+@cache
+def _read_bundled_texts() -> frozenset[str]:
+    return frozenset(path.read_text(encoding="utf-8") for path in folder("models").glob("*/*.spn"))
 
 
 def cache_folder(name: str) -> Path | None:

@@ -7,7 +7,7 @@ import math
 import os
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field, fields, replace
 from itertools import starmap
 from typing import Any
@@ -15,6 +15,7 @@ from typing import Any
 from spn.core import budget
 from spn.core.errors import (
     AnalysisError,
+    DataError,
     LimitExceededError,
     ModelError,
     RunInterruptedError,
@@ -39,7 +40,7 @@ from spn.core.version import __version__
 from spn.experiments.journal import Journal
 from spn.experiments.paired import PairedSimulation
 from spn.experiments.pool import LocalPool, can_fork
-from spn.io.loading import Setting, find, list_own_declarations, load
+from spn.io.loading import Setting, load
 from spn.simulation.control import available_cores
 from spn.simulation.executors import WorkUnit, make_backend, run_units
 from spn.simulation.options import check_types, require
@@ -73,8 +74,6 @@ class Point:
         Applied to the model after loading.
     variant : str
         Tells points apart in a checkpoint that share their coordinates and thus their stream.
-    is_portable : bool
-        Whether a remote worker can load the model itself, which keeps its replicas folded.
     """
 
     coordinates: Coordinates
@@ -84,7 +83,6 @@ class Point:
     properties: bool = False
     transform: Callable[[Model], Model] | None = None
     variant: str = ""
-    is_portable: bool = False
 
     def load(self) -> Model:
         """Build the model, restricted to the requested measures."""
@@ -234,37 +232,34 @@ def run(
     )
 
 
-def _list_own_values(model: ModelSource | Callable[..., Model]) -> Iterable[str]:
-    """Return the names of the values that were given to a model, or that a user's file declares."""
-    if isinstance(model, str | os.PathLike) and os.fspath(model).endswith(".spn"):
-        with suppress(SpnError):  # The table reports an invalid point.
-            return list_own_declarations(find(model))
-    return [o.name for o in getattr(model, "overrides", ())]
-
-
 def describe_unused(points: Sequence[Point], nearby: Iterable[tuple[str, Point]] = ()) -> list[str]:
     """Return notes on the given or varied parameters that have no effect at any point of a model.
 
     The points in `nearby` count only for the parameter that is named with them.
     """
+    loaded: dict[int, tuple[Override, ...]] = {}
+
+    def list_overrides(point: Point) -> tuple[Override, ...]:
+        if id(point) not in loaded:
+            try:
+                loaded[id(point)] = point.load().overrides
+            except (ModelError, DataError):  # The table reports an invalid point.
+                loaded[id(point)] = ()
+        return loaded[id(point)]
+
+    def select(name: str, points: Sequence[Point]) -> Iterator[Override]:
+        return (o for point in points for o in list_overrides(point) if o.name == name)
+
+    first_points = {id(p.model): p for p in reversed(points)}
+    given = []
+    for point in points:
+        names = [n for n, value in point.params.items() if not isinstance(value, FileSetting)]
+        names += [o.name for o in list_overrides(first_points[id(point.model)])]
+        given += [(name, point) for name in dict.fromkeys(names)]
     users: dict[str, dict[str, list[Point]]] = {}  # by model and parameter
-    models = {id(p.model): p.model for p in points}
-    own = {key: _list_own_values(model) for key, model in models.items()}
-    given = (
-        (name, p)
-        for p in points
-        for name in (*p.params, *own[id(p.model)])
-        if not isinstance(p.params.get(name), FileSetting)
-    )
     for name, point in (*given, *nearby):
         users.setdefault(str(point.coordinates.get(MODEL)), {}).setdefault(name, []).append(point)
-
-    def overrides(name: str, points: Sequence[Point]) -> Iterator[Override]:
-        for point in points:
-            with suppress(ModelError):  # The table reports an invalid point.
-                yield from (o for o in point.load().overrides if o.name == name)
-
-    return describe_overrides({m: starmap(overrides, x.items()) for m, x in users.items()})
+    return describe_overrides({m: starmap(select, x.items()) for m, x in users.items()})
 
 
 @dataclass(frozen=True, slots=True)
@@ -274,6 +269,7 @@ class _Task:
     options: Mapping[str, Any]
     deadline: float  # Unix time, which all machines share
     share: float  # of the time that remains when the task starts
+    granted: float  # an equal part of the time limit, by which methods are chosen
     saved_fingerprint: str | None  # None without a checkpoint
 
 
@@ -290,7 +286,7 @@ class _Outcome:
 def _solve_task(task: _Task) -> _Outcome:
     outcome = _Outcome()
     try:
-        with budget.suspended(), budget.limit(max(0.0, task.deadline - time.time())):
+        with budget.resume(task.deadline - time.time(), task.granted):
             budget.check()
             model = task.point.load()
             outcome.parameters = tuple(
@@ -388,7 +384,8 @@ class _Batch:
             entry = self.journal.entries.get(self.keys[i])
             saved = entry[0] if entry and self._is_final(entry[1]) else ""
         deadline = time.time() + budget.remaining()
-        return _Task(self.points[i], self.solver, options, deadline, share, saved)
+        granted = budget.granted() / len(self.points)
+        return _Task(self.points[i], self.solver, options, deadline, share, granted, saved)
 
     def _is_final(self, result: Result) -> bool:
         """Return whether to keep a result. Another time limit may let it converge."""
@@ -416,8 +413,6 @@ class _Batch:
 
 def _make_self_contained(task: _Task) -> _Task:
     """Load the model here, because a remote worker may not see the same files."""
-    if task.point.is_portable:
-        return task
     model = replace(task.point.load(), variant=None, reader=None, resample=None, overrides=())
     return replace(task, point=replace(task.point, model=model, params={}, transform=None))
 

@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import os
+import re
 import stat
 import sys
 import unicodedata
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from copy import copy
 from dataclasses import replace
 from fractions import Fraction
-from functools import cache, lru_cache, partial
+from functools import cache, lru_cache, partial, wraps
 from pathlib import Path
-from typing import Any, TextIO
+from typing import Any, TextIO, TypeVar, cast
 
 import numpy as np
 
@@ -41,17 +43,18 @@ from spn.io import TARGETS, Format, as_bytes, format_of, target_of
 from spn.io.importer import Choice
 from spn.io.plain import ExportedModel, export_warning, omission_warnings
 from spn.lang.build import Instantiation
+from spn.lang.dependencies import has_effect
 from spn.lang.distributions import Fitted, Resolver
 from spn.lang.elaborate import elaborate
 from spn.lang.include import Reader, resolve_includes
 from spn.lang.overrides import Setting, names
 from spn.lang.parameters import Given
 from spn.lang.syntax import ast
-from spn.lang.syntax.ast import Dist, File, Include, Param, Text
+from spn.lang.syntax.ast import Dist, File, Param, Text
 from spn.lang.syntax.parse import parse as parse_text
-from spn.lang.template import check_file
 from spn.structural.extrapolation import flag_extrapolation
 
+T = TypeVar("T")
 MAX_FILE = 32 * 2**20  # bytes
 LANGUAGE = "spn"  # format key of the model language
 STDIN = Path("/dev/stdin")  # the path that means standard input, on every system
@@ -261,9 +264,14 @@ def _import_model(
         raise make_error(ModelError, "E0828", f"{name} has no parameter {unknown[0]}", help=help)
     model = file_format.read(data, name, title, choice)
     variant = partial(_import_model, file_format, data, name, title, choice)
-    build = partial(_import_model, file_format, data, name, title, replace(choice, values={}))
-    given = tuple(Override(n, choice.values, build, model) for n in choice.values)
+    find_effect = partial(_is_referenced, data)
+    given = tuple(Override(p.name, p.span, find_effect) for p in model.parameters if p.given)
     return replace(model, variant=variant, overrides=given) if model.parameters else model
+
+
+def _is_referenced(data: bytes, name: str, is_tested: bool) -> bool:
+    """Return whether another tool's file may mention a parameter outside its declaration."""
+    return len(re.findall(rb"\b%s\b" % re.escape(name.encode()), data)) != 1
 
 
 def overridable_names(path: str | os.PathLike[str] | Source, /) -> tuple[str, ...]:
@@ -404,7 +412,8 @@ def _build_model(
     requested = settings
     settings = _apply_fallbacks(file, base, settings)
     files = Files(base, bootstrap_seed, settings)
-    model = elaborate(file, name=name, given=settings, resolver=files, reader=files)
+    instance = Instantiation(file, name, settings, files, files)
+    model = elaborate(instance)
     model = replace(model, warnings=(*model.warnings, *_warn_not_applied(model, requested)))
     if "accumulation" in settings and (
         isinstance(step := settings.get("step"), FileSetting)
@@ -419,37 +428,30 @@ def _build_model(
         sizes[RECORDED_STEPS] = int(_get_value(model, RECORDED_STEPS))
     model = replace(model, fixed_fits=tuple(n for n in sizes if sizes[n]))
     model = flag_extrapolation(model, [*files.sample_sizes, *sizes.values()])
-    build = partial(_build_model, file, name, base)
-    given = (n for n, value in settings.items() if not isinstance(value, FileSetting))
     return replace(
         model,
-        overrides=(
-            *(Override(n, settings, build, model) for n in given),
-            *_list_redeclarations(file, base, settings, model),
-        ),
+        overrides=tuple(_list_overrides(instance, settings)),
         variant=partial(_variant, file, name, base, settings),
         resample=partial(_build_model, file, name, base, settings) if files.sample_sizes else None,
-        instantiate=partial(_instantiate, file, name, base, settings),
+        instantiate=partial(copy, instance),
         reader=partial(_parse_query, file, name, base, settings),
     )
 
 
-def _list_redeclarations(
-    file: File, base: Path, settings: Mapping[str, Setting], model: Model
-) -> Iterator[Override]:
-    """Yield the values with which a user's file may replace those that it imports."""
-    if resources.is_bundled(file.source) or not any(
-        isinstance(s, Include) for s in file.statements
-    ):
-        return
-    declared = [s for s in file.statements if isinstance(s, Param) and not s.derived]
+def _list_overrides(instance: Instantiation, settings: Mapping[str, Setting]) -> Iterator[Override]:
+    """Yield the given values, and those with which the file replaces imported ones."""
+    find_effect = partial(has_effect, instance)
+    spans = {p.name: p.span for p in instance.parameters}
+    for name, value in settings.items():
+        if not isinstance(value, FileSetting):
+            yield Override(name, spans.get(name), find_effect)
+    file = instance.template.file
+    declared = [s for s in file.statements if isinstance(s, Param) and s.span.source == file.source]
     # An export lists all recorded values before their sample size.
-    exported = next((k for k, s in enumerate(declared, 1) if s.name.text == RECORDED_STEPS), 0)
-    for s in declared[exported:]:
-        if s.name.text not in settings:
-            without = replace(file, statements=tuple(x for x in file.statements if x is not s))
-            build = partial(_build_model, without, model.name, base)
-            yield Override(s.name.text, settings, build, model)
+    exported_end = next((s.span.end for s in declared if s.name.text == RECORDED_STEPS), 0)
+    for s in declared:
+        if s.replaces and s.span.start >= exported_end and s.name.text not in settings:
+            yield Override(s.name.text, s.span, find_effect, is_given=False)
 
 
 def _parse_query(
@@ -464,20 +466,8 @@ def _parse_query(
         raise make_error(ModelError, "E0101", f"expected one measure expression, got {text!r}")
     files = Files(base, overrides=settings)
     extended = replace(file, statements=(*file.statements, *query.statements))
-    return next(
-        m.body
-        for m in elaborate(
-            extended, name=name, given=settings, resolver=files, reader=files
-        ).measures
-        if m.name == unique_name
-    )
-
-
-def _instantiate(
-    file: File, name: str, base: Path, settings: Mapping[str, Setting]
-) -> Instantiation:
-    files = Files(base, overrides=settings)
-    return Instantiation(check_file(file, settings, files), name, settings, files)
+    model = elaborate(Instantiation(extended, name, settings, files, files))
+    return next(m.body for m in model.measures if m.name == unique_name)
 
 
 def _variant(
@@ -743,11 +733,27 @@ def _source(name: str, text: str) -> Source:
 # --- files that distributions read ----------------------------------------------------------------
 
 
+def _remembered(read: Callable[..., T]) -> Callable[..., T]:
+    """Make a method of :class:`Files` read each data file only once."""
+
+    @wraps(read)
+    def recall(files: Files, file: Text, *options: Mapping[str, str]) -> T:
+        key = read.__name__, file.span.source.name, file.value, repr(options)
+        if key not in files.data:
+            files.data[key] = read(files, file, *options)
+        return cast("T", files.data[key])
+
+    return recall
+
+
 class Files(Resolver, Reader):
     """File access for ``fit``, ``empirical``, ``joint`` and ``import``.
 
     With a ``bootstrap_seed``, the data are resampled with replacement. ``overrides`` names the
     values that were given by the caller, whose paths are relative to the working directory.
+
+    Everything that was read is kept, so a pickled model can be rebuilt on a machine without the
+    files.
     """
 
     def __init__(
@@ -756,6 +762,8 @@ class Files(Resolver, Reader):
         self._folders = {f"<{name}>": Path() for name in overrides}  # by name of the source
         self.bootstrap_seed = bootstrap_seed
         self.base = base
+        self.data: dict[tuple[str, ...], object] = {}
+        self._imports: dict[tuple[str, str], Source] = {}
         self.sample_sizes: list[int] = []
         self.warnings: list[str] = []
 
@@ -764,8 +772,15 @@ class Files(Resolver, Reader):
 
         The search order is the importer's directory, the working directory and the bundled models.
         """
+        key = file, importer.name
+        if key not in self._imports:
+            self._imports[key] = self._read_import(file, importer)
+        return self._imports[key]
+
+    def _read_import(self, file: str, importer: Source) -> Source:
         beside = self._folders.get(importer.name, self.base)
-        if resources.is_bundled(importer) and (bundled := _read_bundled(beside, file)):
+        is_installed = beside.is_relative_to(resources.folder("models"))
+        if is_installed and (bundled := _read_bundled(beside, file)):
             self._folders[bundled.name] = Path(bundled.name).parent
             return bundled
         for path in (beside / file, find(file)):
@@ -800,6 +815,7 @@ class Files(Resolver, Reader):
             return file.value
         return Path(os.path.relpath(path.resolve(), self.base.resolve())).as_posix()
 
+    @_remembered
     def fit(self, file: Text, options: Mapping[str, str]) -> Fitted:
         from spn.traces.fitting import fit_file
 
@@ -817,6 +833,7 @@ class Files(Resolver, Reader):
             warnings=fitted.warnings,
         )
 
+    @_remembered
     def rows(self, file: Text, options: Mapping[str, str]) -> dict[str, tuple[Exact, ...]]:
         from spn.traces import read_rows
         from spn.traces.fitting.clean import outlier_warnings
@@ -833,12 +850,14 @@ class Files(Resolver, Reader):
             for name, values in columns.items()
         }
 
+    @_remembered
     def examples(self, file: Text) -> Floats:
         from spn.traces import read_rows
 
         columns = read_rows(self._find(file), warn=self.warnings.append)
         return np.column_stack(list(columns.values())) / 1e9
 
+    @_remembered
     def samples(self, file: Text, options: Mapping[str, str]) -> tuple[Exact, ...]:
         from spn.traces import read
         from spn.traces.fitting import durations

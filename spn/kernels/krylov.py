@@ -178,7 +178,7 @@ class Preconditioned:
         interval: Index = 3 * (1 + CHECK_INTERVAL // (3 * (n + len(self.jumps))))
         with nogil:
             while True:
-                if products % interval == 0:
+                if products and products % interval == 0:
                     with gil:
                         check()
                 # Minimal residual step of the previous cycle.

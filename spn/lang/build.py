@@ -49,12 +49,12 @@ from spn.core.net.model import (
     Transfer,
     Transition,
 )
-from spn.core.resources import is_bundled
-from spn.core.source import Span
+from spn.core.source import Source, Span
 from spn.lang.check import display_unit
 from spn.lang.distributions import Distributions, Resolver
 from spn.lang.evaluate import Frame, ModelTooLargeError
 from spn.lang.expand import Element, ExpandedArc, Expander, Wiring
+from spn.lang.include import Reader
 from spn.lang.lower import Lowering
 from spn.lang.overrides import Setting, convert_values, names
 from spn.lang.replicas import NotSymmetricError, Partition
@@ -62,7 +62,8 @@ from spn.lang.scope import EvaluationError, Kind, Report
 from spn.lang.studies import SweepEvaluator, check_query
 from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import TRANSFER_ONLY, quoted
-from spn.lang.template import Template
+from spn.lang.syntax.parse import parse
+from spn.lang.template import check_file
 from spn.lang.unused import warn_isolated
 from spn.structural.lint import SourceHints, check_dead_nodes, lint_net
 
@@ -72,12 +73,22 @@ MAX_DEPTH = 150
 
 
 class Instantiation:
-    """A checked file with the values of its constants, from which nets can be built."""
+    """A checked file with the values of its constants, from which nets can be built.
+
+    `given` holds the overrides, `resolver` loads data files, and `reader` loads imports. A pickle
+    contains only these and the text of the file, so it is small for any number of replicas.
+    """
 
     def __init__(
-        self, template: Template, name: str, given: Mapping[str, Setting], resolver: Resolver
+        self,
+        file: ast.File,
+        name: str,
+        given: Mapping[str, Setting],
+        resolver: Resolver,
+        reader: Reader | None,
     ) -> None:
-        self.template = template
+        self._arguments = file.source, name, given, resolver, reader
+        self.template = template = check_file(file, given, reader)
         self.name = name
         self.given = convert_values(template.file, given)
         self.resolver = resolver
@@ -91,6 +102,13 @@ class Instantiation:
             raise ModelError(*report.errors) from None
         self.homes[id(template.home)] = self.frame
         self.errors = report.errors
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return _instantiate_text, self._arguments
+
+
+def _instantiate_text(source: Source, *arguments: Any) -> Instantiation:
+    return Instantiation(parse(source), *arguments)
 
 
 class Builder:
@@ -512,8 +530,9 @@ class Builder:
             transitions = tuple(map_expressions(t, assume_equal_markings) for t in net.transitions)
             net = replace(net, transitions=transitions)
             varying = varying | {p.name for p in net.places if p.initial}
-        # The tests examine the bundled models. Only a deadlock can result from their parameters.
-        lint = check_dead_nodes if net.folding and is_bundled(self.file.source) else lint_net
+        # The tests examine the bundled nets. Only a deadlock can result from their parameters.
+        is_examined = net.folding and self.source.template.has_bundled_net
+        lint = check_dead_nodes if is_examined else lint_net
         hints = SourceHints(servers=self.explicit_servers, varying=varying)
         found = (
             *warn_isolated(self.file, net),

@@ -7,7 +7,7 @@ because the cause has already been reported.
 from __future__ import annotations
 
 import gc
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import cached_property, partial
@@ -15,44 +15,18 @@ from typing import Any
 
 from spn.core.errors import ModelError, make_error
 from spn.core.model import Model
-from spn.core.net.model import count_nodes
-from spn.core.resources import is_bundled
+from spn.core.net.model import Net, count_nodes
 from spn.lang.build import Builder, Instantiation
-from spn.lang.distributions import Resolver
 from spn.lang.evaluate import MAX_STATEMENTS, Evaluator, ModelTooLargeError
-from spn.lang.include import Reader
-from spn.lang.overrides import Setting
 from spn.lang.replicas import MAX_REPLICAS, NotSymmetricError, Partition
 from spn.lang.scope import EvaluationError, Report
-from spn.lang.syntax import ast
-from spn.lang.template import check_file
 
 SMALL_NET = 2000  # nodes; a user's net up to this size is written out to check all its replicas
 MAX_CANDIDATES = 2  # ranges that are tried for folding
 
 
-def elaborate(
-    file: ast.File,
-    *,
-    name: str,
-    given: Mapping[str, Setting],
-    resolver: Resolver,
-    reader: Reader | None = None,
-) -> Model:
+def elaborate(source: Instantiation) -> Model:
     """Build the model that a file defines.
-
-    Parameters
-    ----------
-    file : ast.File
-        The parsed file.
-    name : str
-        Name of the model.
-    given : mapping
-        Overrides for parameters and distributions. Numbers are in base units.
-    resolver : Resolver
-        Loads the data files that distributions refer to.
-    reader : Reader, optional
-        Loads imported files.
 
     Returns
     -------
@@ -64,7 +38,6 @@ def elaborate(
     ModelError
         With one diagnostic for each problem.
     """
-    source = Instantiation(check_file(file, given, reader), name, given, resolver)
     unfolding = _Unfolding(source)
     with _pause_collection():
         folded = _fold(source)
@@ -74,7 +47,7 @@ def elaborate(
         builder, model = folded
         unfolding.nodes = sum(count_nodes(model.net))
         examined = model
-        if unfolding.nodes <= SMALL_NET and not is_bundled(file.source):
+        if unfolding.nodes <= SMALL_NET and not source.template.has_bundled_net:
             builder, examined = unfolding.built
         return replace(unfolding.defer(model), warnings=builder.warnings(examined.net))
 
@@ -118,9 +91,12 @@ def _fold_range(source: Instantiation, partition: Partition) -> tuple[Builder, M
 class _Unfolding:
     """Builds the model with all its replicas, once and on demand."""
 
-    def __init__(self, source: Instantiation) -> None:
+    def __init__(self, source: Instantiation, nodes: int = 0) -> None:
         self.source = source
-        self.nodes = 0
+        self.nodes = nodes
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return _Unfolding, (self.source, self.nodes)
 
     @cached_property
     def built(self) -> tuple[Builder, Model]:
@@ -139,7 +115,7 @@ class _Unfolding:
         return replace(
             folded,
             net=folded.net.defer_unfolding(
-                lambda: self.built[1].net, "places", "links", "transitions", "replicas", "instances"
+                self._unfold_net, "places", "links", "transitions", "replicas", "instances"
             ),
             measures=self._defer_each(folded, "measures", "body"),
             properties=self._defer_each(folded, "properties", "conditions"),
@@ -147,8 +123,13 @@ class _Unfolding:
         )
 
     def _defer_each(self, folded: Model, kind: str, *fields: str) -> tuple[Any, ...]:
-        def unfold(k: int) -> Any:
-            return getattr(self.built[1], kind)[k]
-
         parts = enumerate(getattr(folded, kind))
-        return tuple(part.defer_unfolding(partial(unfold, k), *fields) for k, part in parts)
+        return tuple(
+            part.defer_unfolding(partial(self._unfold_part, kind, k), *fields) for k, part in parts
+        )
+
+    def _unfold_net(self) -> Net:
+        return self.built[1].net
+
+    def _unfold_part(self, kind: str, k: int) -> Any:
+        return getattr(self.built[1], kind)[k]

@@ -165,6 +165,7 @@ def _is_unitless(file: ast.File) -> bool:
 def _inherit(own: ast.Statement, included: ast.Statement) -> ast.Statement:
     """Keep the documentation and range of a redeclared parameter, unless it has its own."""
     if isinstance(own, ast.Param) and isinstance(included, ast.Param):
+        own = replace(own, replaces=included)
         if ast.choices(included.type):  # the included file relies on their order
             own = replace(own, type=included.type)
         if own.low is None:

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from spn.core.errors import SpnError
+from spn.core.resources import is_bundled
 from spn.core.source import Source
 from spn.lang.compose import Composition, sort_components
 from spn.lang.constants import Constants
@@ -36,6 +37,8 @@ class Template:
         The type of each parameter and measure.
     errors, warnings : list of Diagnostic
         What the checks found.
+    has_bundled_net : bool
+        Whether the model differs from a bundled one at most in its parameters.
     """
 
     def __init__(self, written: ast.File, texts: Mapping[str, str], reader: Reader | None) -> None:
@@ -52,6 +55,8 @@ class Template:
         self.constants = [Constants(module) for module in (*self.libraries, self.home)]
         self.errors = report.errors
         self.warnings = [] if self.errors else list(warn_unused(self.file, self.home.scope))
+        structure = (s for s in self.file.statements if not isinstance(s, ast.Param))
+        self.has_bundled_net = all(is_bundled(s.span.source) for s in structure)
         self.candidates = list_candidates(self.home.valid)
 
     def is_current(self, reader: Reader | None) -> bool:

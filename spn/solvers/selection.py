@@ -60,6 +60,9 @@ AUTO_SCHEDULE_WORK = 1_000_000  # timed states times (places + transitions)
 AUTO_SCHEDULE_CLOCKS = 100  # of one transition; the work grows with their square
 MANY_STATES = 50_000  # above this, methods without a state space come first
 MANY_TRANSITIONS = 5_000
+# Of a time limit, converted to counted work. A machine of half the speed still has time to simulate.
+EXACT_SHARE = 0.3
+MIN_EXACT_SECONDS = 0.2  # A simulation would not be faster.
 MEASURES_SHARE = 0.8  # of a time limit, if there are properties to check afterwards
 
 
@@ -104,7 +107,8 @@ def solve(
         first exact method that applies and is fast. It simulates the remaining measures.
     max_seconds : float, optional
         Time limit for the whole call. Under "auto"
-        exact methods get half of it. Properties are checked last and are undecided if time runs
+        exact methods get a counted amount of work in proportion to it, so the method does not
+        depend on the load of the machine. Properties are checked last and are undecided if time runs
         out. By default exact methods have no limit, simulation has 60 s and properties have 30 s.
     **options
         Fields of the solver class, which override those of an instance. "auto" accepts the options
@@ -244,7 +248,7 @@ def _simulate_remaining(model: Model, options: Mapping[str, Any], reason: str) -
     sampling = _select_options(options, SIMULATION_OPTIONS)
     names = [m.name for m in model.measures]
     exact = None
-    with suppress(budget.TimeLimitError), budget.share(0.25):
+    with suppress(budget.WorkLimitError), budget.allow(find_exact_allowance() / 4):
         for result in _solve_each_kind(model, options):
             if exact is None:
                 exact = result
@@ -318,19 +322,20 @@ def solve_exactly(
     Raises AnalysisError if simulation is no alternative either.
     """
     model = counters.drop_unmeasured(expand_mean_delays(without_replicas(model)))
-    can_simulate = math.isfinite(budget.remaining()) and not Simulation().check(model)
+    allowance = find_exact_allowance()
+    if math.isinf(allowance) or Simulation().check(model):
+        return _first_exact(model, options)
     try:
-        with budget.share(0.5 if can_simulate else 1):
+        with budget.allow(allowance):
             return _first_exact(model, options)
-    except budget.TimeLimitError as error:
-        if not can_simulate:
-            raise
-        return [
-            replace(
-                error.diagnostics[0],
-                message="no exact method finished within its share of the time limit",
-            )
-        ]
+    except budget.WorkLimitError as error:
+        message = "the exact methods need too much work for the time limit"
+        return [replace(error.diagnostics[0], message=message)]
+
+
+def find_exact_allowance() -> float:
+    """Return the work that exact methods may spend if the simulator can take over."""
+    return max(MIN_EXACT_SECONDS, EXACT_SHARE * budget.granted()) * budget.WORK_PER_SECOND
 
 
 def _first_exact(model: Model, options: Mapping[str, Any] | None) -> Result | Sequence[Diagnostic]:
@@ -429,7 +434,7 @@ def _configure(solver: Solver, model: Model, options: Mapping[str, Any]) -> Solv
     if isinstance(solver, _ComponentStep):
         return _ComponentStep(chain_options=_select_options(options, CHAIN_OPTIONS))
     if isinstance(solver, CTMCSolver):
-        limit = state_limit(model.net, budget.remaining(), _phase_combinations(model.net))
+        limit = state_limit(model.net, budget.granted() / 2, _phase_combinations(model.net))
         solver = replace(solver, max_states=limit)
     return replace(solver, **_select_options(options, solver.option_names()))
 

@@ -21,6 +21,7 @@ from spn.solvers.methods import METHODS
 from spn.solvers.mrp import solver as mrp
 from spn.solvers.selection import (
     exact_candidates,
+    find_exact_allowance,
     partial_candidates,
     run_requested,
     without_replicas,
@@ -251,7 +252,7 @@ def verify(
         if related is not None and _shares_code(name, result):
             continue
         try:
-            with budget.share(1 if name == simulation.NAME else 0.5):
+            with budget.allow(math.inf if name == simulation.NAME else find_exact_allowance()):
                 second = _solve_without_counters(solver, model)
         except AnalysisError as error:
             reason = error.diagnostics[0].message

@@ -43,7 +43,7 @@ MAX_LIMIT = 20_000
 MAX_STATES = {CTMCSolver.name: 400_000, MRPSolver.name: 10_000}  # a few seconds each
 CHEAP_SHARE = 0.125  # of MAX_STATES; larger chains must be both needed and promising
 SMALL_NET = 2_000  # states that are explored before a net is treated as open
-MAX_SECONDS = 20.0  # for stiff nets, whose cost the number of states does not show
+MAX_WORK = 2e7  # for stiff nets, whose cost the number of states does not show
 MAX_RATIO = 0.9  # of successive changes; it tends to 1 if a mean diverges logarithmically
 LONG_QUEUE = 1_000  # limit from which a net that stays half full is called unstable
 HALF_FULL = 0.45  # At a load of 1, the mean population tends to half of the limit.
@@ -209,10 +209,7 @@ def _raise_limit(solver: ChainSolver, model: Model, accuracy: float) -> Result |
     history: list[Result] = []
     accepted = None
     failure = UNSETTLED
-    with (
-        suppress(NotApplicableError, LimitExceededError, budget.TimeLimitError),
-        budget.limit(MAX_SECONDS),
-    ):
+    with suppress(NotApplicableError, LimitExceededError), budget.allow(MAX_WORK):
         while limit <= MAX_LIMIT:
             result = solver.solve(_truncate(model, limit))
             if not result.converged:

@@ -17,6 +17,7 @@ from spn.core.model import Model
 from spn.core.net.model import Timed
 from spn.core.source import Source
 from spn.io.loading import load, parse
+from spn.lang.build import Instantiation
 from spn.lang.distributions import Fitted
 from spn.lang.elaborate import elaborate
 from spn.lang.syntax.ast import Text
@@ -233,7 +234,7 @@ class FakeFiles:
 
 
 def _elaborate_text(text: str, files: FakeFiles) -> Model:
-    return elaborate(parse_tree(Source("m.spn", text)), name="m", given={}, resolver=files)
+    return elaborate(Instantiation(parse_tree(Source("m.spn", text)), "m", {}, files, None))
 
 
 def test_fits_and_samples_use_the_resolver() -> None:

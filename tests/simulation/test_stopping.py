@@ -15,6 +15,7 @@ from spn.core.measure import Average, Sojourn, Throughput, Utilisation
 from spn.experiments.expectations import Outcome, check_expectations
 from spn.simulation import simulate
 from spn.simulation.estimators.absorption import absorption_probabilities
+from spn.simulation.estimators.batch_means import GROUPS
 from spn.simulation.estimators.intervals import (
     NEARBY,
     VarianceComponent,
@@ -141,7 +142,9 @@ def test_unobserved_event_is_not_reported_impossible() -> None:
     never, share, twice = (result.measures[n] for n in ("never", "share", "twice"))
     assert result.converged and result.details["firings"] >= MIN_EFFORT
     assert never.value == 0.0 and never.note
-    exposure = result.details["firings"] / 2 * 2  # a cycle of two firings takes 2 s
+    batches = result.details["batches"]
+    grouped = batches - batches % GROUPS
+    exposure = result.details["simulated_time"] * grouped / batches
     # at 95 % the four streams weigh more than the rule of three
     assert never.half_width == pytest.approx(4 / exposure, rel=0.1)
     assert share.value == pytest.approx(1.0) and share.half_width == 0.0  # no marking has more

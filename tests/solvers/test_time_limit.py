@@ -51,13 +51,19 @@ def path(tmp_path: Path) -> Path:
     return tmp_path / "m.spn"
 
 
-def test_auto_simulates_when_exact_methods_run_out_of_time(
-    stall: Stall, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize("elapsed", [0, 0.49])
+@pytest.mark.parametrize(("hours", "method"), [(1, "ctmc"), (10_000, "simulate")])
+def test_work_and_not_the_clock_decides_the_method(
+    stall: Stall, elapsed: float, hours: int, method: str
 ) -> None:
-    monkeypatch.setattr(CTMCSolver, "_compute", stall)
-    result = solve(parse(MODEL), max_seconds=1000, seed=1, precision=0.2)
-    assert (result.method, stall.granted, result.properties["p"].holds) == ("simulate", [400], True)
-    assert budget.remaining() == math.inf
+    model = parse(f"""place a = 5000, b
+        timed t : a -> b ~ exp(mean = 1000 h) servers 1
+        timed u : 4000*b -> 4000*a ~ exp(mean = 10 s) servers 1
+        measure moved = E(#b) at {hours} h""")
+    with budget.limit(0.5):
+        stall.granted.append(elapsed)
+        outcome = selection.solve_exactly(model)
+    assert getattr(outcome, "method", "simulate") == method
 
 
 def test_properties_have_a_default_limit(stall: Stall, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -83,7 +83,7 @@ def assume_equal_markings(node: Node) -> Node:
 class Unfoldable:
     """Base of dataclasses with fields that are written out for all replicas only on first use."""
 
-    __slots__ = ("_folded", "_unfold")
+    __slots__ = ("_deferred", "_folded", "_unfold")
 
     @property
     def folded(self) -> Self | None:
@@ -97,7 +97,12 @@ class Unfoldable:
         known = {f.name: getattr(self, f.name) for f in fields(record) if f.name not in names}
         if "folding" in known:
             known["folding"] = None
-        for name, value in {**known, "_folded": self, "_unfold": unfold}.items():
+        for name, value in {
+            **known,
+            "_folded": self,
+            "_unfold": unfold,
+            "_deferred": names,
+        }.items():
             object.__setattr__(copy, name, value)
         return copy
 
@@ -106,6 +111,8 @@ class Unfoldable:
         if self.folded is None:
             return super().__reduce_ex__(protocol)
         record: Any = self
+        if hasattr(self, "_unfold"):
+            return self.folded.defer_unfolding, (record._unfold, *record._deferred)
         return attach_folded, (replace(record), self.folded)
 
     if not TYPE_CHECKING:  # The type checker would accept any attribute.

@@ -32,7 +32,6 @@ from spn.lang.source.format import format_source
 from spn.lang.source.write import decimal, write
 from spn.lang.syntax import ast
 from spn.lang.syntax.units import UNITS
-from spn.lang.template import check_file
 
 _ARITHMETIC = frozenset(
     {
@@ -56,7 +55,7 @@ def unroll_file(
     reader: Reader | None = None,
 ) -> str:
     """Return the formatted text of the expanded model, or raise ModelError."""
-    builder = Builder(Instantiation(check_file(file, given, reader), name, given, resolver)).run()
+    builder = Builder(Instantiation(file, name, given, resolver, reader)).run()
     model = builder.model()
     writer = _Writer(builder)
     retained: list[ast.Statement] = []

@@ -259,7 +259,7 @@ class UnitsNone(Statement):
 class Param(Statement):
     """A ``param``, or a ``let`` if ``derived``, which the caller cannot override.
 
-    A ``let`` with ``formals`` is a function.
+    A ``let`` with ``formals`` is a function. A redeclaration ``replaces`` an imported one.
     """
 
     name: Name
@@ -270,6 +270,7 @@ class Param(Statement):
     default: Expr | None = None
     low: Expr | None = None
     high: Expr | None = None
+    replaces: Param | None = field(default=None, compare=False, repr=False)
 
 
 @_node(kw_only=True)

@@ -107,15 +107,11 @@ class Configuration:
         """Return the experiment that computes the throughput."""
         params = self.params
         workers = params.pop("workers")  # The coordinate counts devices instead.
-        source = partial(_load_model, self.file)
-        if is_portable := _needs_no_files(self.file, params):
-            source = partial(_load_bundled, self.file.relative_to(folder("models")))
         return Point(
             {"mechanism": self.mechanism, "workers": self.workers},
-            partial(source, workers=workers),
+            partial(_load_model, self.file, workers=workers),
             params,
             transform=partial(keep_throughput, tensor=self.tensor),
-            is_portable=is_portable,
         )
 
     def export(self, path: str | os.PathLike[str]) -> list[Path]:
@@ -203,10 +199,6 @@ def _needs_no_files(file: Path, params: Mapping[str, Setting]) -> bool:
         and not isinstance(x, FileSetting)
         for x in params.values()
     )
-
-
-def _load_bundled(name: Path, /, **params: Setting) -> Model:
-    return _load_cached(folder("models") / name, **params)
 
 
 def _load_model(file: Path, /, **params: Setting) -> Model:

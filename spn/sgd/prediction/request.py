@@ -16,11 +16,11 @@ from spn.core.formatting import join_names
 from spn.core.model import (
     UNKNOWN_PASSES,
     FileSetting,
-    Model,
     Override,
     describe_overrides,
     override_warnings,
 )
+from spn.core.provenance import canonical
 from spn.io.loading import Setting
 from spn.sgd.caveat import Caveat
 from spn.sgd.job.profile import Profile
@@ -29,7 +29,6 @@ from spn.sgd.model.configuration import (
     configure,
     find_unequal_inputs,
     is_traced_bucket,
-    keep_throughput,
 )
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.mechanism import Trait, canonical_name, find_mechanism, list_mechanisms
@@ -234,9 +233,21 @@ def _warn_unused(
         # Bundled mechanisms share their parameters, but a user's file may override one.
         return mechanism if mechanism.endswith(".spn") else "the bundled mechanisms"
 
-    def build(mechanism: str, workers: int, params: Mapping[str, Setting]) -> Model:
-        changed = replace(inputs, params=params)
-        return keep_throughput(configure(changed, mechanism, workers).load())
+    def find_override(
+        name: str, mechanism: str, workers: int, params: Mapping[str, Setting]
+    ) -> Iterator[Override]:
+        configuration = configure(replace(inputs, params=params), mechanism, workers)
+        for override in configuration.load().overrides:
+            if override.name != name:
+                continue
+            if override.has_effect is False:  # Other values may have been computed from it.
+                others = {n: value for n, value in params.items() if n != name}
+                without = configure(replace(inputs, params=others), mechanism, workers)
+                if canonical({**without.params, name: 0}) != canonical(
+                    {**configuration.params, name: 0}
+                ):
+                    continue
+            yield override
 
     def overrides(group: str, name: str) -> Iterator[Override]:
         for m, n, params in (case for case in cases if family(case[0]) == group):
@@ -248,7 +259,7 @@ def _warn_unused(
                     and name in find_mechanism(m).parameters
                     and not (job and name == "size")
                 ):
-                    yield Override(name, params, partial(build, m, n), build(m, n, params))
+                    yield from find_override(name, m, n, params)
 
     families = dict.fromkeys(family(m) for m, *_ in cases)
     yield from describe_overrides({m: map(partial(overrides, m), names) for m in families})

@@ -93,7 +93,7 @@ def maximum_cycle_ratio(n: int, edges: Sequence[Edge]) -> Cycle:
     order = _search_tokenless(n, edges)[0]
     best: list[int] = []
     while True:
-        budget.check()
+        budget.spend(len(edges))
         cycle, ratio = _best_cycle(edges, weight, policy)
         if best and ratio == _ratio(edges, weight, best):
             cycle = best  # the same cycle as before: potentials go on growing

@@ -94,7 +94,7 @@ class _Search:
     def expand(self, max_states: int) -> bool:
         """Continue the search up to a state limit. Return whether it is complete."""
         while len(self.after) < len(self.states):
-            budget.check()
+            budget.spend(50)
             if max(len(self.states), self.branches // BRANCHES_PER_STATE) > max_states:
                 return False
             at = len(self.after)
@@ -252,7 +252,7 @@ def _rational_gth(rows: Sequence[Mapping[int, Fraction]]) -> list[Fraction] | No
             before[j].add(i)
     work = 0
     for k in range(len(p) - 1, 0, -1):
-        budget.check()
+        budget.spend(5 * len(p[k]) * len(before[k]))
         on = {j: x for j, x in p[k].items() if j < k}
         out = sum(on.values(), ZERO)
         for i in [i for i in before[k] if i < k]:

@@ -266,7 +266,7 @@ class Steps:
         """Stop surplus clocks and start missing ones in a tangible marking."""
         combinations: list[tuple[Fraction, tuple[Clocks, ...]]] = [(ONE, ())]
         for t, own, n in zip(self.timed, s.clocks, self.needed(s.marking), strict=True):
-            budget.check()
+            budget.spend(10)
             outcomes = self._adjust(t, Clocks() if t in s.resets else own, n, s)
             self._check_size(len(combinations) * len(outcomes), s)
             combinations = [
@@ -292,7 +292,7 @@ class Steps:
         """Apply a random step to a distribution, merging equal outcomes."""
         after: dict[Clocks, Fraction] = {}
         for c, p in outcomes.items():
-            budget.check()
+            budget.spend(20)
             for q, d in step(c):
                 after[d] = after.get(d, ZERO) + p * q
             self._check_size(len(after), s)

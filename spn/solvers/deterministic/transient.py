@@ -35,7 +35,7 @@ def visits(g: Graph, follow: Callable[[int], bool] = lambda i: True) -> Iterator
     queue: list[tuple[Fraction, int]] = [(ZERO, 0)]
     done = 0
     while queue:
-        budget.check()
+        budget.spend(30)
         time, i = heapq.heappop(queue)
         p = pending.pop((time, i))
         yield Visit(time, i, p)
@@ -146,7 +146,7 @@ def mean_passage(g: Graph, holds: Sequence[bool]) -> Weight:
     index = {0: 0}
     rows: list[dict[int, Fraction]] = []
     for i in states:
-        budget.check()
+        budget.spend(10)
         if not can_reach[i]:
             return math.inf
         row = {0: ONE} if holds[i] else {}

@@ -212,7 +212,6 @@ class _Lattice:
         return self._of(time)[0]
 
     def _of(self, time: Time) -> tuple[Floats, float]:
-        budget.check()
         if time not in self._cache:
             if isinstance(time, Sum):
                 self._cache[time] = self._sum(time)
@@ -220,6 +219,7 @@ class _Lattice:
                 self._cache[time] = self._largest(time)
             else:
                 self._cache[time] = self._distribution(time)
+            budget.spend_arithmetic(100 * len(self._cache[time][0]))
         return self._cache[time]
 
     def _distribution(self, distribution: Distribution) -> tuple[Floats, float]:

@@ -46,7 +46,7 @@ class Arrivals:
         order = np.argsort(times, kind="stable")
         probabilities = np.zeros(len(times))
         for first in range(0, len(times), BATCH_SIZE):
-            budget.check()
+            budget.spend(100 * len(self.needs))
             batch = order[first : first + BATCH_SIZE]  # Nearby times have similar arrival counts.
             probabilities[batch] = self._through(times[batch])
         return probabilities

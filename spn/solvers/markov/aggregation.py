@@ -46,7 +46,7 @@ def solve_aggregation(
     error = math.inf
     rounds = 0
     while rounds < MAX_ROUNDS:
-        budget.check()
+        budget.spend_arithmetic(100 * len(rates.values))
         rounds += 1
         updated = members.solve(regroup(rates, pi, label, solve))
         change = float(np.abs(updated - pi).sum())

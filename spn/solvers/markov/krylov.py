@@ -133,7 +133,7 @@ def refine(
     error = math.inf
     products = 0
     for _ in range(STAGES):
-        budget.check()
+        budget.spend_arithmetic(20 * len(x))
         y[:] = 0.0
         products += operator.solve(
             r,
@@ -142,7 +142,7 @@ def refine(
             np.zeros((6, len(x))),
             _target_reduction(before, amplification, tolerance) * math.sqrt(r @ r),
             MAX_PRODUCTS,
-            budget.check,
+            budget.spend_kernel_interval,
         )
         operator.upper_solve(y)
         updated = x + y

@@ -107,7 +107,7 @@ class _Resolvent:
             self.lower,
             self.upper,
             np.empty(n + 1),
-            budget.check,
+            budget.spend_kernel_interval,
         )
         self.exits = np.add.reduceat(self.upper, self.start[:n])
 
@@ -151,6 +151,7 @@ def _step(
     hessenberg = np.zeros((MAX_DIMENSION + 1, MAX_DIMENSION))
     last: tuple[Floats, Floats] | None = None
     for k in range(MAX_DIMENSION):
+        budget.spend_arithmetic(4 * len(resolvent.lower) + (20 + 2 * k) * len(p))
         w = resolvent(basis[k])
         for _ in range(2):  # twice, so that the vectors stay orthogonal
             along = np.einsum("ij,j->i", basis[: k + 1], w)
@@ -180,6 +181,7 @@ def _projected_exponential(hessenberg: Floats, h: float, pole: float) -> tuple[F
     The input is (I - g B)^-1 with g = `pole` h. B is never formed, because its fast rates would
     swamp the slow ones.
     """
+    budget.spend_arithmetic(10 * len(hessenberg) ** 3)
     values, vectors = np.linalg.eig(hessenberg)
     along = np.linalg.solve(vectors, np.eye(len(hessenberg))[0])
     with np.errstate(all="ignore"):

@@ -47,7 +47,16 @@ def solve_sparse_gth(rates: Rates, max_work: float) -> Floats:
     upper = np.empty(fill)
     reduced = np.zeros(rates.n)
     if not kernels.reduce_states(
-        p.indptr, p.columns, p.values, p.parent, p.start, later, lower, upper, reduced, budget.check
+        p.indptr,
+        p.columns,
+        p.values,
+        p.parent,
+        p.start,
+        later,
+        lower,
+        upper,
+        reduced,
+        budget.spend_kernel_interval,
     ):
         raise ZeroDivisionError("a rate of the reduced chain underflows")
     pi = np.empty(rates.n)

@@ -103,7 +103,7 @@ class _Relaxation:
     def run_sweeps(self, x: Floats, factor: float, backward: bool) -> tuple[float, Floats]:
         y = x.copy()
         for _ in range(BLOCK):
-            budget.check()
+            budget.spend_arithmetic(2 * len(self.jumps.rows[1]))
             kernels.sweep(*self.jumps.rows, y, factor, backward)
         self.count += BLOCK
         total = y.sum()
@@ -182,7 +182,7 @@ def solve_power(
     while done < limit and estimator.error > GOAL * tolerance:
         previous = x.copy()
         for _ in range(BLOCK):
-            budget.check()
+            budget.spend_arithmetic(2 * len(columns))
             after = kernels.power_step(rates.starts, columns, rates.values, stay, fastest, x, y)
             x, y = y, x
         done += BLOCK

@@ -179,7 +179,7 @@ class Propagator:
         after = np.zeros_like(p)
         spent = np.zeros_like(p)
         stay = 1.0 - self.rates.exits() / self.q
-        kernels.uniformise(
+        products = kernels.uniformise(
             *self._transposed(),
             stay,
             p.astype(np.float64),
@@ -189,8 +189,9 @@ class Propagator:
             STEADY_TOLERANCE,
             after,
             spent,
-            budget.check,
+            budget.spend_kernel_interval,
         )
+        budget.spend_kernel_remainder(products * (len(p) + len(self.rates.values)))
         return after, spent / self.q
 
     def _transposed(self) -> tuple[Ints, Int32s, Floats]:
@@ -250,7 +251,7 @@ class Propagator:
                 series = identity + step @ series / term
             self._powers.append(series / series.sum(axis=1, keepdims=True))
         while len(self._powers) <= k and not self._converged:
-            budget.check()
+            budget.spend_arithmetic(len(self._powers[-1]) ** 3 / 20)
             last = self._powers[-1]
             scaled = np.where(last > UNDERFLOW, last, 0.0) * RESCALE
             square = scaled @ scaled

@@ -195,7 +195,7 @@ class _System:
         h = np.zeros((MAX_VECTORS + 1, MAX_VECTORS))
         null = np.eye(1, MAX_VECTORS + 1)[0]
         for k in range(MAX_VECTORS):
-            budget.check()
+            budget.spend_arithmetic((100 + 4 * k) * len(residual))
             d = self.precondition(basis[k])
             corrections.append(d)
             w = self._homogeneous(d)

@@ -193,7 +193,7 @@ def _poisson_sums(points: Floats, weights: Floats) -> Floats:
     total = np.zeros((len(weights), int(top + 22 * math.sqrt(top) + 80)))
     at = 0
     while at < len(points):
-        budget.check()
+        budget.spend(200)
         y = float(points[at])
         end = max(at + 1, int(np.searchsorted(points, y + 0.25 * math.sqrt(y) + 0.25)))
         last = float(points[end - 1])

@@ -121,7 +121,7 @@ def _by_density(
     step = middle / 2
     top = -math.inf
     while len(edges) < MAX_PANELS:
-        budget.check()
+        budget.spend(30)
         edges.append(edges[-1] + step)
         here = float(log_density(distribution, np.array([edges[-1]]))[0]) + growth * edges[-1]
         top = max(top, here)

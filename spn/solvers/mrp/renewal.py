@@ -290,7 +290,7 @@ class _Subordinated:
         size = float(np.abs(x).sum(axis=1).max(initial=0.0))
         last = len(exactly) - 1
         for k in range(last + 1):
-            budget.check()
+            budget.spend_arithmetic(x.size * x.shape[1] / 4)
             ends += exactly[k] * x
             work += beyond[k] * x
             y = x @ self._matrix
@@ -340,8 +340,9 @@ class _Subordinated:
                 STEADY_TOLERANCE * size,
                 ends,
                 work,
-                budget.check,
+                budget.spend_kernel_interval,
             )
+            budget.spend_kernel_remainder(done * (len(x) + len(self._transposed[1])))
             if done >= len(exactly) - 1:
                 self._cut_off()
 

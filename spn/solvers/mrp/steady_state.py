@@ -152,7 +152,7 @@ def _rows(
     order = np.argsort(label[starts], kind="stable")
     rank = np.arange(len(starts)) - np.searchsorted(label[starts][order], label[starts][order])
     for k in range(rows):
-        budget.check()
+        budget.spend_arithmetic(100 * r.n)
         chosen = starts[order[rank == k]]
         start_of = np.full(int(label.max()) + 1, -1, dtype=np.int64)
         start_of[label[chosen]] = chosen

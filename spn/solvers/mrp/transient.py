@@ -288,7 +288,7 @@ class _Integrator:
         for k, (t, h) in enumerate(
             zip(self.grid[:-1].tolist(), np.diff(self.grid).tolist(), strict=True)
         ):
-            budget.check()
+            budget.spend(500 + now.y.size)
             jump = self._jump(now, k)
             _, outside, over = self._moves(h)
             slope, expiries, starts, at = self._panel(now, past, begins, t, h)

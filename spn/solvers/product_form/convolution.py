@@ -143,7 +143,7 @@ class Convolution:
         else:
             product = np.zeros(self.shape)
             for at in zip(*np.nonzero(a), strict=True):
-                budget.check()
+                budget.spend_arithmetic(b.size)
                 left = tuple(slice(None, n - int(k)) for n, k in zip(self.shape, at, strict=True))
                 product[tuple(slice(int(k), None) for k in at)] += a[at] * b[left]
         return _normalise(product, product.max())
@@ -169,7 +169,7 @@ def _convolve_vectors(a: Floats, b: Floats) -> Floats:
     first = int(nonzero[0])
     end = int(nonzero[-1]) + 1
     for start in range(0, len(a) - first, BLOCK):
-        budget.check()
+        budget.spend_arithmetic(min(BLOCK, len(a)) * (end - first) / 4)
         if (block := a[start : start + BLOCK]).any():
             rest = product[start + first :]
             part = np.convolve(block, b[first : min(end, len(a) - start)])[: len(rest)]

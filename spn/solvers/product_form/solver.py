@@ -501,7 +501,7 @@ class _Solution:
             reward_value(part, {**rest, place: len(probabilities) - 1})
         for n, p in enumerate(probabilities):
             if p > 0:
-                budget.check()
+                budget.spend(20)
                 yield p * reward_value(part, {**rest, place: n + more})
 
 
@@ -513,7 +513,7 @@ def _thin(held: Floats, kept: float, dropped: float) -> Floats:
     thinned = np.zeros(len(held))
     row = np.array([1.0])  # of a binomial distribution
     for n, p in enumerate(held.tolist()):
-        budget.check()
+        budget.spend_arithmetic(3 * n)
         thinned[: n + 1] += p * row
         row = np.convolve(row, step)
     return thinned

@@ -204,7 +204,7 @@ class _ClassBuilder:
                 c, _ = self._class(after, i, [])
                 initial.append((c, self._local_index(c, i), probability * float(start[i])))
         while self.queue:
-            budget.check()
+            budget.spend(50)
             self._expand(*self.queue.pop(), passing)
         others = [p for p in requested if not isinstance(p, FiringRate)]
         dead, stuck = absorbing(

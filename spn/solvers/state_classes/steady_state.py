@@ -112,7 +112,7 @@ def check_ties(a: AgeClasses, firing_times: Sequence[FiringTime | None]) -> None
                 if (at, after) == (cause, becomes) and a.classes[target].aged
             ]
     while queue:
-        budget.check()
+        budget.spend(20)
         c, age = queue.pop()
         if (c, round(age, 10)) in seen:
             continue
@@ -370,7 +370,7 @@ class _Chain:
         self.expiries = np.zeros((self.n, len(a.general), len(a.markings)))
         for c, own in enumerate(a.classes):
             for k, age in enumerate(self._ages(c).tolist()):
-                budget.check()
+                budget.spend(1000)
                 rows = self.first[c] + np.arange(len(own.markings)) * self.points[c] + k
                 (self._add_race if own.moving() else self._add_jumps)(c, age, rows)
 
@@ -540,7 +540,7 @@ class _Chain:
             stay[i, j] += rate / q
         powers = [np.eye(n)]
         for _ in range(TERMS):
-            budget.check()
+            budget.spend_arithmetic(n**2)
             powers.append(powers[-1] @ stay)
         flat = x.ravel()
         squarings = np.maximum(0, np.ceil(np.log2(np.maximum(q * flat, 1e-300)))).astype(np.int64)
@@ -555,7 +555,7 @@ class _Chain:
         matrices = np.empty((len(flat), n, n))
         size = 1 + BLOCK // n**2
         for part in (slice(start, start + size) for start in range(0, len(flat), size)):
-            budget.check()
+            budget.spend_arithmetic(TERMS * matrices[part].size)
             block = np.tensordot(weights[part], series, axes=1)
             for k in range(int(squarings[part].max())):
                 more = squarings[part] > k
