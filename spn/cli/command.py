@@ -30,23 +30,13 @@ from spn.core import budget
 from spn.core.display import format_json
 from spn.core.errors import DataError, ModelError, make_error, suggest
 from spn.core.files import writable, write
+from spn.solvers.methods import METHODS
 
 if TYPE_CHECKING:
     from spn.core.model import Model
     from spn.core.result import Result
     from spn.core.result_table import ResultTable
     from spn.core.source import Source
-
-# The keys of spn.solvers.methods.METHODS, which is too slow to import for --help.
-METHODS = (
-    "ctmc",
-    "product-form",
-    "fork-join",
-    "deterministic",
-    "mrp",
-    "state-classes",
-    "simulate",
-)
 
 
 def option(help: str, metavar: str | None = None, *names: str, **settings: Any) -> Any:

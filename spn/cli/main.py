@@ -31,6 +31,8 @@ def main(argv: Sequence[str] | None = None) -> int:
     _prepare_streams()
     if argv is None:
         gc.set_threshold(100_000, 50)  # modules and nets are many objects, but hardly any garbage
+        # Idle BLAS threads spin for 2^26 cycles by default, which costs 0.1 s per core at start-up.
+        os.environ.setdefault("OPENBLAS_THREAD_TIMEOUT", "16")
     code = _run(sys.argv[1:] if argv is None else list(argv), owns_process=argv is None)
     if argv is None:
         gc.freeze()  # saves a last collection at exit

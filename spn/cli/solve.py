@@ -94,7 +94,6 @@ class Solve(AnalysisCommand):
 
     def _solve_point(self, model: Model, options: dict[str, Any]) -> int:
         from spn.solvers.selection import add_properties, solve_measures
-        from spn.solvers.survey import verify
 
         self.check_formats(plottable=False)
         if "horizon" in options:
@@ -116,6 +115,8 @@ class Solve(AnalysisCommand):
         blocks = [*result.closing_blocks(self.verbose), *self.describe_inputs(model)]
         if not self.verify:
             return self.present(result, [model], data, blocks)
+        from spn.solvers.survey import verify
+
         with status.stage("verifying"):
             check = verify(model, result, seed=self.seed)
         data["verification"] = check.details

@@ -21,7 +21,7 @@ from spn.core.result_table import ResultTable, Row
 from spn.experiments.paired import linear_combination
 from spn.experiments.runner import Context, ModelSource, Point, describe_unused, run
 from spn.solvers import Solver
-from spn.solvers.methods import AUTO, METHODS
+from spn.solvers.methods import AUTO, METHODS, load_method
 from spn.solvers.selection import without_replicas
 
 # relative to the parameter
@@ -160,7 +160,7 @@ def _rank_factors(
     if exact and method == AUTO and len(methods) == 1 and methods <= METHODS.keys():
         # A fallback to simulation could not resolve such small steps.
         (method,) = methods
-        accepted = context.options.keys() & METHODS[method].option_names()
+        accepted = context.options.keys() & load_method(method).option_names()
         context = replace(context, options={n: context.options[n] for n in accepted})
 
     def differentiate(factors: Sequence[_Factor]) -> list[dict[str, Row]]:

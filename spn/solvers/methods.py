@@ -5,25 +5,21 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from spn.solvers.base import Solver
-from spn.solvers.ctmc.solver import CTMCSolver
-from spn.solvers.deterministic.solver import DeterministicSolver
-from spn.solvers.fork_join.solver import ForkJoinSolver
-from spn.solvers.mrp.solver import MRPSolver
-from spn.solvers.product_form.solver import ProductFormSolver
-from spn.solvers.simulation import Simulation
-from spn.solvers.state_classes.solver import StateClassSolver
+from spn import solvers
 
-_SOLVERS: Final[tuple[type[Solver], ...]] = (
-    CTMCSolver,
-    ProductFormSolver,
-    ForkJoinSolver,
-    DeterministicSolver,
-    MRPSolver,
-    StateClassSolver,
-    Simulation,
-)
-METHODS: Final[Mapping[str, type[Solver]]] = {solver.name: solver for solver in _SOLVERS}
+METHODS: Final[Mapping[str, str]] = {
+    "ctmc": "CTMCSolver",
+    "product-form": "ProductFormSolver",
+    "fork-join": "ForkJoinSolver",
+    "deterministic": "DeterministicSolver",
+    "mrp": "MRPSolver",
+    "state-classes": "StateClassSolver",
+    "simulate": "Simulation",
+}
 AUTO: Final = "auto"
-CHAIN_OPTIONS: Final = CTMCSolver.option_names()
-SIMULATION_OPTIONS: Final = Simulation.option_names()
+
+
+def load_method(name: str) -> type[solvers.Solver]:
+    """Import the solver of a method and return its class."""
+    solver_type: type[solvers.Solver] = getattr(solvers, METHODS[name])
+    return solver_type

@@ -13,8 +13,11 @@ from spn.core.model import Model, shadowing_notes
 from spn.core.result import Result
 from spn.solvers.base import unused_option_note
 from spn.solvers.ctmc.solver import CTMCSolver
-from spn.solvers.methods import CHAIN_OPTIONS, METHODS
+from spn.solvers.methods import METHODS, load_method
+from spn.solvers.simulation import Simulation
 
+CHAIN_OPTIONS = CTMCSolver.option_names()
+SIMULATION_OPTIONS = Simulation.option_names()
 # These prescribe how to compute or report. The others are targets and limits, which any method can meet.
 _PRESCRIPTIVE = (
     "solver",
@@ -72,7 +75,7 @@ def check_targets(options: Mapping[str, Any]) -> None:
 def _used_options(result: Result, model: Model) -> frozenset[str]:
     if result.method not in METHODS:
         return CHAIN_OPTIONS
-    used = METHODS[result.method].option_names()
+    used = load_method(result.method).option_names()
     if result.method != CTMCSolver.name:
         used -= {"lump"}
     # `solver` selects the algorithm for the stationary distribution.

@@ -8,6 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import Any
 
+from spn import solvers
 from spn.core import budget
 from spn.core.errors import (
     MAX_REASONS,
@@ -29,18 +30,18 @@ from spn.solvers import components, counters, joint, simulation, truncation
 from spn.solvers.base import Solver, check_choice
 from spn.solvers.ctmc import solver as ctmc
 from spn.solvers.ctmc.solver import CTMCSolver
-from spn.solvers.deterministic.solver import DeterministicSolver
-from spn.solvers.fork_join import solver as forkjoin
-from spn.solvers.fork_join.solver import ForkJoinSolver
-from spn.solvers.methods import AUTO, CHAIN_OPTIONS, METHODS, SIMULATION_OPTIONS
+from spn.solvers.methods import AUTO, METHODS, load_method
 from spn.solvers.mixed import merge_results, with_exact
-from spn.solvers.mrp.solver import MRPSolver
-from spn.solvers.options import check_precise_for, check_targets, with_notes
-from spn.solvers.product_form import solver as productform
-from spn.solvers.product_form.solver import ProductFormSolver
+from spn.solvers.options import (
+    CHAIN_OPTIONS,
+    SIMULATION_OPTIONS,
+    check_precise_for,
+    check_targets,
+    with_notes,
+)
+from spn.solvers.product_form.stations import count_markings
 from spn.solvers.properties import property_results, solve_properties_only
 from spn.solvers.simulation import Simulation
-from spn.solvers.state_classes.solver import StateClassSolver
 from spn.solvers.state_limit import state_limit
 from spn.statespace.bounded_search import max_concurrent_clocks
 from spn.structural.bounds import bounds
@@ -347,7 +348,7 @@ def _first_exact(model: Model, options: Mapping[str, Any] | None) -> Result | Se
         if isinstance(outcome, Result):
             return outcome
         # This is the last resort, and the earlier failures are more informative.
-        if not isinstance(solver, StateClassSolver):
+        if solver.name != "state-classes":
             reasons = outcome or reasons
     if diagnostics:
         _require_simulation(diagnostics, model)
@@ -376,32 +377,49 @@ def _fastest_first(model: Model, *, chain: bool) -> Iterator[Solver]:
     the measures that they support.
     """
     yield _ComponentStep()
-    howard = DeterministicSolver(algorithm="max-plus")
-    if not chain and len(model.net.transitions) > MANY_TRANSITIONS and not howard.check(model):
+    if chain:
+        yield from _list_chain_solvers(model)
+    else:
+        yield from _list_general_solvers(model)
+
+
+def _list_chain_solvers(model: Model) -> Iterator[Solver]:
+    if count_markings(model.net) > MANY_STATES:
+        yield solvers.ProductFormSolver()
+    markov = CTMCSolver(max_states=AUTO_STATES)
+    if _phase_combinations(model.net) <= MANY_STATES:
+        yield markov
+        yield solvers.ForkJoinSolver()
+    else:
+        yield solvers.ForkJoinSolver()
+        yield markov
+
+
+def _list_general_solvers(model: Model) -> Iterator[Solver]:
+    from spn.solvers.fork_join.solver import has_contention
+
+    howard = solvers.DeterministicSolver(algorithm="max-plus")
+    if len(model.net.transitions) > MANY_TRANSITIONS and not howard.check(model):
         yield howard  # it cannot fail, and is faster than the checks of the other methods
         return
-    if not chain or productform.count_markings(model) > MANY_STATES:
-        yield ProductFormSolver()
-    fork_join = ForkJoinSolver()
-    if chain:
-        markov = CTMCSolver(max_states=AUTO_STATES)
-        is_small = _phase_combinations(model.net) <= MANY_STATES
-        yield from (markov, fork_join) if is_small else (fork_join, markov)
-        return
+    yield solvers.ProductFormSolver()
+    fork_join = solvers.ForkJoinSolver()
     # Where tokens queue, max-plus gives fractions and fork-join needs a quadrature.
-    if not (howard.check(model) or fork_join.check(model)) and forkjoin.has_contention(model.net):
+    if not (howard.check(model) or fork_join.check(model)) and has_contention(model.net):
         yield from (howard, fork_join)
     else:
         yield from (fork_join, howard)
     size = max(1, len(model.net.places) + len(model.net.transitions))
     max_states = max(100, min(AUTO_SCHEDULE, AUTO_SCHEDULE_WORK // size))
     if not _has_many_clocks(model.net):
-        yield DeterministicSolver(algorithm="schedule", max_states=max_states)
+        yield solvers.DeterministicSolver(algorithm="schedule", max_states=max_states)
     if size * len(model.net.transitions) > AUTO_REGENERATIVE_WORK:
         return  # not even one marking per transition is affordable
-    yield MRPSolver(max_states=min(AUTO_REGENERATIVE, AUTO_REGENERATIVE_WORK // size))
-    yield StateClassSolver(algorithm="semi-markov", max_states=AUTO_SEMI_MARKOV)
-    yield StateClassSolver(algorithm="clock-ages", max_states=AUTO_CLASSES, max_points=AUTO_POINTS)
+    yield solvers.MRPSolver(max_states=min(AUTO_REGENERATIVE, AUTO_REGENERATIVE_WORK // size))
+    yield solvers.StateClassSolver(algorithm="semi-markov", max_states=AUTO_SEMI_MARKOV)
+    yield solvers.StateClassSolver(
+        algorithm="clock-ages", max_states=AUTO_CLASSES, max_points=AUTO_POINTS
+    )
 
 
 def _has_many_clocks(net: Net) -> bool:
@@ -480,11 +498,11 @@ def resolve_method(method: str | Solver, options: Mapping[str, Any]) -> type[Sol
         method = method.name
     else:
         check_choice("method", method, [*METHODS, AUTO])
-        solver_type = METHODS.get(method)
+        solver_type = None if method == AUTO else load_method(method)
     allowed = solver_type.option_names() if solver_type else CHAIN_OPTIONS | SIMULATION_OPTIONS
     for name in options:
         if name not in allowed:
-            owners = [m.name for m in METHODS.values() if name in m.option_names()]
+            owners = [m for m in METHODS if name in load_method(m).option_names()]
             if owners:
                 message = (
                     f"{name} is not an option of method {method}, but of {' and '.join(owners)}"

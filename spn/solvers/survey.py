@@ -17,7 +17,7 @@ from spn.solvers import components, simulation, truncation
 from spn.solvers.base import Solver
 from spn.solvers.counters import drop_unmeasured, solve_reduced
 from spn.solvers.ctmc import solver as ctmc
-from spn.solvers.methods import METHODS
+from spn.solvers.methods import METHODS, load_method
 from spn.solvers.mrp import solver as mrp
 from spn.solvers.selection import (
     exact_candidates,
@@ -79,7 +79,7 @@ def methods(model: Model) -> tuple[Applicability, ...]:
         If the model itself is invalid.
     """
     model = drop_unmeasured(without_replicas(validate_model(model)))
-    return tuple(_assess(solver(), model) for solver in METHODS.values())
+    return tuple(_assess(solver(), model) for solver in map(load_method, METHODS))
 
 
 def _assess(solver: Solver, model: Model) -> Applicability:

@@ -31,7 +31,6 @@ from spn.core.provenance import provenance
 from spn.core.result import Estimate, Result
 from spn.solvers.base import Solver
 from spn.solvers.ctmc.solver import TOLERANCE, ChainSolver, CTMCSolver
-from spn.solvers.mrp.solver import MRPSolver
 from spn.structural.bounds import bounds
 
 UNBOUNDED = "E0600"
@@ -40,7 +39,7 @@ ACCURACY = 1e-3  # largest relative error of a result
 ROUNDING = 1e-12
 FIRST_LIMIT = 4
 MAX_LIMIT = 20_000
-MAX_STATES = {CTMCSolver.name: 400_000, MRPSolver.name: 10_000}  # a few seconds each
+MAX_STATES = {CTMCSolver.name: 400_000, "mrp": 10_000}  # a few seconds each
 CHEAP_SHARE = 0.125  # of MAX_STATES; larger chains must be both needed and promising
 SMALL_NET = 2_000  # states that are explored before a net is treated as open
 MAX_WORK = 2e7  # for stiff nets, whose cost the number of states does not show

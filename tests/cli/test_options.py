@@ -12,7 +12,7 @@ import typer
 from spn.cli.app import COMMANDS, build_app
 from spn.cli.command import Command
 from spn.cli.inputs import OPTION_TYPES
-from spn.solvers.methods import METHODS
+from spn.solvers.methods import METHODS, load_method
 from tests.cli.conftest import Run
 
 PACKAGE = Path(__file__).parents[2] / "spn"
@@ -125,7 +125,7 @@ def test_unit_must_agree_with_the_header(spn, files):
 
 
 def test_every_solver_option_is_reachable():
-    names = {name for solver in METHODS.values() for name in solver.option_names()}
+    names = {name for solver in map(load_method, METHODS) for name in solver.option_names()}
     assert names - OPTION_TYPES.keys() == {
         "seed",
         "precision",

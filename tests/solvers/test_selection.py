@@ -23,7 +23,8 @@ from spn.core.provenance import canonical, digest
 from spn.core.result import Result
 from spn.io.loading import load, parse
 from spn.solvers import may_solve, simulation, solve
-from spn.solvers.methods import METHODS, SIMULATION_OPTIONS
+from spn.solvers.methods import METHODS, load_method
+from spn.solvers.options import SIMULATION_OPTIONS
 from tests.solvers.nets import E, X, model
 
 
@@ -262,9 +263,8 @@ def test_the_table_of_options_is_that_of_the_simulator():
 
 
 def test_the_command_line_knows_the_methods():
-    from spn.cli import command
 
-    assert tuple(METHODS) == command.METHODS
+    assert [load_method(name).name for name in METHODS] == list(METHODS)
 
 
 def test_rounds_with_a_shared_last_link_are_exact():

@@ -8,7 +8,7 @@ import pytest
 
 from spn.io.loading import load, parse
 from spn.solvers import solve
-from spn.solvers.methods import METHODS
+from spn.solvers.methods import METHODS, load_method
 from spn.solvers.survey import methods, predict_method, verify
 
 MD1 = "models/basics/md1k.spn"
@@ -71,7 +71,7 @@ def test_applicable_methods_solve_or_give_a_reason(name):
     ]
     for text, expected in zip(texts, (6 / 5, 2.0), strict=True):
         model = parse(f"units none\nplace a = 2, b\n{text}measure m = throughput(x)\n")
-        if survey_methods(model)[name].applies and METHODS[name].exact:
+        if survey_methods(model)[name].applies and load_method(name).exact:
             assert solve(model, method=name)["m"] == pytest.approx(expected, rel=1e-5)
 
 

@@ -45,7 +45,7 @@ from spn.solvers.base import Solver
 from spn.solvers.ctmc.queries import ROUNDING, propagate_error
 from spn.solvers.markov.gth import gth
 from spn.solvers.product_form.convolution import MAX_WORK, Convolution, Floats, Queue, work
-from spn.solvers.product_form.stations import CODE, Chain, Network, Stage, stations
+from spn.solvers.product_form.stations import CODE, Chain, Network, Stage, count_markings, stations
 from spn.statespace.rewards import reward_value
 from spn.statespace.space import Limits, Rates
 
@@ -74,7 +74,7 @@ class ProductFormSolver(Solver):
         network = stations(model.net)
         assert isinstance(network, Network)
         return (
-            f"{count_markings(model):.3g} markings, none of them built; {len(network.stations)} "
+            f"{count_markings(model.net):.3g} markings, none of them built; {len(network.stations)} "
             "stations"
         )
 
@@ -118,20 +118,6 @@ def _check_network(model: Model, network: Network) -> list[Diagnostic]:
             )
         ]
     return [d for m in model.measures for d in _check_measure(m, model, network)]
-
-
-def count_markings(model: Model) -> int:
-    """Count the tangible markings of a closed network, or return 0 for any other net."""
-    network = stations(model.net)
-    if not isinstance(network, Network):
-        return 0
-    placed = [
-        len({s.place for s in network.stages if s.chain == c}) for c in range(len(network.chains))
-    ]
-    return math.prod(
-        math.comb(chain.tokens + n - 1, n - 1)
-        for chain, n in zip(network.chains, placed, strict=True)
-    )
 
 
 def _check_measure(m: Measure, model: Model, network: Network) -> Iterator[Diagnostic]:

@@ -449,3 +449,17 @@ def _speed_at(speed: Node, place: str, n: int) -> float:
         return float(evaluate(speed, {place: n}))
     except (UndefinedError, OverflowError):
         return math.nan
+
+
+def count_markings(net: Net) -> int:
+    """Count the tangible markings of a closed network, or return 0 for any other net."""
+    network = stations(net)
+    if not isinstance(network, Network):
+        return 0
+    placed = [
+        len({s.place for s in network.stages if s.chain == c}) for c in range(len(network.chains))
+    ]
+    return math.prod(
+        math.comb(chain.tokens + n - 1, n - 1)
+        for chain, n in zip(network.chains, placed, strict=True)
+    )
