@@ -7,7 +7,9 @@ import tempfile
 
 import pytest
 
+import spn
 from spn.core.resources import cache_folder
+from spn.lang.syntax import parse
 
 pytestmark = pytest.mark.skipif(os.name != "posix", reason="POSIX permissions")
 
@@ -89,3 +91,20 @@ def test_link_of_another_user_is_not_followed(tmp_path, monkeypatch):
     monkeypatch.setattr(tempfile, "tempdir", os.devnull)
     assert cache_folder("grammar") is None
     assert not any(own.iterdir())
+
+
+def test_stored_trees_follow_the_text_and_survive_damage(tmp_path, monkeypatch):
+    trees = tmp_path / "trees"
+    trees.mkdir()
+    monkeypatch.setattr(parse, "_open_store", lambda: (trees, ""))
+
+    def load(tokens):
+        parse.parse.cache_clear()
+        (tmp_path / "m.spn").write_text(f"place p = {tokens}")
+        return spn.load(tmp_path / "m.spn").net.places[0].initial
+
+    assert [load(1), load(2), load(1)] == [1, 2, 1]
+    first, second = trees.iterdir()
+    first.write_bytes(first.read_bytes()[:50])
+    second.write_bytes(b"")
+    assert [load(1), load(2)] == [1, 2]

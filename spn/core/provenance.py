@@ -12,9 +12,12 @@ from collections.abc import Mapping
 from dataclasses import fields, is_dataclass, replace
 from enum import Enum
 from fractions import Fraction
-from importlib import import_module
+from functools import cache
+from importlib.util import find_spec
 from itertools import repeat
 from operator import attrgetter, is_
+from pathlib import Path
+from runpy import run_path
 from typing import Any
 
 import numpy as np
@@ -25,7 +28,6 @@ from spn.core.net.model import Net, cached_by_net, immediate_transitions, timed_
 from spn.core.result import Provenance
 from spn.core.version import __version__
 
-LIBRARIES = ("numpy", "scipy")
 MAX_TEXT = 200  # characters; a longer part of a serialised value is replaced by its hash
 _PLAIN = frozenset({str, int, bool, type(None)})
 
@@ -41,9 +43,18 @@ def provenance(model: Model, options: Mapping[str, Any], seed: int | None = None
         seed=seed,
         versions={
             "python": platform.python_version(),
-            **{name: import_module(name).__version__ for name in LIBRARIES},
+            "numpy": np.__version__,
+            "scipy": _read_scipy_version(),
         },
     )
+
+
+@cache
+def _read_scipy_version() -> str:
+    """Return the version of SciPy without importing it, which small models do not need."""
+    package = find_spec("scipy")
+    assert package is not None and package.origin is not None
+    return str(run_path(str(Path(package.origin).with_name("version.py")))["version"])
 
 
 def digest(model: Model) -> str:

@@ -29,6 +29,10 @@ class Span:
     start: int
     end: int
 
+    def __reduce__(self) -> tuple[type[Span], tuple[Source, int, int]]:
+        # A tree has thousands of spans, and the default for frozen classes is slow.
+        return Span, (self.source, self.start, self.end)
+
     def to(self, other: Span) -> Span:
         """Return the span from the start of this one to the end of ``other``."""
         return Span(self.source, self.start, max(self.end, other.end))

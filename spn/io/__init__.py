@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
-from dataclasses import dataclass
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
 from importlib import import_module
 from pathlib import PurePath
 from typing import TYPE_CHECKING
@@ -12,8 +12,16 @@ from typing import TYPE_CHECKING
 from spn.core.model import Model
 
 if TYPE_CHECKING:
-    from spn.io.importer import Choice
     from spn.io.plain import ExportedModel
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Choice:
+    """The net to read from a file (empty for its only net), overrides and loss policy."""
+
+    net: str = ""
+    values: Mapping[str, object] = field(default_factory=dict)
+    lossy: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -59,10 +59,10 @@ from spn.core.net.model import (
     timed_transitions,
 )
 from spn.core.source import Span
+from spn.io import Choice
 from spn.io.arithmetic import ZERO, number, split_call, total
 from spn.io.colours import Colour, ColouredExpression, Palette, check_size, instance_name
 from spn.io.importer import (
-    Choice,
     Importer,
     element_error,
     exponential,

@@ -23,9 +23,10 @@ from spn.core.expr.nodes import Number, Tokens, constant
 from spn.core.model import Model
 from spn.core.net.model import INFINITE, Arc, ArcKind, Immediate, Place, Timed, Transition
 from spn.core.source import Source, Span
+from spn.io import Choice
 from spn.io.arithmetic import parse
 from spn.io.greatspn import distribution, local_rate
-from spn.io.importer import Choice, Importer, exponential, require_integer
+from spn.io.importer import Importer, exponential, require_integer
 
 MAX_INTEGER = 2**63 - 1
 MAX_NODES = 100_000  # per kind of node

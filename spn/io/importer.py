@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Callable, Collection, Iterable, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from functools import reduce
 from graphlib import CycleError, TopologicalSorter
 from typing import Any
@@ -30,17 +30,9 @@ from spn.core.model import Model, Parameter
 from spn.core.net.check import check
 from spn.core.net.model import Arc, ArcKind, Net, Place, Timed, Transition
 from spn.core.source import Source, Span
+from spn.io import Choice
 from spn.io.arithmetic import Names, number, parse
 from spn.io.xml import Element
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Choice:
-    """The net to read from a file (empty for its only net), overrides and loss policy."""
-
-    net: str = ""
-    values: Mapping[str, object] = field(default_factory=dict)
-    lossy: bool = False
 
 
 class Importer:

@@ -54,9 +54,9 @@ from spn.core.net.model import (
     immediate_transitions,
     initial_marking,
 )
+from spn.io import Choice
 from spn.io.arithmetic import ZERO, number, parse, total
 from spn.io.importer import (
-    Choice,
     Importer,
     enabling_condition,
     exponential,

@@ -11,8 +11,8 @@ from spn.core.expr.nodes import COMPARISONS, BinaryOp, UnaryOp
 from spn.core.net.model import ArcKind
 from spn.core.source import Source, Span
 from spn.lang.syntax import ast
+from spn.lang.syntax.ast import is_condition
 from spn.lang.syntax.keywords import CLAIMS, PLAIN_CLAIMS
-from spn.lang.syntax.parse import is_condition
 
 NOWHERE = Source("made", "")
 SPAN = Span(NOWHERE, 0, 0)

@@ -8,7 +8,7 @@ from fractions import Fraction
 from typing import TypeVar, dataclass_transform
 
 from spn.core.expr.dimensions import Dimension
-from spn.core.expr.nodes import BinaryOp, Exact, UnaryOp
+from spn.core.expr.nodes import COMPARISONS, LOGICAL, BinaryOp, Exact, UnaryOp
 from spn.core.net.model import ArcKind
 from spn.core.source import Source, Span
 
@@ -526,6 +526,20 @@ def children(node: Expr) -> tuple[Expr, ...]:
             return (condition,) if bound is None else (condition, bound)
         case _:
             return ()
+
+
+def is_condition(node: Expr) -> bool:
+    """Return whether an expression is syntactically Boolean."""
+    match node:
+        case Truth() | Unary(op=UnaryOp.NOT):
+            return True
+        case Binary(op=op):
+            return op in COMPARISONS or op in LOGICAL
+        case Reduction(function=f):
+            return f.text in ("all", "any")
+        case Conditional(then=a, otherwise=b):
+            return is_condition(a) and is_condition(b)
+    return False
 
 
 def choices(type_: Expr) -> tuple[Name, ...]:
