@@ -12,6 +12,8 @@ from __future__ import annotations
 import math
 from dataclasses import dataclass, field
 
+import numpy as np
+
 
 @dataclass
 class Step:
@@ -241,3 +243,24 @@ class Cluster:
     def _again(self, w: int) -> None:
         self.workers[w] = _Worker()
         self.clocks["begin", w] = self.now + self.step.begin * self.slowdown[w]
+
+
+def delayed_all_reduce(workers: int, lag: int, steps: int) -> tuple[float, float]:
+    """Simulate tests/data/mechanisms/delayed.spn at 100 Gbit/s, and discard the first tenth.
+
+    Returns the worker steps per second, and the mean number of a worker's pending exchanges.
+    """
+    rng = np.random.default_rng(1)
+    sigma = np.sqrt(np.log1p(0.08**2))
+    exchange = 2 * (workers - 1) / workers * 97.5 * 2**20 / 12.5e9
+    idle = np.zeros(workers)
+    reduced = [0.0] * lag
+    waits = []
+    for step in range(steps):
+        computed = idle + rng.lognormal(np.log(0.18) - sigma**2 / 2, sigma, workers)
+        reduced.append(max(reduced[-1], computed.max()) + exchange)
+        waits.append(reduced[-1] - computed.mean())
+        idle = np.maximum(computed, reduced[step]) + rng.exponential(0.012, workers)
+    kept = steps - steps // 10
+    seconds = reduced[-1] - reduced[-1 - kept]
+    return workers * kept / seconds, sum(waits[-kept:]) / seconds

@@ -12,7 +12,9 @@ import pytest
 import spn
 from spn.core.distributions.phases import Phases
 from spn.experiments.paired import linear_combination
+from tests.datasets import DATA
 from tests.lang.test_folding import compare_with_unfolded
+from tests.oracles.clusters import delayed_all_reduce
 
 RECURSION = "max-plus recursion"
 BARRIER = """units none  param n : count = 8  param exchange : number = 0.5
@@ -95,6 +97,22 @@ def test_phases_and_data_loader(name: str) -> None:
 )
 def test_races_are_left_to_the_event_simulator(change: tuple[str, str]) -> None:
     assert compare_engines(spn.parse(BARRIER.replace(*change)), 0.05) != RECURSION
+
+
+def load_delayed(workers: int, lag: int) -> spn.Model:
+    text = """import "delayed.spn"
+        measure pending = E(sum(#issued[i] for i in 1..workers)) / workers"""
+    base = DATA / "mechanisms"
+    return spn.parse(text, base=base, workers=workers, lag=lag, bandwidth="100 Gbit/s")
+
+
+@pytest.mark.parametrize("precise_for", ["steps", "pending"])
+def test_workers_that_run_ahead(precise_for: str) -> None:
+    expected = dict(zip(("steps", "pending"), delayed_all_reduce(512, 2, 10_000), strict=True))
+    result = spn.simulate(load_delayed(512, 2), seed=1, precise_for=[precise_for])
+    assert result.converged and result.details["method"] == RECURSION
+    for name, value in expected.items():
+        assert abs(result[name] - value) < 2 * result.measures[name].error
 
 
 def test_rare_stall_is_sampled() -> None:

@@ -14,9 +14,17 @@ import pytest
 from scipy import stats
 
 import spn
+from tests.oracles.clusters import delayed_all_reduce
 from tests.simulation.estimators.test_convergence import QUEUE, SLOW_NETS, parse, saturated_links
+from tests.simulation.test_max_plus import load_delayed
 
 SEEDS = 60
+RUN_AHEAD = {  # workers, lag and measure
+    "lag 2 on 256": (256, 2, "steps"),
+    "lag 2 on 4096": (4096, 2, "steps"),
+    "lag 4 on 1024": (1024, 4, "steps"),
+    "pending on 256": (256, 2, "pending"),
+}
 CASES = (
     "slow periods",
     "nearly decomposable",
@@ -29,11 +37,19 @@ CASES = (
     "service level",
     "first passage",
     "quantile",
+    *RUN_AHEAD,
 )
 
 
 def count_covering_intervals(case: str, seeds: int) -> int:
-    if case == "async_ps":
+    engine = "auto" if case in RUN_AHEAD else "compiled"
+    if case in RUN_AHEAD:
+        workers, lag, name = RUN_AHEAD[case]
+        model = load_delayed(workers, lag)
+        model = replace(model, measures=tuple(m for m in model.measures if m.name == name))
+        steps, pending = delayed_all_reduce(workers, lag, 200_000)
+        expected, precision = {"steps": steps, "pending": pending}[name], 0.01
+    elif case == "async_ps":
         model = spn.load("intro/async_ps.spn", params={"spread": 0.01})
         model = replace(model, measures=model.measures[:1], properties=())
         expected, precision = 8.0892134341, 0.01  # mean value analysis
@@ -64,7 +80,7 @@ def count_covering_intervals(case: str, seeds: int) -> int:
         model, precision = parse(text, 10_000 if case == "mixture" else 1000), 0.15
     covering = 0
     for seed in range(seeds):
-        result = spn.simulate(model, seed=seed, precision=precision, n_jobs=1, engine="compiled")
+        result = spn.simulate(model, seed=seed, precision=precision, n_jobs=1, engine=engine)
         (estimate,) = result.measures.values()
         covering += result.converged and abs(estimate.value - expected) <= estimate.half_width
     return covering
