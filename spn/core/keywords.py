@@ -1,4 +1,4 @@
-"""One error for unknown keywords, in every public function that takes a model."""
+"""Checks and conversions of the keywords that public functions share."""
 
 from __future__ import annotations
 
@@ -50,3 +50,8 @@ def strict_keywords(function: Callable[P, T]) -> Callable[P, T]:
         return function(*args, **kwargs)
 
     return wrapper
+
+
+def list_names(names: str | Iterable[str]) -> list[str]:
+    """Convert one name, or any collection of names such as an array, to a list."""
+    return [names] if isinstance(names, str) else [str(name) for name in names]

@@ -85,8 +85,8 @@ def _save_figure(
     command: str,
 ) -> None:
     from spn.sgd.prediction.result import Prediction
-    from spn.viz.plot import Plot, plot, table_charts
-    from spn.viz.prediction import format_report, list_charts
+    from spn.viz.plot import plot
+    from spn.viz.prediction import format_report
 
     if form == "html":
         from spn.viz.html import page
@@ -96,10 +96,6 @@ def _save_figure(
             write(format_report(result, command).encode(), path)
         else:
             write(page(build_report(result, models, command)).encode(), path)
-    elif isinstance(result, Prediction):
-        Plot(
-            charts=tuple(list_charts(result) or table_charts(result, "mechanism", ["steps"]))[:1]
-        ).save(path)
     else:
         assert isinstance(result, ResultTable)
         plot(result, path)

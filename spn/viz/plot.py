@@ -6,6 +6,7 @@ import math
 import os
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
@@ -13,12 +14,16 @@ import numpy as np
 from spn.core.errors import AnalysisError, make_error, suggest
 from spn.core.files import write
 from spn.core.formatting import label_with_unit, number
+from spn.core.keywords import list_names
 from spn.core.result import Estimate
 from spn.core.result_table import ResultTable, Row
 from spn.viz.chart import Axis, Chart, Series, subsample_indices
 from spn.viz.diagram.draw import chosen_format
 
 if TYPE_CHECKING:
+    from matplotlib.axes import Axes
+    from matplotlib.figure import Figure
+
     from spn.simulation.history import History
 
 Measurements = Mapping[str, Iterable[tuple[float, float]]] | Iterable[tuple[float, float]]
@@ -31,17 +36,41 @@ MAX_CHARTS: Final = 12  # measures that are plotted by default
 MAX_TICK_LABEL: Final = 5  # characters; longer names get horizontal bars
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, repr=False)
 class Plot:
-    """A figure of one or more charts, displayed inline in notebooks."""
+    """A figure of one or more charts, as returned by :func:`spn.plot`. Notebooks display it.
+
+    Attributes
+    ----------
+    charts : tuple of Chart
+        The data of each panel, in the units that its axes name.
+    title : str
+        Title of the figure.
+    axes : tuple of matplotlib.axes.Axes
+        The axes that were passed as ``ax``, if any. ``figure.axes`` lists all.
+    """
 
     charts: tuple[Chart, ...]
     title: str = ""
+    axes: tuple[Axes, ...] = ()
+
+    @cached_property
+    def figure(self) -> Figure:
+        """The matplotlib figure. Changes to it appear when the plot is saved or displayed."""
+        from spn.viz.render_chart import open_figure
+
+        if self.axes:
+            return self.axes[0].figure.figure  # The first may be a subfigure.
+        with open_figure(self.charts, self.title) as figure:
+            return figure
 
     def render(self, form: str = "svg") -> bytes:
         """Render the figure as SVG, PNG or PDF."""
-        from spn.viz.render_chart import render_charts
+        from spn.viz.render_chart import figure_bytes, render_charts
 
+        may_be_edited = self.axes or "figure" in vars(self)
+        if may_be_edited:
+            return figure_bytes(self.figure, form)
         return render_charts(self.charts, form, self.title)
 
     def save(self, path: str | os.PathLike[str], form: str | None = None) -> None:
@@ -51,7 +80,12 @@ class Plot:
         """
         write(self.render(chosen_format(path, form, FORMATS)), path)
 
-    def _repr_svg_(self) -> str:
+    def __repr__(self) -> str:
+        return f"Plot({self.title or ', '.join(chart.title for chart in self.charts)})"
+
+    def _repr_svg_(self) -> str | None:
+        if self.axes:  # pyplot displays the user's figure.
+            return None
         return self.render("svg").decode()
 
 
@@ -63,11 +97,13 @@ def plot(
     y: str | Sequence[str] | None = None,
     measured: Measurements = (),
     title: str = "",
+    ax: Axes | Iterable[Axes] | None = None,
 ) -> Plot:
     """Plot measures against a coordinate, with one line per combination of the others.
 
     Intervals are drawn as bands, and failed points as crosses on the axis. A coordinate that is
-    not numeric gives a bar chart.
+    not numeric gives a bar chart. Without `x`, `y` and `measured`, a prediction or a plan gives the
+    chart that its command writes. The axes use the display units of the printed table.
 
     Parameters
     ----------
@@ -83,36 +119,75 @@ def plot(
     measured : iterable of (x, y), or mapping of such, optional
         Observations of the first measure, in base units. A key that names a line takes its colour.
     title : str, optional
-        Title of the figure.
+        Title of the figure, or of the first of `ax`.
+    ax : matplotlib.axes.Axes or array of them, optional
+        Where to draw, one for each panel. By default a new figure is made, without pyplot.
 
     Returns
     -------
     Plot
-        The figure, which notebooks display.
+        Notebooks display it, and its attribute ``figure`` is the matplotlib figure.
 
     Raises
     ------
     AnalysisError
-        If a name is unknown or there is nothing to plot.
+        If a name is unknown, there is nothing to plot, or `ax` has too few axes.
 
     Examples
     --------
     >>> table = spn.sweep("sgd/async_ps.spn", {"workers": [1, 2, 4]}, n_jobs=1)
-    >>> figure = spn.plot(table, x="workers", y="steps", measured=[(2, 5.1), (4, 8.0)])
+    >>> plot = spn.plot(table, x="workers", y="steps", measured=[(2, 5.1), (4, 8.0)])
+    >>> plot.figure.axes[0].get_ylabel()
+    'steps [1/s]'
     """
-    names = [y] if isinstance(y, str) else y
+    names = None if y is None else list_names(y)
+    if not isinstance(measured, Mapping):
+        measured = list(measured)
     if isinstance(table, ResultTable):
-        charts = table_charts(table, x, names, measured)
+        if x or names or measured:
+            charts = table_charts(table, x, names, measured)
+        else:
+            charts = _default_charts(table)
     elif hasattr(table, "times") and x is None and not measured:
         charts = (trajectory_chart(table, names),)
     else:
         raise TypeError(f"expected a ResultTable, got {type(table).__name__}")
     if not charts:
         raise make_error(AnalysisError, "E0705", "there is no measure to plot")
-    figure = Plot(charts, title)
+    figure = Plot(charts, title) if ax is None else _plot_on_axes(charts, title, ax)
     if path is not None:
         figure.save(path)
     return figure
+
+
+def _default_charts(table: ResultTable) -> tuple[Chart, ...]:
+    from spn.sgd.prediction.result import Prediction
+    from spn.viz.prediction import list_charts
+
+    if isinstance(table, Prediction):
+        return tuple(list_charts(table) or table_charts(table, "mechanism", ["steps"]))[:1]
+    return table_charts(table)
+
+
+def _plot_on_axes(charts: tuple[Chart, ...], title: str, ax: Axes | Iterable[Axes]) -> Plot:
+    from matplotlib.axes import Axes
+
+    from spn.viz.render_chart import draw_on_axes
+
+    panels = tuple(np.asarray(ax, dtype=object).flat)
+    if not all(isinstance(axes, Axes) for axes in panels):
+        raise TypeError(f"ax must be matplotlib axes, got {type(ax).__name__}")
+    if len(panels) < len(charts):
+        titles = ", ".join(chart.title for chart in charts)
+        message = f"the plot has {len(charts)} panels ({titles}), but ax has {len(panels)}"
+        help = "pass more axes, or choose a measure with y or rows with select"
+        raise make_error(AnalysisError, "E0705", message, help=help)
+    for axes, chart in zip(panels, charts, strict=False):
+        heading = chart.title if len(charts) > 1 else ""
+        if title and axes is panels[0]:
+            heading = title
+        draw_on_axes(axes, chart, heading)
+    return Plot(charts, title, panels)
 
 
 def table_charts(

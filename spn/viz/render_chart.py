@@ -9,7 +9,9 @@ from __future__ import annotations
 
 import io
 import math
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from spn.viz.chart import Axis, Chart, Series
@@ -46,6 +48,13 @@ _STYLE: Final[dict[str, Any]] = {
 
 def render_charts(charts: Sequence[Chart], form: str, title: str = "") -> bytes:
     """Render one or more charts in a grid as SVG, PNG or PDF."""
+    with open_figure(charts, title) as figure:
+        return figure_bytes(figure, form)
+
+
+@contextmanager
+def open_figure(charts: Sequence[Chart], title: str = "") -> Iterator[Figure]:
+    """Draw charts in a grid. Their style stays in force until the block ends."""
     import matplotlib
     from matplotlib.backends.backend_agg import FigureCanvasAgg
     from matplotlib.figure import Figure
@@ -65,7 +74,20 @@ def render_charts(charts: Sequence[Chart], form: str, title: str = "") -> bytes:
             axes.remove()
         if title:
             figure.suptitle(_escape_math(title), fontsize=10)
-        return _figure_bytes(figure, form)
+        yield figure
+
+
+def draw_on_axes(axes: Axes, chart: Chart, title: str = "") -> None:
+    """Add a chart to a user's axes, which keep their style, limits and earlier curves."""
+    n_earlier = len(axes.get_legend_handles_labels()[0])
+    series = []
+    for i, s in enumerate(chart.series):
+        colour = i if s.colour is None else s.colour
+        series.append(replace(s, colour=n_earlier + colour))
+    x, y = (replace(axis, low=None, high=None) for axis in (chart.x, chart.y))
+    _draw(axes, replace(chart, x=x, y=y, series=tuple(series)))
+    if title:
+        axes.set_title(_escape_math(title))
 
 
 def _texts(charts: Sequence[Chart], title: str) -> list[str]:
@@ -87,7 +109,7 @@ def _size(charts: Sequence[Chart]) -> tuple[float, float]:
     return width * min(len(charts), MAX_COLUMNS), height * -(-len(charts) // MAX_COLUMNS)
 
 
-def _figure_bytes(figure: Figure, form: str) -> bytes:
+def figure_bytes(figure: Figure, form: str) -> bytes:
     """Serialise a figure without a timestamp."""
     buffer = io.BytesIO()
     dates = {"svg": {"Date": None}, "pdf": {"CreationDate": None}}
@@ -289,11 +311,12 @@ def _configure_axis(axes: Axes, axis: Axis, side: str) -> None:
 def _legend(axes: Axes, chart: Chart) -> None:
     if axes.get_legend_handles_labels()[0]:
         names = [_escape_math(s.name) for s in chart.series]
-        if chart.flat and chart.stacked:  # The bars leave no room inside.
+        is_alone = len(axes.figure.axes) == 1 and axes.figure.get_constrained_layout()
+        if chart.flat and chart.stacked and is_alone:  # The bars leave no room inside.
             axes.figure.legend(loc="outside upper center", ncols=len(names), fontsize=9)
             return
         legend = axes.legend(loc="best", fontsize=9)
         legend.set_in_layout(False)  # A long name must not squeeze the axes.
         for text in legend.get_texts():
-            if not chart.categories:
+            if not chart.categories and text.get_text() in names:
                 text.set_gid(f"legend-{names.index(text.get_text())}")

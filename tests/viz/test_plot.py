@@ -39,6 +39,24 @@ def test_sweep_has_one_chart_per_measure() -> None:
     assert not line.estimated(0)
 
 
+def test_plot_on_given_axes_and_edit_the_figure() -> None:
+    from matplotlib.figure import Figure
+
+    result = spn.sweep(spn.parse(QUEUE + SWEEP), n_jobs=1)
+    figure = Figure()
+    ax = figure.subplots()
+    ax.plot([0, 2], [0, 2], label="offered")
+    with pytest.raises(AnalysisError, match=r"2 panels \(served, full\), but ax has 1"):
+        spn.plot(result, ax=ax)
+    assert spn.plot(result, y="served", ax=ax).figure is figure
+    assert ax.lines[1].get_ydata() == pytest.approx([served(x) for x in (0.5, 1, 2)])
+    assert ax.get_legend().get_texts()[0].get_text() == "offered"
+
+    plot = spn.plot(result, y="served")
+    plot.figure.axes[0].set_xlabel("edited label")
+    assert b"edited label" in plot.render("svg")
+
+
 def test_a_second_parameter_of_a_sweep_makes_lines() -> None:
     result = spn.sweep(spn.parse(QUEUE + "sweep load in [0.5, 1], room in 1..2\n"), method="ctmc")
     (chart,) = spn.plot(result, y=["served"]).charts
