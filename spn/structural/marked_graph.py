@@ -113,7 +113,8 @@ def count_steps_across(net: Net) -> int:
                 lengths.setdefault((p, i) if arc.kind is ArcKind.OUTPUT else (i, p), 0.5)
     if not lengths:
         return 0
-    sources, targets = np.array(list(lengths)).T
+    # Before SciPy 1.15, dijkstra rejects 64-bit indices.
+    sources, targets = np.array(list(lengths), dtype=np.int32).T
     weights = np.fromiter(lengths.values(), dtype=np.float64)
     graph = csr_array((weights, (sources, targets)), shape=(size, size))
     starts = np.linspace(len(net.places), size - 1, 5).astype(np.intp)
