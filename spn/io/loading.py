@@ -729,6 +729,17 @@ def _source(name: str, text: str) -> Source:
     return Source(name, unicodedata.normalize("NFC", text))
 
 
+def _check_importable(file: str) -> None:
+    """Refuse other kinds of files unread, since a syntax error would quote their contents."""
+    if not file.endswith((".spn", ".csv")):
+        raise make_error(
+            ModelError,
+            "E0234",
+            f"cannot import {file}: its name must end in .spn for a model or .csv for a table",
+            help="add the suffix, or convert a net of another tool with spn export",
+        )
+
+
 # --- files that distributions read ----------------------------------------------------------------
 
 
@@ -767,7 +778,7 @@ class Files(Resolver, Reader):
         self.warnings: list[str] = []
 
     def library(self, file: str, importer: Source) -> Source:
-        """Read an imported file, or raise DataError.
+        """Read an imported model or table, or raise SpnError.
 
         The search order is the importer's directory, the working directory and the bundled models.
         """
@@ -777,6 +788,7 @@ class Files(Resolver, Reader):
         return self._imports[key]
 
     def _read_import(self, file: str, importer: Source) -> Source:
+        _check_importable(file)
         beside = self._folders.get(importer.name, self.base)
         is_installed = beside.is_relative_to(resources.folder("models"))
         if is_installed and (bundled := _read_bundled(beside, file)):
