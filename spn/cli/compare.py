@@ -107,10 +107,9 @@ def _to_json(table: ResultTable) -> dict[str, Any]:
     """Add flat keys for plotting: each row's `mechanism`, and its position `at` on the first axis."""
     data = table.to_dict()
     over = next(iter(data["over"]), "")
-    unit, factor = table.unit(over)
     for row in (*data["rows"], *data["failures"]):
-        x = row["parameters"].get(over)
         row["mechanism"] = row[MODEL]
-        row["at"] = x / factor if isinstance(x, float) else x
+        row["at"] = row["parameters"].get(over)
         row["efficiency"] = row.get("measures", {}).get("efficiency", {}).get("value")
-    return data | {"over": over, "over_unit": unit, "unit": table.measures[table.measure].unit}
+    units = table.base_units
+    return data | {"over": over, "over_unit": units.get(over, ""), "unit": units[table.measure]}

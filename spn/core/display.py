@@ -34,7 +34,7 @@ class Tabular(NotebookDisplay, ABC):
 
     @abstractmethod
     def to_records(self) -> list[dict[str, Any]]:
-        """Return the main values at full precision, as flat records."""
+        """Return the main values in base units and at full precision, as flat records."""
 
     @abstractmethod
     def to_dict(self) -> dict[str, Any]:
@@ -68,14 +68,19 @@ class Tabular(NotebookDisplay, ABC):
 
     def to_pandas(self) -> Any:
         """Return :meth:`to_records` as a ``pandas.DataFrame``. Requires ``spn[pandas]``."""
-        try:
-            import pandas
-        except ImportError:
-            raise ImportError("to_pandas requires pandas: pip install 'spn[pandas]'") from None
-        return pandas.DataFrame(self.to_records())
+        return make_data_frame(self.to_records())
 
     def __repr__(self) -> str:
         return format_blocks(self.blocks())
+
+
+def make_data_frame(data: object) -> Any:
+    """Return a ``pandas.DataFrame``, or say how to install pandas."""
+    try:
+        import pandas
+    except ImportError:
+        raise ImportError("to_pandas requires pandas: pip install 'spn[pandas]'") from None
+    return pandas.DataFrame(data)
 
 
 def format_blocks(blocks: Iterable[str | Table], wrap: Callable[[str], str] = str) -> str:

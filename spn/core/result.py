@@ -10,6 +10,7 @@ from typing import Any, Literal
 
 from spn.core.display import Tabular
 from spn.core.errors import Diagnostic
+from spn.core.expr.units import name_base_unit
 from spn.core.formatting import (
     DIGITS,
     count,
@@ -48,7 +49,8 @@ class Estimate:
     interval : (float, float) or None
         The ends of an asymmetric interval. `error` is then its longer side.
     unit, unit_factor : str, float
-        The value is displayed as ``value / unit_factor`` in `unit`.
+        The value is displayed as ``value / unit_factor`` in `unit`. The unit of `value` itself
+        is `base_unit`.
     method : str
         The method that computed the value.
     samples : int or None
@@ -75,6 +77,11 @@ class Estimate:
     samples: int | None = None
     note: str = ""
     digits: int = field(default=DIGITS, repr=False)
+
+    @property
+    def base_unit(self) -> str:
+        """The unit of the value and its interval, such as "s" if they are displayed in "ms"."""
+        return name_base_unit(self.unit, self.unit_factor)
 
     @property
     def low(self) -> float:
@@ -123,15 +130,13 @@ class Estimate:
         return with_unit(" ".join(self.cells()).strip(), self.unit)
 
     def to_record(self) -> dict[str, Any]:
-        """Return the fields in the display unit. Without an interval, its ends are None."""
-        record: dict[str, Any] = {"value": self.value / self.unit_factor}
+        """Return the fields in the base unit. Without an interval, its ends are None."""
+        record: dict[str, Any] = {"value": float(self.value)}
         for name in ("half_width", "low", "high"):
-            record[name] = (
-                None if self.half_width is None else getattr(self, name) / self.unit_factor
-            )
+            record[name] = None if self.half_width is None else float(getattr(self, name))
+        record |= {"confidence": self.confidence, "unit": self.base_unit}
         return record | {
-            name: getattr(self, name)
-            for name in ("confidence", "unit", "kind", "method", "samples", "note")
+            name: getattr(self, name) for name in ("kind", "method", "samples", "note")
         }
 
 
@@ -201,7 +206,8 @@ class Provenance:
 class Result(Tabular):
     """The result of :func:`spn.solve` or :func:`spn.simulate`.
 
-    ``result[name]`` is the value of a measure in base units.
+    ``result[name]`` is the value of a measure in base units (seconds, bytes). As with a dictionary,
+    ``in``, ``len`` and iteration refer to the names of the measures.
 
     Attributes
     ----------
@@ -273,22 +279,31 @@ class Result(Tabular):
             )
         return self.measures[name].value
 
+    def keys(self) -> list[str]:
+        """Return the names of the measures, so that ``dict(result)`` gives their values."""
+        return list(self.measures)
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self.measures)
+
+    def __len__(self) -> int:
+        return len(self.measures)
+
+    def __bool__(self) -> bool:
+        """Return True, also for a result that has only properties."""
+        return True
+
     def to_dict(self) -> dict[str, Any]:
-        """Convert to JSON-compatible data, with each measure in its display unit.
+        """Convert to JSON-compatible data, in base units.
 
         Non-finite numbers become the strings ``"nan"``, ``"inf"`` and ``"-inf"``.
         """
         data = record_to_json(self)
         data["measures"] = {name: value_to_json(v.to_record()) for name, v in self.measures.items()}
-        for recurrent, record in zip(self.classes, data["classes"], strict=True):
-            record["measures"] = {
-                n: value_to_json(v / self.measures[n].unit_factor)
-                for n, v in recurrent.measures.items()
-            }
         return data
 
     def to_records(self) -> list[dict[str, Any]]:
-        """Return one record per measure, in its display unit, and one per property."""
+        """Return one record per measure, in base units, and one per property."""
         return [
             *(
                 {"measure": name, **e.to_record(), "converged": self.converged}

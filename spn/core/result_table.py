@@ -6,10 +6,11 @@ import math
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any
+from typing import Any, overload
 
-from spn.core.display import Tabular
+from spn.core.display import Tabular, make_data_frame
 from spn.core.errors import SpnError
+from spn.core.expr.units import name_base_unit
 from spn.core.formatting import duration, label_note, label_with_unit, number, with_unit
 from spn.core.result import Estimate, Result, describe_accuracy, value_to_json
 from spn.core.table import Align, Column, Table, width
@@ -19,13 +20,49 @@ MODEL = "model"  # the coordinate that names the model
 MAX_WIDTH = 120  # of a table with models side by side
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, repr=False)
 class Row:
-    """One point of an experiment, with its result or the error that prevented one."""
+    """One point of an experiment, with its result or the error that prevented one.
+
+    ``row[name]`` is a coordinate or a measure in base units, and ``dict(row)`` gives them all.
+
+    Attributes
+    ----------
+    coordinates : mapping
+        What identifies the point, such as the model and the values of parameters.
+    result : Result or None
+        None if the point failed.
+    error : SpnError or None
+        Why it failed.
+    guarantees : mapping of str to str
+        What a comparison proved about the model, by the headings of its printed table.
+    """
 
     coordinates: Coordinates
     result: Result | None = None
     error: SpnError | None = None
+    guarantees: Mapping[str, str] = field(default_factory=dict)
+
+    def keys(self) -> list[str]:
+        """Return the names of the coordinates and measures."""
+        return list({**self.coordinates, **self.measures})
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self.keys())
+
+    def __getitem__(self, name: str) -> Any:
+        if name in self.coordinates:
+            return self.coordinates[name]
+        if name not in self.measures:
+            raise KeyError(f"there is no {name!r} in {self}")
+        return self.measures[name].value
+
+    def __repr__(self) -> str:
+        parts = [f"{name}={value!r}" for name, value in self.coordinates.items()]
+        parts += [f"{name}={number(e.value)}" for name, e in self.measures.items()]
+        if self.error:
+            parts.append(f"failed: {_reason(self)}")
+        return f"Row({', '.join(parts)})"
 
     @property
     def measures(self) -> Mapping[str, Estimate]:
@@ -43,7 +80,8 @@ class Row:
 class ResultTable(Tabular):
     """The results of an experiment, one row per point.
 
-    ``table[name]`` lists a coordinate or a measure in base units, with NaN for failed points.
+    ``table[name]`` lists a coordinate or a measure in base units, with NaN for failed points, and
+    ``name in table`` says whether there is one. ``len``, iteration and ``table[0]`` refer to the rows.
 
     Attributes
     ----------
@@ -111,7 +149,27 @@ class ResultTable(Tabular):
         """Whether every point was solved to the requested accuracy."""
         return self.complete and all(row.result and row.result.converged for row in self.rows)
 
-    def __getitem__(self, name: str) -> list[Any]:
+    def __len__(self) -> int:
+        return len(self.rows)
+
+    def __iter__(self) -> Iterator[Row]:
+        return iter(self.rows)
+
+    def __contains__(self, item: object) -> bool:
+        if isinstance(item, Row):
+            return item in self.rows
+        return item in self.coordinates or item in self.measures
+
+    @overload
+    def __getitem__(self, key: str) -> list[Any]: ...
+
+    @overload
+    def __getitem__(self, key: int) -> Row: ...
+
+    def __getitem__(self, key: str | int) -> list[Any] | Row:
+        return self._get_column(key) if isinstance(key, str) else self.rows[key]
+
+    def _get_column(self, name: str) -> list[Any]:
         if name in self.coordinates:
             return [row.coordinates.get(name) for row in self.rows]
         if name not in self.measures:
@@ -147,6 +205,12 @@ class ResultTable(Tabular):
     def unit(self, name: str) -> tuple[str, float]:
         """Return the display unit of a coordinate and its size in base units."""
         return self.units.get(name, ("", 1.0))
+
+    @property
+    def base_units(self) -> dict[str, str]:
+        """The unit of ``table[name]`` for each coordinate and measure; empty if it has none."""
+        units = {name: e.base_unit for name, e in self.measures.items()}
+        return units | {name: name_base_unit(*self.unit(name)) for name in self.coordinates}
 
     def format_coordinate(self, name: str, value: Any) -> str:
         """Format a value in the display unit of its coordinate, without naming the unit."""
@@ -244,13 +308,53 @@ class ResultTable(Tabular):
         if estimates:
             yield f"{describe_accuracy(estimates, self.seed)}; {duration(self.seconds)}"
 
-    def to_records(self) -> list[dict[str, Any]]:
-        """Return one record per point and measure, with coordinates in base units.
+    def to_pandas(self) -> Any:
+        """Return a ``pandas.DataFrame`` with one row per point. Requires ``spn[pandas]``.
 
-        A coordinate with the name of another column gets the prefix ``param_``.
+        The columns are the coordinates and the measures in base units, ``NAME_low`` and
+        ``NAME_high`` for each measure with an interval, the verdicts on properties, the guarantees
+        of a comparison, ``converged`` and, if a point failed, the reason in ``failed``. A name that
+        is already taken gets a trailing underscore. ``attrs["units"]`` holds :attr:`base_units`.
         """
+        columns = {name: self[name] for name in self.coordinates}
+        for name, values in self._list_columns():
+            heading = name
+            while heading in columns:
+                heading += "_"
+            columns[heading] = values
+        frame = make_data_frame(columns)
+        frame.attrs["units"] = self.base_units
+        return frame
+
+    def _list_columns(self) -> Iterator[tuple[str, list[Any]]]:
+        """Yield the columns of :meth:`to_pandas` that follow the coordinates."""
+        missing = Estimate(value=math.nan)
+        measures = {n: [row.measures.get(n, missing) for row in self.rows] for n in self.measures}
+        for name, estimates in measures.items():
+            yield name, [e.value for e in estimates]
+        for name, estimates in measures.items():
+            if any(e.confidence or e.cells()[1] for e in estimates):
+                yield f"{name}_low", [e.low for e in estimates]
+                yield f"{name}_high", [e.high for e in estimates]
+        verdicts = [row.result.properties if row.result else {} for row in self.rows]
+        for name in dict.fromkeys(name for own in verdicts for name in own):
+            yield name, [own[name].holds if name in own else None for own in verdicts]
+        for name in dict.fromkeys(name for row in self.rows for name in row.guarantees):
+            yield name, [row.guarantees.get(name) for row in self.rows]
+        yield "converged", [bool(row.result and row.result.converged) for row in self.rows]
+        if any(row.error for row in self.rows):
+            yield "failed", [_reason(row) for row in self.rows]
+
+    def to_records(self) -> list[dict[str, Any]]:
+        """Return one record per point and measure, in base units.
+
+        ``unit`` is that of the measure, and ``NAME_unit`` that of a coordinate which has one. A
+        coordinate with the name of another column gets the prefix ``param_``.
+        """
+        base_units = self.base_units
+        units = {f"{name}_unit": base_units[name] for name in self.coordinates if base_units[name]}
         records = [
-            (row, record | {"failed": _reason(row)})
+            (row, record | {"failed": _reason(row)} | units)
             for row in self.rows
             for record in (row.result.to_records() if row.result else [{"converged": False}])
         ]
@@ -261,7 +365,7 @@ class ResultTable(Tabular):
         ]
 
     def to_dict(self) -> dict[str, Any]:
-        """Convert to JSON-compatible data. Measures are in their unit, ``parameters`` in base units."""
+        """Convert to JSON-compatible data in base units, which ``units`` names."""
         rows = []
         failures = []
         for row in self.rows:
@@ -277,6 +381,7 @@ class ResultTable(Tabular):
             "summary": list(self.summary),
             "over": [name for name in self.coordinates if name != MODEL],
             "measure": self.measure,
+            "units": self.base_units,
             "rows": rows,
             "failures": failures,
             "notes": list(self.warnings()),

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from spn.core.errors import closest_match
 from spn.core.expr.dimensions import BANDWIDTH, DATA, NUMBER, TIME
 from spn.core.expr.nodes import BinaryOp
+from spn.core.expr.units import UNITS, Unit
 from spn.core.net.model import Memory, Order
 from spn.lang import joint
 from spn.lang.distributions import check_distribution, fix_dimension, is_distribution
@@ -19,7 +20,7 @@ from spn.lang.queries import QueryChecker
 from spn.lang.scope import Kind
 from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import TRANSFER_ONLY, quoted
-from spn.lang.syntax.units import UNITS, Unit, unit_of
+from spn.lang.syntax.units import unit_of
 
 KINDS = {
     "count": Type(),

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from spn.core.expr.dimensions import Dimension
+from spn.core.expr.units import UNITS
 from spn.core.source import position
 from spn.lang import joint
 from spn.lang.check import Checker, kind_of
@@ -24,7 +25,6 @@ from spn.lang.scope import (
 )
 from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import quoted
-from spn.lang.syntax.units import UNITS
 
 MAX_INSTANCES = 40  # nesting depth
 JOINABLE = ("when", "resets", "speed")

@@ -32,6 +32,7 @@ from spn.core.expr.nodes import (
     places_of,
     walk,
 )
+from spn.core.expr.units import UNITS
 from spn.core.net.folding import Aggregate, ReplicaClass
 from spn.core.source import Span
 from spn.lang.arithmetic import (
@@ -48,7 +49,6 @@ from spn.lang.replicas import NotSymmetricError, Partition, Vector, collapse, li
 from spn.lang.scope import EvaluationError, Kind, Report, Scope
 from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import quoted
-from spn.lang.syntax.units import UNITS
 
 MAX_INTEGER = 2**53
 MAX_STATEMENTS = 500_000  # after expansion, counting empty loop iterations

@@ -11,12 +11,13 @@ from spn.core.distributions.families import FAMILIES
 from spn.core.errors import closest_match
 from spn.core.expr.dimensions import DATA, NUMBER, RATE, TIME, Dimension
 from spn.core.expr.nodes import COMPARISONS, BinaryOp, UnaryOp
+from spn.core.expr.units import UNITS
 from spn.core.source import Span
 from spn.lang.arithmetic import calculate
 from spn.lang.scope import Kind, Report, Scope, Symbol
 from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import COMBINATORS, FUNCTIONS, MEASURES, REDUCTIONS, quoted
-from spn.lang.syntax.units import MAX_POWER, UNITS, suggest_unit
+from spn.lang.syntax.units import MAX_POWER, suggest_unit
 
 
 @dataclass(frozen=True, slots=True)

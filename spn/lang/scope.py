@@ -15,10 +15,11 @@ from typing import TypeVar
 from spn.core.distributions.families import FAMILIES
 from spn.core.errors import Diagnostic, closest_match
 from spn.core.expr.dimensions import Dimension
+from spn.core.expr.units import UNITS
 from spn.core.source import Span
 from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import COMBINATORS, FUNCTIONS, MEASURES, quoted
-from spn.lang.syntax.units import UNITS, is_unit
+from spn.lang.syntax.units import is_unit
 
 
 class Kind(StrEnum):

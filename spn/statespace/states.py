@@ -46,7 +46,9 @@ class Recurrent:
 
 @dataclass(frozen=True, slots=True, kw_only=True, repr=False)
 class States(Tabular):
-    """Summary of the reachability graph, as returned by :func:`states`.
+    """Summary of the reachability graph, as returned by :func:`spn.states`.
+
+    ``len``, ``in`` and iteration refer to its :meth:`markings`.
 
     Attributes
     ----------
@@ -105,6 +107,9 @@ class States(Tabular):
         for _, rows in self.graph.markings.blocks():
             for row in rows.tolist():
                 yield {name: k for name, k in zip(names, row, strict=True) if k}
+
+    def __iter__(self) -> Iterator[dict[str, int]]:
+        return self.markings()
 
     def __len__(self) -> int:
         return self.tangible + self.vanishing

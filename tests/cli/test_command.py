@@ -276,14 +276,14 @@ def test_solve_prints_a_table(spn: Run) -> None:
     assert lines[6].startswith("mm1k: exact (ctmc)")
 
 
-def test_solve_as_json_gives_values_in_their_units(spn: Run) -> None:
+def test_solve_as_json_gives_values_in_base_units(spn: Run) -> None:
     done = spn("solve", "mm1k.spn", "-p", "room=1", "--json")
     data = json.loads(done.out)
     assert data["measures"]["rate"]["value"] == pytest.approx(1 / 3, rel=1e-12)
     assert data["measures"]["rate"]["unit"] == "1/s"
     assert data["measures"]["rate"]["half_width"] is None
-    assert data["measures"]["delay"]["value"] == pytest.approx(1000, rel=1e-12)
-    assert data["measures"]["delay"]["unit"] == "ms"
+    assert data["measures"]["delay"]["value"] == pytest.approx(1, rel=1e-12)
+    assert data["measures"]["delay"]["unit"] == "s"
     assert data["method"] == "ctmc" and data["converged"] is True and data["residual"] < 1e-10
     assert data["provenance"]["parameters"] == {"rho": 0.5, "room": 1.0}
 

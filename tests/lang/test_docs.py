@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from spn.core.distributions.families import FAMILIES
+from spn.core.expr.units import UNITS
 from spn.io.loading import parse
 from spn.lang.syntax.keywords import AFTER_ARCS, COMBINATORS, FUNCTIONS, MEASURES, RESERVED
-from spn.lang.syntax.units import UNITS
 
 PAGE = (Path(__file__).resolve().parents[2] / "docs/reference/language.md").read_text(
     encoding="utf-8"

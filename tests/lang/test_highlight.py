@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
+from spn.core.expr.units import UNITS
 from spn.core.resources import grammar
 from spn.lang.syntax.keywords import CONTEXTUAL, RESERVED
-from spn.lang.syntax.units import UNITS
 
 from .test_format import TEXTS
 

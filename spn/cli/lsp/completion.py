@@ -9,11 +9,11 @@ from spn.cli.lsp import help
 from spn.cli.lsp.analysis import Analysis
 from spn.cli.lsp.hover import declaration
 from spn.cli.lsp.names import Region, Space, Symbol
+from spn.core.expr.units import PERCENT
 from spn.lang.joint import TABLE
 from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import AFTER_ARCS, RESERVED
 from spn.lang.syntax.scan import Tok, begins_statement, depth_after, tokens
-from spn.lang.syntax.units import PERCENT
 
 TRANSITIONS = ("timed", "immediate", "join")
 

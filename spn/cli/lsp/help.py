@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from spn.core.distributions.families import FAMILIES
+from spn.core.expr.units import UNITS
 from spn.lang.source.write import decimal
-from spn.lang.syntax.units import UNITS
 
 STATEMENTS = {
     "let": "a derived constant or function: `let half(n : count) : count = n div 2`",

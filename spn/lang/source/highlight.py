@@ -18,6 +18,7 @@ from pygments.token import (
 )
 
 from spn.core.distributions.families import FAMILIES
+from spn.core.expr.units import UNITS
 from spn.lang.syntax.keywords import (
     CLAIMS,
     CLAUSES,
@@ -30,7 +31,6 @@ from spn.lang.syntax.keywords import (
     REDUCTIONS,
     STATEMENTS,
 )
-from spn.lang.syntax.units import UNITS
 
 CONSTANTS = ("true", "false")
 CALLED = tuple(

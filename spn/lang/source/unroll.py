@@ -15,6 +15,7 @@ from typing import Any
 from spn.core.expr.dimensions import NUMBER, Dimension
 from spn.core.expr.evaluate import UndefinedError, binary
 from spn.core.expr.nodes import LOGICAL, BinaryOp
+from spn.core.expr.units import UNITS
 from spn.core.model import RECORDED_STEPS, Parameter, declare_sample_size
 from spn.core.source import Source
 from spn.lang.arithmetic import chain
@@ -31,7 +32,6 @@ from spn.lang.scope import Kind
 from spn.lang.source.format import format_source
 from spn.lang.source.write import decimal, write
 from spn.lang.syntax import ast
-from spn.lang.syntax.units import UNITS
 
 _ARITHMETIC = frozenset(
     {

@@ -1,4 +1,4 @@
-"""The unit words of the language, and unit expressions such as ``Gbit/s`` or ``1/s``."""
+"""Unit expressions of the language, such as ``Gbit/s`` or ``1/s``."""
 
 from __future__ import annotations
 
@@ -6,39 +6,8 @@ from fractions import Fraction
 
 from spn.core.expr.dimensions import BANDWIDTH, DATA, NUMBER, RATE, TIME, Dimension
 from spn.core.expr.nodes import BinaryOp
+from spn.core.expr.units import UNITS, Unit
 from spn.lang.syntax import ast
-
-Unit = tuple[Dimension, Fraction]
-
-_TIMES = {
-    "ns": Fraction(1, 10**9),
-    "us": Fraction(1, 10**6),
-    "ms": Fraction(1, 10**3),
-    "s": Fraction(1),
-    "min": Fraction(60),
-    "h": Fraction(3600),
-    "d": Fraction(86400),
-}
-_BYTES = {
-    "B": Fraction(1),
-    "bytes": Fraction(1),
-    **{prefix + "B": Fraction(1000**n) for n, prefix in enumerate(("k", "M", "G", "T"), start=1)},
-    **{prefix + "iB": Fraction(1024**n) for n, prefix in enumerate(("K", "M", "G", "T"), start=1)},
-    **{prefix + "bit": Fraction(1000**n, 8) for n, prefix in enumerate(("", "k", "M", "G", "T"))},
-    **{
-        prefix + "ibit": Fraction(1024**n, 8)
-        for n, prefix in enumerate(("K", "M", "G", "T"), start=1)
-    },
-}
-
-PERCENT = "%"
-
-UNITS: dict[str, Unit] = {
-    **{word: (TIME, factor) for word, factor in _TIMES.items()},
-    **{word: (DATA, factor) for word, factor in _BYTES.items()},
-    **{f"{prefix}bps": (BANDWIDTH, _BYTES[f"{prefix}bit"]) for prefix in "kMGT"},
-    PERCENT: (NUMBER, Fraction(1, 100)),
-}
 
 _BASE_UNITS = {TIME: "s", DATA: "bytes", RATE: "/s", BANDWIDTH: "bytes/s", NUMBER / DATA: "/bytes"}
 MAX_POWER = 8  # of a unit, in a unit expression

@@ -6,6 +6,7 @@ import math
 from bisect import bisect_left
 from collections.abc import Iterator
 from contextlib import suppress
+from dataclasses import replace
 from functools import cache
 from itertools import count
 
@@ -47,7 +48,7 @@ def describe_bound(model: Model, solved: Estimate) -> dict[str, str]:
         "upper bound": f"min({', '.join(formulas)})" if formulas[1:] else formulas[0],
         "cycle": f"{1000 * workers / limits[CYCLE]:.5g} ms" if CYCLE in limits else "-",
         "bound": f"{min(limits.values()):.4g}",
-        "solved": " ".join(solved.cells()).strip(),
+        "solved": " ".join(replace(solved, unit_factor=1.0).cells()).strip(),
         "bottleneck changes": _describe_change(model) if CYCLE in limits else "not examined",
     }
 

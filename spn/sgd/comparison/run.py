@@ -9,7 +9,7 @@ from typing import Any
 
 from spn.core import budget
 from spn.core.model import Model
-from spn.core.result_table import MODEL, ResultTable
+from spn.core.result_table import MODEL, Coordinates, ResultTable
 from spn.core.table import Column, Table
 from spn.experiments.compare import first_models, run_comparison
 from spn.experiments.runner import Point
@@ -56,7 +56,7 @@ def compare(
         Name the best of all rows.
     indifference : float
         Keep simulating until `best` is right with probability ``confidence``, provided that it
-        leads by this much, in the unit of the measure. Requires ``horizon``.
+        leads by this much, in the display unit of the measure. Requires ``horizon``.
     guarantees : bool or None
         Add what is proved about each training mechanism, a bound on its throughput, and theorems on
         which is faster.
@@ -146,13 +146,16 @@ def _select_shown(alternatives: list[Alternative]) -> list[Alternative]:
 def _add_guarantees(table: ResultTable, alternatives: Sequence[Alternative]) -> ResultTable:
     from spn.sgd.comparison.guarantees import derive_guarantees
 
-    rows = []
+    def label(coordinates: Coordinates) -> str:
+        return table.label({n: value for n, value in coordinates.items() if n != "workers"})
+
+    proved = {}
     for k, x in enumerate(alternatives):
-        label = table.label(
-            {name: value for name, value in x.coordinates.items() if name != "workers"}
-        )
         with budget.share(1 / (len(alternatives) - k + 1)):
-            rows.append({MODEL: label, **derive_guarantees(x.model)})
+            proved[label(x.coordinates)] = derive_guarantees(x.model)
+    points = (replace(row, guarantees=proved.get(label(row.coordinates), {})) for row in table)
+    table = replace(table, rows=tuple(points))
+    rows = [{MODEL: name, **cells} for name, cells in proved.items()]
     return replace(table, appendix=(_tabulate(rows, "guarantees"), SCOPE)).annotate(guarantees=rows)
 
 

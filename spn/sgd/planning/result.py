@@ -96,10 +96,13 @@ def _list_settings(row: Row) -> Iterator[str]:
 class Recommendation(Prediction):
     """The fastest plan found for each cluster and number of workers, and the best of them.
 
+    The measures are those of a :class:`Prediction`, such as ``duration`` in seconds. In
+    ``to_pandas()``, the Boolean columns ``best`` and ``front`` mark the chosen plan and the front.
+
     Attributes
     ----------
     goal : Goal
-        The deadline and the budget.
+        The deadline in seconds, and the budget.
     nearest : Row
         The best plan or, if none is feasible, the one that comes closest. ``focus`` is its model.
     violated : sequence of str
@@ -123,6 +126,12 @@ class Recommendation(Prediction):
             if not front or get_time_and_cost(row)[1] < get_time_and_cost(front[-1])[1]:
                 front.append(row)
         return front[::-1]
+
+    def _list_columns(self) -> Iterator[tuple[str, list[Any]]]:
+        yield from Prediction._list_columns(self)
+        front = self.front
+        yield "front", [row in front for row in self.rows]
+        yield "best", [row is self.best for row in self.rows]
 
     def _format_table(self, verbose: bool) -> Table:
         front = self.front

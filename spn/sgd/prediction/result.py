@@ -83,6 +83,7 @@ class Prediction(ResultTable):
     the model has it, ``link_load`` (the fraction of the time in which the busiest link is in use).
     As far as the inputs allow, there are also ``samples_per_second``, ``tokens_per_second``,
     ``duration`` (seconds), ``device_hours``, ``cost`` and ``memory`` (bytes per device).
+    Given measured runs, ``to_pandas()`` adds ``measured_steps`` and the relative ``error``.
 
     Attributes
     ----------
@@ -117,15 +118,28 @@ class Prediction(ResultTable):
     changes: tuple[Change, ...] = ()
     runs: tuple[tuple[Run, float], ...] = ()
 
-    def to_table(self) -> Table:
-        """Tabulate the predictions, next to measured values if there are any."""
+    def _list_measured(self) -> list[float | None]:
+        """Return the measured worker steps per second of each row, if there is such a run."""
         measured = {
             (run.mechanism, run.workers): run.value for run, _ in self.runs if run.is_comparable
         }
+        return [measured.pop((row["mechanism"], row["workers"]), None) for row in self.rows]
+
+    def _list_columns(self) -> Iterator[tuple[str, list[Any]]]:
+        yield from ResultTable._list_columns(self)
+        if "memory" in self.measures:
+            records = map(convert_row, self.rows)
+            yield "memory_is_lower_bound", [r.get("memory_is_lower_bound") for r in records]
+        if any(runs := self._list_measured()):
+            measured = [value or math.nan for value in runs]
+            yield "measured_steps", measured
+            yield "error", [p / m - 1 for p, m in zip(self["steps"], measured, strict=True)]
+
+    def to_table(self) -> Table:
+        """Tabulate the predictions, next to measured values if there are any."""
         rows = []
-        for row in self.rows:
+        for row, value in zip(self.rows, self._list_measured(), strict=True):
             cells = self._format_row(row)
-            value = measured.pop((row.coordinates["mechanism"], row.coordinates["workers"]), None)
             if row.result and value:
                 ratio = row.result["steps"] / value
                 cells["measured"] = format_rate(row.result[find_rate(row.measures)[0]] / ratio)
