@@ -1,7 +1,9 @@
 # The public API. lazy_loader reads this file at run time.
+from .core.distributions.base import Distribution as Distribution
 from .core.distributions.factory import distribution as distribution
 from .core.errors import AnalysisError as AnalysisError
 from .core.errors import DataError as DataError
+from .core.errors import Diagnostic as Diagnostic
 from .core.errors import ModelError as ModelError
 from .core.errors import SpnError as SpnError
 from .core.expr.nodes import equal as equal
@@ -13,36 +15,50 @@ from .core.measure import Throughput as Throughput
 from .core.measure import Utilisation as Utilisation
 from .core.model import Model as Model
 from .core.net.builder import NetBuilder as NetBuilder
+from .core.net.model import Net as Net
 from .core.result import Estimate as Estimate
 from .core.result import Result as Result
 from .core.result_table import ResultTable as ResultTable
+from .core.result_table import Row as Row
 from .experiments.cdf import cdf as cdf
 from .experiments.sensitivity import sensitivity as sensitivity
 from .experiments.sweep import sweep as sweep
+from .io.analyses import states as states
+from .io.analyses import structure as structure
 from .io.loading import export as export
 from .io.loading import load as load
 from .io.loading import parse as parse
 from .sgd.comparison.run import compare as compare
+from .sgd.hardware.cluster import Cluster as Cluster
+from .sgd.hardware.cluster import read_cluster as read_cluster
+from .sgd.job.profile import Profile as Profile
+from .sgd.planning.result import Recommendation as Recommendation
+from .sgd.planning.run import plan as plan
+from .sgd.prediction.calibrate import Calibration as Calibration
 from .sgd.prediction.calibrate import calibrate as calibrate
+from .sgd.prediction.result import Prediction as Prediction
+from .sgd.prediction.run import predict as predict
+from .sgd.reading.read import read_profile as read_profile
 from .simulation import simulate as simulate
 from .simulation.estimators.histogram import histogram as histogram
+from .simulation.history import History as History
 from .simulation.history import path as path
 from .solvers import Simulation as Simulation
 from .solvers import solve as solve
-from .statespace.states import states as states
-from .structural.analysis import structure as structure
-from .traces.fitting import fit as fit
-from .traces.readers.registry import read_trace as read_trace
-from .viz.diagram.draw import draw as draw
-from .viz.notebook.play import play as play
-from .viz.output import save as save
-from .viz.plot import plot as plot
-
-__version__: str
-from .sgd.hardware.cluster import read_cluster as read_cluster
-from .sgd.planning.run import plan as plan
-from .sgd.prediction.run import predict as predict
-from .sgd.reading.read import read_profile as read_profile
 from .solvers.prove import Proof as Proof
 from .solvers.prove import Proofs as Proofs
 from .solvers.prove import prove as prove
+from .statespace.states import States as States
+from .structural.analysis import Structure as Structure
+from .traces.fitting import fit as fit
+from .traces.fitting.result import Fit as Fit
+from .traces.readers.registry import read_trace as read_trace
+from .traces.records import Trace as Trace
+from .viz.diagram.draw import Drawing as Drawing
+from .viz.diagram.draw import draw as draw
+from .viz.notebook.play import play as play
+from .viz.output import save as save
+from .viz.plot import Plot as Plot
+from .viz.plot import plot as plot
+
+__version__: str

@@ -28,8 +28,20 @@ class Severity(StrEnum):
 class Diagnostic:
     """An error or warning with its source location and a suggested fix.
 
-    ``code`` is stable and documented (``E0101``, ``W0203``). ``message`` is a single line,
-    ``label`` appears next to the caret, and ``help`` suggests a fix.
+    Attributes
+    ----------
+    code : str
+        A stable, documented code such as ``E0101`` or ``W0203``.
+    message, help : str
+        The problem in a single line, and a suggested fix.
+    span : Span or None
+        The place in a model's text.
+    label : str
+        What appears next to the caret.
+    notes : tuple of str
+        Further remarks.
+    severity : Severity
+        Error or warning.
     """
 
     code: str

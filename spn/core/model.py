@@ -10,6 +10,7 @@ from types import MappingProxyType
 from typing import Any
 
 from spn.core.display import NotebookDisplay
+from spn.core.distributions.base import unwrap_fit
 from spn.core.errors import AnalysisError, Diagnostic, ModelError, Severity, make_error
 from spn.core.expr.dimensions import NUMBER, RATE, Dimension, base_unit
 from spn.core.expr.nodes import Exact, Node, Tokens
@@ -17,7 +18,7 @@ from spn.core.expr.text import name as quote
 from spn.core.formatting import join_names
 from spn.core.measure import Average, Expectation, Measure, Throughput, check_measures
 from spn.core.net.folding import Unfoldable
-from spn.core.net.model import Net, count_nodes
+from spn.core.net.model import Net, describe_size
 from spn.core.source import Source, Span
 
 RECORDED_STEPS = "recorded_steps"  # the parameter in which generated files state their sample size
@@ -169,7 +170,7 @@ class Model(NotebookDisplay):
 
         Parameters
         ----------
-        **params : number, str or Distribution
+        **params : number, str, Distribution or Fit
             Overrides as for :func:`spn.load`. They add to the earlier ones.
 
         Returns
@@ -194,13 +195,11 @@ class Model(NotebookDisplay):
                 f"cannot set parameters of {self.name}: it has none, or was built or edited by hand"
             )
             raise make_error(AnalysisError, "E0631", message, help="load it from a model file")
-        return self.variant(params)
+        return self.variant({name: unwrap_fit(value) for name, value in params.items()})
 
     def __repr__(self) -> str:
         """Summarise the size, parameters, measures and warnings."""
-        sizes = zip(count_nodes(self.net), ("place", "transition", "link"), strict=True)
-        contents = ", ".join(f"1 {what}" if n == 1 else f"{n} {what}s" for n, what in sizes if n)
-        lines = [f"model {self.name}: {contents or 'empty'}"]
+        lines = [f"model {self.name}: {describe_size(self.net)}"]
         if self.parameters:
             lines.append(
                 "parameters: "

@@ -15,9 +15,10 @@ from spn.core.expr.dimensions import NUMBER, TIME
 from spn.core.expr.nodes import Node, exact
 from spn.core.formatting import common_unit, number
 from spn.core.measure import Delay, Measure, Passage
-from spn.core.model import Model, validate_model
+from spn.core.model import validate_model
 from spn.core.result import Result
 from spn.core.result_table import ResultTable, split_result
+from spn.io.loading import ModelSource, load_if_path
 from spn.simulation.estimators.transient import mean_of
 from spn.simulation.options import require
 from spn.solvers import Simulation, solve
@@ -28,7 +29,7 @@ END_PERCENTILES = (99, 75, 25, 5)  # the first finite one ends the default range
 
 @budget.limited
 def cdf(
-    model: Model,
+    model: ModelSource,
     of: str,
     *,
     until: float | None = None,
@@ -40,7 +41,7 @@ def cdf(
 
     Parameters
     ----------
-    model : Model
+    model : Model or path
         The model.
     of : str
         A delay such as ``"time from push to update"``, or ``"time until #queue == 0"``.
@@ -67,6 +68,7 @@ def cdf(
     >>> round(spn.cdf(model, "time until #up == 0", until=1)["probability"][-1], 4)
     0.6321
     """
+    model = load_if_path(model)
     query = mean_of(validate_model(model), of)
     if not isinstance(query, Delay | Passage):
         help = "for example 'time from push to update' or 'time until #queue == 0'"

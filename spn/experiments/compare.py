@@ -17,7 +17,7 @@ from spn.experiments import derived
 from spn.experiments.crossover import add_crossovers, scan_values
 from spn.experiments.ranking import add_best, select_best
 from spn.experiments.runner import Context, Point, describe_unused, run
-from spn.experiments.sweep import Grid, Models, grid_points
+from spn.experiments.sweep import Grid, Models, grid_points, name_models
 from spn.experiments.uncertainty import add_input_uncertainty
 from spn.io.loading import Setting
 from spn.simulation.options import require
@@ -87,8 +87,11 @@ def run_comparison(
 ) -> ResultTable:
     """Do the work of :func:`spn.compare`. `conclude` adds what is specific to a field."""
     started = time.perf_counter()
+    models = name_models(models)
     grid = grid or {}
     params = params or {}
+    if options.get("prices") is not None:
+        options["prices"] = dict(options["prices"])  # A Series has no truth value.
     analyses = Analyses(
         **{f.name: options.pop(f.name) for f in fields(Analyses) if f.name in options}
     )

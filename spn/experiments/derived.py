@@ -6,6 +6,7 @@ import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import groupby
+from numbers import Real
 from typing import Any
 
 from spn.core.errors import ModelError, make_error, suggest
@@ -97,9 +98,7 @@ def add_cost(table: ResultTable, prices: Mapping[str, float]) -> ResultTable:
 
     names = dict.fromkeys(name for row in table.rows for name in amounts(row))
     for name, price in prices.items():
-        require(
-            isinstance(price, int | float) and price >= 0, "a price", "a non-negative number", price
-        )
+        require(isinstance(price, Real) and price >= 0, "a price", "a non-negative number", price)
         if name not in names:
             message = f"{name} has a price but is not a parameter or measure"
             raise make_error(ModelError, "E0201", message, help=suggest(name, names))

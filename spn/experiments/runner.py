@@ -40,7 +40,7 @@ from spn.core.version import __version__
 from spn.experiments.journal import Journal
 from spn.experiments.paired import PairedSimulation
 from spn.experiments.pool import LocalPool, can_fork
-from spn.io.loading import Setting, load
+from spn.io.loading import ModelSource, Setting, load
 from spn.simulation.control import available_cores
 from spn.simulation.executors import WorkUnit, make_backend, run_units
 from spn.simulation.options import check_types, require
@@ -49,7 +49,6 @@ from spn.solvers import Simulation, Solver, solve
 from spn.solvers.methods import AUTO
 from spn.solvers.selection import resolve_method
 
-ModelSource = Model | str | os.PathLike[str]
 GRACE_SECONDS = 1.5  # for workers to return partial estimates after the deadline
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence, Set
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, replace
 from fractions import Fraction
 from functools import partial
@@ -13,13 +13,15 @@ from typing import Any
 from spn.core.errors import ModelError, NotApplicableError
 from spn.core.expr.nodes import Exact, Node, Number
 from spn.core.formatting import join_names, number
+from spn.core.keywords import list_names
 from spn.core.model import Model
 from spn.core.net.folding import attach_folded
 from spn.core.net.model import Net, Timed, Transition, timed_transitions
 from spn.core.result import Estimate, Result
 from spn.core.result_table import ResultTable, Row
 from spn.experiments.paired import linear_combination
-from spn.experiments.runner import Context, ModelSource, Point, describe_unused, run
+from spn.experiments.runner import Context, Point, describe_unused, run
+from spn.io.loading import ModelSource
 from spn.solvers import Solver
 from spn.solvers.methods import AUTO, METHODS, load_method
 from spn.solvers.selection import without_replicas
@@ -61,7 +63,7 @@ class _Factor:
 
 def sensitivity(
     model: ModelSource,
-    measures: Sequence[str] | None = None,
+    measures: str | Iterable[str] | None = None,
     method: str | Solver = "auto",
     **options: Any,
 ) -> ResultTable:
@@ -76,7 +78,7 @@ def sensitivity(
     ----------
     model : Model or path
         The model.
-    measures : sequence of str, optional
+    measures : str or sequence of str, optional
         By default all.
     method : str or Solver
         As for :func:`spn.solve`.
@@ -105,7 +107,7 @@ def sensitivity(
     """
     options.setdefault("paired", options.get("horizon") is not None)
     started = time.perf_counter()
-    origin = Point({}, model, measures=measures)
+    origin = Point({}, model, measures=None if measures is None else list_names(measures))
     with Context.from_options(method, options).session() as context:
         table = run([origin], method, context)
         base = table.rows[0].result

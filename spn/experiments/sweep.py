@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from itertools import product
 from pathlib import Path
@@ -11,15 +11,17 @@ from typing import Any
 
 import numpy as np
 
+from spn.core.distributions.base import unwrap_fit
 from spn.core.errors import AnalysisError, ModelError, make_error, suggest
+from spn.core.keywords import list_names
 from spn.core.model import Model
 from spn.core.result_table import MODEL, ResultTable
-from spn.experiments.runner import Context, ModelSource, Point, describe_unused, run
+from spn.experiments.runner import Context, Point, describe_unused, run
 from spn.experiments.uncertainty import add_input_uncertainty
-from spn.io.loading import Setting, overridable_names
+from spn.io.loading import ModelSource, Setting, overridable_names
 from spn.solvers import Solver
 
-Models = ModelSource | Sequence[ModelSource] | Mapping[str, ModelSource]
+Models = ModelSource | Iterable[ModelSource] | Mapping[str, ModelSource]
 Grid = Mapping[str, Iterable[Setting]]
 
 
@@ -28,7 +30,7 @@ def sweep(
     grid: Grid | None = None,
     method: str | Solver = "auto",
     *,
-    measures: Sequence[str] | None = None,
+    measures: str | Iterable[str] | None = None,
     params: Mapping[str, Setting] | None = None,
     properties: bool = False,
     uncertainty: int | None = None,
@@ -41,11 +43,12 @@ def sweep(
     models : Model, path, sequence or mapping
         One or several models. The keys of a mapping name them in the table.
     grid : mapping of str to iterable, optional
-        Values of each parameter, in base units or as text such as ``"10 Gbit/s"``. The default is
-        the ``sweep`` statements of the models. An empty grid gives one row per model.
+        Values of each parameter as a list, range, array or Series, in base units or as text such
+        as ``"10 Gbit/s"``. The default is the ``sweep`` statements of the models.
+        An empty grid gives one row per model.
     method : str or Solver
         As for :func:`spn.solve`.
-    measures : sequence of str, optional
+    measures : str or sequence of str, optional
         The measures to compute; by default all.
     params : mapping, optional
         Fixed overrides, applied to every model that has the parameter.
@@ -76,14 +79,14 @@ def sweep(
     [2.0, 4.0, 8.0]
     """
     context = Context.from_options(method, options)
-    if isinstance(measures, str):
-        raise TypeError(f"measures must be a list of names, got {measures!r}")
+    measures = None if measures is None else list_names(measures)
+    models = name_models(models)
     points, notes = grid_points(models, grid or {}, params or {})
     if grid is None:
         points = [
             p.with_params(v) for p in points for own in declared_sweeps(p.load()) for v in own
         ]
-        if len({p.coordinates[MODEL] for p in points}) < len(name_models(models)):
+        if len({p.coordinates[MODEL] for p in points}) < len(models):
             help = 'pass a grid such as {"workers": [1, 2, 4]}, or add a sweep statement'
             raise make_error(AnalysisError, "E0616", "a model has nothing to sweep", help=help)
     points = [replace(p, measures=measures, properties=properties) for p in points]
@@ -163,8 +166,14 @@ def grid_points(
 
 
 def _freeze(value: Any) -> Any:
-    """Convert the value of an array parameter to tuples, which can identify a row."""
-    return tuple(map(_freeze, value)) if isinstance(value, list | tuple | np.ndarray) else value
+    """Convert a value to plain numbers, tuples or a distribution, which can identify a row."""
+    if isinstance(value, list | tuple):
+        return tuple(map(_freeze, value))
+    if np.ndim(value) > 0:
+        return tuple(map(_freeze, np.asarray(value)))
+    if isinstance(value, np.generic) and not isinstance(value, np.timedelta64):
+        return value.item()
+    return unwrap_fit(value)
 
 
 def declared_sweeps(model: Model) -> Iterator[list[dict[str, Setting]]]:

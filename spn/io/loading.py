@@ -18,7 +18,7 @@ from typing import Any, TextIO, TypeVar, cast
 import numpy as np
 
 from spn.core import resources
-from spn.core.distributions.base import Floats
+from spn.core.distributions.base import Floats, unwrap_fit
 from spn.core.errors import (
     DataError,
     Diagnostic,
@@ -58,13 +58,17 @@ MAX_FILE = 32 * 2**20  # bytes
 LANGUAGE = "spn"  # format key of the model language
 STDIN = Path("/dev/stdin")  # the path that means standard input, on every system
 
+ModelSource = Model | str | os.PathLike[str]
+
 __all__ = [
     "Given",
+    "ModelSource",
     "Setting",
     "elaborate_file",
     "export",
     "format_model",
     "load",
+    "load_if_path",
     "overridable_names",
     "parse",
     "serialize_model",
@@ -81,7 +85,7 @@ def _merge_overrides(
             raise make_error(
                 ModelError, "E0201", f"{name} is set twice, in params and as a keyword"
             )
-    return {**(params or {}), **overrides}
+    return {name: unwrap_fit(value) for name, value in {**(params or {}), **overrides}.items()}
 
 
 def load(
@@ -101,11 +105,11 @@ def load(
         several nets. A path that does not exist is looked up among the bundled models.
     params : mapping, optional
         Parameter overrides. Numbers are in seconds or bytes. Strings use the model language, as in
-        ``"25 Gbit/s"`` or ``"exp(mean = 3 ms)"``. A ``dist`` also accepts a distribution object.
+        ``"25 Gbit/s"`` or ``"exp(mean = 3 ms)"``. A ``dist`` also accepts a Distribution or a Fit.
     lossy : bool, default False
         Import another tool's file even if it has unsupported features that may affect the results.
         Each is then reported as a warning (W0505) instead of an error (E0832).
-    **overrides : number, str or Distribution
+    **overrides : number, str, Distribution or Fit
         Further overrides, as in ``load("ps.spn", workers=8)``.
 
     Returns
@@ -155,6 +159,13 @@ def load(
     return _check_lossy(model, lossy)
 
 
+def load_if_path(model: T | str | os.PathLike[str]) -> T | Model:
+    """Load the model at a path, and return any other argument as it is."""
+    if isinstance(model, str) and "\n" in model:
+        raise TypeError("expected a Model or a path, got several lines; spn.parse reads model text")
+    return load(model) if isinstance(model, str | os.PathLike) else model
+
+
 def parse(
     text: str,
     /,
@@ -180,7 +191,7 @@ def parse(
     lossy : bool, default False
         Import another tool's file even if it has unsupported features that may affect the results.
         Each is then reported as a warning (W0505) instead of an error (E0832).
-    **overrides : number, str or Distribution
+    **overrides : number, str, Distribution or Fit
         Further overrides.
 
     Returns
@@ -523,13 +534,13 @@ def serialize_model(
 
 @strict_keywords
 def export(
-    model: Model, path: str | os.PathLike[str], /, *, to: str = "", lossy: bool = False
+    model: ModelSource, path: str | os.PathLike[str], /, *, to: str = "", lossy: bool = False
 ) -> tuple[Diagnostic, ...]:
     """Write a model in another format.
 
     Parameters
     ----------
-    model : Model
+    model : Model or path
         Model to export.
     path : str or path-like
         Output file. Formats with several files write the others next to it.
@@ -558,6 +569,7 @@ def export(
     """
     from spn.core.files import write
 
+    model = load_if_path(model)
     exported = serialize_model(model, to, os.fspath(path), lossy=lossy)
     for file, text in exported.placed(Path(path)).items():
         write(text.encode(), file)

@@ -9,7 +9,7 @@ from typing import Any
 
 import numpy as np
 
-from spn.core.distributions.base import Distribution, to_floats
+from spn.core.distributions.base import Distribution, FitLike, to_floats
 from spn.core.errors import Diagnostic, ModelError, closest_match
 from spn.core.source import Source
 from spn.lang.check import kind_of
@@ -19,7 +19,7 @@ from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import quoted
 from spn.lang.syntax.parse import parse_constant
 
-Setting = Given | Distribution | Sequence[float]
+Setting = Given | Distribution | FitLike | Sequence[float]
 
 
 def names(file: ast.File) -> tuple[str, ...]:

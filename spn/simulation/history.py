@@ -21,6 +21,7 @@ from spn.core.errors import AnalysisError, DataError, make_error
 from spn.core.keywords import strict_keywords
 from spn.core.model import Model, validate_model
 from spn.core.net.model import Marking, Net
+from spn.io.loading import ModelSource, load_if_path
 from spn.simulation.control import Control, SimulationStoppedError
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.protocol import Floats, StopReason
@@ -40,6 +41,12 @@ class History:
 
     Attributes
     ----------
+    model : str
+        Name of the model.
+    places, transitions : tuple of str
+        Their names.
+    time : float
+        End of the trajectory in seconds.
     times : ndarray, shape (n,)
         Firing times in seconds.
     fired : ndarray, shape (n,)
@@ -161,7 +168,7 @@ class _Recorder:
 
 @strict_keywords
 def path(
-    model: Model,
+    model: ModelSource,
     horizon: float,
     *,
     seed: int | None = None,
@@ -173,7 +180,7 @@ def path(
 
     Parameters
     ----------
-    model : Model
+    model : Model or path
         The model.
     horizon : float
         End time in seconds. Firings at exactly that time are included.
@@ -200,6 +207,7 @@ def path(
     >>> spn.path(spn.parse("place p  timed t : -> p ~ det(1 s)"), 3.0).times.tolist()
     [1.0, 2.0, 3.0]
     """
+    model = load_if_path(model)
     seed = validate_run(validate_model(model), horizon, seed, engine)
     control = Control(n_jobs=1, max_seconds=max_seconds, max_firings=max_firings)
     follower = _Recorder(model, float(horizon), seed, control, engine)

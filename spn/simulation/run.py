@@ -18,6 +18,7 @@ from spn.core.measure import Delay, Quantile, Reward, Sojourn, atoms
 from spn.core.model import Model, check_overrides, get_folded, shadowing_notes, validate_model
 from spn.core.provenance import digest, provenance
 from spn.core.result import Result, with_missing
+from spn.io.loading import ModelSource, load_if_path
 from spn.proofs.constant_measures import reduce_to_tokens, substitute_constant_averages
 from spn.simulation.checkpoint import Identity, identity, open_checkpoint, read_seed
 from spn.simulation.control import Control, Progress, SimulationStoppedError, available_cores
@@ -63,7 +64,7 @@ from spn.structural.token_delay import expand_mean_delays, is_mean
 
 @strict_keywords
 def simulate(  # noqa: PLR0913
-    model: Model,
+    model: ModelSource,
     *,
     seed: int | None = None,
     precision: float | None = None,
@@ -89,7 +90,7 @@ def simulate(  # noqa: PLR0913
 
     Parameters
     ----------
-    model : Model
+    model : Model or path
         The model. Its properties are not checked; see :func:`spn.solve`.
     seed : int, optional
         Equal seeds give equal results for any `n_jobs`, `executor` and `checkpoint`, unless
@@ -156,6 +157,7 @@ def simulate(  # noqa: PLR0913
     >>> round(spn.simulate(model, seed=1)["rate"], 1)
     0.5
     """
+    model = load_if_path(model)
     given = {
         "seed": seed,
         "precision": precision,

@@ -19,6 +19,7 @@ from spn.core.keywords import strict_keywords
 from spn.core.model import Model, Property, validate_model
 from spn.core.net.model import count_nodes
 from spn.core.table import Column, Table
+from spn.io.loading import ModelSource, load_if_path
 from spn.lang.symbolic import SymbolicEvaluator
 from spn.proofs.prover import Prover, create_provers, find_property
 from spn.proofs.smt import create_solver, iterate_sizes, list_values
@@ -103,6 +104,12 @@ class Proofs(Tabular):
             return f"proved for all {join_names(self.for_all)}"
         return f"refuted for {format_sizes([proof.size])}" if proof.size else proof.verdict
 
+    def __iter__(self) -> Iterator[str]:
+        return iter(self.properties)
+
+    def __len__(self) -> int:
+        return len(self.properties)
+
     def to_table(self) -> Table:
         """Return the verdict on each property."""
         rows = tuple((name, self._summarize(p)) for name, p in self.properties.items())
@@ -150,13 +157,13 @@ def format_sizes(sizes: Sequence[Size]) -> str:
 @budget.limited
 @strict_keywords
 def prove(
-    model: Model, for_all: str | Sequence[str] = (), *, max_seconds: float | None = None
+    model: ModelSource, for_all: str | Sequence[str] = (), *, max_seconds: float | None = None
 ) -> Proofs:
     """Prove or refute the properties of a model, without solving it.
 
     Parameters
     ----------
-    model : Model
+    model : Model or path
         If it declares no property, deadlock freedom is examined.
     for_all : str or sequence of str
         Count parameters. A proof covers all their valid values, and parameters whose defaults
@@ -179,6 +186,7 @@ def prove(
     >>> spn.prove(spn.load("sgd/ssp.spn"), for_all=["workers", "bound"])["no_deadlock"].verdict
     'proved'
     """
+    model = load_if_path(model)
     names = _check_names(validate_model(model), for_all)
     claims = model.properties or (NO_DEADLOCK,)
     proofs = {p.name: Proof(holds=None, reason=_NO_TIME) for p in claims}

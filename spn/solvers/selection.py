@@ -25,6 +25,7 @@ from spn.core.model import Model, check_overrides, get_folded, validate_model
 from spn.core.net.model import ArcKind, Net, count_nodes, timed_transitions
 from spn.core.provenance import digest
 from spn.core.result import Result, with_missing
+from spn.io.loading import ModelSource, load_if_path
 from spn.proofs.constant_measures import reduce_to_tokens, substitute_constant_averages
 from spn.solvers import components, counters, joint, simulation, truncation
 from spn.solvers.base import Solver, check_choice
@@ -92,13 +93,17 @@ def may_solve(model: Model) -> list[Diagnostic]:
 
 
 def solve(
-    model: Model, method: str | Solver = AUTO, *, max_seconds: float | None = None, **options: Any
+    model: ModelSource,
+    method: str | Solver = AUTO,
+    *,
+    max_seconds: float | None = None,
+    **options: Any,
 ) -> Result:
     """Compute the measures of a model and check its properties.
 
     Parameters
     ----------
-    model : Model
+    model : Model or path
         The model, which is solved at its current parameter values. Its sweep statements are for
         :func:`spn.sweep`.
     method : str or Solver
@@ -142,6 +147,7 @@ def solve(
     >>> round(spn.solve(model)["availability"], 6)
     0.75
     """
+    model = load_if_path(model)
     if isinstance(method, Solver):
         options = method.changed_options() | options
     with budget.limit(max_seconds):

@@ -10,7 +10,6 @@ import numpy as np
 
 from spn.core.display import Tabular
 from spn.core.formatting import count
-from spn.core.keywords import strict_keywords
 from spn.core.model import Model
 from spn.core.net import semantics
 from spn.core.net.model import Net
@@ -173,44 +172,10 @@ class States(Tabular):
         }
 
 
-@strict_keywords
 def states(
     model: Model | Net, *, max_states: int | None = None, max_memory: float | None = None
 ) -> States:
-    """Explore and summarise the reachable markings of a net.
-
-    Distributions are ignored: any running clock may expire next.
-
-    Parameters
-    ----------
-    model : Model or Net
-        The net to explore.
-    max_states : int, optional
-        Maximum number of markings. Defaults to 20 million.
-    max_memory : float, optional
-        Maximum memory in bytes. Defaults to 70 % of what is available.
-
-    Returns
-    -------
-    States
-        Numbers of markings and firings, token bounds, recurrent classes and liveness.
-
-    Raises
-    ------
-    AnalysisError
-        If a limit is exceeded, or the net is unbounded (with a repeatable firing sequence).
-    SemanticsError
-        If behaviour is undefined in a reachable marking.
-
-    Examples
-    --------
-    >>> builder = spn.NetBuilder()
-    >>> builder.place("jobs", 2)
-    >>> builder.timed("serve", "jobs", rate=1)
-    >>> summary = spn.states(builder.build())
-    >>> len(summary), summary.dead, summary.live
-    (3, 1, False)
-    """
+    """Explore and summarise the reachable markings of a net; see :func:`spn.states`."""
     net, name = (model.net, model.name) if isinstance(model, Model) else (model, model.name)
     defaults = Limits()
     limits = Limits(

@@ -204,39 +204,8 @@ def _flows_dict(flows: Flows) -> dict[str, Any]:
     }
 
 
-@strict_keywords
 def structure(model: Net | HasNet, *, most: int = 2_000, seconds: float = 5.0) -> Structure:
-    """Analyse the structure of a net without building its state space.
-
-    Parameters
-    ----------
-    model : Model or Net
-        The net to analyse.
-    most : int, default 2000
-        Maximum number of minimal semiflows, siphons or traps, which can be exponentially many.
-    seconds : float, default 5
-        Work limit of each search, in nominal seconds that do not depend on the machine.
-
-    Returns
-    -------
-    Structure
-        Searches that reach a limit are marked as stopped, and a basis replaces the semiflows.
-
-    Raises
-    ------
-    AnalysisError
-        If a limit is not positive (E0682).
-
-    Examples
-    --------
-    >>> builder = spn.NetBuilder()
-    >>> builder.place("up", 3)
-    >>> builder.place("down")
-    >>> builder.timed("fail", "up", "down", rate=1)
-    >>> builder.timed("repair", "down", "up", rate=2)
-    >>> spn.structure(builder.build()).invariants
-    (Invariant(weights={'up': 1, 'down': 1}, total=3),)
-    """
+    """Analyse the structure of a net without building its state space; see :func:`spn.structure`."""
     if isinstance(most, bool) or not isinstance(most, int) or most < 1 or not seconds > 0:
         raise make_error(
             AnalysisError,

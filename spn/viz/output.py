@@ -12,6 +12,7 @@ from spn.core.files import writable, write
 from spn.core.model import Model
 from spn.core.result import Result
 from spn.core.result_table import ResultTable
+from spn.io.loading import ModelSource, load_if_path
 
 DOCUMENT_FORMATS = ("json", "csv", "html", "txt", "md", "tex")
 IMAGE_FORMATS = ("svg", "png", "pdf")
@@ -32,7 +33,7 @@ def save(
     result: Result | ResultTable,
     path: str | os.PathLike[str],
     *,
-    models: Sequence[Model] = (),
+    models: Sequence[ModelSource] = (),
     command: str = "",
 ) -> None:
     """Write a result as data, a plot or a self-contained HTML report.
@@ -44,7 +45,7 @@ def save(
     path : str or path-like
         Ends in ``.json``, ``.csv``, ``.txt``, ``.md``, ``.tex`` or ``.html``; for a table also
         ``.svg``, ``.png`` or ``.pdf``.
-    models : sequence of Model, optional
+    models : sequence of Model or path, optional
         Models whose diagram, parameters and source a report includes.
     command : str, optional
         The command that reproduces a report.
@@ -61,7 +62,7 @@ def save(
     """
     form = output_format(path, plottable=isinstance(result, ResultTable))
     if form in ("html", *IMAGE_FORMATS):
-        _save_figure(result, path, form, models, command)
+        _save_figure(result, path, form, [load_if_path(model) for model in models], command)
         return
     match form:
         case "json":

@@ -164,7 +164,8 @@ def _default_charts(table: ResultTable) -> tuple[Chart, ...]:
     from spn.sgd.prediction.result import Prediction
     from spn.viz.prediction import list_charts
 
-    if isinstance(table, Prediction):
+    is_over_bandwidth = "bandwidth" in table.varying and "workers" not in table.varying
+    if isinstance(table, Prediction) and not is_over_bandwidth:
         return tuple(list_charts(table) or table_charts(table, "mechanism", ["steps"]))[:1]
     return table_charts(table)
 

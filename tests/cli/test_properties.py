@@ -77,8 +77,8 @@ def test_a_sweep_as_json(machine: Run) -> None:
     (sweep,) = data["sweeps"]
     assert sweep["over"] == ["n", "mttr"] and sweep["complete"]
     assert [(r["parameters"], r["measures"]["mttf"]["value"]) for r in sweep["rows"]][2:] == [
-        ({"n": 2.0, "mttr": 1800.0}, pytest.approx(115)),
-        ({"n": 2.0, "mttr": 3600.0}, pytest.approx(65)),
+        ({"n": 2.0, "mttr": 1800.0}, pytest.approx(115 * 3600)),
+        ({"n": 2.0, "mttr": 3600.0}, pytest.approx(65 * 3600)),
     ]
 
 

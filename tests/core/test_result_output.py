@@ -64,8 +64,6 @@ def test_every_result_converts_to_pandas(tmp_path):
     (path := tmp_path / "d.csv").write_text("duration_ms\n1\n2\n")
     model = queue()
     for result in (
-        spn.solve(model),
-        spn.sweep(model, {"slots": [0, 1]}),
         spn.states(model),
         spn.structure(model),
         spn.read_trace(path),

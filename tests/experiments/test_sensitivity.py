@@ -153,8 +153,8 @@ def test_tie_between_bottlenecks_is_reported(mean, is_tie):
 
 def test_folded_workers_have_the_elasticities_of_tokens():
     """The model passes through other processes, and must stay folded there."""
-    folded = spn.sensitivity(spn.load("sgd/async_ps.spn"), ["steps"], n_jobs=2)
-    tokens = spn.sensitivity(spn.load("intro/async_ps.spn"), ["steps"], n_jobs=1)
+    folded = spn.sensitivity(spn.load("sgd/async_ps.spn", workers=2), ["steps"], n_jobs=2)
+    tokens = spn.sensitivity(spn.load("intro/async_ps.spn", workers=2), ["steps"], n_jobs=1)
     for first, second, share in [
         ("bandwidth", "bandwidth", 1),
         ("speed of link uplink.wire[1]", "speed of link up", 1),

@@ -453,6 +453,13 @@ def test_imports_that_cannot_be_read(tmp_path: Path) -> None:
         load(_files(tmp_path, main='import "bin.spn" as L'))
 
 
+@pytest.mark.parametrize("alias", ["", "as L"])
+def test_other_kinds_of_files_are_not_imported_or_quoted(alias: str, tmp_path: Path) -> None:
+    (tmp_path / "notes.txt").write_text("private words")
+    text = _expect_error(_files(tmp_path, main=f'import "notes.txt" {alias}'))
+    assert "error[E0234]: cannot import notes.txt" in text and "private" not in text
+
+
 def test_parameters_of_an_imported_file_need_defaults(tmp_path: Path) -> None:
     text = _expect_error(
         _files(

@@ -64,6 +64,7 @@ def test_bound_difference_and_formats(tmp_path):
     assert f"N = {math.ceil(2 + 0.192 / TRANSFER)}," in row["bottleneck changes"]
     assert "reverses between workers = 4 and workers = 16" in table.summary[-1]
     assert "| async_ps | yes | unbounded | - | ≥ N - 1 |" in table.to_markdown()
+    assert list(table.to_pandas()["max staleness"]) == ["unbounded", "unbounded", "0", "0"]
     spn.save(table, tmp_path / "table.tex")
     latex = (tmp_path / "table.tex").read_text()
     assert latex.isascii() and r"async\_ps & yes & unbounded & - & $\ge$ N $-$ 1 \\" in latex

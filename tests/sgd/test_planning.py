@@ -106,7 +106,10 @@ def test_deadline_and_budget():
     tight = plan(RUN, deadline="34 h")
     assert (tight["best"]["workers"], tight["best"]["cost"]) == (8, pytest.approx(800))
     assert "does not hold at the slow end" in tight["summary"][-1]
-    assert plan(RUN, budget=790)["best"]["workers"] == 4
+    plans = spn.plan(params=RUN, budget=790, workers=[2, 4, 8], mechanism="ddp", **QUICK)
+    (best,) = plans.to_pandas().query("best").itertuples()
+    assert best.workers == plans.best["workers"] == 4
+    assert best.duration == pytest.approx(220_000)
     both = plan(RUN | {"price": "3,4"}, deadline="34 h", bandwidth="10Gbps,70Gbps")["best"]
     assert (both["workers"], both["cluster"]) == (4, "70Gbps")
 

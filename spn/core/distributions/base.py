@@ -8,11 +8,11 @@ family has its own module and is registered in :mod:`spn.core.distributions.fami
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Sequence
+from collections.abc import Hashable, Sequence
 from dataclasses import dataclass, field
 from datetime import timedelta
 from fractions import Fraction
-from typing import TYPE_CHECKING, Any, ClassVar
+from typing import TYPE_CHECKING, Any, ClassVar, Protocol
 
 import numpy as np
 from numpy.typing import NDArray
@@ -66,9 +66,19 @@ def largest_supported_group(n: int) -> int:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Distribution(ABC):
-    """A distribution on [0, inf). Subclasses are frozen, slotted, keyword-only dataclasses."""
+    """A distribution on [0, inf), of a delay in seconds or a transfer's size in bytes.
 
-    # Number of observations if the distribution was fitted, otherwise 0.
+    :func:`spn.distribution` and :func:`spn.fit` create one. Each family is a subclass: a frozen,
+    slotted, keyword-only dataclass whose fields are its parameters.
+
+    Attributes
+    ----------
+    family : str
+        Name in the model language, such as "gamma".
+    sample_size : int
+        Number of observations if the distribution was fitted, otherwise 0.
+    """
+
     sample_size: int = field(default=0, init=False, compare=False, repr=False)
     family: ClassVar[str]
 
@@ -116,6 +126,9 @@ class Distribution(ABC):
         """Format in base units with six digits, as in ``lognormal(mean=0.18, cv=0.08)``."""
         return self.spelling(Style())
 
+    def __str__(self) -> str:
+        return self.describe()
+
     def literal(self, unit: str = "") -> str:
         """Format as model source at full precision; ``unit`` is "s", "B" or "" for none."""
         return self.spelling(Style(unit=unit, digits=FULL))
@@ -160,6 +173,22 @@ def phases_in_series(
         if i + 1 < n:
             row[i + 1] = onward[i]
     return PhaseType(alpha=alpha or (1.0,) + (0.0,) * (n - 1), generator=tuple(map(tuple, rows)))
+
+
+class FitLike(Hashable, Protocol):
+    """A :class:`spn.Fit`, which belongs to a higher layer."""
+
+    @property
+    def distribution(self) -> Distribution:
+        """The fitted distribution."""
+
+
+def unwrap_fit(value: Any) -> Any:
+    """Return the distribution of a fit, and any other value as it is."""
+    if isinstance(value, Distribution):  # A scaled or shifted one has the same attribute.
+        return value
+    fitted = getattr(value, "distribution", None)
+    return fitted if isinstance(fitted, Distribution) else value
 
 
 def to_floats(values: Any) -> Floats:

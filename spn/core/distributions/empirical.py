@@ -74,6 +74,9 @@ class Empirical(Distribution):
     def __hash__(self) -> int:
         return hash(self.values[:: 1 + len(self.values) // 8])  # a table can be long
 
+    def __repr__(self) -> str:
+        return self.describe()
+
     def mean(self) -> float:
         return self._moments[0]
 

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 from fractions import Fraction
 from numbers import Integral, Real
 
-from spn.core.distributions.base import Distribution
+from spn.core.distributions.base import Distribution, FitLike, unwrap_fit
 from spn.core.distributions.families import Deterministic, Exponential
 from spn.core.errors import ModelError, SpnError, make_error
 from spn.core.expr.evaluate import fold
@@ -170,7 +170,7 @@ class NetBuilder:
         name: str,
         inputs: Arcs = (),
         outputs: Arcs = (),
-        distribution: Distribution | float | Fraction | None = None,
+        distribution: Distribution | FitLike | float | Fraction | None = None,
         *,
         rate: Operand | None = None,
         over: str | Iterable[str] = (),
@@ -196,7 +196,7 @@ class NetBuilder:
         ----------
         name, inputs, outputs, tests, inhibitors, flushes, when, resets, doc
             See :meth:`immediate`.
-        distribution : Distribution or number, optional
+        distribution : Distribution, Fit or number, optional
             Work per firing in seconds, or in bytes for a transfer. A number is a constant.
         rate : number or expression, optional
             Exponential rate of one server, as an alternative to ``distribution``.
@@ -227,7 +227,7 @@ class NetBuilder:
             If an argument is invalid. References to other nodes are checked by :meth:`build`.
         """
         transfer = _transfer(_name("transition", name), over, share, cap, latency)
-        work, speed_node = _distribution_and_speed(name, distribution, rate, speed)
+        work, speed_node = _distribution_and_speed(name, unwrap_fit(distribution), rate, speed)
         self._transitions.append(
             Timed(
                 name=name,

@@ -187,7 +187,7 @@ class Instance:
     transitions: tuple[str, ...] = ()
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(frozen=True, slots=True, kw_only=True, repr=False)
 class Net(Unfoldable):
     """An immutable stochastic Petri net, usually created with :class:`NetBuilder`.
 
@@ -226,6 +226,10 @@ class Net(Unfoldable):
     folding: Folding | None = field(default=None, compare=False, repr=False)
     span: Span | None = field(default=None, compare=False, repr=False)
 
+    def __repr__(self) -> str:
+        name = f"{self.name}: " if self.name else ""
+        return f"Net({name}{describe_size(self)})"
+
 
 Marking = tuple[int, ...]
 T = TypeVar("T")
@@ -245,6 +249,12 @@ def cached_by_net(function: Callable[[Net], T]) -> Callable[[Net], T]:
         return value
 
     return lookup
+
+
+def describe_size(net: Net) -> str:
+    """Return a text such as ``2 places, 1 transition``, without unfolding the net."""
+    sizes = zip(count_nodes(net), ("place", "transition", "link"), strict=True)
+    return ", ".join(f"1 {what}" if n == 1 else f"{n} {what}s" for n, what in sizes if n) or "empty"
 
 
 def count_nodes(net: Net) -> tuple[int, ...]:

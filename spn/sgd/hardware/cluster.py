@@ -13,6 +13,8 @@ from typing import Any
 import numpy as np
 
 from spn.core.errors import DataError, SpnError, make_error, suggest
+from spn.core.expr.dimensions import BANDWIDTH, DATA
+from spn.core.formatting import quantity
 from spn.core.resources import folder
 from spn.io.loading import Setting, parse
 from spn.sgd.hardware.network import Level, fit_curve, read_benchmark
@@ -36,7 +38,8 @@ class Cluster:
     per_node : int
         Devices in a node.
     node, network : Level or None
-        The links between the devices of a node, and those between nodes.
+        The links between the devices of a node, and those between nodes. Each has a ``bandwidth``
+        in bytes per second and a ``latency`` in seconds.
     contention : float or None
         Seconds of computation that a device loses per second of a concurrent collective.
     warnings : tuple of str
@@ -50,6 +53,15 @@ class Cluster:
     network: Level | None = None
     contention: float | None = None
     warnings: tuple[str, ...] = ()
+
+    def __repr__(self) -> str:
+        parts = [self.name] if self.name else []
+        parts.append(f"{self.per_node} per node")
+        if self.memory:
+            parts.append(f"memory {quantity(self.memory, DATA, 3)}")
+        for prefix, level in self.levels.items():
+            parts.append(f"{prefix}bandwidth {quantity(level.bandwidth, BANDWIDTH, 3)}")
+        return f"Cluster({', '.join(parts)})"
 
     @property
     def levels(self) -> dict[str, Level]:

@@ -395,6 +395,7 @@ def _recommend(
         },
     )
     inherited = {field.name: getattr(prediction, field.name) for field in fields(prediction)}
+    inherited["units"] = {"bucket": ("MiB", 2**20)}
     return Recommendation(**inherited, goal=goal, nearest=rows[best], violated=violated)
 
 

@@ -27,7 +27,7 @@ from spn.sgd.reading.collectives import UNKNOWN_WORLD
 from spn.sgd.reading.read import Files
 from spn.traces.fitting import Fit, fit
 from spn.traces.fitting.clean import equal
-from spn.traces.fitting.files import RESOLUTION
+from spn.traces.fitting.inputs import RESOLUTION
 from spn.traces.fitting.select import LEAST
 
 MAX_RANK_DIFFERENCE = 0.05  # lasting difference between ranks, relative to the mean of a pass
@@ -73,7 +73,19 @@ class Calibration:
     """Parameters in seconds and bytes, and the fitted distributions ``step`` and ``apply``.
 
     ``str()`` gives a parameter file, in which the distributions are scaled to the means ``compute``
-    and ``update``. Parameters named in ``given`` are set elsewhere, and not reported as missing.
+    and ``update``.
+
+    Attributes
+    ----------
+    parameters : dict of str to float
+        Values for the library's models, such as ``compute`` (seconds), ``size`` (bytes) and
+        ``bandwidth`` (bytes per second).
+    distributions : dict of str to Fit
+        The durations of a pass and of an update, in seconds.
+    inputs : Inputs
+        The profile and the cluster from which they derive.
+    given : frozenset of str
+        Parameters that are set elsewhere, and so not reported as missing.
     """
 
     parameters: dict[str, float]

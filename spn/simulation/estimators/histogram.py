@@ -17,6 +17,7 @@ from spn.core.formatting import number
 from spn.core.measure import Average, Measure
 from spn.core.model import Model, validate_model
 from spn.core.result_table import ResultTable, split_result
+from spn.io.loading import ModelSource, load_if_path
 from spn.simulation.control import Control
 from spn.simulation.estimators.recurrent_classes import marking_graph
 from spn.simulation.estimators.support import SupportFinder
@@ -29,7 +30,7 @@ TOLERANCE = 1e-9  # relative tolerance for non-integer values
 
 
 def histogram(
-    model: Model,
+    model: ModelSource,
     of: str | Operators,
     *,
     bins: Sequence[float] | int | None = None,
@@ -40,7 +41,7 @@ def histogram(
 
     Parameters
     ----------
-    model : Model
+    model : Model or path
         The model.
     of : str or expression
         For example ``"#q + 2*#r"``, ``spn.tokens("q")``, or ``"#q | serve"`` for the markings in
@@ -71,6 +72,7 @@ def histogram(
     >>> [round(p, 2) for p in spn.histogram(model, "#a", seed=1)["probability"]]
     [0.75, 0.25]
     """
+    model = load_if_path(model)
     bins = bins.tolist() if isinstance(bins, np.ndarray) else bins
     _check_bins(bins)
     average, text = _parse_expression(validate_model(model), of)

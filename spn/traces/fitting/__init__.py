@@ -1,6 +1,7 @@
 """Distribution fitting, model selection and goodness-of-fit tests."""
 
-from spn.traces.fitting.files import durations, fit_file
+from spn.traces.fitting.files import fit_file
+from spn.traces.fitting.inputs import durations
 from spn.traces.fitting.moments import Matched, match_moments
 from spn.traces.fitting.resample import Bootstrap, bootstrap
 from spn.traces.fitting.result import Alternative, Fit

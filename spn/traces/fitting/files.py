@@ -13,16 +13,12 @@ from spn.core.errors import DataError, make_error
 from spn.traces.files import open_sources
 from spn.traces.fitting.arrays import Flags
 from spn.traces.fitting.goodness_of_fit import SAMPLES
+from spn.traces.fitting.inputs import RESOLUTION, durations
 from spn.traces.fitting.result import Fit
 from spn.traces.fitting.select import fit
 from spn.traces.readers.csv_durations import read_flagged
 from spn.traces.readers.registry import read
-from spn.traces.records import CENSORING_IGNORED, ENTRIES_PER_PART, ZERO_DURATION, Trace
-from spn.traces.steps import PHASES, steps, unknown_operation
-from spn.traces.table_steps import read_table_steps
-
-# Seconds. A phase accumulates the nanosecond rounding of several records.
-RESOLUTION = 4e-9
+from spn.traces.records import CENSORING_IGNORED, ZERO_DURATION, Trace
 
 
 def fit_file(  # noqa: PLR0913
@@ -92,52 +88,6 @@ class _FitRequest:
     every: bool
 
 
-def durations(trace: Trace, name: str | None = None, mark: str | None = None) -> tuple[Floats, str]:
-    """Return the durations of an operation or phase in seconds, and a label for them.
-
-    Values are in recorded order and include zeros. See :func:`fit_file` for ``name`` and ``mark``.
-    """
-    if len(trace) == 0 and len(trace.mark_number) == 0:
-        raise make_error(
-            DataError, "E0803", f"{trace.origin.path} holds no durations", help=_problems(trace)
-        )
-    is_sum = name is None or (name == "step" and name not in trace.operations)
-    if (
-        is_sum
-        and mark is None
-        and len(trace.operations) > 1
-        and (table := read_table_steps(trace, 0))
-    ):
-        times = np.concatenate([run.compute + run.update for run in table.runs])
-        return times / 1e9, " + ".join(table.operations)
-    if name is None:
-        name = trace.operations[0] if len(trace.operations) == 1 else "step"
-    chosen = trace.select(name)
-    if chosen.any():
-        if mark is not None:
-            raise make_error(
-                DataError,
-                "E0804",
-                f"mark has no effect: {name} is an operation, not a phase of a step",
-                help="leave out mark",
-            )
-        positions = trace.part[chosen].astype(np.int64) * ENTRIES_PER_PART + trace.entry[chosen]
-        zeros = np.searchsorted(np.sort(positions), trace.zeros.get(name, []))
-        return np.insert(trace.duration_ns[chosen] / 1e9, zeros, 0.0), name
-    if name not in PHASES:
-        raise unknown_operation(trace, name)
-    complete_steps = steps(trace, mark)
-    values = complete_steps.phase(name)
-    if not values.any():
-        raise make_error(
-            DataError,
-            "E0804",
-            f"no step of {trace.origin.path} holds any {name}",
-            help=repr(complete_steps),
-        )
-    return np.asarray(values / 1e9), "step" if name == "step" else f"{name} per step"
-
-
 def _version(path: Path) -> tuple[int, ...]:
     """Return a cache key for the file; zeros if it is missing, which the reader reports."""
     try:
@@ -196,7 +146,3 @@ def _read_censoring(
 @lru_cache(maxsize=4)
 def _read(path: Path, version: tuple[int, ...], options: tuple[tuple[str, str], ...]) -> Trace:
     return read(path, **dict(options))
-
-
-def _problems(trace: Trace) -> str:
-    return "; ".join(str(p) for p in trace.problems)

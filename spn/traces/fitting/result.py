@@ -42,10 +42,16 @@ class Alternative:
 
 @dataclass(frozen=True, slots=True, kw_only=True, repr=False)
 class Fit(Tabular):
-    """A distribution fitted to durations in seconds.
+    """A distribution fitted to durations in seconds, as returned by :func:`spn.fit`.
+
+    It can stand for its distribution in a model's parameters and in a :class:`NetBuilder`.
 
     Attributes
     ----------
+    distribution : Distribution
+        The fitted distribution.
+    family : str
+        Its family, as named in :func:`spn.fit`.
     parameters : mapping
         Parameters of ``distribution`` by name.
     n, mean, cv : int or float

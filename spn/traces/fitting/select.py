@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import os
 from collections.abc import Sequence
 from dataclasses import dataclass, fields, replace
 from numbers import Integral
@@ -50,10 +51,12 @@ from spn.traces.fitting.goodness_of_fit import (
     steps_of,
 )
 from spn.traces.fitting.independence import independence
+from spn.traces.fitting.inputs import select_durations
 from spn.traces.fitting.maxima import STANDARD_ERRORS, find_mismatch, match_mean
 from spn.traces.fitting.method_of_moments import MOMENTS, by_moments
 from spn.traces.fitting.result import Alternative, Fit
 from spn.traces.fitting.smooth import smooth
+from spn.traces.records import Trace
 
 ALIASES = {
     "deterministic": "det",
@@ -126,10 +129,11 @@ def _data(x: Floats) -> _Data:
 # Poorly fitting candidates overflow and underflow harmlessly.
 @np.errstate(divide="ignore", over="ignore", invalid="ignore", under="ignore")
 def fit(  # noqa: PLR0913
-    durations: Sequence[float] | Floats,
+    durations: Sequence[float] | Floats | Trace | str | os.PathLike[str],
     family: str = "auto",
     criterion: str = "aicc",
     *,
+    name: str | None = None,
     method: str = "likelihood",
     zeros: str = "mass",
     censored: Sequence[bool] | Flags | None = None,
@@ -143,9 +147,10 @@ def fit(  # noqa: PLR0913
 
     Parameters
     ----------
-    durations : array_like, shape (n,)
+    durations : array_like of shape (n,), DataFrame, Trace or path
         Non-negative durations in recorded order, as seconds or as time differences of Python,
-        NumPy or pandas. Masked values are left out.
+        NumPy or pandas. Masked values are left out. In a DataFrame, as in a file, a heading such
+        as ``duration_ms`` gives another unit. The name of a Series does not.
     family : str, optional
         "auto"; exp, erlang, gamma, lognormal, weibull, normal, uniform, triangular, beta, pareto;
         hyperexp (two branches), hyper_erlang, mix_lognormal;
@@ -154,6 +159,9 @@ def fit(  # noqa: PLR0913
     criterion : {"aicc", "bic"}, optional
         Information criterion for selecting the family and order. With a family of fixed order,
         "bic" is an error.
+    name : str, optional
+        The column of a DataFrame with several, or the operation or phase of a trace, such as
+        "compute". For a trace, the default is its only operation or else the whole step.
     method : {"likelihood", "moments"}, optional
         Estimation method. "moments" requires an explicit family.
     zeros : {"mass", "drop", "error"}, optional
@@ -182,7 +190,8 @@ def fit(  # noqa: PLR0913
     ------
     DataError
         If the sample is too small (E0810), an option is unknown (E0811), the family cannot be
-        fitted (E0812), or a duration is negative or not finite (E0813).
+        fitted (E0812), a duration is negative or not finite (E0813), or `name` is missing or
+        unknown (E0804).
 
     Notes
     -----
@@ -209,6 +218,11 @@ def fit(  # noqa: PLR0913
         raise make_error(
             DataError, "E0811", f"samples must be a non-negative integer, got {samples!r}"
         )
+    if censored is not None and isinstance(durations, Trace | str | os.PathLike):
+        message = "censored cannot be matched with a trace, whose records are sorted by time"
+        raise make_error(DataError, "E0811", message, help="pass an array or a DataFrame")
+    selected = select_durations(durations, name)
+    resolution = resolution or selected.resolution
     options = _FitOptions(
         kind=_family(family),
         criterion=_validate_choice("criterion", criterion, CRITERIA),
@@ -217,7 +231,7 @@ def fit(  # noqa: PLR0913
         seed=seed,
         samples=samples,
         resolution=resolution,
-        source=source,
+        source=source or selected.source,
     )
     if criterion != CRITERIA[0] and options.kind not in RANKED_FAMILIES:
         message = f"criterion has no effect with the family {family}"
@@ -226,11 +240,12 @@ def fit(  # noqa: PLR0913
     if method == "moments" and options.kind not in MOMENTS:
         message = f"the family {family} cannot be fitted by moments"
         raise make_error(DataError, "E0811", message, help="use one of " + ", ".join(MOMENTS))
-    sample = clean(durations, censored, zeros)
+    sample = clean(selected.durations, censored, zeros)
     dependence_test = independence(
-        validate_durations(durations) if sample.keeps_zeros else sample.x
+        validate_durations(selected.durations) if sample.keeps_zeros else sample.x
     )
     warnings = [
+        *selected.warnings,
         *sample.warnings,
         *sample_warnings(sample.x, sample.numbers, resolution, dependence_test),
     ]

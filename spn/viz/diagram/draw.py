@@ -13,6 +13,7 @@ from spn.core.files import write
 from spn.core.keywords import strict_keywords
 from spn.core.model import Model
 from spn.core.net.model import Net, count_nodes
+from spn.io.loading import ModelSource, load_if_path
 from spn.viz.diagram.dot import to_graphviz
 from spn.viz.diagram.labels import UNITLESS, WITH_UNITS
 from spn.viz.diagram.model import Diagram, diagram
@@ -32,11 +33,18 @@ MAX_WRITTEN_OUT = 2000  # nodes; a larger net is drawn from one representative o
 _ALIASES: Final = {"gv": "dot", "tex": "tikz", "mmd": "mermaid"}
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, repr=False)
 class Drawing:
     """A diagram that can be rendered in several formats and displays inline in notebooks.
 
-    The layout is computed on first use and cached. See :func:`draw` for ``theme``.
+    The layout is computed on first use and cached.
+
+    Attributes
+    ----------
+    diagram : Diagram or StateGraph
+        The nodes and arcs, without positions.
+    theme : {"light", "dark", "auto"}
+        The colours, as for :func:`spn.draw`.
     """
 
     diagram: Diagram | StateGraph
@@ -110,13 +118,16 @@ class Drawing:
 
         return to_picture(self.scene, form, theme_named(self.theme))
 
+    def __repr__(self) -> str:
+        return f"Drawing({self.diagram.title})"
+
     def _repr_svg_(self) -> str:
         return self.svg()
 
 
 @strict_keywords
 def draw(
-    subject: Net | Model | States,
+    subject: ModelSource | Net | States,
     path: str | os.PathLike[str] | None = None,
     *,
     form: str | None = None,
@@ -128,7 +139,7 @@ def draw(
 
     Parameters
     ----------
-    subject : Net, Model or States
+    subject : Model, path, Net or States
         Object to draw.
     path : str or path-like, optional
         File to write.
@@ -163,6 +174,8 @@ def draw(
     True
     """
     theme_named(theme)
+    if isinstance(subject, str | os.PathLike):
+        subject = load_if_path(subject)
     content = _diagram(subject, fold=not unfold, needs_all=results is not None)
     if results is not None and isinstance(content, Diagram) and isinstance(subject, Net | Model):
         from spn.viz.diagram.overlay import with_results
@@ -198,8 +211,8 @@ def _diagram(subject: Net | Model | States, *, fold: bool, needs_all: bool) -> D
 
     if not isinstance(subject, States):
         raise TypeError(
-            f"a Model, a Net or its States can be drawn, not {type(subject).__name__}; "
-            "spn.load(path) makes a model of a file"
+            "a path, a Model (from spn.load), a Net or its States can be drawn, "
+            f"not {type(subject).__name__}"
         )
     from spn.viz.diagram.stategraph import state_graph
 

@@ -7,7 +7,7 @@ from html import escape
 from typing import Any
 
 from spn.core.keywords import strict_keywords
-from spn.core.model import Model
+from spn.io.loading import ModelSource, load_if_path
 from spn.simulation.history import History
 from spn.simulation.streams import fresh_seed
 from spn.viz.tokengame.frames import View
@@ -34,12 +34,14 @@ class RecordedGame:
 
 
 @strict_keywords
-def play(model: Model, *, seed: int | None = None, follow: History | str | None = None) -> Any:
+def play(
+    model: ModelSource, *, seed: int | None = None, follow: History | str | None = None
+) -> Any:
     """Show the token game of a model in a notebook.
 
     Parameters
     ----------
-    model : Model
+    model : Model or path
         Model to play.
     seed : int, optional
         Random seed; by default a fresh one.
@@ -62,6 +64,7 @@ def play(model: Model, *, seed: int | None = None, follow: History | str | None 
     --------
     >>> game = spn.play(spn.load("basics/mm1k.spn"), seed=1)
     """
+    model = load_if_path(model)
     view = View(model)
     game_seed = fresh_seed() if seed is None else seed
     recording = _load_recording(view, follow)

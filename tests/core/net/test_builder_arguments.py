@@ -139,7 +139,7 @@ def test_duplicate_measure_names_are_rejected() -> None:
 
 
 @pytest.mark.parametrize("function", [spn.solve, spn.simulate, spn.draw])
-@pytest.mark.parametrize("wrong", ["net.spn", None, 3])
+@pytest.mark.parametrize("wrong", [None, 3])
 def test_non_model_argument_is_rejected(function: Callable[[Any], Any], wrong: object) -> None:
     with pytest.raises(TypeError, match=r"spn\.load"):
         function(wrong)
