@@ -3,6 +3,7 @@
 import doctest
 import importlib
 import inspect
+import re
 from pathlib import Path
 
 import pytest
@@ -32,3 +33,17 @@ def test_exported_functions_have_all_sections(name: str) -> None:
     sections = {"Parameters", "Returns", "Raises", "Examples"}
     not_applicable = {"save": {"Returns"}, "tokens": {"Raises"}}.get(name, set())
     assert sections - not_applicable <= set(inspect.getdoc(getattr(spn, name)).splitlines())
+
+
+def test_returned_types_are_exported_and_documented() -> None:
+    # tokens and equal return expressions, which are only operands; play returns a widget.
+    functions = {name for name in spn.__all__ if name.islower()} - {"tokens", "equal", "play"}
+    for function in [spn.NetBuilder.build, *(getattr(spn, name) for name in functions)]:
+        annotation = inspect.signature(function).return_annotation
+        for name in set(re.findall(r"[A-Z]\w+", annotation)) - {"None"}:
+            assert "Attributes" in getattr(spn, name).__doc__, name
+
+
+def test_the_reference_lists_every_public_name_once() -> None:
+    page = (ROOT / "docs/reference/api.md").read_text(encoding="utf-8")
+    assert sorted(re.findall(r"`(\w+)`", page)) == sorted(spn.__all__)

@@ -228,6 +228,12 @@ def test_every_block_of_a_document_runs(document: Path, tmp_path: Path) -> None:
                 raise AssertionError(f"{document.name}, line {block.line}: {error}") from error
 
 
+def test_the_home_page_shows_examples_that_the_readme_runs() -> None:
+    readme = (ROOT / "README.md").read_text(encoding="utf-8")
+    model, command = blocks((ROOT / "docs/index.md").read_text(encoding="utf-8"))
+    assert model.text in readme and command.text in readme
+
+
 # --- the runner itself ----------------------------------------------------------------------------
 
 SAMPLE = """\

@@ -5,7 +5,6 @@ Generated text replaces the comment ``<!-- generated -->`` in a page.
 
 from __future__ import annotations
 
-import inspect
 import re
 from collections.abc import Iterator
 from itertools import takewhile
@@ -31,6 +30,7 @@ FOLDERS = {
     "library": "Building blocks",
     "basics": "Textbook nets",
 }
+EXPORTS = ["to_pandas", "to_csv", "to_markdown", "to_latex"]  # shown also where inherited
 UPWARD_LINK = re.compile(r"\]\((\.\./[^)#\s]+)(#[^)\s]*)?\)")
 
 
@@ -80,18 +80,20 @@ def _redirect_links(text: str, page: str, extra: dict[str, str]) -> str:
 
 
 def _api_reference() -> Iterator[str]:
-    solvers = {solver.__name__: solver for solver in METHODS.values()}
-    public = {name: getattr(spn, name) for name in sorted(spn.__all__) if name not in solvers}
+    """Yield a section for each row of the page's table of tasks, and one for the solvers."""
+    text = (DOCS / "reference/api.md").read_text(encoding="utf-8")
     sections = {
-        "Functions": {name: x for name, x in public.items() if not inspect.isclass(x)},
-        "Classes": {name: x for name, x in public.items() if inspect.isclass(x)},
-        "Solvers in `spn.solvers`": solvers,
+        task: {name: getattr(spn, name) for name in re.findall(r"`(\w+)`", cells)}
+        for task, cells in re.findall(r"(?m)^\| (.*?) \|(.*`.*)", text)
+    }
+    sections["Choose a solver from `spn.solvers`"] = {
+        solver.__name__: solver for solver in METHODS.values() if solver.__name__ not in spn.__all__
     }
     for title, members in sections.items():
         yield f"## {title}\n"
         for name, member in members.items():
             yield f"::: {member.__module__}.{member.__qualname__}"
-            yield f"    options: {{heading: {name}, toc_label: {name}}}\n"
+            yield f"    options: {{heading: {name}, toc_label: {name}, inherited_members: {EXPORTS}}}\n"
 
 
 def _command_reference() -> Iterator[str]:
