@@ -55,15 +55,16 @@ class Triangular(Distribution):
     def cdf(self, x: Floats | float) -> Floats:
         at = np.clip(to_floats(x), self.low, self.high)
         width = self.high - self.low
-        rise = max(self.mode - self.low, 5e-324)
-        fall = max(self.high - self.mode, 5e-324)
+        # A side of width 0 contributes nothing. A tiny divisor would make NumPy 1.26 warn.
+        rise = self.mode - self.low or 1.0
+        fall = self.high - self.mode or 1.0
         left = ((at - self.low) / width) * (np.minimum(at - self.low, rise) / rise)
         right = 1 - ((self.high - at) / width) * (np.minimum(self.high - at, fall) / fall)
         return np.asarray(np.where(at < self.mode, left, right))
 
     def survival(self, x: Floats | float) -> Floats:
         at = np.clip(to_floats(x), self.low, self.high)
-        fall = max(self.high - self.mode, 5e-324)
+        fall = self.high - self.mode or 1.0
         right = ((self.high - at) / (self.high - self.low)) * (
             np.minimum(self.high - at, fall) / fall
         )
