@@ -407,7 +407,7 @@ class Result(Tabular):
             and name in (options.get("precise_for") or self.measures)
             and (
                 e.is_provisional
-                or not (e.error or 0.0) <= max(relative * abs(e.value), absolute * e.unit_factor)
+                or not (e.error or 0.0) <= max(relative * abs(e.value), absolute)
             )
         ]
         return ", ".join(names) if 0 < len(names) < len(self.measures) else "the values"

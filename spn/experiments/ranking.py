@@ -113,12 +113,12 @@ def select_best(
     first_stage = observations(table)
     with budget.limit(DEFAULT_SECONDS if math.isinf(budget.remaining()) else None):
         remaining = kim_nelson(
-            first_stage, observe, indifference * estimate.unit_factor, confidence
+            first_stage, observe, indifference, confidence
         )
     table = _name_best(table, [table.rows[i] for i in remaining])
     if len(remaining) > 1:
         return replace(table, complete=False).annotate("Allow more time or a larger indifference.")
-    lead = with_unit(number(indifference), estimate.unit)
+    lead = with_unit(number(indifference / estimate.unit_factor), estimate.unit)
     return table.annotate(
         f"This is right with probability {percent(confidence)} if the best leads by at least {lead}."
     )

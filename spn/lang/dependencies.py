@@ -71,9 +71,11 @@ class _Search:
         s = self._definitions.get(name)
         if not isinstance(s, ast.Param) or s.index:
             return False
+        frame = self._source.frame
+        if s.low and s.high and _evaluate(s.low, frame) == _evaluate(s.high, frame):
+            return True  # No other value is allowed.
         if name not in self._source.given and s.replaces:
             s = s.replaces
-        frame = self._source.frame
         # Without a default, the value cannot be left out.
         return s.default is None or _evaluate(s.default, frame) == frame.values[name]
 

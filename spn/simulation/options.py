@@ -29,10 +29,10 @@ class SimulationOptions:
     precise_for: tuple[str, ...] | None = None
     default_tolerance: bool = False  # neither precision nor absolute was given
 
-    def excess(self, interval: Interval, unit_factor: float) -> float:
+    def excess(self, interval: Interval) -> float:
         """Return the ratio of a half-width to its target, for the weaker of the two targets."""
         relative = math.inf if self.precision is None else interval.relative() / self.precision
-        size = interval.half_width / unit_factor
+        size = interval.half_width
         absolute = (
             math.inf if self.absolute is None or not math.isfinite(size) else size / self.absolute
         )

@@ -100,7 +100,7 @@ def simulate(  # noqa: PLR0913
         Target half-width relative to the value. If neither this nor `absolute` is given it is 0.01,
         and 0.001 absolute is also enough for probabilities, utilisations and mean token counts.
     absolute : float, optional
-        Target half-width in the unit of each measure. Meeting either target is enough.
+        Target half-width in base units, such as seconds. Meeting either target is enough.
     precise_for : sequence of str, optional
         Names of the measures that must meet the target. The default is all.
     confidence : float, default 0.95

@@ -13,6 +13,7 @@ import spn
 from spn.core.errors import Severity, SpnError
 from spn.core.net import semantics
 from spn.core.net.model import initial_marking
+from spn.core.model import check_overrides
 from spn.io.loading import load, parse
 from spn.structural.bounds import bounds, flows
 from tests.models.shipped import COMPLETE
@@ -33,7 +34,7 @@ def lint_warnings(text: str) -> list[tuple[str, str]]:
 
 @pytest.mark.parametrize("path", COMPLETE, ids=lambda p: f"{p.parent.name}/{p.stem}")
 def test_shipped_models_are_quiet(path: Path) -> None:
-    assert [w.code for w in load(path).warnings if w.code != "W0401"] == []
+    assert not check_overrides(load(path)).warnings
 
 
 @pytest.mark.parametrize(

@@ -56,7 +56,7 @@ def compare(
         Name the best of all rows.
     indifference : float
         Keep simulating until `best` is right with probability ``confidence``, provided that it
-        leads by this much, in the display unit of the measure. Requires ``horizon``.
+        leads by this much, in base units. Requires ``horizon``.
     guarantees : bool or None
         Add what is proved about each training mechanism, a bound on its throughput, and theorems on
         which is faster.

@@ -89,7 +89,7 @@ class Assessment:
     def excess(self, name: str) -> float:
         """Return the ratio of a measure's half-width to its target."""
         interval = self.intervals[name]
-        excess = self.options.excess(interval, self._units[name])
+        excess = self.options.excess(interval)
         if self.has_absolute_tolerance(name):
             return min(excess, interval.half_width / NEAR_ZERO)
         return excess
@@ -216,4 +216,4 @@ class Assessment:
     def _by_value(self, name: str) -> bool:
         """Return whether a measure has missed the absolute target, so the relative one applies."""
         absolute = self.options.absolute
-        return absolute is None or self.intervals[name].half_width / self._units[name] > absolute
+        return absolute is None or self.intervals[name].half_width > absolute
