@@ -331,7 +331,10 @@ class AnalysisCommand(ModelCommand):
         return with_default_measures(model)
 
     def describe_inputs(self, model: Model) -> Iterator[str]:
-        """Yield the fitted distributions and, if verbose, the size and parameters of a model."""
+        """Yield what was assumed or fitted and, if verbose, the size and parameters of a model."""
+        from spn.core.model import describe_layers
+
+        yield from describe_layers({model.name: model})
         yield from (f"fitted: {fit}" for fit in model.fits)
         if self.verbose:
             yield from repr(model).splitlines()[:2]

@@ -363,6 +363,23 @@ def _format_parameter(p: Parameter) -> str:
     return p.word or f"{float(p.value):.6g} {base_unit(p.dimension)}".rstrip()
 
 
+def describe_layers(models: Mapping[str, Model]) -> list[str]:
+    """Return the sentence that says how many layers models of training have by default.
+
+    The layers decide how much communication overlaps, and ``spn predict`` assumes another number.
+    """
+    owners: dict[int, list[str]] = {}
+    for name, model in models.items():
+        for p in model.parameters if model.traits else ():
+            if p.name == "layers" and not p.given:
+                owners.setdefault(int(p.value), []).append(name)
+    entries = [
+        f"layers {n}" if len(names) == len(models) else f"layers {n} ({', '.join(names)})"
+        for n, names in owners.items()
+    ]
+    return [f"Assumed: {', '.join(entries)}."] if entries else []
+
+
 def shadowing_notes(model: Model, options: Mapping[str, Any]) -> list[str]:
     """Return a note for each given option that has the name of a parameter of the model."""
     return [

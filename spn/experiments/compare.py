@@ -11,7 +11,7 @@ from typing import Any
 from spn.core.errors import AnalysisError, ModelError, RunInterruptedError, make_error
 from spn.core.expr.dimensions import NUMBER, TIME
 from spn.core.formatting import join_names, quantity
-from spn.core.model import Model
+from spn.core.model import Model, describe_layers
 from spn.core.result_table import MODEL, ResultTable
 from spn.experiments import derived
 from spn.experiments.crossover import add_crossovers, scan_values
@@ -138,6 +138,7 @@ def run_comparison(
         except (KeyboardInterrupt, RunInterruptedError):
             table = replace(table, complete=False, interrupted=True)
     table = table.annotate(*(f"Note that {caveat}." for caveat in caveats))
+    table = replace(table, appendix=(*table.appendix, *describe_layers(loaded)))
     return replace(table, notes=(*unused, *table.notes), seconds=time.perf_counter() - started)
 
 

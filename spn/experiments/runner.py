@@ -71,6 +71,8 @@ class Point:
         Whether to check the model's properties.
     transform : callable, optional
         Applied to the model after loading.
+    stream : mapping, optional
+        Selects the random stream in place of the coordinates.
     variant : str
         Tells points apart in a checkpoint that share their coordinates and thus their stream.
     """
@@ -81,6 +83,7 @@ class Point:
     measures: Sequence[str] | None = None
     properties: bool = False
     transform: Callable[[Model], Model] | None = None
+    stream: Coordinates | None = None
     variant: str = ""
 
     def load(self) -> Model:
@@ -327,7 +330,7 @@ class _Batch:
         self.journal = (
             Journal(context.checkpoint, context.seed or 0) if context.checkpoint else None
         )
-        self.keys = [_hash(context.seed, point.coordinates) + point.variant for point in points]
+        self.keys = [_hash(context.seed, p.stream or p.coordinates) + p.variant for p in points]
         self.outcomes: dict[int, _Outcome] = {}
         self.resumed = 0
         self.cutoff = time.monotonic() + budget.remaining() + GRACE_SECONDS

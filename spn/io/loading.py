@@ -48,8 +48,7 @@ from spn.lang.elaborate import elaborate
 from spn.lang.include import Reader, resolve_includes
 from spn.lang.overrides import Setting, names
 from spn.lang.parameters import Given
-from spn.lang.syntax import ast
-from spn.lang.syntax.ast import Dist, File, Param, Text
+from spn.lang.syntax.ast import File, Param, Text
 from spn.lang.syntax.parse import parse as parse_text
 from spn.structural.extrapolation import flag_extrapolation
 
@@ -295,23 +294,16 @@ def overridable_names(path: str | os.PathLike[str] | Source, /) -> tuple[str, ..
     return names(resolve_includes(parse_text(_read(file)), Files(file.parent)))
 
 
-def list_traits(path: Path) -> frozenset[str]:
-    """Return the words of the ``traits`` statements in a model and in the files that it imports."""
-    file = resolve_includes(parse_text(_read(path)), Files(path.parent))
-    return ast.list_traits(file)
-
-
-def list_own_declarations(path: Path) -> dict[str, str]:
-    """Return the text of each overridable declaration outside the bundled models, by name."""
-    file = resolve_includes(parse_text(_read(path)), Files(path.parent))
-    overridable = set(names(file))
-    return {
-        s.name.text: " ".join(s.span.text.split())
-        for s in file.statements
-        if isinstance(s, Param | Dist)
-        and s.name.text in overridable
-        and not resources.is_bundled(s.span.source)
-    }
+def get_definition(model: Model) -> tuple[Source, Path, Mapping[str, Setting]]:
+    """Return the text of a model, its data directory and its overrides, or raise ModelError."""
+    variant = model.variant
+    if model.has_edited_net or not isinstance(variant, partial) or variant.func is not _variant:
+        message = (
+            f"cannot set parameters of {model.name}: it was imported, or built or edited by hand"
+        )
+        raise make_error(ModelError, "E0631", message, help="write it in the model language")
+    file, _, base, settings = variant.args
+    return file.source, base, settings
 
 
 def source(data: bytes, name: str) -> Source:
@@ -329,7 +321,7 @@ def format_model(
     from spn.lang.source.format import format_source as canonical
     from spn.lang.source.freeze import freeze_distributions
 
-    source, base, _ = _open_source(what)
+    source, base, _ = open_source(what)
     return source, freeze_distributions(source, Files(base)) if freeze else canonical(source)
 
 
@@ -339,14 +331,14 @@ def unroll_model(
     """Return the original source and a version with components, loops and parameters expanded."""
     from spn.lang.source.unroll import unroll_file as flat
 
-    source, base, name = _open_source(what)
+    source, base, name = open_source(what)
     file = parse_text(source)
     settings = _apply_fallbacks(file, base, params or {})
     files = Files(base, overrides=settings)
     return source, flat(file, name=name, given=settings, resolver=files, reader=files)
 
 
-def _open_source(what: str | os.PathLike[str] | Source) -> tuple[Source, Path, str]:
+def open_source(what: str | os.PathLike[str] | Source) -> tuple[Source, Path, str]:
     """Return the source, its data directory and the model name."""
     if isinstance(what, Source):
         return what, Path("."), _title(what.name)

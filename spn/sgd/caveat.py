@@ -3,24 +3,21 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
-from typing import Self
+from dataclasses import dataclass
 
 UNKNOWN_EFFECT = 0.1  # the rank of a warning whose effect cannot be estimated
 
 
-class Caveat(str):
+@dataclass(frozen=True, slots=True)
+class Caveat:
     """A warning's message, with its code and the fraction of the step time that is at stake."""
 
-    code: str
-    effect: float | None
+    message: str
+    code: str = "W0800"
+    effect: float | None = None
 
-    def __new__(cls, message: str, code: str = "W0800", effect: float | None = None) -> Self:
-        """Attach a code and an effect, if known, to a message."""
-        caveat = super().__new__(cls, message)
-        caveat.code = code
-        caveat.effect = None if effect is None else float(effect)
-        return caveat
+    def __str__(self) -> str:
+        return self.message
 
     @property
     def weight(self) -> float:
@@ -29,18 +26,18 @@ class Caveat(str):
 
     def headline(self) -> str:
         """Format the code, the message and the effect."""
-        text = self if self.startswith("warning[") else f"warning[{self.code}]: {self}"
+        text = self.message
+        if not text.startswith("warning["):
+            text = f"warning[{self.code}]: {text}"
         return f"{text} (effect: about {100 * self.effect:.0f} %)" if self.effect else text
 
 
-def rank_caveats(messages: Iterable[str]) -> list[Caveat]:
-    """Return each warning once, the one with the largest effect first."""
-    caveats = []
-    for message in dict.fromkeys(messages):
-        if isinstance(message, Caveat):
-            caveats.append(message)
-        elif labelled := re.match(r"warning\[(\w+)\]", message):
-            caveats.append(Caveat(message, labelled[1]))
-        else:
-            caveats.append(Caveat(message))
-    return sorted(caveats, key=lambda caveat: -caveat.weight)
+Note = Caveat | str  # A plain message is a warning of unknown effect.
+
+
+def as_caveat(note: Note, code: str = "W0800") -> Caveat:
+    """Give a plain message the code with which it starts, or else `code`."""
+    if isinstance(note, Caveat):
+        return note
+    labelled = re.match(r"warning\[(\w+)\]", note)
+    return Caveat(note, labelled[1] if labelled else code)

@@ -55,15 +55,21 @@ def predict(*arguments):
 def configurations(trace, *mechanisms):
     """The same for 1,000 plans with 8 to 1,024 workers and 125 bandwidths."""
     from spn.experiments.runner import Context
+    from spn.sgd.mechanism import find_mechanism
     from spn.sgd.model.inputs import read_inputs
     from spn.sgd.model.scenario import Plan, evaluate
+    from spn.sgd.model.settings import Settings
 
     plans = [
-        Plan(mechanisms[k % len(mechanisms)], 2**n, (("bandwidth", 1e9 + k * 1e8), ("stages", 4)))
+        Plan(
+            find_mechanism(mechanisms[k % len(mechanisms)]),
+            2**n,
+            (("bandwidth", 1e9 + k * 1e8), ("stages", 4)),
+        )
         for k in range(125)
         for n in range(3, 11)
     ]
-    table = evaluate(read_inputs([trace], {}, None), plans, Context(seed=1, n_jobs=1))
+    table = evaluate(read_inputs([trace], Settings()), plans, Context(seed=1, n_jobs=1))
     assert all(row.result.converged for row in table.rows)
     return read_usage()
 

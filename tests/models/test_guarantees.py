@@ -14,7 +14,6 @@ NAMES = sorted(path.stem for path in (FOLDER / "sgd").glob("*.spn"))
 SYMMETRIC = [name for name in NAMES if name not in (*PIPELINES, "ad_psgd")]
 SMALL = {
     "ssp": {"bound": 1},
-    "traced_ssp": {"bound": 1},
     "streaming_diloco": {"interval": 2},
     "overlap": {"layers": 2},
 }

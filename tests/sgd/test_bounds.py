@@ -5,7 +5,6 @@ import re
 import pytest
 
 import spn
-from spn.sgd.model.inputs import read_inputs
 from tests.sgd.synthetic import BANDWIDTH, step_time, write_job
 from tests.sgd.test_predict import DATA, inputs_of, predict
 
@@ -38,7 +37,7 @@ TRAFFIC = {
 def check_bandwidth_bound(files, mechanism):
     """The link is so slow that it dominates any trace. The margin is twice the precision."""
     params, multiple = TRAFFIC[mechanism]
-    tensor = read_inputs(files, {"size": 102e6}).tensor  # devices that act as one worker
+    tensor = spn.read_profile(files, size=102e6).layout.tensor  # devices that act as one worker
     options = {"workers": WORKERS * tensor, "bandwidth": 1e6, "precision": 0.05}
     prediction = predict(files, mechanism=mechanism, params={"size": 102e6, **params}, **options)
     values = {a.name: a.value for a in prediction.assumptions}

@@ -16,7 +16,8 @@ def test_two_branches(position, threads, seconds):
     layers = {"layers": 2, "read_by": "[1, 2]", "order": "listed", "position": position}
     job = {"workers": 1, "compute": 5, "spread": 0, "apply": "det(1 us)", "threads": threads}
     network = {"weights": "2 MB", "size": "1 B", "bandwidth": "1 MB/s"}
-    model = spn.load("sgd/traced_async_ps.spn", params=graph | layers | job | network)
+    text = 'import "sgd/async_ps.spn"  import "library/graph.spn"'
+    model = spn.parse(text, params=graph | layers | job | network)
     assert spn.simulate(model, seed=1)["steps"] == pytest.approx(1 / seconds, rel=0.005)
 
 

@@ -14,6 +14,7 @@ from spn.core import budget
 from spn.core.errors import DataError
 from spn.sgd.hardware.network import read_benchmark
 from spn.sgd.job.slow_steps import find_periodic_steps
+from spn.sgd.mechanism import find_mechanism
 from spn.sgd.prediction.calibrate import read_settings
 from spn.sgd.prediction.measured import read_runs
 from tests.sgd.synthetic import ELEMENTS, step_time, write_job
@@ -207,7 +208,7 @@ def test_doubtful_iperf(tmp_path):
 def test_ignored_columns_are_named(tmp_path, column, warning):
     (tmp_path / "runs.csv").write_text(f"workers,step_time,{column}\n2,0.5,4\n")
     names = {"workers", "step", "accumulation", "bucket"}
-    _, warnings = read_runs(tmp_path / "runs.csv", ["all-reduce"], names)
+    _, warnings = read_runs(tmp_path / "runs.csv", [find_mechanism("all-reduce")], names)
     assert [warning in text for text in warnings] == [True] * bool(warning)
 
 

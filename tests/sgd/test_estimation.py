@@ -8,6 +8,7 @@ import pytest
 import spn
 from spn.sgd.hardware.network import read_benchmark
 from spn.sgd.job.variation import expected_wait, sample_steps
+from spn.sgd.mechanism import find_mechanism
 from spn.sgd.prediction.measured import fit_parameters, read_runs
 
 ROOT = Path(__file__).parents[2]
@@ -50,7 +51,7 @@ def test_unsaturated_runs_only_bound_the_capacity():
 def test_invalid_runs(tmp_path, text):
     (tmp_path / "runs.csv").write_text(text)
     with pytest.raises(spn.SpnError, match="E0842"):
-        read_runs(tmp_path / "runs.csv", ["all-reduce"], [])
+        read_runs(tmp_path / "runs.csv", [find_mechanism("all-reduce")], [])
 
 
 @pytest.mark.parametrize(

@@ -7,6 +7,7 @@ import pytest
 
 import spn
 from spn.sgd.hardware.network import read_benchmark
+from spn.sgd.mechanism import find_mechanism
 from spn.sgd.prediction.measured import read_runs
 from spn.traces.fitting.files import fit_file
 from tests.sgd.synthetic import step_time, write_job
@@ -93,7 +94,10 @@ def test_efficiency_follows_a_step_that_depends_on_the_workers():
 
 def test_column_of_workers_per_host_is_not_a_label(tmp_path):
     (tmp_path / "runs.csv").write_text("workers,step_time,gpus_per_host\n2,0.3,8\n")
-    assert "gpus_per_host" in read_runs(tmp_path / "runs.csv", ["all-reduce"], ["per_node"])[1][0]
+    assert (
+        "gpus_per_host"
+        in read_runs(tmp_path / "runs.csv", [find_mechanism("all-reduce")], ["per_node"])[1][0]
+    )
 
 
 def test_censoring_stays_with_its_row(tmp_path):

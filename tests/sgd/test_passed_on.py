@@ -49,7 +49,7 @@ def test_export_keeps_the_sample_size(table: str) -> None:
 
 
 def test_fitted_object_keeps_the_sample_size() -> None:
-    params = JOB | {"step": spn.fit(TIMES, samples=0).distribution}
+    params = JOB | {"step": spn.fit(TIMES, samples=0)}
     assert "extrapolate" in str(spn.predict(workers=64, params=params, **QUICK))
 
 
@@ -137,7 +137,7 @@ def test_diagnosis_follows_the_step_of_an_own_mechanism(tmp_path: Path) -> None:
     (path := tmp_path / "own.spn").write_text(
         'import "sgd/all_reduce.spn"  dist step = det(50 ms)  dist apply = det(0 s)'
     )
-    job = {"size": "100 MB", "bandwidth": "1 GB/s"}
+    job = {"size": "100 MB", "bandwidth": "1 GB/s", "layers": 1}
     prediction = spn.predict(mechanism=path, workers=4, params=job, seed=1, n_jobs=1)
     assert prediction["efficiency"][0] == pytest.approx(0.25, rel=0.01)
     (breakdown,) = prediction.breakdowns

@@ -111,7 +111,7 @@ def test_deadline_and_budget():
     assert best.workers == plans.best["workers"] == 4
     assert best.duration == pytest.approx(220_000)
     both = plan(RUN | {"price": "3,4"}, deadline="34 h", bandwidth="10Gbps,70Gbps")["best"]
-    assert (both["workers"], both["cluster"]) == (4, "70Gbps")
+    assert (both["workers"], both["cluster"]) == (4, "70 Gbit/s")
 
 
 @pytest.mark.parametrize(

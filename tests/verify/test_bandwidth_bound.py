@@ -5,7 +5,6 @@ from pathlib import Path
 import pytest
 
 import spn
-from spn.sgd.model.inputs import read_inputs
 from tests.sgd.synthetic import write_job
 from tests.sgd.test_bounds import TRAFFIC, check_bandwidth_bound
 
@@ -24,7 +23,7 @@ TRACES = {
 def test_every_trace(name):
     """Only the traced mechanism can take its bytes from the recorded collectives."""
     try:
-        job = read_inputs(TRACES[name], {"size": 102e6}).job
+        job = spn.read_profile(TRACES[name], size=102e6)
     except spn.DataError as error:
         pytest.skip(error.diagnostics[0].message)
     for mechanism in sorted({job.mechanism, "all-reduce"}):

@@ -15,6 +15,7 @@ import numpy as np
 from spn.core.errors import DataError, SpnError, make_error, suggest
 from spn.core.expr.dimensions import BANDWIDTH, DATA
 from spn.core.formatting import quantity
+from spn.core.model import Parameter
 from spn.core.resources import folder
 from spn.io.loading import Setting, parse
 from spn.sgd.hardware.network import Level, fit_curve, read_benchmark
@@ -275,4 +276,9 @@ def parse_quantity(value: Setting, name: str, kind: str) -> float:
     """Convert a parameter value such as ``"25 MiB"`` to base units, or raise ModelError."""
     if isinstance(value, int | float) and np.isfinite(value):
         return float(value)
-    return float(parse(f"param {name} : {kind}", params={name: value}).parameters[0].value)
+    return float(parse_parameter(value, name, kind).value)
+
+
+def parse_parameter(value: Setting, name: str, kind: str) -> Parameter:
+    """Check a value against a type of the model language, or raise ModelError."""
+    return parse(f"param `{name}` : {kind}", params={name: value}).parameters[0]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import asdict, dataclass, field
 from itertools import groupby
 from typing import Any
@@ -13,15 +13,15 @@ import numpy as np
 from spn.core.distributions.base import Floats
 from spn.core.expr.dimensions import DATA, TIME
 from spn.core.formatting import quantity
+from spn.sgd.caveat import Note
 from spn.sgd.hardware.network import Level
 from spn.sgd.job.layout import Layout
 from spn.sgd.job.schedule import Schedule, is_gradient
 from spn.sgd.job.steps import Step
+from spn.sgd.mechanism import Trait, find_mechanism
 from spn.traces.records import Ints, Problem
 
 DEFAULT_BUCKET = 25 * 2**20  # bytes, as in DistributedDataParallel
-SERVER_MECHANISMS = ("async-ps", "sync-ps", "ssp")
-PIPELINES = ("gpipe", "1f1b")
 RECORDED_SIZES = {
     "trainable_bytes": "trainable parameters",
     "frozen_bytes": "frozen parameters",
@@ -137,8 +137,10 @@ class Profile:
         Defects of the files.
     source : str
         For a log or table, what was read as a step.
-    warnings : tuple of str
-        Limits of the recording that affect predictions.
+    notes : tuple
+        Limits of the recording that affect predictions. ``warnings`` has them as text.
+    with_size : callable or None
+        If ``size`` is unknown, analyses the trace again for the given bytes of all gradients.
     """
 
     steps: list[Step]
@@ -157,7 +159,8 @@ class Profile:
     path: str = ""
     problems: tuple[Problem, ...] = ()
     source: str = ""
-    warnings: tuple[str, ...] = ()
+    notes: tuple[Note, ...] = ()
+    with_size: Callable[[float], Profile] | None = None
 
     def to_dict(self) -> dict[str, Any]:
         """Return the main facts, in seconds and bytes."""
@@ -174,6 +177,16 @@ class Profile:
     def __repr__(self) -> str:
         steps = f"{len(self.steps)} steps of {quantity(self.step_time, TIME, 4)}"
         return f"Profile({self.mechanism}, {self.layout}, {steps})"
+
+    @property
+    def warnings(self) -> tuple[str, ...]:
+        """Limits of the recording that affect predictions."""
+        return tuple(map(str, self.notes))
+
+    @property
+    def traits(self) -> frozenset[Trait]:
+        """The traits of the traced mechanism."""
+        return find_mechanism(self.mechanism).traits
 
     @property
     def workers(self) -> int:

@@ -10,23 +10,18 @@ import numpy as np
 
 from spn.core.distributions.base import Floats
 from spn.core.errors import DataError, make_error
-from spn.sgd.job.profile import (
-    PIPELINES,
-    SERVER_MECHANISMS,
-    Profile,
-    select_training,
-    select_typical,
-)
+from spn.sgd.empirical import CONTENTION
+from spn.sgd.job.profile import Profile, select_training, select_typical
 from spn.sgd.job.schedule import Schedule, is_gradient, rebucket
 from spn.sgd.job.steps import NS, Step, Transfer
 from spn.sgd.job.variation import add_to_operation, expected_wait, sample_steps, separate_workers
+from spn.sgd.mechanism import Trait
 from spn.traces.records import Collective, Flags, Ints
 
 MAX_CUTS = 100  # operations of a workload that follows a recorded schedule
 MIN_OPERATION = 2e-3  # of a step
 OTHER_TRAFFIC = 0.1  # of the gradients' bytes or, without sizes, of the step
 SLOW_LINK = 125e6  # bytes/s; traffic that is small even for this link never matters
-CONTENTION = 0.175  # mean of four traces on V100, A800 and H100; see docs/how-to/clusters.md
 SIMILAR_REPLICAS = 0.9  # of the work of the slowest
 MIN_LAYER = 0.15  # of the mean time between gradients; closer ones, such as a bias, share a layer
 # Columns in base units, or in the model language.
@@ -93,9 +88,9 @@ def build_workload(
     Workload
         Forward operations by layer, then backward operations in reverse.
     """
-    if job.mechanism in SERVER_MECHANISMS and not job.steps[0].gradient_times.size:
+    if Trait.SERVER in job.traits and not job.steps[0].gradient_times.size:
         return _from_messages(job, 2 * max_layers, has_barrier)
-    pipeline = job.mechanism in PIPELINES
+    pipeline = Trait.PIPELINE in job.traits
     stages = job.stages if pipeline else [select_training(job.steps)]
     measured = [_measure_layers(steps, job) for steps in stages]
     if pipeline:
@@ -196,7 +191,7 @@ def _sample_passes(
 def _detect_order(job: Profile) -> dict[str, str]:
     """Return whether a server's worker overlaps transfers, and in which order it pulls."""
     used = [t.finished for t in job.steps[0].transfers if t.pattern is Collective.RECV]
-    if job.mechanism not in SERVER_MECHANISMS:
+    if Trait.SERVER not in job.traits:
         return {}
     sent = [t.issued for t in job.steps[0].transfers if t.pattern is Collective.SEND]
     if len(used) < 2 or min(sent, default=0.0) >= job.steps[0].gradient_times.max():
@@ -210,7 +205,7 @@ def _shares(values: Floats) -> Floats:
 
 
 def _update_time(step: Step, job: Profile) -> float:
-    if job.mechanism in PIPELINES:  # all that a stage does once per step
+    if Trait.PIPELINE in job.traits:  # all that a stage does once per step
         return float(step.local - step.gradient_times.max(initial=0.0))
     return step.update
 
@@ -233,7 +228,7 @@ def has_other_traffic(job: Profile) -> bool:
 def _other_transfers(step: Step, job: Profile) -> list[Transfer]:
     if job.schedule is None or job.workers == 1:
         return []
-    sharded = job.mechanism in ("zero1", "fsdp")
+    sharded = Trait.SHARDED_OPTIMIZER in job.traits
     replaced = (Collective.ALL_GATHER, Collective.BROADCAST) if sharded else ()
     return [t for t in step.transfers if not is_gradient(t, step) and t.pattern not in replaced]
 
@@ -430,7 +425,7 @@ def _tabulate_collectives(
     """Return the table of traced.spn. Collectives between the same operations share a row."""
     reduced = schedule.payloads * schedule.is_gradient
     weights = np.zeros_like(reduced)
-    if job.mechanism in ("zero1", "fsdp"):
+    if Trait.SHARDED_OPTIMIZER in job.traits:
         # A reduction to one rank has the pattern of a broadcast, but carries gradients.
         weights = np.where(schedule.spreads & ~schedule.is_gradient, schedule.payloads, 0.0)
     columns = np.column_stack(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import os
-from collections.abc import Callable, Container, Hashable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import lru_cache, partial
@@ -25,12 +25,13 @@ from spn.core.net.model import timed_transitions
 from spn.core.resources import folder
 from spn.core.source import Source
 from spn.experiments.runner import Point
-from spn.io.loading import Setting, load, overridable_names, parse
+from spn.io.loading import Setting, open_source
 from spn.lang.source.format import format_source
-from spn.sgd.hardware.cluster import CURVE_SIZES, parse_quantity
+from spn.lang.syntax import ast
+from spn.sgd.empirical import COARSE_LAYERS, CONTENTION
+from spn.sgd.hardware.cluster import CURVE_SIZES
 from spn.sgd.job.profile import (
     DEFAULT_BUCKET,
-    SERVER_MECHANISMS,
     OperationGraph,
     Profile,
     reduces_every_pass,
@@ -38,7 +39,6 @@ from spn.sgd.job.profile import (
 )
 from spn.sgd.job.variation import find_loader, fit_mixture
 from spn.sgd.job.workload import (
-    CONTENTION,
     Table,
     Workload,
     build_workload,
@@ -46,13 +46,13 @@ from spn.sgd.job.workload import (
     follow_graph,
     follow_schedule,
 )
+from spn.sgd.mechanism import Mechanism, Trait, find_mechanism, is_from_library, read_bundled
 from spn.sgd.model.inputs import Inputs
-from spn.sgd.model.mechanism import Mechanism, Trait, find_mechanism
+from spn.sgd.model.settings import Settings
 from spn.simulation.options import require
 
 MAX_LAYERS = 32
 MAX_PIPELINE_LAYERS = 128
-COARSE_LAYERS = 12
 MAX_SERVER_LAYERS = 8
 MAX_SERVER_SIZE = 512  # layers times workers, since a server's net has places for each pair
 OVERLAP_PER_LAYER = 0.02  # of a step
@@ -65,25 +65,39 @@ _STEP_PARAMETERS = frozenset({"accumulation", "apply", "layers", "run_length"})
 _MECHANISM_CHOICES = frozenset({"batch", "compression"})
 LINK_LOADS = ("network", "downlink")  # measures of the library that are proportional to steps
 _COMMENTS = {"run_length": "  // predict again for another period or accumulation"}
-_MEANS = {"step": "compute", "apply": "update"}  # the parameter that is each distribution's mean
+MEANS = {"step": "compute", "apply": "update"}  # the parameter that is each distribution's mean
 _COLUMN_UNITS = {"time": "s", "duration": "s", "overhead": "s", "bytes": "B"}  # by last word
 _TRACED = "sgd/traced.spn"
+# A trace replaces these declarations in every model.
+_ALWAYS_MEASURED = frozenset({"workers", "compute", "spread", "step", "update", "apply", "size"})
+# With these names, a mechanism can wait for a single layer of the library's worker.
+_LAYER_NAMES = frozenset({"layers", "forward", "backward", "activation", "gradient"})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
 class Configuration:
     """A model file with parameter values, and tables whose columns are array parameters."""
 
-    mechanism: str
+    requested: Mechanism
+    model: Mechanism  # the same, or its variant for the recorded collectives or branches
     workers: int  # devices
     tensor: int = 1  # devices for which each worker of the model stands
-    file: Path
     values: dict[str, Setting]
     tables: dict[str, Table] = field(default_factory=dict)
     recorded_steps: int = 0  # behind the distributions; 0 without a trace
     period: int = 1  # recorded steps between two exchanges
     saved_update: float = 0.0  # seconds by which sharding shortens the optimizer
     omissions: tuple[str, ...] = ()  # measured properties for which the model has no parameter
+
+    @property
+    def mechanism(self) -> str:
+        """The name of the mechanism."""
+        return self.requested.name
+
+    @property
+    def file(self) -> Path:
+        """The model file."""
+        return Path(self.model.source.name)
 
     @property
     def params(self) -> dict[str, Setting]:
@@ -101,7 +115,7 @@ class Configuration:
 
     def load(self) -> Model:
         """Build the model."""
-        return _load_model(self.file, **self.params)
+        return self.model.load(self.params)
 
     def point(self) -> Point:
         """Return the experiment that computes the throughput."""
@@ -109,23 +123,16 @@ class Configuration:
         workers = params.pop("workers")  # The coordinate counts devices instead.
         return Point(
             {"mechanism": self.mechanism, "workers": self.workers},
-            partial(_load_model, self.file, workers=workers),
+            partial(self.model.loader, workers=workers),
             params,
             transform=partial(keep_throughput, tensor=self.tensor),
+            stream={"workers": self.workers},  # A name must not change the result.
         )
 
     def export(self, path: str | os.PathLike[str]) -> list[Path]:
         """Write an editable model with its tables beside it, and return all files written."""
         path, model = Path(path), self.load()
-        shipped = self.file.is_relative_to(folder("models"))
-        source = os.path.relpath(self.file, folder("models") if shipped else path.parent)
-        lines = [
-            f"/// {self.mechanism}, as configured by spn predict.",
-            f'import "{Path(source).as_posix()}"',
-            "",
-        ]
-        if self.tensor > 1:
-            lines.insert(1, f"/// Each worker is a tensor-parallel group of {self.tensor} devices.")
+        lines, files = self._format_header(path)
         others = dict(self.values)
         for p in model.parameters:
             if others.pop(p.name, None) is not None:
@@ -137,15 +144,17 @@ class Configuration:
         if any(sizes):
             lines.append(declare_sample_size(min(filter(None, sizes))))
         tables = dict(self.tables)
-        files = {}
         for name, value in others.items():
             if isinstance(value, Distribution):
                 examples = path.with_suffix(f".{name}s.csv")
-                lines.append(
-                    f"dist {name} = {self._format_distribution(name, value, examples.name)}"
-                )
+                text = value.literal("s")
+                if MEANS.get(name) in self.values:
+                    text = format_scaled(value, MEANS[name], examples.name)
+                lines.append(f"dist {name} = {text}")
                 if phases := _find_phases(value):
                     files[examples] = _format_examples(phases)
+            elif isinstance(value, tuple):
+                tables[name] = {name: value}
             elif str(value).startswith("["):
                 tables[name] = {name: str(value).strip("[]").split(",")}
             else:
@@ -160,19 +169,39 @@ class Configuration:
             write(text.encode(), file)
         return list(files)
 
-    def _format_distribution(self, name: str, distribution: Distribution, examples: str) -> str:
-        """Write a distribution so that it follows the parameter for its mean."""
-        parameter = _MEANS.get(name)
-        if parameter not in self.values:
-            return distribution.literal("s")
-        if not distribution.variance():
-            return f"det({parameter})"
-        if isinstance(distribution, Scaled):
-            distribution = distribution.distribution
-        text = distribution.literal("s")
-        if isinstance(distribution, Phases):
-            text = f'phases({text}, "{examples}")'
-        return f"scale({text}, {parameter} / {distribution.mean():.7g} s)"
+    def _format_header(self, path: Path) -> tuple[list[str], dict[Path, str]]:
+        """Return the first lines of an export, and a file for a mechanism that has none."""
+        files = {}
+        source = self.file
+        if not source.is_file() or open_source(source)[0].text != self.model.source.text:
+            source = path.with_suffix(".mechanism.spn")
+            files[source] = self.model.source.text
+        lines = [
+            f"/// {self.mechanism}, as configured by spn predict.",
+            *(_format_import(file, path) for file in (source, *self.model.added_imports)),
+            "",
+            *(text for n, text in self.model.added_declarations.items() if n not in self.params),
+        ]
+        if self.tensor > 1:
+            lines.insert(1, f"/// Each worker is a tensor-parallel group of {self.tensor} devices.")
+        return lines, files
+
+
+def format_scaled(distribution: Distribution, parameter: str, examples: str = "") -> str:
+    """Write a distribution whose mean is a `parameter`. `examples` is the file of its phases."""
+    if not distribution.variance():
+        return f"det({parameter})"
+    if isinstance(distribution, Scaled):
+        distribution = distribution.distribution
+    text = distribution.literal("s")
+    if isinstance(distribution, Phases):
+        text = f'phases({text}, "{examples}")'
+    return f"scale({text}, {parameter} / {distribution.mean():.7g} s)"
+
+
+def _format_import(file: Path, importer: Path) -> str:
+    start = folder("models") if file.is_relative_to(folder("models")) else importer.parent
+    return f'import "{Path(os.path.relpath(file, start)).as_posix()}"'
 
 
 def _as_setting(cells: Sequence[float] | Sequence[str]) -> Setting:
@@ -191,29 +220,7 @@ def _format_examples(phases: Phases) -> str:
     return _format_csv({f"part{k}_ms": [f"{x:.4f}" for x in column] for k, column in columns})
 
 
-def _needs_no_files(file: Path, params: Mapping[str, Setting]) -> bool:
-    """Return whether a model depends only on the package. Text in quotes names a data file."""
-    return file.is_relative_to(folder("models")) and all(
-        isinstance(x, Hashable)
-        and not (isinstance(x, str) and '"' in x)
-        and not isinstance(x, FileSetting)
-        for x in params.values()
-    )
-
-
-def _load_model(file: Path, /, **params: Setting) -> Model:
-    """Build a model. A prediction needs the same one several times, so the last few are kept."""
-    if _needs_no_files(file, params):
-        return _load_cached(file, **params)
-    return load(file, params=params)
-
-
-@lru_cache(maxsize=8, typed=True)
-def _load_cached(file: Path, /, **params: Setting) -> Model:
-    return load(file, params=params)
-
-
-def align_means(inputs: Inputs, mechanism: str, workers: int) -> Inputs:
+def align_means(inputs: Inputs, mechanism: Mechanism, workers: int) -> Inputs:
     """Set ``compute`` and ``update`` to the means of the given distributions ``step`` and ``apply``.
 
     The efficiency and the explanation of a prediction read and vary only these parameters.
@@ -228,28 +235,29 @@ def align_means(inputs: Inputs, mechanism: str, workers: int) -> Inputs:
         if size := distribution.sample_size:
             scaled = FileSetting(scaled)
             scaled.sample_size = size
-        inputs = inputs.with_params({parameter: f"{mean:.12g} s", name: scaled})
+        inputs = inputs.with_params({parameter: float(f"{mean:.12g}"), name: scaled})
     return inputs
 
 
-def find_own_means(inputs: Inputs, mechanism: str, workers: int) -> dict[str, float]:
+def find_own_means(inputs: Inputs, mechanism: Mechanism, workers: int) -> dict[str, float]:
     """Return ``compute`` and ``update`` in seconds if a user's model does not follow its own."""
-    own = () if inputs.job else tuple(find_mechanism(mechanism).own_declarations)
+    own = () if inputs.job else tuple(mechanism.own_declarations)
+    own += tuple(mechanism.presets)
     # Such a distribution was aligned for only one number of workers.
     own += tuple(name for name, value in inputs.params.items() if "workers" in str(value))
     return {p: d.mean() for _, p, d in _find_misaligned(inputs, mechanism, workers, own)}
 
 
 def _find_misaligned(
-    inputs: Inputs, mechanism: str, workers: int, names: Container[str]
+    inputs: Inputs, mechanism: Mechanism, workers: int, names: Container[str]
 ) -> Iterator[tuple[str, str, Distribution]]:
     """Yield each named distribution that differs from the parameter that stands for its mean."""
-    for name, parameter in _MEANS.items():
-        if name not in names or not {name, parameter} <= find_mechanism(mechanism).parameters:
+    for name, parameter in MEANS.items():
+        if name not in names or not {name, parameter} <= mechanism.parameters:
             continue
         coarse = configure(replace(inputs, coarse=True), mechanism, workers)
-        probe = f'import "{coarse.file.resolve().as_posix()}"\ntimed `<probe>` : -> ~ {name}'
-        model = parse(probe, params=coarse.params)
+        probe = {"<probe>": f"timed `<probe>` : -> ~ {name}"}
+        model = replace(mechanism, added_declarations=probe).load(coarse.params)
         (timed,) = (
             t for t in timed_transitions(model.net.folded or model.net) if t.name == "<probe>"
         )
@@ -259,18 +267,21 @@ def _find_misaligned(
             yield name, parameter, timed.distribution
 
 
-def find_unequal_inputs(inputs: Inputs, pair: tuple[str, str], workers: int) -> list[str]:
-    """Return the values of the workload and the network that users' files set differently."""
-    declarations = [find_mechanism(m).own_declarations for m in pair]
-    if pair[0] == pair[1] or not any(declarations):
+def find_unequal_inputs(
+    inputs: Inputs, pair: tuple[Mechanism, Mechanism], workers: int
+) -> list[str]:
+    """Return the values of the workload and the network that two mechanisms set differently."""
+    names = pair[0].list_changes(pair[1]) & pair[0].parameters & pair[1].parameters
+    if names:
+        library = map(read_bundled, ("library/worker.spn", "library/network.spn"))
+        names &= {name for file in library for name in file.parameters} - _MECHANISM_CHOICES
+    if not names:
         return []
-    library = (folder("models") / "library" / file for file in ("worker.spn", "network.spn"))
-    names = {name for file in library for name in overridable_names(file)} - _MECHANISM_CHOICES
-    names &= find_mechanism(pair[0]).parameters & find_mechanism(pair[1]).parameters
     first, second = (configure(inputs, mechanism, workers) for mechanism in pair)
-    names &= {*declarations[0], *declarations[1]} - (first.replaced_names & second.replaced_names)
-    # Distributions and arrays are compared by their text.
-    values: list[dict[str, object]] = [{**own} for own in declarations]
+    presets = {*pair[0].presets, *pair[1].presets}
+    names -= (first.replaced_names & second.replaced_names) - presets
+    # Distributions and arrays are compared as they were written.
+    values: list[dict[str, object]] = [{**m.own_declarations, **m.presets} for m in pair]
     for own, configuration in zip(values, (first, second), strict=True) if names else ():
         with suppress(ModelError):  # The table reports an invalid configuration.
             own.update({p.name: p.value for p in configuration.load().parameters})
@@ -312,31 +323,35 @@ def _format_csv(table: Table) -> str:
 
 
 def configure(
-    inputs: Inputs, mechanism: str, workers: int, *, editable: bool = False
+    inputs: Inputs, mechanism: Mechanism, workers: int, *, editable: bool = False
 ) -> Configuration:
     """Combine the traced workload, a mechanism and the network; given values take precedence.
 
     Unless the result has to be `editable`, layers that share a bucket are merged to save time.
     """
-    if "layers" in inputs.params and not (inputs.job and inputs.job.has_layers):
-        inputs = replace(inputs, coarse=True)
-    inputs = inputs.specialise(mechanism, workers)
-    job = inputs.job
-    if job and is_traced_bucket(job, inputs.params):
-        inputs = inputs.with_params({"bucket": job.settings["bucket"]})
     tensor = inputs.tensor
     require(workers % tensor == 0, "workers", f"a multiple of the tensor degree {tensor}", workers)
+    inputs = inputs.specialise(mechanism, workers)
+    if inputs.settings.layers is not None and not (inputs.job and inputs.job.has_layers):
+        inputs = replace(inputs, coarse=True)
+    job = inputs.job
+    if job and is_traced_bucket(job, inputs.settings):
+        inputs = inputs.with_params({"bucket": job.settings["bucket"]})
     workers //= tensor
     inputs = inputs.group_devices()
     model = _choose_model(inputs, mechanism, workers)
     values = _choose_defaults(inputs, model)
     tables: dict[str, Table] = {}
     period = slowest = 1.0
-    saved_update = _find_saved_update(inputs, find_mechanism(mechanism), workers)
+    saved_update = _find_saved_update(inputs, mechanism, workers)
     if job is not None:
-        inputs, tables, period, slowest = _add_workload(
+        inputs, workload, tables, period = _add_workload(
             values, inputs, mechanism, model, workers, editable
         )
+        if workers > 1 and (workload.slowdown != 1).any():
+            slowest = float(workload.slowdown.max())
+            if "slowdown" in model.parameters and not {"slowest", "slowdown"} & set(inputs.params):
+                tables["workers"] = {"slowdown": _assign_slowdowns(workload.slowdown, workers)}
     if (
         "curve_points" in model.parameters
         and Trait.COLLECTIVES in model.traits
@@ -350,13 +365,13 @@ def configure(
     if Trait.SERVER in model.traits:
         values.pop("shards", None)  # These would be servers.
     values |= inputs.params
-    if job and inputs.coarse and "layers" not in inputs.params:
+    if job and inputs.coarse and inputs.settings.layers is None:
         values.pop("position", None)  # It refers to the traced layers.
     return Configuration(
-        mechanism=mechanism,
+        requested=mechanism,
+        model=model,
         workers=workers * tensor,
         tensor=tensor,
-        file=model.file,
         values={"workers": workers} | {n: v for n, v in values.items() if n in model.parameters},
         tables=tables,
         recorded_steps=len(job.steps) if job else 0,
@@ -369,42 +384,41 @@ def configure(
 def _add_workload(
     values: dict[str, Setting],
     inputs: Inputs,
-    mechanism: str,
+    mechanism: Mechanism,
     model: Mechanism,
     workers: int,
     editable: bool,
-) -> tuple[Inputs, dict[str, Table], float, float]:
+) -> tuple[Inputs, Workload, dict[str, Table], float]:
     """Add the traced job to `values`.
 
-    Returns the inputs in the model's terms, its tables, the recorded steps between two exchanges,
-    and the slowdown of the slowest worker.
+    Returns the inputs in the model's terms, the workload, its tables, and the recorded steps
+    between two exchanges.
     """
     job = inputs.job
     assert job is not None
-    period = slowest = 1.0
+    period = 1.0
     values |= _describe_sizes(inputs, job) | job.settings
-    size = float(str(values["size"]))
-    share = _update_share(inputs, job, find_mechanism(mechanism), workers)
-    if model.name == _TRACED:
+    size = job.size or inputs.settings.size or 1.0
+    share = _update_share(inputs, job, mechanism, workers)
+    if model is not mechanism and Trait.COLLECTIVES in model.traits:
         workload, inputs = _follow_recording(inputs, job, size, share)
         period = float(workload.settings["steps_per_cycle"])
         tables = _describe_schedule(workload)
         values |= {**workload.settings, "operations": len(workload.names)}
         values.pop("weights", None)  # The recorded collectives include frozen parameters.
-    elif job.graph and model.name != mechanism:
+    elif job.graph and model is not mechanism:
         workload = _follow_graph(job)
         tables = _describe_graph(job.graph, inputs.params)
         values |= workload.settings
     else:
-        chosen = values | dict(inputs.params)
-        period = _count_steps_per_exchange(job, model, chosen)
-        layers, bucket = _choose_resolution(job, model, workers, chosen)
+        period = _count_steps_per_exchange(inputs, job, model)
+        layers, bucket = _choose_resolution(inputs, job, model, workers)
         if bucket and not (editable or inputs.coarse):
             layers = min(layers, int(1 / bucket) + 2)
         has_barrier = period < 2 and Trait.BARRIER in model.traits
         build = partial(_build_workload, job, bucket=bucket, length=period, has_barrier=has_barrier)
-        if "layers" in inputs.params and not inputs.coarse:
-            workload = _merge_to_given(build, inputs.params["layers"])
+        if inputs.settings.layers is not None and not inputs.coarse:
+            workload = _merge_to_given(build, inputs.settings.layers)
         else:
             workload = build(layers)
         values |= workload.settings
@@ -412,15 +426,10 @@ def _add_workload(
         tables, settings = _describe_layers(inputs, model, workload, size, bucket)
         values |= settings
     values |= _describe_step(inputs, model, workload, share, has_phases=bool(tables))
-    if workers > 1 and (workload.slowdown != 1).any():
-        slowest = float(workload.slowdown.max())
-        if "slowdown" in model.parameters and not {"slowest", "slowdown"} & set(inputs.params):
-            tables["workers"] = {"slowdown": _assign_slowdowns(workload.slowdown, workers)}
-    return inputs, tables, period, slowest
+    return inputs, workload, tables, period
 
 
-def _merge_to_given(build: Callable[[int], Workload], given: Setting) -> Workload:
-    layers = int(parse_quantity(given, "layers", "count"))
+def _merge_to_given(build: Callable[[int], Workload], layers: int) -> Workload:
     workload = build(max(1, layers))
     if (possible := len(workload.names) // 2) != layers:
         message = f"the recorded layers cannot be merged to {layers}"
@@ -429,23 +438,59 @@ def _merge_to_given(build: Callable[[int], Workload], given: Setting) -> Workloa
     return workload
 
 
-def _choose_model(inputs: Inputs, mechanism: str, workers: int) -> Mechanism:
+def _choose_model(inputs: Inputs, mechanism: Mechanism, workers: int) -> Mechanism:
     """Return the mechanism, or its variant that follows the recorded collectives or branches."""
+    job = inputs.job
+    if job is None or inputs.coarse:
+        return mechanism
     if follows_schedule(inputs, mechanism):
-        return find_mechanism(_TRACED)
-    graph = inputs.job and inputs.job.graph
-    if not graph or mechanism not in SERVER_MECHANISMS or inputs.coarse:
-        return find_mechanism(mechanism)
+        return _build_schedule_model(mechanism, find_mechanism(job.mechanism))
+    if not job.graph or Trait.SERVER not in mechanism.traits:
+        return mechanism
     is_small = workers * MAX_SERVER_LAYERS <= MAX_SERVER_SIZE
     needs_chain = inputs.params.keys() & {"accumulation", "layers", "loading", "slow_every"}
-    if needs_chain or not is_small or str(inputs.params.get("overlap")).lower() == "false":
-        return find_mechanism(mechanism)
-    return find_mechanism(f"sgd/traced_{find_mechanism(mechanism).file.name}")
+    if needs_chain or not is_small or inputs.settings.overlap is False:
+        return mechanism
+    return _build_graph_model(mechanism)
+
+
+@lru_cache(maxsize=16)
+def _build_schedule_model(mechanism: Mechanism, traced: Mechanism) -> Mechanism:
+    """Return traced.spn with the values in which a mechanism differs from the `traced` one."""
+    model = read_bundled(_TRACED)
+    names = (mechanism.list_changes(traced) & model.parameters) - _ALWAYS_MEASURED
+    added = {name: text for name, text in mechanism.own_declarations.items() if name in names}
+    if not added:
+        return model
+    model = replace(model, added_declarations=added)
+    return model if _is_valid(model) else mechanism
+
+
+@lru_cache(maxsize=16)
+def _build_graph_model(mechanism: Mechanism) -> Mechanism:
+    """Replace the library's worker by a graph of operations, if the mechanism works with that."""
+    components = (s for s in mechanism.syntax.statements if isinstance(s, ast.Component))
+    worker = next((s for s in components if s.name.text == "Worker"), None)
+    graph, server = read_bundled("library/graph.spn"), read_bundled("library/server.spn")
+    clashes = mechanism.parameters & (graph.parameters - server.parameters)
+    if worker is None or not is_from_library(worker) or clashes:
+        return mechanism
+    file = Path(worker.span.source.name).absolute().with_name("graph.spn")
+    model = replace(mechanism, added_imports=(file,))
+    return model if _is_valid(model) else mechanism
+
+
+def _is_valid(model: Mechanism) -> bool:
+    try:
+        model.load({})
+    except ModelError:
+        return False
+    return True
 
 
 def _describe_sizes(inputs: Inputs, job: Profile) -> dict[str, Setting]:
     """Return the traced bytes of the gradients, and those of all parameters if some are frozen."""
-    given = parse_quantity(inputs.params.get("size", job.size or 1), "size", "bytes")
+    given = inputs.settings.size or job.size or 1.0
     sizes: dict[str, Setting] = {"size": job.size or given}
     if job.frozen:
         sizes["weights"] = given + job.frozen
@@ -473,13 +518,12 @@ def _follow_recording(
     inputs: Inputs, job: Profile, size: float, update_share: float
 ) -> tuple[Workload, Inputs]:
     """Return the recorded cycle, and the inputs with any given times converted to that cycle."""
-    given = inputs.params
-    if "update" in given and (recorded := _build_workload(job, 1).updates.mean()):
-        update_share = parse_quantity(given["update"], "update", "time") / float(recorded)
+    given = inputs.settings
+    if given.update is not None and (recorded := _build_workload(job, 1).updates.mean()):
+        update_share = given.update / float(recorded)
     bucket = None
-    if "bucket" in given and not is_traced_bucket(job, given):
-        all_gradients = parse_quantity(given.get("size", size), "size", "bytes")
-        bucket = parse_quantity(given["bucket"], "bucket", "bytes") / all_gradients
+    if given.bucket is not None and not is_traced_bucket(job, given):
+        bucket = given.bucket / (given.size or size)
     workload = _follow_schedule(job, size, bucket, update_share)
     return workload, inputs.with_params(_rescale_cycle(job, workload, given, update_share))
 
@@ -501,24 +545,24 @@ def _choose_defaults(inputs: Inputs, mechanism: Mechanism) -> dict[str, Setting]
     if job and job.shows_passes and not job.steps[0].on_device and not cluster.name:
         defaults["backend"] = "gloo"
     if job and (loader := find_loader(job)) and not loader.has_caught_up:
-        passes = 1 if mechanism.name == _TRACED else job.settings["accumulation"]
+        passes = 1 if "steps_per_cycle" in mechanism.parameters else job.settings["accumulation"]
         values["loading"] = float(f"{loader.period / passes:.6g}")
     if Trait.SERVER in mechanism.traits:
         defaults["sharing"] = "tcp"
     if inputs.job is None:
-        defaults |= {"update": "0 s", "apply": "det(update)"}
+        defaults |= {"update": 0, "apply": "det(update)"}
         can_overlap = mechanism.traits & {Trait.BUCKETS, Trait.SHARDED_PARAMETERS}
-        if can_overlap and mechanism.is_bundled and mechanism.name != "overlap":
+        if can_overlap:
             defaults["layers"] = COARSE_LAYERS
     return values | {n: v for n, v in defaults.items() if n not in mechanism.own_declarations}
 
 
-def is_traced_bucket(job: Profile, given: Mapping[str, Setting]) -> bool:
+def is_traced_bucket(job: Profile, given: Settings) -> bool:
     """Return whether a given bucket size would produce the buckets that the trace shows.
 
     A trace shows their bytes, which exceed the limit by a part of their last tensor.
     """
-    if "bucket" not in given or "bucket" not in job.settings or job.schedule is None:
+    if given.bucket is None or "bucket" not in job.settings or job.schedule is None:
         return False
     traced = job.settings["bucket"]
     tensors = select_typical(job.steps)[0].gradient_sizes.clip(0)
@@ -529,7 +573,7 @@ def is_traced_bucket(job: Profile, given: Mapping[str, Setting]) -> bool:
         )
         last = abs(np.cumsum(tensors) - np.cumsum(buckets)[:, None]).argmin(axis=1)
         least = min(0.95 * traced, (buckets - tensors[last]).max())
-    return bool(least < parse_quantity(given["bucket"], "bucket", "bytes") <= 1.05 * traced)
+    return bool(least < given.bucket <= 1.05 * traced)
 
 
 def _list_omissions(
@@ -559,28 +603,31 @@ _follow_graph = lru_cache(maxsize=2)(follow_graph)
 _follow_schedule = lru_cache(maxsize=2)(follow_schedule)
 
 
-def follows_schedule(inputs: Inputs, mechanism: str) -> bool:
+def follows_schedule(inputs: Inputs, mechanism: Mechanism) -> bool:
     """Return whether to keep the recorded collectives, because the library's would differ."""
     job = inputs.job
-    if job is None or job.schedule is None or mechanism != job.mechanism or inputs.coarse:
+    if job is None or job.schedule is None or inputs.coarse:
+        return False
+    traced = find_mechanism(job.mechanism)
+    if not mechanism.has_net_of(traced):
         return False
     if "shards" in job.settings:
         return False  # The recorded collectives are of two groups.
     schedule, repeated = job.schedule, reduces_every_pass(job.schedule)
-    has_size = job.size or "size" in inputs.params
+    has_size = job.size or inputs.settings.size is not None
     if has_size and not schedule.payloads[schedule.is_gradient].any():
         return False  # The recorded collectives would never send the gradients.
-    unsupported = (
-        find_mechanism(mechanism).parameters - find_mechanism(_TRACED).parameters | _STEP_PARAMETERS
-    )
+    unsupported = mechanism.parameters - read_bundled(_TRACED).parameters | _STEP_PARAMETERS
     tensors = {len(cycle[0].gradient_sizes) for cycle in schedule.cycles}
     if schedule.buckets.any() and len(tensors) == 1 and 0 not in tensors and not repeated:
         unsupported -= {"bucket"}
-    if is_traced_bucket(job, inputs.params):
+    if is_traced_bucket(job, inputs.settings):
         unsupported -= {"bucket"}
-    if unsupported & set(inputs.params):
+    # A declaration counts as a given value, unless the trace replaces it.
+    declared = mechanism.list_changes(traced) - {*_ALWAYS_MEASURED, "layers", *job.settings}
+    if unsupported & {*inputs.params, *declared}:
         return False
-    standard = schedule.is_gradient if mechanism == "local-sgd" else schedule.buckets
+    standard = schedule.is_gradient if Trait.LOCAL_STEPS in job.traits else schedule.buckets
     return bool(
         repeated
         or schedule.payloads[~standard].sum() >= NEGLIGIBLE * schedule.payloads.sum()
@@ -590,12 +637,12 @@ def follows_schedule(inputs: Inputs, mechanism: str) -> bool:
 
 def _update_share(inputs: Inputs, job: Profile, mechanism: Mechanism, workers: int) -> float:
     """Return the parameters that a worker updates, relative to a traced worker."""
-    was_sharded = Trait.SHARDED_OPTIMIZER in find_mechanism(job.mechanism).traits
+    was_sharded = Trait.SHARDED_OPTIMIZER in job.traits
     traced_shards = job.layout.shard if was_sharded else 1
     if Trait.SHARDED_OPTIMIZER not in mechanism.traits:
         return traced_shards
-    if "shards" in mechanism.parameters & inputs.params.keys():
-        return traced_shards / max(1, parse_quantity(inputs.params["shards"], "shards", "count"))
+    if "shards" in mechanism.parameters and inputs.settings.shards:
+        return traced_shards / inputs.settings.shards
     if "shards" in mechanism.parameters & job.settings.keys():
         return 1.0
     return traced_shards / workers
@@ -604,7 +651,11 @@ def _update_share(inputs: Inputs, job: Profile, mechanism: Mechanism, workers: i
 def _find_saved_update(inputs: Inputs, mechanism: Mechanism, workers: int) -> float:
     """Return how many seconds longer the optimizer takes on a single worker."""
     job = inputs.job
-    if job is None or "update" in inputs.params or Trait.SHARDED_OPTIMIZER not in mechanism.traits:
+    if (
+        job is None
+        or inputs.settings.update is not None
+        or Trait.SHARDED_OPTIMIZER not in mechanism.traits
+    ):
         return 0.0
     whole = _update_share(inputs, job, find_mechanism("all-reduce"), 1)
     share = _update_share(inputs, job, mechanism, workers)
@@ -612,43 +663,47 @@ def _find_saved_update(inputs: Inputs, mechanism: Mechanism, workers: int) -> fl
 
 
 def _rescale_cycle(
-    job: Profile, cycle: Workload, params: Mapping[str, Setting], update_share: float
+    job: Profile, cycle: Workload, given: Settings, update_share: float
 ) -> dict[str, Setting]:
     """Convert given times of a pass and an update to that of a whole recorded cycle."""
-    names = {"compute", "update"} & set(params)
-    if not names:
+    if given.compute is None and given.update is None:
         return {}
     recorded = _build_workload(job, 1)
-    means = {
-        "compute": recorded.times.sum(axis=1).mean(),
-        "update": update_share * float(recorded.updates.mean()),
-    }
-    counts = {"compute": job.settings["accumulation"], "update": 1}
-    change = sum(counts[n] * (parse_quantity(params[n], n, "time") - means[n]) for n in names)
+    change = 0.0
+    if given.compute is not None:
+        change += job.settings["accumulation"] * (given.compute - recorded.times.sum(axis=1).mean())
+    if given.update is not None:
+        change += given.update - update_share * float(recorded.updates.mean())
     seconds = cycle.times.sum(axis=1).mean() + change * float(cycle.settings["steps_per_cycle"])
     return {"compute": max(seconds, 1e-9), "update": 0}
 
 
 def _choose_resolution(
-    job: Profile, mechanism: Mechanism, workers: int, values: Mapping[str, Setting]
+    inputs: Inputs, job: Profile, mechanism: Mechanism, workers: int
 ) -> tuple[int, float | None]:
     """Return the most layers that a model should have, and the relative size of its buckets."""
     traits = mechanism.traits
-    size = max(1.0, parse_quantity(values["size"], "size", "bytes"))
+    given = inputs.settings
+    size = given.size or job.size or 1.0
     if Trait.PIPELINE in traits:
         return MAX_PIPELINE_LAYERS, None
     if Trait.BUCKETS in traits:
-        bucket = parse_quantity(values.get("bucket", DEFAULT_BUCKET), "bucket", "bytes")
+        if given.bucket is not None:
+            bucket = given.bucket
+        elif "bucket" in mechanism.own_declarations and "bucket" not in job.settings:
+            bucket = mechanism.read_default("bucket", size=size)
+        else:
+            bucket = job.settings.get("bucket", DEFAULT_BUCKET)
         return MAX_LAYERS, bucket / size
     if Trait.COLLECTIVES in traits and Trait.LOCAL_STEPS not in traits:
         return MAX_LAYERS, None
-    if Trait.SERVER not in traits and mechanism.is_bundled:
+    if Trait.SERVER not in traits and mechanism.mentions.isdisjoint(_LAYER_NAMES):
         return 1, None  # Nothing waits for a single layer.
     if workers * MAX_SERVER_LAYERS <= MAX_SERVER_SIZE:
         return MAX_SERVER_LAYERS, None
     # Layers let computation and transfers overlap, which saves at most the shorter of the two.
-    rate = parse_quantity(values.get("bandwidth", DEFAULT_BANDWIDTH), "bandwidth", "bytes/s")
-    rate *= parse_quantity(values.get("shards", 1), "shards", "count")
+    rate = given.bandwidth or inputs.cluster.list_rates().get("bandwidth", DEFAULT_BANDWIDTH)
+    rate *= inputs.get_count("shards")
     times = job.steps[0].local, 2 * workers * size / max(rate, 1.0)
     useful = int(min(times) / sum(times) / OVERLAP_PER_LAYER)
     return max(1, min(useful, MAX_SERVER_SIZE // workers)), None
@@ -661,17 +716,18 @@ def _describe_step(
     assert inputs.job is not None
     step, apply = _fit_distributions(workload)
     passes = 1 if "accumulation" in mechanism.parameters else inputs.job.settings["accumulation"]
-    values: dict[str, Setting] = {
-        "compute": float(f"{passes * step.mean():.6g}"),
-        "update": float(f"{update_share * apply.mean():.4g}"),
+    means = {
+        "compute": float(f"{passes * workload.times.sum(axis=1).mean():.10g}"),
+        "update": float(f"{update_share * workload.updates.mean():.10g}"),
     }
+    values: dict[str, Setting] = {**means}
     if "step" not in mechanism.parameters:
         values["spread"] = step.cv()
     if isinstance(step, Phases) and not has_phases:
         step = step.total
     for name, distribution in (("step", step), ("apply", apply)):
-        parameter = _MEANS[name]
-        mean = parse_quantity(inputs.params.get(parameter, values[parameter]), parameter, "time")
+        given = getattr(inputs.settings, MEANS[name])
+        mean = means[MEANS[name]] if given is None else given
         if mean > 0 and distribution.variance() > 0:
             values[name] = Scaled(distribution=distribution, by=mean / distribution.mean())
         else:
@@ -716,7 +772,7 @@ def _describe_layers(
             "gradient_bytes": _round(size * writes[::-1] / writes.sum()),
         }
     values: dict[str, Setting] = {"layers": layers}
-    if bucket is not None and not (inputs.coarse and "layers" in inputs.params):
+    if bucket is not None and not (inputs.coarse and inputs.settings.layers is not None):
         values |= _describe_buckets(inputs.job, writes, bucket)
     return tables, values
 
@@ -735,22 +791,15 @@ def _assign_slowdowns(traced: Floats, workers: int) -> list[float]:
     return _round(np.repeat(means, np.diff([0, *faster, workers])))
 
 
-def _count_steps_per_exchange(
-    job: Profile, mechanism: Mechanism, values: Mapping[str, Setting]
-) -> float:
+def _count_steps_per_exchange(inputs: Inputs, job: Profile, mechanism: Mechanism) -> float:
     """Return the work between two exchanges, in recorded steps."""
     steps = 1.0
     if mechanism.traits & {Trait.SHARDED_PARAMETERS, Trait.PIPELINE}:
         return 1 / job.settings["accumulation"]  # Every pass communicates.
     if "accumulation" in mechanism.parameters:
-        steps = (
-            parse_quantity(values["accumulation"], "accumulation", "count")
-            / job.settings["accumulation"]
-        )
+        steps = inputs.get_count("accumulation") / job.settings["accumulation"]
     if Trait.LOCAL_STEPS in mechanism.traits and "period" in mechanism.parameters:
-        defaults = {p.name: float(p.value) for p in _load_model(mechanism.file).parameters}
-        period = values.get("period", defaults["period"])
-        steps *= parse_quantity(period, "period", "count")
+        steps *= inputs.get_count("period", int(mechanism.read_default("period")))
     return steps
 
 

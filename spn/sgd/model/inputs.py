@@ -4,19 +4,25 @@ from __future__ import annotations
 
 import math
 import os
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any
 
 from spn.core.errors import DataError, ModelError, make_error
-from spn.core.model import Parameter
 from spn.io.loading import Setting
 from spn.sgd.hardware.cluster import Cluster, assemble_cluster, parse_quantity, read_cluster
 from spn.sgd.hardware.network import Level, read_benchmark
 from spn.sgd.job.profile import Profile, Recording
-from spn.sgd.model.mechanism import Trait, find_mechanism
-from spn.sgd.reading.read import Files, list_paths, read_profile
+from spn.sgd.mechanism import Mechanism, Trait
+from spn.sgd.model.settings import Settings, is_sequence
+from spn.sgd.model.terms import Terms
+from spn.sgd.reading.read import list_paths, read_profile
 from spn.simulation.options import require
+from spn.traces.records import Trace
+
+JobSource = str | os.PathLike[str] | Trace | Profile
+JobSources = JobSource | Iterable[JobSource]
+ClusterSource = Cluster | str | os.PathLike[str]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
@@ -29,14 +35,28 @@ class Inputs:
 
     job: Profile | None = None
     cluster: Cluster = field(default_factory=Cluster)
-    params: Mapping[str, Setting] = field(default_factory=dict)
-    given_terms: Mapping[str, Parameter] = field(default_factory=dict)
+    settings: Settings = field(default_factory=Settings)
+    given_terms: Terms = field(default_factory=Terms)
     slow_link: tuple[str, float, float] | None = None
     coarse: bool = False
 
     def with_params(self, values: Mapping[str, Setting]) -> Inputs:
         """Return a copy with further given values."""
-        return replace(self, params={**self.params, **values})
+        return replace(self, settings=self.settings.with_params(values))
+
+    def with_defaults(self, values: Mapping[str, Setting]) -> Inputs:
+        """Return a copy with those values that have not been given."""
+        return self.with_params({n: v for n, v in values.items() if n not in self.params})
+
+    def with_only(self, values: Mapping[str, Setting]) -> Inputs:
+        """Return a copy with these values in place of all given ones."""
+        settings = Settings(redefined=self.settings.redefined)
+        return replace(self, settings=settings.with_params(values))
+
+    @property
+    def params(self) -> Mapping[str, Setting]:
+        """The given values, as the models receive them."""
+        return self.settings.params
 
     @property
     def recording(self) -> Recording:
@@ -46,63 +66,83 @@ class Inputs:
     @property
     def per_node(self) -> int:
         """The number of devices in a node."""
-        return _read_per_node(self.params) or self.cluster.per_node
+        return self.settings.per_node or self.cluster.per_node
 
     @property
     def tensor(self) -> int:
         """The number of devices that act as one worker."""
-        return self.job.layout.tensor if self.job else int(self.terms.get("tensor", 1))
+        return self.job.layout.tensor if self.job else int(self.given_terms.tensor or 1)
 
     @property
-    def terms(self) -> dict[str, float]:
-        """The given and the recorded terms of the run, in base units."""
+    def terms(self) -> Terms:
+        """The given and the recorded terms of the run."""
+        terms = self.given_terms
         sizes = self.recording.sizes
-        recorded = {"batch": sizes.get("batch_size"), "peak_memory": sizes.get("peak_memory_bytes")}
-        if "size" in self.params:  # The peak is that of another model.
-            del recorded["peak_memory"]
-        given = {name: float(term.value) for name, term in self.given_terms.items()}
-        return {name: value for name, value in recorded.items() if value} | given
+        if terms.batch is None and sizes.get("batch_size"):
+            terms = replace(terms, batch=sizes["batch_size"])
+        is_same_model = self.settings.size is None
+        if terms.peak_memory is None and is_same_model and sizes.get("peak_memory_bytes"):
+            terms = replace(terms, peak_memory=sizes["peak_memory_bytes"])
+        return terms
+
+    @property
+    def batch(self) -> float:
+        """The samples of a pass, which every request with a length or a global batch has."""
+        batch = self.terms.batch
+        assert batch is not None
+        return batch
 
     @property
     def capacity(self) -> float:
         """The bytes of memory on a device; infinite if unknown."""
-        return self.terms.get("memory") or self.cluster.memory or math.inf
+        return self.given_terms.memory or self.cluster.memory or math.inf
 
     @property
     def has_half_precision(self) -> bool:
         """Whether the parameters and gradients are known to have 16 bits."""
-        return "dtype" in self.given_terms and self.given_terms["dtype"].word.endswith("16")
+        dtype = self.given_terms.dtype
+        return dtype is not None and dtype.bytes == 2
 
     def get_count(self, name: str, default: int = 1) -> int:
         """Return the given or else the traced value of a parameter."""
         traced = self.job.settings if self.job else {}
-        value = self.params.get(name, traced.get(name, default))
-        return max(1, int(parse_quantity(value, name, "count")))
+        return max(1, int(getattr(self.settings, name) or traced.get(name, default)))
 
-    def count_passes(self, mechanism: str, workers: int) -> float:
+    def count_passes(self, mechanism: Mechanism, workers: int, global_batch: float) -> float:
         """Return the passes per step with which `workers` devices process the global batch."""
         replicas = workers / self.tensor
-        if Trait.PIPELINE in find_mechanism(mechanism).traits:
+        if Trait.PIPELINE in mechanism.traits:
             replicas /= self.get_count("stages", workers // self.tensor)
-        return self.terms["global_batch"] / (self.terms["batch"] * replicas)
+        return global_batch / (self.batch * replicas)
 
-    def specialise(self, mechanism: str, workers: int) -> Inputs:
-        """Add the values that follow from the mechanism's name and from the global batch."""
+    def specialise(self, mechanism: Mechanism, workers: int) -> Inputs:
+        """Add the values that follow from the mechanism and from the global batch."""
+        inputs = self.with_defaults(mechanism.presets)
         values: dict[str, Setting] = {}
-        if mechanism == "zero2":
-            values["reshard"] = "false"
-        if mechanism == "hsdp" and "shards" not in self.params:
-            if (shards := self.get_count("shards", self.per_node // self.tensor)) == 1:
-                help = "give --cluster, -p per_node=N or -p shards=N"
-                raise make_error(ModelError, "E0212", "hsdp shards within a node", help=help)
-            values["shards"] = min(shards, workers // self.tensor)
-        if "global_batch" in self.terms:
-            passes = max(1, round(self.count_passes(mechanism, workers)))
+        is_hybrid = Trait.SHARDED_PARAMETERS in mechanism.traits and "shards" in mechanism.own_names
+        if is_hybrid and inputs.settings.shards is None:
+            values |= inputs._find_shards(mechanism, workers // self.tensor)
+        if global_batch := self.terms.global_batch:
+            passes = max(1, round(inputs.count_passes(mechanism, workers, global_batch)))
             if not self.job or passes != self.job.settings["accumulation"]:
                 values["accumulation"] = passes
-            if Trait.PIPELINE in find_mechanism(mechanism).traits:
+            if Trait.PIPELINE in mechanism.traits:
                 values["microbatches"] = passes
-        return replace(self, params=values | dict(self.params))
+        return inputs.with_defaults(values)
+
+    def _find_shards(self, mechanism: Mechanism, workers: int) -> dict[str, int]:
+        """Return the traced number of shards, or else that which the mechanism declares."""
+        if self.job and "shards" in self.job.settings:
+            return {"shards": min(self.get_count("shards"), workers)}
+        nodes = {"per_node": self.group_devices().per_node} if self.per_node > 1 else {}
+        try:
+            shards = int(mechanism.read_default("shards", workers=workers, **nodes))
+        except ModelError:
+            return {}  # The table reports that the model is invalid with so many workers.
+        if shards == 1 < workers and "per_node" in mechanism.mentions:
+            help = "give --cluster, -p per_node=N or -p shards=N"
+            raise make_error(ModelError, "E0212", f"{mechanism} shards within a node", help=help)
+        return {"shards": shards}
 
     def group_devices(self) -> Inputs:
         """Return the inputs of a model in which one device stands for its tensor-parallel group.
@@ -111,14 +151,12 @@ class Inputs:
         """
         if (sharing := min(self.tensor, self.per_node)) == 1:
             return self
-        params = dict(self.params)
-        if "per_node" in params:
-            params["per_node"] = self.per_node // sharing
-        if "bandwidth" in params:
-            params["bandwidth"] = (
-                parse_quantity(params["bandwidth"], "bandwidth", "bytes/s") / sharing
-            )
-        return replace(self, params=params, cluster=self.cluster.group_devices(self.tensor))
+        shared: dict[str, Setting] = {}
+        if self.settings.per_node:
+            shared["per_node"] = self.per_node // sharing
+        if self.settings.bandwidth:
+            shared["bandwidth"] = self.settings.bandwidth / sharing
+        return replace(self.with_params(shared), cluster=self.cluster.group_devices(self.tensor))
 
     def may_be_local(self) -> bool:
         """Return whether the network between nodes may have been measured within one."""
@@ -129,34 +167,42 @@ class Inputs:
         return bool(network and network.is_local)
 
 
-def _read_per_node(params: Mapping[str, Setting]) -> int | None:
-    if "per_node" not in params:
-        return None
-    return max(1, round(parse_quantity(params["per_node"], "per_node", "count")))
+def list_sources(sources: Any) -> list[JobSource]:
+    """Return the files, traces and profiles of a request, or raise TypeError."""
+    is_several = is_sequence(sources) and not hasattr(sources, "columns")
+    items = list(sources) if is_several and not isinstance(sources, Trace) else [sources]
+    for item in items:
+        if not isinstance(item, str | os.PathLike | Trace | Profile):
+            raise TypeError(f"expected a path, a Trace or a Profile, got {type(item).__name__}")
+    return items
 
 
 def read_inputs(
-    files: Files,
-    params: Mapping[str, Setting],
-    cluster: Cluster | str | os.PathLike[str] | None = None,
+    sources: JobSources,
+    settings: Settings,
+    cluster: ClusterSource | None = None,
     job: Profile | None = None,
     **options: Any,
 ) -> Inputs:
-    """Sort files into traces and network benchmarks, and analyse them.
+    """Sort the sources into traces and network benchmarks, and analyse them.
 
     A folder stands for the files in it. ``options`` go to :func:`spn.read_profile`, unless the
     `job` has already been read.
     """
-    base = read_cluster(cluster) if isinstance(cluster, str | os.PathLike) else cluster
-    paths = list_paths(files)
+    base = None
+    if isinstance(cluster, Cluster):
+        base = replace(cluster, name=cluster.name or "the cluster")
+    elif cluster is not None:
+        base = read_cluster(cluster)
+    items = list_sources(sources)
+    traces: list[JobSource] = [item for item in items if isinstance(item, Trace | Profile)]
+    paths = list_paths([item for item in items if not isinstance(item, Trace | Profile)])
     links = {path: read_benchmark(path) for path in paths}
     benchmarks = tuple(link for link in links.values() if link)
-    traces = [path for path, link in links.items() if link is None]
-    job = job or _read_job(traces, params, options)
-    assembled = assemble_cluster(
-        base, job.link if job else None, benchmarks, _read_per_node(params)
-    )
-    inputs = Inputs(job=job, cluster=assembled, params=params)
+    traces += [path for path, link in links.items() if link is None]
+    job = job or _read_job(traces, settings.size, options)
+    assembled = assemble_cluster(base, job.link if job else None, benchmarks, settings.per_node)
+    inputs = Inputs(job=job, cluster=assembled, settings=settings)
     return replace(inputs, slow_link=_find_slow_link(inputs, base or Cluster(), benchmarks))
 
 
@@ -165,27 +211,29 @@ def _find_slow_link(
 ) -> tuple[str, float, float] | None:
     traced = inputs.job.link if inputs.job else None
     measured = assemble_cluster(None, traced, benchmarks, inputs.per_node)
-    rates = {**nominal.list_rates(), **inputs.params}
+    rates = nominal.list_rates()
     for prefix, level in measured.levels.items():
         name = f"{prefix}bandwidth"
-        rate = parse_quantity(rates.get(name, 0), name, "bytes/s")
+        rate = getattr(inputs.settings, name) or rates.get(name, 0)
         if level.origin == "measured" and level.bandwidth < rate / 2:
             return name, level.bandwidth, rate
     return None
 
 
-def _read_job(
-    traces: Files, params: Mapping[str, Setting], options: dict[str, Any]
-) -> Profile | None:
+def _read_job(traces: list[Any], size: float | None, options: dict[str, Any]) -> Profile | None:
+    profiles = [trace for trace in traces if isinstance(trace, Profile)]
+    if profiles and len(traces) > 1:
+        message = "a profile describes a whole job, so it cannot be joined with other recordings"
+        help = "give the files of all ranks to one call of spn.read_profile"
+        raise make_error(DataError, "E0840", message, help=help)
+    if (profiles or not traces) and any(value is not None for value in options.values()):
+        help = "give them to spn.read_profile" if profiles else ""
+        raise make_error(DataError, "E0840", "options for reading a trace need a trace", help=help)
     if not traces:
-        if any(value is not None for value in options.values()):
-            raise make_error(DataError, "E0840", "options for reading a trace need a trace")
         return None
-    size = (
-        parse_quantity(params["size"], "size", "bytes in 1 B..1000 TB")
-        if "size" in params
-        else None
-    )
+    if profiles:
+        (job,) = profiles
+        return job.with_size(size) if size and job.with_size else job
     if (step_time := options.get("step_time")) is not None:
         options["step_time"] = parse_quantity(step_time, "step_time", "time")
         require(options["step_time"] > 0, "step_time", "positive", step_time)

@@ -16,6 +16,7 @@ from spn.core.result import Result
 from spn.core.result_table import ResultTable
 from spn.experiments.runner import Context, Point, run
 from spn.io.loading import Setting
+from spn.sgd.mechanism import Mechanism
 from spn.sgd.model.configuration import Configuration, configure
 from spn.sgd.model.inputs import Inputs
 from spn.solvers import Simulation
@@ -30,8 +31,8 @@ class Plan:
 
     Attributes
     ----------
-    mechanism : str
-        A bundled mechanism or a model file.
+    mechanism : Mechanism
+        How the workers coordinate.
     workers : int
         Devices. Their model has one worker for each tensor-parallel group.
     params : tuple of (str, value)
@@ -40,7 +41,7 @@ class Plan:
         Whether to omit the recorded operations even if the inputs keep them.
     """
 
-    mechanism: str
+    mechanism: Mechanism
     workers: int
     params: tuple[tuple[str, Setting], ...] = ()
     coarse: bool = False
@@ -55,7 +56,7 @@ class Plan:
         return configure(inputs, self.mechanism, self.workers, editable=editable)
 
     def point(self, inputs: Inputs) -> Point:
-        """Return the experiment. Plans that differ only in values draw the same random numbers."""
+        """Return the experiment. Plans with equally many workers draw the same random numbers."""
         values = self, inputs.cluster.name, inputs.params, inputs.job and inputs.job.path
         return replace(self.configure(inputs).point(), variant=repr(values))
 

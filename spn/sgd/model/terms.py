@@ -4,33 +4,27 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Container, Mapping
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from enum import StrEnum
 from functools import lru_cache
+from typing import Any
 
 import numpy as np
 
 from spn.core.errors import ModelError, make_error
-from spn.core.model import Parameter
 from spn.core.result import Result
-from spn.io.loading import Setting, load, parse
-from spn.sgd.model.mechanism import find_mechanism
+from spn.io.loading import Setting
+from spn.sgd.hardware.cluster import parse_parameter
+from spn.sgd.mechanism import Mechanism, find_mechanism
+from spn.sgd.model.settings import Settings, convert_value, declare, list_kinds, parse_numbers
 from spn.simulation.options import require
 from spn.solvers import solve
 
 _COUNT = "count in 1..1e15"
 _BYTES = "bytes in 0 B..1000 TB"
+_TIME = "time in 0 s..1e9 d"
 FAILURE_TERMS = ("lifetime", "saving", "downtime", "restoring", "interval")
-# A term is given like a parameter, but is no part of the net. docs/how-to/plan.md defines them.
-TERMS = {
-    "batch": "number in 1..1e15",
-    "price": "number in 1e-9..1e9",
-    "dtype": "[fp32, float32, bf16, bfloat16, fp16, float16]",
-    "memory": "bytes in 1 MB..1000 TB",
-    **dict.fromkeys(("global_batch", "samples", "tokens", "sequence"), _COUNT),
-    **dict.fromkeys(("parameters", "tensor"), _COUNT),
-    **{f"{name}_memory": _BYTES for name in ("optimizer", "activation", "reserved", "peak")},
-    **dict.fromkeys(FAILURE_TERMS, "time in 0 s..1e9 d"),
-}
 _EXPONENTS = {"K": 3, "M": 6, "B": 9, "G": 9, "T": 12}
 _ALTERNATIVES = {
     ("samples", "tokens"): "sequence converts between them",
@@ -50,11 +44,76 @@ _NEEDS = {
 }
 
 
-def split_terms(
-    given: Mapping[str, Setting], declared: Container[str]
-) -> tuple[dict[str, Setting], dict[str, Parameter]]:
-    """Separate model parameters from terms. A name that the model has `declared` stays with it."""
-    params = dict(given)
+class Dtype(StrEnum):
+    """The number format of parameters and gradients."""
+
+    FP32 = "fp32"
+    FLOAT32 = "float32"
+    BF16 = "bf16"
+    BFLOAT16 = "bfloat16"
+    FP16 = "fp16"
+    FLOAT16 = "float16"
+
+    @property
+    def bytes(self) -> int:
+        """The size of one number."""
+        return 4 if self in (Dtype.FP32, Dtype.FLOAT32) else 2
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Terms:
+    """The facts of a run in seconds and bytes. None stands for what is unknown.
+
+    A term is given like a parameter, but is no part of the net. docs/how-to/plan.md defines them.
+    """
+
+    parameters: float | None = declare(_COUNT)
+    dtype: Dtype | None = field(default=None, metadata={"kind": f"[{', '.join(Dtype)}]"})
+    tensor: float | None = declare(_COUNT)
+    batch: float | None = declare("number in 1..1e15")
+    global_batch: float | None = declare(_COUNT)
+    sequence: float | None = declare(_COUNT)
+    samples: float | None = declare(_COUNT)
+    tokens: float | None = declare(_COUNT)
+    price: float | None = declare("number in 1e-9..1e9")
+    memory: float | None = declare("bytes in 1 MB..1000 TB")
+    optimizer_memory: float | None = declare(_BYTES)
+    activation_memory: float | None = declare(_BYTES)
+    reserved_memory: float | None = declare(_BYTES)
+    peak_memory: float | None = declare(_BYTES)
+    lifetime: float | None = declare(_TIME)
+    saving: float | None = declare(_TIME)
+    downtime: float | None = declare(_TIME)
+    restoring: float | None = declare(_TIME)
+    interval: float | None = declare(_TIME)
+
+    @property
+    def counts_tokens(self) -> bool:
+        """Whether a batch is a number of tokens, because the length of a sample is unknown."""
+        return self.tokens is not None and self.sequence is None
+
+    def to_dict(self) -> dict[str, Any]:
+        """Return the known terms by name."""
+        return {name: value for name in TERMS if (value := getattr(self, name)) is not None}
+
+
+TERMS = list_kinds(Terms)
+
+
+def parse_request(
+    given: Mapping[str, object], mechanisms: Sequence[Mechanism]
+) -> tuple[Terms, Settings]:
+    """Convert text, numbers and arrays. A name that a mechanism declares is not a term.
+
+    Raises
+    ------
+    SpnError
+        If a value is invalid, or two of them contradict each other.
+    """
+    params = {name: convert_value(value) for name, value in given.items()}
+    declared = {name for mechanism in mechanisms for name in mechanism.parameters}
+    if not any("batch" in mechanism.mentions for mechanism in mechanisms):
+        declared.discard("batch")  # The library's steps do not depend on it.
     for (first, second), help in _ALTERNATIVES.items():
         if first in params and second in params and first not in declared:
             raise make_error(
@@ -63,20 +122,20 @@ def split_terms(
     if re.fullmatch(r"(?!1 B)\d{1,3}(\.\d+)? ?B", size := str(params.get("size"))):
         help = f"for billions of parameters, give -p parameters={size} -p dtype=bf16"
         raise make_error(ModelError, "E0212", f"size={size} means only a few bytes", help=help)
-    if batches := parse_list(params, "batch"):
-        factors = parse_list(params, "slowdown") or [1.0] * len(batches)
+    if batches := parse_numbers(params.get("batch"), "batch"):
+        factors = parse_numbers(params.get("slowdown"), "slowdown") or [1.0] * len(batches)
         require(len(factors) == len(batches), "slowdown", "as long as batch", factors)
-        params["slowdown"] = str((np.multiply(factors, batches) / batches[0]).tolist())
+        params["slowdown"] = convert_value(np.multiply(factors, batches) / batches[0])
         params["batch"] = float(np.mean(batches))
     names = [name for name in params if name in TERMS and name not in declared]
-    terms = {name: _parse_term(name, params.pop(name)) for name in names}
+    values = {name: _parse_term(name, params.pop(name)) for name in names}
     if "batch" in params:
-        terms["batch"] = _parse_term("batch", params["batch"])
-    if "parameters" in terms and "dtype" in terms:
-        width = 4 if terms["dtype"].word.endswith("32") else 2
-        tensor = terms["tensor"].value if "tensor" in terms else 1
-        params["size"] = float(width * terms["parameters"].value / tensor)
-    return params, terms
+        values["batch"] = _parse_term("batch", params["batch"])
+    terms = Terms(**values)
+    if terms.parameters and terms.dtype:
+        params["size"] = terms.parameters * terms.dtype.bytes / (terms.tensor or 1)
+    redefined = frozenset(name for mechanism in mechanisms for name in mechanism.own_declarations)
+    return terms, Settings(redefined=redefined).with_params(params)
 
 
 def expand_suffix(value: Setting) -> Setting:
@@ -85,52 +144,46 @@ def expand_suffix(value: Setting) -> Setting:
     return f"{abbreviated[1]}e{_EXPONENTS[abbreviated[2]]}" if abbreviated else value
 
 
-def _parse_term(name: str, value: Setting) -> Parameter:
+def _parse_term(name: str, value: Setting) -> Any:
     if TERMS[name].startswith(("count", "number")):
         value = expand_suffix(value)
-    return parse(f"param `{name}` : {TERMS[name]}", params={name: value}).parameters[0]
+    parameter = parse_parameter(value, name, TERMS[name])
+    return Dtype(parameter.word) if parameter.word else float(parameter.value)
 
 
-def parse_list(params: Mapping[str, Setting], name: str) -> list[float]:
-    """Return the numbers of a value such as ``[32, 16]``, or none if it is not such a list."""
-    text = str(params.get(name))
-    if not re.fullmatch(r"[\[(]( *\d+(\.\d+)? *,)+ *\d+(\.\d+)? *[\])]", text):
-        return []
-    numbers = [float(part) for part in text[1:-1].split(",")]
-    require(min(numbers) > 0, name, "positive", text)
-    return numbers
-
-
-def check_terms(known: Mapping[str, float]) -> None:
+def check_terms(terms: Terms) -> None:
     """Reject a term that has no effect without another one."""
+    known = terms.to_dict()
     for name, others in _NEEDS.items():
         if name in known and known.keys().isdisjoint(others):
             help = f"add -p {others[0]}=VALUE"
             raise make_error(ModelError, "E0212", f"{name} needs {' or '.join(others)}", help=help)
 
 
-def solve_failures(terms: Mapping[str, float], workers: int) -> Result:
+def solve_failures(terms: Terms, workers: int) -> Result:
     """Solve checkpoint.spn, whose goodput and best interval do not depend on the step time."""
     # The exact solver needs positive delays.
-    times = {name: max(terms[name], 1e-6) for name in FAILURE_TERMS if name in terms}
+    times = {
+        name: max(time, 1e-6) for name, time in terms.to_dict().items() if name in FAILURE_TERMS
+    }
     return _solve_checkpoints(workers=workers, **times)
 
 
 @lru_cache(maxsize=1024)
 def _solve_checkpoints(**params: float) -> Result:
-    return solve(load(find_mechanism("checkpoint").file, params=params), "mrp")
+    return solve(find_mechanism("checkpoint").load(params), "mrp")
 
 
-def scale_step(terms: Mapping[str, float], workers: int, global_batch: float) -> dict[str, float]:
+def scale_step(terms: Terms, workers: int, global_batch: float) -> dict[str, float]:
     """Return the duration, device hours and cost of the run if a step took one second."""
-    total = terms.get("samples") or terms.get("tokens", 0) / terms.get("sequence", 1)
+    total = terms.samples or (terms.tokens or 0) / (terms.sequence or 1)
     if not total:
         return {}
     duration = total / global_batch
-    if "lifetime" in terms:
+    if terms.lifetime is not None:
         goodput = solve_failures(terms, workers)["goodput"]
         duration = duration / goodput if goodput > 0 else math.inf
     totals = {"duration": duration, "device_hours": duration * workers / 3600}
-    if "price" in terms:
-        totals["cost"] = terms["price"] * totals["device_hours"]
+    if terms.price is not None:
+        totals["cost"] = terms.price * totals["device_hours"]
     return totals

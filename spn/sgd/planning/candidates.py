@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 
+from spn.core.errors import ModelError
+from spn.sgd.empirical import COARSE_LAYERS
 from spn.sgd.job.workload import has_other_traffic
-from spn.sgd.model.configuration import COARSE_LAYERS
+from spn.sgd.mechanism import Mechanism, Trait, find_mechanism
 from spn.sgd.model.inputs import Inputs
-from spn.sgd.model.mechanism import Trait, find_mechanism
 from spn.sgd.model.memory import estimate_memory
 from spn.sgd.model.scenario import Plan, list_parameters
 from spn.sgd.model.terms import scale_step
@@ -44,26 +46,31 @@ class Candidate:
     @property
     def traits(self) -> frozenset[Trait]:
         """The traits of the mechanism."""
-        return find_mechanism(self.plan.mechanism).traits
+        return self.plan.mechanism.traits
 
     def improves_on(self, other: Candidate) -> bool:
         """Return whether `other` differs only in gathering its parameters a second time."""
-        is_zero2 = self.plan.mechanism == "zero2" and self.basis is other.basis
-        return is_zero2 and replace(self.plan, mechanism="fsdp") == other.plan
+        mechanism = other.plan.mechanism
+        if self.values["reshard"] or self.basis is not other.basis or not mechanism.is_standard:
+            return False
+        return (
+            replace(self.plan, mechanism=mechanism) == other.plan
+            and self.plan.mechanism.has_net_of(mechanism)
+            and self.plan.mechanism.list_changes(mechanism) == {"reshard"}
+        )
 
     def relax(self) -> Plan:
         """Return a plan that only computes from one barrier to the next. Many candidates share it."""
         passes = 1 if Trait.SHARDED_PARAMETERS in self.traits else self.values["accumulation"]
-        plan = Plan(
-            "all-reduce", self.plan.workers // int(self.values.get("stages", 1)), coarse=True
-        )
+        replicas = self.plan.workers // int(self.values.get("stages", 1))
+        plan = Plan(find_mechanism("all-reduce"), replicas, coarse=True)
         idle = {"update": 0, "loading": 0, "per_node": 1}
         return plan.with_params({**INSTANT, **idle, "accumulation": passes})
 
     def bound_step_time(self, relaxed: float) -> float:
         """Return a lower bound in seconds, given the step time of the `relaxed` plan."""
-        mechanism = find_mechanism(self.plan.mechanism)
-        if not (mechanism.is_bundled and self.traits >= {Trait.SYNCHRONOUS, Trait.COLLECTIVES}):
+        mechanism = self.plan.mechanism
+        if not (mechanism.is_standard and self.traits >= {Trait.SYNCHRONOUS, Trait.COLLECTIVES}):
             return 0.0
         values = self.values
         passes = values["accumulation"]
@@ -85,7 +92,7 @@ class Candidate:
         if Trait.PIPELINE not in self.traits:
             return max(relaxed + exposed, (passes - 1) * values["compute"] + transfer) + update
         bubble = (stages - 1) * values["compute"] * passes / values["microbatches"]
-        if mechanism.name not in ("1f1b", "gpipe"):
+        if mechanism.own_names & {"chunks", "deferred"}:  # These shorten the bubble.
             bubble = 0.0
         # The first stage ends last, and then reduces its gradients.
         busy = (relaxed + bubble) / stages
@@ -103,55 +110,77 @@ class Candidate:
         return 2 * values["size"] * values["compression"] * max(between, within)
 
 
-def choose_mechanisms(inputs: Inputs) -> list[str]:
+def choose_mechanisms(inputs: Inputs) -> list[Mechanism]:
     """Return the mechanisms that train the job as it is trained now, the simplest first."""
     job = inputs.job
     names = ["all-reduce", "zero1", "zero2", "fsdp"]
     if inputs.params.keys() & {"activation", "stages"} or (job and job.layout.pipeline > 1):
         names.append("1f1b")
     if job:
-        traits = find_mechanism(job.mechanism).traits
-        has_size = job.size or "size" in inputs.params
+        traits = job.traits
+        has_size = job.size or inputs.settings.size is not None
         if Trait.SYNCHRONOUS not in traits or has_other_traffic(job) or not has_size:
-            return [job.mechanism]
+            return [find_mechanism(job.mechanism)]
         names = list(dict.fromkeys([*names, job.mechanism]))
     fixed = inputs.params.keys() & {"stages", "shards"}
-    return [name for name in names if fixed <= find_mechanism(name).parameters] or names
+    mechanisms = [find_mechanism(name) for name in names]
+    return [m for m in mechanisms if fixed <= m.parameters] or mechanisms
 
 
 def list_candidates(
-    basis: Basis, cluster: str, mechanisms: Sequence[str], batches: Mapping[int, float]
+    basis: Basis, cluster: str, mechanisms: Sequence[Mechanism], batches: Mapping[int, float]
 ) -> Iterator[Candidate]:
     """Yield the plans that process the global batch which `batches` has for their workers."""
     inputs = basis.inputs
-    plans = [Plan(name, min(batches)) for name in ("all-reduce", *mechanisms[:1])]
-    if find_mechanism(mechanisms[0]).is_bundled:
-        plans.pop()
-    common = {name: float(p.value) for name, p in list_parameters(inputs, plans[::-1]).items()}
+    defaults = _list_defaults(inputs, mechanisms, min(batches))
     for devices, global_batch in batches.items():
         totals = scale_step(inputs.terms, devices, global_batch)
         workers = devices // inputs.tensor
         # A single worker has nothing to share, so all mechanisms are the same.
-        for name in mechanisms[:1] if workers == 1 else mechanisms:
-            passes = global_batch / inputs.terms["batch"] / workers
-            for settings in _list_settings(inputs, name, workers, passes, common):
-                values = {**common, **settings, "workers": workers, "reshard": name != "zero2"}
+        for mechanism in mechanisms[:1] if workers == 1 else mechanisms:
+            passes = global_batch / inputs.batch / workers
+            for settings in _list_settings(inputs, mechanism, workers, passes, defaults[mechanism]):
+                values = {**defaults[mechanism], **settings, "workers": workers}
                 yield Candidate(
                     basis=basis,
                     cluster=cluster,
-                    plan=Plan(name, devices).with_params(settings),
+                    plan=Plan(mechanism, devices).with_params(settings),
                     values=values,
-                    memory=sum(estimate_memory(inputs, name, values).values()),
+                    memory=sum(estimate_memory(inputs, mechanism, values).values()),
                     duration=totals["duration"],
-                    price=inputs.terms.get("price", 1) * devices / 3600,
+                    price=(inputs.terms.price or 1) * devices / 3600,
                 )
 
 
+def _list_defaults(
+    inputs: Inputs, mechanisms: Sequence[Mechanism], devices: int
+) -> dict[Mechanism, dict[str, float]]:
+    """Return the workload and the network as each mechanism sees them, with an unsharded update."""
+
+    def read_values(mechanism: Mechanism) -> dict[str, float]:
+        parameters = list_parameters(inputs, [Plan(mechanism, devices)])
+        return {name: float(p.value) for name, p in parameters.items()}
+
+    common = read_values(find_mechanism("all-reduce"))
+    common["reshard"] = inputs.settings.reshard is not False
+    defaults = dict.fromkeys(mechanisms, common)
+    for mechanism in mechanisms:
+        if changed := mechanism.own_names & common.keys():
+            with suppress(ModelError):  # The search reports an invalid plan.
+                own = read_values(mechanism)
+                # The weights follow the size, unless they are declared too.
+                defaults[mechanism] = common | {
+                    n: own[n] for n in own.keys() & {*changed, "weights"}
+                }
+    return defaults
+
+
 def _list_settings(
-    inputs: Inputs, mechanism: str, workers: int, passes: float, values: Mapping[str, float]
+    inputs: Inputs, mechanism: Mechanism, workers: int, passes: float, values: Mapping[str, float]
 ) -> Iterator[dict[str, float]]:
     """Yield the ways in which a mechanism makes so many `passes` for each worker."""
-    traits = find_mechanism(mechanism).traits
+    inputs = inputs.with_defaults(mechanism.presets)
+    traits = mechanism.traits
     per_node = int(min(values["per_node"], workers))
 
     def list_groups(name: str, most: int) -> list[int]:
@@ -161,7 +190,7 @@ def _list_settings(
     if Trait.PIPELINE in traits:
         for stages in list_groups("stages", inputs.get_count("layers", MAX_STAGES)):
             if (total := round(passes * stages, 9)).is_integer():
-                microbatches = replace(inputs, job=None).get_count("microbatches", int(total))
+                microbatches = inputs.settings.microbatches or int(total)
                 yield {"stages": stages, "accumulation": int(total), "microbatches": microbatches}
         return
     if not round(passes, 9).is_integer():
@@ -169,13 +198,13 @@ def _list_settings(
     base: dict[str, float] = {"accumulation": round(passes)}
     if Trait.SHARDED_PARAMETERS in traits:
         groups = list_groups("shards", workers)
-        if "shards" not in inputs.params:  # A part of a node has no faster links than all of it.
+        if inputs.settings.shards is None:  # A part of a node has no faster links than all of it.
             groups = [n for n in groups if n == workers or (n / per_node) in (1, 2, 4, 8, 16)]
             groups = groups or [1]
         yield from (base | {"shards": shards} for shards in reversed(groups))
         return
     yield base
-    if Trait.BUCKETS in traits and "bucket" not in inputs.params and workers > 1:
+    if Trait.BUCKETS in traits and inputs.settings.bucket is None and workers > 1:
         current = min(values["bucket"], values["size"])
         smallest = 0 if inputs.job else values["size"] / values["layers"]
         for bucket in (2 ** round(math.log2(current * factor)) for factor in BUCKET_FACTORS):

@@ -9,41 +9,47 @@ from dataclasses import fields, replace
 from functools import partial
 from itertools import product
 from pathlib import Path
-from typing import Any, Literal
+from typing import TYPE_CHECKING, Any, Literal
 
 from spn.core.errors import DataError, ModelError, make_error
+from spn.core.expr.dimensions import BANDWIDTH
 from spn.core.formatting import count
 from spn.core.result_table import Row
 from spn.experiments.runner import Context
 from spn.io.loading import Setting
-from spn.sgd.caveat import Caveat
+from spn.sgd.caveat import Caveat, Note
 from spn.sgd.hardware.cluster import Cluster, parse_quantity
-from spn.sgd.model.inputs import Inputs
-from spn.sgd.model.mechanism import find_mechanism
+from spn.sgd.job.profile import Profile
+from spn.sgd.mechanism import Mechanism, find_mechanism
+from spn.sgd.model.inputs import ClusterSource, Inputs, JobSources, list_sources
 from spn.sgd.model.scenario import Plan, try_plans
-from spn.sgd.model.terms import expand_suffix, parse_list
+from spn.sgd.model.settings import is_sequence, list_values
+from spn.sgd.model.terms import expand_suffix
 from spn.sgd.planning.candidates import Candidate, choose_mechanisms, list_candidates
 from spn.sgd.planning.result import Goal, Recommendation, get_time_and_cost
 from spn.sgd.planning.search import Search
 from spn.sgd.prediction import request
 from spn.sgd.prediction.advice import SMALL_DEVICE
 from spn.sgd.prediction.breakdown import break_down
-from spn.sgd.prediction.measured import read_runs
-from spn.sgd.prediction.result import Assumption, format_bytes
+from spn.sgd.prediction.measured import Run, read_runs
+from spn.sgd.prediction.result import Assumption, format_bytes, format_quantity
 from spn.sgd.prediction.run import (
     Basis,
     add_interval,
     fit_basis,
-    list_values,
+    list_rates,
     merge_bandwidth,
     predict_plans,
     read_request,
     split_options,
+    take_workers,
     with_unknowns,
 )
-from spn.sgd.reading.read import Files
 from spn.simulation.estimators.base import PRECISION
 from spn.simulation.options import require
+
+if TYPE_CHECKING:
+    from spn.sgd.prediction.measured import Measured
 
 ROUND_SIZES = sorted(n for k in range(15) for n in (2**k, 3 * 2**k) if n <= 16_384)
 USUAL_LIMIT = 1024  # devices that are searched unless the global batch can occupy more
@@ -60,21 +66,20 @@ _PER_PROFILE = (
     "peak_memory",
 )
 _PER_CLUSTER = ("price", "memory", "lifetime")
-ClusterSource = Cluster | str | os.PathLike[str]
 
 
 def plan(  # noqa: PLR0913
-    traces: Files = (),
+    traces: JobSources = (),
     *,
     deadline: float | str | None = None,
     budget: float | str | None = None,
-    mechanism: str | os.PathLike[str] | Sequence[str] | None = None,
+    mechanism: request.Mechanisms | None = None,
     workers: int | Iterable[int] | None = None,
     cluster: ClusterSource | Sequence[ClusterSource] | None = None,
-    bandwidth: float | str | Sequence[float | str] | None = None,
-    params: Mapping[str, Setting] | None = None,
+    bandwidth: float | str | Iterable[float | str] | None = None,
+    params: Mapping[str, Any] | None = None,
     detail: Literal["fine", "coarse"] = "fine",
-    measured: str | os.PathLike[str] | None = None,
+    measured: Measured | None = None,
     explain: bool = True,
     **options: Any,
 ) -> Recommendation:
@@ -85,8 +90,9 @@ def plan(  # noqa: PLR0913
 
     Parameters
     ----------
-    traces : path or sequence of paths
-        As for :func:`spn.predict`. Several folders from ``spn record`` are alternative profiles.
+    traces : path, Trace, Profile or sequence of them
+        As for :func:`spn.predict`. Several profiles, or folders from ``spn record``, are
+        alternatives.
     deadline : float or str, optional
         Limit on the expected run time, in seconds or as text such as "3 d".
     budget : float or str, optional
@@ -98,7 +104,8 @@ def plan(  # noqa: PLR0913
         One or several of each.
     params : mapping
         Parameters and terms, including ``samples`` or ``tokens``; see docs/how-to/plan.md. A given
-        parameter is not searched.
+        parameter is not searched. A sequence, as in ``price=[3, 4]``, has one value for each
+        cluster or profile.
     detail, measured, explain, **options
         As for :func:`spn.predict`, with ``checkpoint`` and ``executor`` as for :func:`spn.sweep`.
 
@@ -119,10 +126,14 @@ def plan(  # noqa: PLR0913
     4
     """
     reading = split_options(plan, detail, options)
-    params = params or {}
+    params = dict(params or {})
+    rates = list_rates(bandwidth)
+    mechanisms, presets = request.read_mechanisms(mechanism, merge_bandwidth(params, rates[0]))
+    counts = take_workers(presets, workers)
+    params = presets | params
     goal = _read_goal(deadline, budget, params)
-    counts = list(workers) if isinstance(workers, Iterable) else workers
-    networks = list(product(list_values(cluster), list_values(bandwidth)))
+    networks = list(product(list_values(cluster), rates))
+    require(bool(networks), "cluster", "at least one cluster", cluster)
     with Context.from_options("simulate", options).session() as context:
         profiles = []
         for files, own in _list_profiles(traces, params):
@@ -133,15 +144,15 @@ def plan(  # noqa: PLR0913
             ):
                 given = merge_bandwidth(values, rate)
                 inputs = read_request(
-                    files, mechanism, given, source, detail, reading | {"job": job}
+                    files, mechanisms, given, source, detail, reading | {"job": job}
                 )
                 job = inputs.job
-                variants[" at ".join(str(x) for x in (inputs.cluster.name, rate) if x)] = inputs
+                variants[_name_network(inputs.cluster, rate)] = inputs
             require(
                 len(variants) == len(networks), "clusters", "of different names", list(variants)
             )
             profiles.append(variants)
-        candidates = _list_all(profiles, mechanism, counts, params, measured, context)
+        candidates = _list_all(profiles, mechanisms, counts, params, measured, context)
         return _recommend(candidates, goal, context, explain)
 
 
@@ -171,15 +182,16 @@ def _read_goal(
     return goal
 
 
-def _split_commas(value: Setting) -> list[Setting]:
-    return list_values(value) if isinstance(value, str) else [value]
+def _name_network(cluster: Cluster, rate: object) -> str:
+    speed = format_quantity(rate, BANDWIDTH, 6) if isinstance(rate, float) else ""
+    return " at ".join(filter(None, (cluster.name, speed)))
 
 
 def _distribute(
     params: Mapping[str, Setting], names: Sequence[str], copies: int
 ) -> list[dict[str, Setting]]:
     """Return copies of the parameters that each have one item of lists such as "2.5,4"."""
-    lists = {name: _split_commas(params[name]) for name in names if name in params}
+    lists = {name: list_values(params[name]) for name in names if name in params}
     for name, items in lists.items():
         expected = f"one value, or one for each cluster or profile ({copies})"
         require(len(items) in (1, copies), name, expected, params[name])
@@ -187,36 +199,50 @@ def _distribute(
 
 
 def _list_profiles(
-    traces: Files, params: Mapping[str, Setting]
-) -> Iterator[tuple[Files, dict[str, Setting]]]:
+    traces: JobSources, params: Mapping[str, Setting]
+) -> Iterator[tuple[JobSources, dict[str, Setting]]]:
     """Pair the files and the values of each micro-batch size or tensor degree that was timed."""
-    paths = [traces] if isinstance(traces, str | os.PathLike) else list(traces)
-    folders = [path for path in paths if Path(path, "rank0.recording.json").exists()]
-    others = [path for path in paths if path not in folders]
-    files = [[folder, *others] for folder in folders] or [others]
+    sources = list_sources(traces)
+    others = [source for source in sources if not _is_whole_job(source)]
+    files = [[job, *others] for job in filter(_is_whole_job, sources)] or [others]
     if len(files) == 1:
-        files *= len(_split_commas(params.get("compute", 0)))
-    return zip(files, _distribute(params, _PER_PROFILE, len(files)), strict=True)
+        files *= max(1, len(list_values(params.get("compute"))))
+    names = list(_PER_PROFILE)
+    if (
+        len(files) == 1
+        and is_sequence(params.get("batch"))
+        and len(list_values(params["batch"])) > 1
+    ):
+        names.remove("batch")  # It has one value for each worker.
+    return zip(files, _distribute(params, names, len(files)), strict=True)
+
+
+def _is_whole_job(source: object) -> bool:
+    if isinstance(source, str | os.PathLike):
+        return Path(source, "rank0.recording.json").exists()
+    return isinstance(source, Profile)
 
 
 def _list_all(
     profiles: Sequence[Mapping[str, Inputs]],
-    mechanism: str | os.PathLike[str] | Sequence[str] | None,
+    mechanisms: list[Mechanism],
     workers: int | list[int] | None,
     params: Mapping[str, Setting],
-    measured: str | os.PathLike[str] | None,
+    measured: Measured | None,
     context: Context,
 ) -> list[Candidate]:
     """Return the candidates of all profiles, each of which has inputs for every cluster."""
     reference = next(iter(profiles[0].values()))
-    is_single = len(profiles) == 1 or not measured
+    is_single = len(profiles) == 1 or measured is None
     require(is_single, "with measured runs, the number of profiles", "1", len(profiles))
     candidates: list[Candidate] = []
     for variants in profiles:
         first = next(iter(variants.values()))
-        names = request.resolve_mechanisms(mechanism or choose_mechanisms(first), first.job)
+        searched = mechanisms or choose_mechanisms(first)
         counts = list(_list_batches(first, reference, workers)) or [first.tensor]
-        basis = _fit_profile(first, names, counts, with_unknowns(first, params), measured, context)
+        basis = _fit_profile(
+            first, searched, counts, with_unknowns(first, params), measured, context
+        )
         fitted = {n: v for n, v in basis.inputs.params.items() if v is not first.params.get(n)}
         for name, inputs in variants.items():
             cluster = replace(inputs.cluster, memory=inputs.cluster.memory or USUAL_MEMORY)
@@ -227,7 +253,7 @@ def _list_all(
             if inputs is not first:
                 own = replace(own, runs=())
             if batches := _list_batches(inputs, reference, workers):
-                candidates += list_candidates(own, name, names, batches)
+                candidates += list_candidates(own, name, searched, batches)
     if not candidates:
         message = "no number of workers fills whole nodes and divides the batch into whole passes"
         raise make_error(ModelError, "E0212", message, help="change --workers or global_batch")
@@ -238,51 +264,47 @@ def _list_batches(
     inputs: Inputs, reference: Inputs, workers: int | list[int] | None
 ) -> dict[int, float]:
     """Return the global batch for each possible number of devices."""
-    fixed = inputs.terms.get("global_batch")
+    fixed = inputs.terms.global_batch
     if workers is None:
         workers = [n for n in ROUND_SIZES if n <= USUAL_LIMIT]
         if fixed:
-            most = fixed / inputs.terms["batch"] * inputs.tensor
+            most = fixed / inputs.batch * inputs.tensor
             workers += [n for n in (*range(1, USUAL_LIMIT), *ROUND_SIZES) if most % n == 0]
-        workers = len(parse_list(inputs.params, "slowdown")) * inputs.tensor or workers
+        workers = len(inputs.settings.slowdown) * inputs.tensor or workers
     counts = request.resolve_workers(Inputs(), [], workers, ())
     sharing = reference.tensor * (
         reference.job.layout.pipeline if reference.job else reference.get_count("stages")
     )
-    per_device = reference.terms["batch"] * reference.get_count("accumulation") / sharing
+    per_device = reference.batch * reference.get_count("accumulation") / sharing
     whole = [n for n in counts if n % inputs.tensor == n % min(n, inputs.per_node) == 0]
     return {n: fixed or per_device * n for n in whole}
 
 
 def _fit_profile(
     inputs: Inputs,
-    mechanisms: list[str],
+    mechanisms: list[Mechanism],
     counts: list[int],
     params: Mapping[str, Setting],
-    measured: str | os.PathLike[str] | None,
+    measured: Measured | None,
     context: Context,
 ) -> Basis:
-    for name in mechanisms:
-        is_usable = "accumulation" in find_mechanism(name).parameters
-        require(is_usable, "a mechanism in a plan", "built on library/workload.spn", name)
+    for mechanism in mechanisms:
+        is_usable = "accumulation" in mechanism.parameters
+        require(is_usable, "a mechanism in a plan", "built on library/workload.spn", mechanism.name)
     # A search expects that some mechanisms lack a parameter, so only the errors matter.
     list(request.check_parameters(inputs, mechanisms, params))
-    if inputs.job is None and not measured:
+    if inputs.job is None and measured is None:
         request.require_step_time(mechanisms, set(params))
     if "size" not in params:
         request.check_size(inputs, mechanisms, counts)
-    default = request.resolve_mechanisms(None if inputs.job else mechanisms[0], inputs.job)
-    runs, warnings = (
-        read_runs(measured, default, request.list_declared(mechanisms)) if measured else ([], [])
-    )
-    plans = [
-        Plan(name, n)
-        for name in mechanisms
-        for n in counts
-        if "stages" not in find_mechanism(name).parameters
-    ]
+    default = find_mechanism(inputs.job.mechanism) if inputs.job else mechanisms[0]
+    runs: list[Run] = []
+    warnings: list[str] = []
+    if measured is not None:
+        runs, warnings = read_runs(measured, [default], request.list_declared(mechanisms))
+    plans = [Plan(m, n) for m in mechanisms for n in counts if "stages" not in m.parameters]
     return fit_basis(
-        inputs, plans or [Plan(mechanisms[0], counts[0])], params, runs, warnings, context
+        inputs, plans or [Plan(mechanisms[0], counts[0])], params, runs, [*warnings], context
     )
 
 
@@ -333,12 +355,12 @@ def _describe_candidate(candidate: Candidate, shows_batch: bool) -> dict[str, An
     plan = candidate.plan
     inputs = candidate.basis.inputs
     coordinates = {
-        "mechanism": plan.mechanism,
+        "mechanism": plan.mechanism.name,
         "workers": plan.workers,
         "cluster": candidate.cluster,
     }
     if shows_batch:
-        coordinates["batch"] = inputs.terms["batch"]
+        coordinates["batch"] = inputs.batch
     return coordinates | {
         "tensor": inputs.tensor,
         "accumulation": candidate.values["accumulation"],
@@ -351,7 +373,7 @@ def _recommend(
 ) -> Recommendation:
     search = Search(context, goal)
     fitting = [c for c in candidates if c.memory <= c.basis.inputs.capacity]
-    shows_batch = len({c.basis.inputs.terms["batch"] for c in candidates}) > 1
+    shows_batch = len({c.basis.inputs.batch for c in candidates}) > 1
     rows = {
         c: Row(
             _describe_candidate(c, shows_batch),
@@ -373,7 +395,7 @@ def _recommend(
     violated, summary = goal.judge(rows[best], inputs.capacity)
     largest = max(c.plan.workers for c in candidates)
     if best.plan.workers == largest and (violated or goal.deadline == math.inf):
-        is_exhausted = "global_batch" in inputs.terms and best.values["accumulation"] == 1
+        is_exhausted = inputs.terms.global_batch is not None and best.values["accumulation"] == 1
         advice = "More need a larger global batch" if is_exhausted else "Give --workers to try more"
         summary.append(f"The search ended at {count(largest, 'worker')}. {advice}.")
     assumptions = [a for a in prediction.assumptions if a.name not in dict(best.plan.params)]
@@ -381,10 +403,9 @@ def _recommend(
         assumptions.append(Assumption("memory", USUAL_MEMORY, "80 GiB", "assumed"))
     simulated = sum(c in search.results for c in fitting)
     prediction = replace(
-        prediction,
+        prediction.with_notes(*_list_doubts(search, best, rows[best])),
         rows=tuple(rows.values()),
         summary=tuple(summary),
-        notes=(*_list_doubts(search, best, rows[best]), *prediction.notes),
         assumptions=tuple(assumptions),
         details={
             "search": {
@@ -399,7 +420,7 @@ def _recommend(
     return Recommendation(**inherited, goal=goal, nearest=rows[best], violated=violated)
 
 
-def _list_doubts(search: Search, best: Candidate, row: Row) -> Iterator[str]:
+def _list_doubts(search: Search, best: Candidate, row: Row) -> Iterator[Note]:
     if search.failures:
         reason = next(iter(search.failures.values())).diagnostics[0].message
         yield f"failed to solve {count(len(search.failures), 'plan')}: {reason}"

@@ -13,7 +13,7 @@ from spn.core.result import Result
 from spn.core.result_table import ResultTable, Row
 from spn.experiments.paired import ROUNDING
 from spn.experiments.runner import Context, run
-from spn.sgd.model.mechanism import Trait
+from spn.sgd.mechanism import Trait
 from spn.sgd.model.memory import fits_memory
 from spn.sgd.model.scenario import SIMULATION, Plan, parameter_values
 from spn.sgd.planning.candidates import Candidate

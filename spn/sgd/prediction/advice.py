@@ -15,10 +15,11 @@ from spn.core.formatting import join_names
 from spn.core.result import Result
 from spn.experiments.paired import significant_difference
 from spn.io.loading import Setting
+from spn.sgd.empirical import COARSE_LAYERS
 from spn.sgd.job.workload import has_other_traffic
-from spn.sgd.model.configuration import COARSE_LAYERS, Configuration, configure, find_unequal_inputs
+from spn.sgd.mechanism import Mechanism, Trait, find_mechanism
+from spn.sgd.model.configuration import Configuration, configure, find_unequal_inputs
 from spn.sgd.model.inputs import Inputs
-from spn.sgd.model.mechanism import Trait, find_mechanism
 from spn.sgd.model.memory import estimate_memory, fits_memory
 from spn.sgd.model.scenario import Plan, parameter_values
 from spn.sgd.prediction.result import Change, ChangeKind, Prediction, format_quantity
@@ -66,19 +67,19 @@ def try_changes(
     job = inputs.job
     focus = prediction.focus
     known = {plan.mechanism: r for plan, r in results.items() if plan.workers == focus.workers}
-    result = known[focus.mechanism]
-    traits = find_mechanism(focus.mechanism).traits
+    result = known[focus.requested]
+    traits = focus.requested.traits
     if not result.converged or not traits:
         return
     yield from _try_repairs(inputs, focus, result, simulate)
-    if focus.workers == 1 or (job and job.size is None and "size" not in inputs.params):
+    if focus.workers == 1 or (job and job.size is None and inputs.settings.size is None):
         return
     parts = next((b.parts for b in prediction.breakdowns if b.mechanism == focus.mechanism), {})
     least = MIN_GAIN * sum(parts.values())
     if parts and parts["network"] + parts["waiting"] < least:
         return  # All changes shorten those two parts.
     values = parameter_values(result)
-    if fits_memory(inputs, focus.mechanism, values):
+    if fits_memory(inputs, focus.requested, values):
         if job and "bucket" in job.settings and Trait.BUCKETS in traits:
             values.setdefault("bucket", job.settings["bucket"])
         candidates = list(_list_doublings(inputs, focus, values))
@@ -92,7 +93,7 @@ def _try_repairs(
     inputs: Inputs, focus: Configuration, result: Result, simulate: Simulate
 ) -> Iterator[Trial]:
     def run(name: str, value: Setting) -> Result | None:
-        return simulate([Plan(focus.mechanism, focus.workers, ((name, value),))])[0]
+        return simulate([Plan(focus.requested, focus.workers, ((name, value),))])[0]
 
     fault = partial(Change, gain=0, kind="fault")
     if inputs.job and "workers" in focus.tables:
@@ -118,7 +119,9 @@ def _try_repairs(
         yield Trial("link", fault(text), run(name, measured), run(name, nominal))
 
 
-def _is_affordable(inputs: Inputs, current: str, before: Result, other: str, after: Result) -> bool:
+def _is_affordable(
+    inputs: Inputs, current: Mechanism, before: Result, other: Mechanism, after: Result
+) -> bool:
     """Return whether a change is known to fit in memory, or needs no more than the job has."""
     old = estimate_memory(inputs, current, parameter_values(before))
     new = estimate_memory(inputs, other, parameter_values(after))
@@ -136,56 +139,76 @@ def _try_parameters(
     result: Result,
     simulate: Simulate,
 ) -> Iterator[Trial]:
-    base = Plan(focus.mechanism, focus.workers)
+    base = Plan(focus.requested, focus.workers)
     plans = [base.with_params({name: value}) for name, value, _ in candidates]
-    baselines: dict[object, Result | None] = {focus.file: result}
+    baselines: dict[object, Result | None] = {focus.model: result}
     for (name, _, change), plan, after in zip(candidates, plans, simulate(plans), strict=True):
         if not (after and _is_affordable(inputs, base.mechanism, result, base.mechanism, after)):
             continue
         # Compare like with like if the change drops the recorded schedule, as an `apply` does.
-        if (file := plan.configure(inputs).file) not in baselines:
-            (baselines[file],) = simulate([base.with_params({"apply": "det(update)"})])
+        if (model := plan.configure(inputs).model) not in baselines:
+            (baselines[model],) = simulate([base.with_params({"apply": "det(update)"})])
         if name == "accumulation":  # A step then has twice the samples.
             doubled = {"steps": after.measures["steps"].scaled(2)}
-            yield Trial(name, change, baselines[file], replace(after, measures=doubled, details={}))
+            yield Trial(
+                name, change, baselines[model], replace(after, measures=doubled, details={})
+            )
         else:
-            yield Trial(name, change, baselines[file], after)
+            yield Trial(name, change, baselines[model], after)
 
 
 def _try_mechanisms(
-    inputs: Inputs, focus: Configuration, known: Mapping[str, Result], simulate: Simulate
+    inputs: Inputs, focus: Configuration, known: Mapping[Mechanism, Result], simulate: Simulate
 ) -> Iterator[Trial]:
     """Try the mechanisms whose results are `known`, and the common alternatives."""
     if inputs.job and has_other_traffic(inputs.job):
         return  # Other models would gain by omitting that traffic.
-    mechanism = focus.mechanism
-    traits = find_mechanism(mechanism).traits
+    mechanism = focus.requested
+    traits = mechanism.traits
     before = known[mechanism]
     common = ["all-reduce", "local-sgd"]
     if Trait.SHARDED_PARAMETERS in traits:
         common = ["all-reduce", "zero1"]
         if inputs.tensor < inputs.per_node < focus.workers:
             common.append("hsdp")
-    for other in dict.fromkeys([*known, *common]):
-        other_traits = find_mechanism(other).traits
+    untried = [m for m in map(find_mechanism, common) if not any(map(m.is_equivalent, known))]
+    for other in [*known, *untried]:
+        other_traits = other.traits
         # A pipeline's step covers one batch in all, not one per worker.
-        if other == mechanism or Trait.PIPELINE in traits ^ other_traits:
+        if other.is_equivalent(mechanism) or Trait.PIPELINE in traits ^ other_traits:
             continue
         unequal = find_unequal_inputs(inputs, (mechanism, other), focus.workers)
         if unequal or configure(inputs, other, focus.workers).omissions != focus.omissions:
             continue
         after = known.get(other) or simulate([Plan(other, focus.workers)])[0]
         if after and _is_affordable(inputs, mechanism, before, other, after):
-            change = Change(f"use {other}", 0, setting=FRAMEWORK_NAMES.get(other, ""))
+            change = Change(f"use {other}", 0, setting=_find_framework_name(other))
             if Trait.SYNCHRONOUS not in traits & other_traits:
                 change = replace(change, kind="optimisation", cost=_name_drawback(other, after))
-            elif Trait.SHARDED_OPTIMIZER in traits and other != "fsdp":
+            elif Trait.SHARDED_OPTIMIZER in traits and not _is_fully_sharded(other, after):
                 change = replace(change, cost="memory")
-            yield Trial(other, change, before, after)
+            yield Trial(change.description, change, before, after)
 
 
-def _name_drawback(mechanism: str, result: Result) -> str:
-    traits = find_mechanism(mechanism).traits
+def _find_framework_name(mechanism: Mechanism) -> str:
+    """Return what PyTorch calls a mechanism, if it provides it."""
+    if mechanism.is_bundled and mechanism.name in FRAMEWORK_NAMES:  # saves reading the others
+        return FRAMEWORK_NAMES[mechanism.name]
+    for name, setting in FRAMEWORK_NAMES.items():
+        if mechanism.is_equivalent(find_mechanism(name)):
+            return setting
+    return ""
+
+
+def _is_fully_sharded(mechanism: Mechanism, result: Result) -> bool:
+    values = parameter_values(result)
+    has_one_copy = values.get("shards", values["workers"]) == values["workers"]
+    frees_parameters = bool(values.get("reshard", True))
+    return Trait.SHARDED_PARAMETERS in mechanism.traits and has_one_copy and frees_parameters
+
+
+def _name_drawback(mechanism: Mechanism, result: Result) -> str:
+    traits = mechanism.traits
     if Trait.LOCAL_STEPS in traits and (period := parameter_values(result).get("period")):
         return f"averages only every {period:g} steps"
     if Trait.SERVER in traits and Trait.BARRIER not in traits:
@@ -238,13 +261,13 @@ def _list_network_changes(
 def _list_doublings(
     inputs: Inputs, focus: Configuration, values: Mapping[str, float]
 ) -> Iterator[tuple[str, Setting, Change]]:
-    traits = find_mechanism(focus.mechanism).traits
+    traits = focus.requested.traits
     current = dict(values)
     if Trait.SERVER not in traits or focus.workers > MAX_SHARDED_WORKERS:
         current.pop("shards", None)
     if "steps_per_cycle" in values:
         current["accumulation"] = inputs.get_count("accumulation")
-    if Trait.BUCKETS not in traits or "global_batch" in inputs.terms:
+    if Trait.BUCKETS not in traits or inputs.terms.global_batch is not None:
         current.pop("accumulation", None)
     for name, (cost, kind, setting) in _DOUBLED.items():
         if name in current:

@@ -7,18 +7,18 @@ from dataclasses import replace
 
 import numpy as np
 
-from spn.core.expr.dimensions import BANDWIDTH, TIME
+from spn.core.expr.dimensions import BANDWIDTH, DATA, NUMBER, TIME
 from spn.core.formatting import count
 from spn.core.model import Parameter
-from spn.io.loading import list_own_declarations
-from spn.sgd.hardware.cluster import parse_quantity
 from spn.sgd.hardware.network import Origin
 from spn.sgd.job.profile import Profile
 from spn.sgd.job.variation import list_loader_waits
 from spn.sgd.job.workload import find_contention, other_communication
-from spn.sgd.model.configuration import NEGLIGIBLE, Configuration, is_traced_bucket
+from spn.sgd.mechanism import Mechanism, Trait
+from spn.sgd.model.configuration import NEGLIGIBLE, Configuration, find_own_means, is_traced_bucket
 from spn.sgd.model.inputs import Inputs
-from spn.sgd.model.terms import FAILURE_TERMS, solve_failures
+from spn.sgd.model.scenario import Plan, list_parameters
+from spn.sgd.model.terms import FAILURE_TERMS, TERMS, solve_failures
 from spn.sgd.prediction.result import Assumption, format_quantity, format_time
 
 ONE_LAYER = "the step is one layer; set -p layers=N to overlap it"
@@ -27,6 +27,7 @@ _LISTED = (
     "microbatches", "activation", "algorithm", "sharing", "order", "overlap", "backups", "needed",
     "neighbours", "chunks", "deferred", "lifetime", "saving", "downtime", "restoring", "interval",
 )  # fmt: skip
+_DIMENSIONS = {"time": TIME, "bytes": DATA}
 # These are listed unless they have the value at which they have no effect.
 _NEUTRAL = {
     "accumulation": 1, "compression": 1, "slowest": 1, "per_node": 1,
@@ -35,14 +36,53 @@ _NEUTRAL = {
 
 
 def list_assumptions(
-    inputs: Inputs,
-    configurations: Sequence[Configuration],
-    parameters: Mapping[str, Parameter],
-    fitted: Mapping[str, str],
+    inputs: Inputs, plans: Sequence[Plan], fitted: Mapping[str, str]
 ) -> Iterator[Assumption]:
-    """Yield the inputs of the models with their origins. ``fitted`` maps names to remarks."""
+    """Yield the inputs of the models with their origins. ``fitted`` maps names to remarks.
+
+    An input that differs between the mechanisms has one entry for each of its values.
+    """
     job = inputs.job
-    origins = _find_origins(inputs, configurations)
+    if job:
+        # A log of several workers is fitted as a run of the first mechanism.
+        is_fitted_log = job.logged_workers > 1 and "compute" in fitted
+        yield _describe_mechanism(job, plans[0].mechanism.name if is_fitted_log else job.mechanism)
+    is_sharded = any(Trait.SHARDED_OPTIMIZER in plan.mechanism.traits for plan in plans)
+    listed = {plan.mechanism: _list_values(inputs, plan, fitted, is_sharded) for plan in plans}
+    for name in dict.fromkeys(name for entries in listed.values() for name in entries):
+        yield from _merge_entries(name, listed)
+    for name, value, text, note in inputs.recording.list_facts():
+        is_given = name == "unprofiled step" and not inputs.recording.source
+        yield Assumption(name, value, text, "given" if is_given else "measured", note)
+
+
+def _merge_entries(
+    name: str, listed: Mapping[Mechanism, Mapping[str, Assumption]]
+) -> Iterator[Assumption]:
+    """Yield each value of an input once, and name its mechanisms if any other differs."""
+    groups: dict[str | None, list[Mechanism]] = {}
+    for mechanism, entries in listed.items():
+        if name in entries:
+            groups.setdefault(entries[name].text, []).append(mechanism)
+        elif name in mechanism.parameters:  # It has a neutral value, or does not use it.
+            groups.setdefault(None, [])
+    for mechanisms in filter(None, groups.values()):
+        names = tuple(m.name for m in mechanisms) if len(groups) > 1 else ()
+        yield replace(listed[mechanisms[0]][name], mechanisms=names)
+
+
+def _list_values(
+    inputs: Inputs, plan: Plan, fitted: Mapping[str, str], is_sharded: bool
+) -> dict[str, Assumption]:
+    """Return the inputs of one plan. `is_sharded` says whether any plan shards its optimizer."""
+    job = inputs.job
+    mechanism = plan.mechanism
+    configuration = plan.configure(inputs)
+    parameters = list_parameters(inputs, [plan])
+    means = find_own_means(inputs, mechanism, plan.workers)
+    parameters |= {name: replace(parameters[name], value=mean) for name, mean in means.items()}
+    inputs = inputs.with_defaults(mechanism.presets).with_params(means)
+    origins = _find_origins(inputs, configuration)
     if job and job.frozen and "weights" not in inputs.params:
         is_recorded = "frozen_bytes" in job.recording.sizes
         origins["weights"] = "measured" if is_recorded else "estimated", "with frozen parameters"
@@ -57,31 +97,24 @@ def list_assumptions(
             text = p.word or format_quantity(float(p.value), p.dimension)
             origin, note = origins.get(name, ("assumed", ""))
             listed[name] = Assumption(name, p.word or float(p.value), text, origin, note)
-        elif name in inputs.params:
-            text = str(inputs.params[name])
+        elif name in inputs.params and name in mechanism.parameters:
+            value = inputs.params[name]
+            text = str(list(value) if isinstance(value, tuple) else value)
             listed[name] = Assumption(name, text, text, "given")
-    if _is_one_layer(job, configurations, parameters):
+    if _is_one_layer(job, mechanism, parameters):
         _remove_overlap(listed)
     if job:
-        # A log of several workers is fitted as a run of the first mechanism.
-        is_fitted_log = job.logged_workers > 1 and "compute" in fitted
-        yield _describe_mechanism(
-            job, configurations[0].mechanism if is_fitted_log else job.mechanism
-        )
-        _restore_traced_values(job, configurations, listed)
-        if is_traced_bucket(job, inputs.params):
-            given = inputs.params["bucket"]
-            bucket = parse_quantity(given, "bucket", "bytes")
-            listed["bucket"] = Assumption("bucket", bucket, str(given), "given", "as traced")
+        _restore_traced_values(job, configuration, listed, is_sharded)
+        if "bucket" in listed and is_traced_bucket(job, inputs.settings):
+            bucket = inputs.settings.bucket or 0.0
+            text = format_quantity(bucket, DATA)
+            listed["bucket"] = Assumption("bucket", bucket, text, "given", "as traced")
     if inputs.tensor > 1:
         _restore_node_values(inputs, listed)
-    listed |= {entry.name: entry for entry in _list_terms(inputs, configurations[0].workers)}
-    yield from listed.values()
+    listed |= {entry.name: entry for entry in _list_terms(inputs, plan.workers)}
     if job:
-        yield from _structural_assumptions(inputs, job, configurations)
-    for name, value, text, note in inputs.recording.list_facts():
-        is_given = name == "unprofiled step" and not inputs.recording.source
-        yield Assumption(name, value, text, "given" if is_given else "measured", note)
+        listed |= {a.name: a for a in _structural_assumptions(inputs, job, configuration)}
+    return listed
 
 
 def _restore_node_values(inputs: Inputs, listed: dict[str, Assumption]) -> None:
@@ -97,25 +130,27 @@ def _restore_node_values(inputs: Inputs, listed: dict[str, Assumption]) -> None:
 
 def _list_terms(inputs: Inputs, workers: int) -> Iterator[Assumption]:
     terms = inputs.terms
-    if "lifetime" in terms and (source := solve_failures(terms, workers).provenance):
+    if terms.lifetime is not None and (source := solve_failures(terms, workers).provenance):
         for name in FAILURE_TERMS[:-1]:
             seconds = source.parameters[name]
             yield Assumption(name, seconds, format_quantity(seconds, TIME), "assumed")
-    for name, term in inputs.given_terms.items():
-        text = term.word or format_quantity(terms[name], term.dimension, 7)
-        if name == "batch" and "tokens" in terms and "sequence" not in terms:
+    for name, value in inputs.given_terms.to_dict().items():
+        if isinstance(value, str):
+            yield Assumption(name, str(value), str(value), "given")
+            continue
+        kind = TERMS[name].split()[0]
+        text = format_quantity(value, _DIMENSIONS.get(kind, NUMBER), 7)
+        if name == "batch" and terms.counts_tokens:
             text += " tokens (-p sequence=N makes them samples)"
-        yield Assumption(name, term.word or terms[name], text, "given")
+        yield Assumption(name, value, text, "given")
 
 
-def _find_origins(
-    inputs: Inputs, configurations: Sequence[Configuration]
-) -> dict[str, tuple[Origin, str]]:
+def _find_origins(inputs: Inputs, configuration: Configuration) -> dict[str, tuple[Origin, str]]:
     """Return the origin of each parameter that is not simply a default, and a note."""
     job = inputs.job
     origins: dict[str, tuple[Origin, str]] = {}
     if job:
-        detected = set(job.settings).union(*(c.values for c in configurations))
+        detected = {*job.settings, *configuration.values}
         origins |= dict.fromkeys(detected, ("measured", ""))
         origins["compute"] = "measured", "per pass, with host gaps"
         if job.size is None and "bucket" in job.settings:
@@ -128,16 +163,16 @@ def _find_origins(
             "assumed",
             "of equal time and size; communication overlaps them as in DDP",
         )
-        if any("step" not in {*c.values, *list_own_declarations(c.file)} for c in configurations):
+        if "step" not in {*configuration.values, *configuration.requested.own_declarations}:
             origins["spread"] = "assumed", "coefficient of variation of compute"
-    if "global_batch" in inputs.terms:
+    if inputs.terms.global_batch is not None:
         origins["accumulation"] = "given", "by the global batch"
     origins["sharing"] = "assumed", ""
     origins["backend"] = "assumed", "gloo for a trace without a GPU"
     origins |= _describe_cluster(inputs)
     if inputs.cluster.contention is not None:
         origins["contention"] = "given", inputs.cluster.name
-    elif any(c.values.get("contention") for c in configurations):
+    elif configuration.values.get("contention"):
         origins["contention"] = "assumed", "compute lost per overlap; mean of four GPU traces"
         if job and find_contention(job) is not None:
             origins["contention"] = "measured", "compute lost per overlap"
@@ -163,11 +198,12 @@ def _describe_cluster(inputs: Inputs) -> dict[str, tuple[Origin, str]]:
 
 def _is_one_layer(
     job: Profile | None,
-    configurations: Sequence[Configuration],
+    mechanism: Mechanism,
     parameters: Mapping[str, Parameter],
 ) -> bool:
-    if (job and job.has_layers) or any(c.mechanism == "gossip" for c in configurations):
-        return False  # Gossip overlaps whole steps.
+    by_layer = {Trait.SERVER, Trait.COLLECTIVES}  # Others, such as gossip, overlap whole steps.
+    if (job and job.has_layers) or mechanism.traits.isdisjoint(by_layer):
+        return False
     return "layers" in parameters and parameters["layers"].value == 1
 
 
@@ -184,25 +220,25 @@ def _remove_overlap(listed: dict[str, Assumption]) -> None:
             listed[name] = replace(entry, note=ONE_LAYER)
 
 
-def _describe_mechanism(job: Profile, mechanism: str) -> Assumption:
+def _describe_mechanism(job: Profile, name: str) -> Assumption:
     origin: Origin = "measured" if job.shows_mechanism else "assumed"
     note = f"of the trace, with {count(job.logged_workers or job.layout.devices, 'worker')}"
-    return Assumption("mechanism", mechanism, mechanism, origin, note)
+    return Assumption("mechanism", name, name, origin, note)
 
 
 def _restore_traced_values(
-    job: Profile, configurations: Sequence[Configuration], listed: dict[str, Assumption]
+    job: Profile, configuration: Configuration, listed: dict[str, Assumption], is_sharded: bool
 ) -> None:
     """Replace the values that a model holds in place of the traced ones."""
     measured = {name for name, entry in listed.items() if entry.origin == "measured"}
-    mechanisms = {job.mechanism, *(c.mechanism for c in configurations)}
-    if "update" in measured and mechanisms & {"zero1", "zero2", "fsdp", "hsdp"}:
+    if "update" in measured and (is_sharded or Trait.SHARDED_OPTIMIZER in job.traits):
         traced = float(np.mean([step.update + step.server_update for step in job.steps]))
         note = "on a traced worker; sharding divides it"
         listed["update"] = Assumption("update", traced, format_time(traced), "measured", note)
-    for values in (c.values for c in configurations if "edges" in c.values):
-        order = str(values["order"])
-        compute = parse_quantity(values["compute"], "compute", "time")
+    if "edges" in configuration.tables:
+        graph = {p.name: p for p in configuration.load().parameters}
+        order = graph["order"].word
+        compute = float(graph["compute"].value)
         listed["order"] = replace(listed["order"], value=order, text=order)
         listed["compute"] = replace(listed["compute"], value=compute, text=format_time(compute))
     if {"compute", "accumulation"} <= listed.keys():
@@ -222,12 +258,12 @@ def _list_unusual(parameters: Mapping[str, Parameter]) -> list[str]:
 
 
 def _structural_assumptions(
-    inputs: Inputs, job: Profile, configurations: Sequence[Configuration]
+    inputs: Inputs, job: Profile, configuration: Configuration
 ) -> Iterator[Assumption]:
     if job.layout.devices > max(job.layout.data, job.layout.shard) or job.layout.expert > 1:
         note = "compute includes the tensor-parallel collectives" if inputs.tensor > 1 else ""
         yield Assumption("layout", str(job.layout), str(job.layout), "measured", note)
-    if job.schedule and any("collectives" in c.tables for c in configurations):
+    if job.schedule and "collectives" in configuration.tables:
         n, overhead = len(job.schedule.patterns), job.overheads.sum() / job.schedule.period
         yield Assumption(
             "collectives", n, str(n), "measured", f"{job.mechanism} keeps their recorded order"
@@ -240,9 +276,7 @@ def _structural_assumptions(
             "of collectives beyond transfer time; kept constant",
         )
     other = float(np.mean([other_communication(step, job) for step in job.steps]))
-    if other > NEGLIGIBLE * job.step_time and any(
-        "collectives" not in c.tables for c in configurations
-    ):
+    if other > NEGLIGIBLE * job.step_time and "collectives" not in configuration.tables:
         yield Assumption(
             "other collectives",
             other,
@@ -258,18 +292,17 @@ def _structural_assumptions(
         yield Assumption(
             "tensor sizes", "equal", "equal", "assumed", "record with record_shapes=True"
         )
-    if job.graph and any("edges" in c.values for c in configurations):
+    if job.graph and "edges" in configuration.tables:
         n = job.graph.times.shape[1]
         note = f"in parallel branches; the layers are {', '.join(job.graph.tensors)}"
         yield Assumption("operations", n, str(n), "measured", note)
     tensors = len(job.steps[0].gradient_sizes)
-    layers = max(
-        (
-            len(c.tables["layers"]["parameter_bytes"])
-            for c in configurations
-            if "layers" in c.tables
-        ),
-        default=tensors,
-    )
-    if layers < tensors and "layers" not in inputs.params:
+    layers = configuration.values.get("layers")
+    if not isinstance(layers, int) or inputs.settings.layers is not None:
+        return
+    if not job.has_layers:
+        yield Assumption("layers", layers, str(layers), "assumed", "the recording shows none")
+    elif layers < tensors:
         yield Assumption("layers", layers, str(layers), "assumed", f"merged from {tensors} tensors")
+    else:
+        yield Assumption("layers", layers, str(layers), "assumed" if inputs.coarse else "measured")

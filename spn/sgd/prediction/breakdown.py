@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import math
+import time
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 
@@ -19,9 +19,9 @@ from spn.experiments.runner import Context
 from spn.io.loading import Setting
 from spn.sgd.job.profile import Profile
 from spn.sgd.job.variation import list_loader_waits
+from spn.sgd.mechanism import Trait
 from spn.sgd.model.configuration import Configuration, find_own_means
 from spn.sgd.model.inputs import Inputs
-from spn.sgd.model.mechanism import Trait, find_mechanism
 from spn.sgd.model.scenario import (
     MAX_TRIAL_FIRINGS,
     Plan,
@@ -105,11 +105,12 @@ def break_down(
     instant = []
     for plan in cases:
         # A server's workers interact within a step only through transfers.
-        has_server = Trait.SERVER in find_mechanism(plan.mechanism).traits
+        has_server = Trait.SERVER in plan.mechanism.traits
         instant.append(replace(plan.with_params(INSTANT | {"loading": 0}), coarse=has_server))
     sampled = [None if plan.workers > MAX_UNFOLDED else plan.configure(inputs) for plan in cases]
     apply = context.executor.map if isinstance(context.executor, LocalPool) else map
-    sample = partial(_sample_in_time, seed=context.seed or 0, seconds=budget.remaining() / 2)
+    deadline = time.time() + budget.remaining()
+    sample = partial(_sample_until, seed=context.seed or 0, deadline=deadline)
     samples = apply(sample, sampled, [result["step_time"] for result in cases.values()])
     # The model has spread such slow steps over all others, so it lacks their percentiles.
     is_levelled = inputs.job and _has_shared_variation(inputs.job)
@@ -119,7 +120,7 @@ def break_down(
         size = 0 if is_levelled else len(times)
         breakdowns.append(
             Breakdown(
-                mechanism=plan.mechanism,
+                mechanism=plan.mechanism.name,
                 workers=plan.workers,
                 median=float(np.median(times)) if size else math.nan,
                 p99=float(np.quantile(times, 0.99)) if size >= 200 else math.nan,
@@ -176,7 +177,7 @@ def _split_step(
         demands["network"] = max(
             network, step_time * load.value if load else time_network(local / 100)
         )
-    traits = find_mechanism(plan.mechanism).traits
+    traits = plan.mechanism.traits
     names = {"waiting": "pipeline bubble" if Trait.PIPELINE in traits else "stragglers"}
     if Trait.SERVER in traits:
         names["network"] = "server link"
@@ -201,11 +202,11 @@ def can_unfold(configuration: Configuration) -> bool:
     return sum(count_nodes(configuration.load().net)) <= MAX_UNFOLDED_NODES
 
 
-def _sample_in_time(
-    configuration: Configuration | None, mean: float, seed: int, seconds: float
+def _sample_until(
+    configuration: Configuration | None, mean: float, seed: int, deadline: float
 ) -> Floats:
-    # A worker process still has the deadline from when it was forked.
-    with budget.suspended(), suppress(budget.TimeLimitError), budget.limit(seconds):
+    """Sample step times under the user's time limit, which a worker process does not inherit."""
+    with budget.resume(deadline - time.time(), math.inf):
         if configuration is not None and can_unfold(configuration):
             return sample_step_times(configuration, mean, seed)
     return np.zeros(0)

@@ -9,7 +9,8 @@ from typing import Any
 
 import numpy as np
 
-from spn.core.distributions.base import Floats
+from spn.core.distributions.base import Distribution
+from spn.core.distributions.family import assign
 from spn.core.errors import DataError, ModelError, make_error
 from spn.core.model import RECORDED_STEPS, FileSetting
 from spn.core.source import Source
@@ -17,18 +18,15 @@ from spn.io.loading import Setting
 from spn.lang.syntax import ast
 from spn.lang.syntax.concrete_syntax import nodes
 from spn.lang.syntax.parse import parse
-from spn.sgd.job.profile import PIPELINES, Profile, reduces_every_pass
-from spn.sgd.job.variation import find_loader, list_loader_waits, separate_workers
-from spn.sgd.job.workload import build_workload, has_other_traffic, other_communication
-from spn.sgd.model.configuration import NEGLIGIBLE
-from spn.sgd.model.inputs import Inputs, read_inputs
+from spn.sgd.job.profile import Profile, reduces_every_pass
+from spn.sgd.job.variation import find_loader, list_loader_waits
+from spn.sgd.job.workload import build_workload, has_other_traffic
+from spn.sgd.mechanism import Trait, find_mechanism
+from spn.sgd.model.configuration import MEANS, NEGLIGIBLE, configure, format_scaled
+from spn.sgd.model.inputs import Inputs, JobSources, read_inputs
+from spn.sgd.model.settings import Settings
 from spn.sgd.prediction.result import format_time
 from spn.sgd.reading.collectives import UNKNOWN_WORLD
-from spn.sgd.reading.read import Files
-from spn.traces.fitting import Fit, fit
-from spn.traces.fitting.clean import equal
-from spn.traces.fitting.inputs import RESOLUTION
-from spn.traces.fitting.select import LEAST
 
 MAX_RANK_DIFFERENCE = 0.05  # lasting difference between ranks, relative to the mean of a pass
 # Parameters that a model may lack without a note, since they belong to certain mechanisms.
@@ -41,7 +39,6 @@ _OPTIONAL = (
     "local_bandwidth",
     "local_delay",
 )
-_MEANS = {"step": "compute", "apply": "update"}  # each distribution is scaled to this parameter
 # name: type, unit, its size in base units, meaning
 _PARAMETERS = {
     "compute": ("time", "ms", 1e-3, "forward and backward pass"),
@@ -58,6 +55,7 @@ _PARAMETERS = {
     "bound": ("count", "", 1, "steps that a worker may be ahead"),
     "compression": ("number", "", 1, "fraction sent; a model without it gets size * compression"),
     "update": ("time", "ms", 1e-3, "optimizer step"),
+    "loading": ("time", "ms", 1e-3, "the data loader prepares a batch"),
     "size": ("bytes", "B", 1, "all gradients"),
     "bandwidth": ("bytes/s", "B/s", 1, "payload rate of a link"),
     "delay": ("time", "us", 1e-6, "latency of a message"),
@@ -65,7 +63,6 @@ _PARAMETERS = {
     "local_delay": ("time", "us", 1e-6, "within a node; used with -p per_node=N"),
     RECORDED_STEPS: ("count", "", 1, "for the warning about extrapolated tails"),
 }
-_CONSTANT_UPDATE = "det(update)"  # as in predict, if no update was recorded
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -89,7 +86,7 @@ class Calibration:
     """
 
     parameters: dict[str, float]
-    distributions: dict[str, Fit]
+    distributions: dict[str, Distribution]
     inputs: Inputs
     given: frozenset[str] = frozenset()
 
@@ -118,8 +115,10 @@ class Calibration:
         """Yield warnings about unusual jobs that the parameters misrepresent."""
         if job.settings["accumulation"] > 1 and job.schedule and reduces_every_pass(job.schedule):
             yield "models reduce once per step, unlike the traced job: use spn predict"
-        if find_loader(job):
-            yield "waits for the data loader count as work, although it prefetches: use spn predict"
+        if "loading" in self.parameters:
+            yield "steps wait for the data loader, which a model without loading omits"
+        elif find_loader(job):
+            yield "only the early steps wait for the data loader, so this is taken for a warm-up"
         if len(job.runs) > 1:
             slowest = max(build_workload(job, 1, has_barrier=False).slowdown) - 1
             if slowest > MAX_RANK_DIFFERENCE:
@@ -149,7 +148,7 @@ class Calibration:
                 "compute includes the wait for collectives other than gradients, whose traffic is "
                 "not modelled": has_other_traffic(job),
                 f"update is the time for one of {job.workers} shards; spn predict rescales it for "
-                "other numbers": job.mechanism in ("zero1", "fsdp") and job.workers > 1,
+                "other numbers": Trait.SHARDED_OPTIMIZER in job.traits and job.workers > 1,
             }
         notes |= dict.fromkeys(self.inputs.recording.describe(), True)
         return [f"warning: {' '.join(warning.split())}" for warning in self.warnings] + [
@@ -180,11 +179,8 @@ class Calibration:
             kind, unit, factor, meaning = _PARAMETERS[name]
             digits = f"{value:.0f}" if unit.startswith("B") else f"{value / factor:.7g}"
             yield f"param {name} : {kind} = {f'{digits} {unit}'.strip()}  // {meaning}"
-        for name, fitted in self.distributions.items():
-            shape, mean = fitted.distribution.literal("s"), fitted.distribution.mean()
-            yield f"dist {name} = scale({shape}, {_MEANS[name]} / {mean * 1e3:.7g} ms)"
-        if job and "apply" not in self.distributions:
-            yield f"dist apply = {_CONSTANT_UPDATE}"
+        for name, distribution in self.distributions.items():
+            yield f"dist {name} = {format_scaled(distribution, MEANS[name])}"
 
     def __repr__(self) -> str:
         return "\n".join(self._lines())
@@ -196,7 +192,8 @@ class Calibration:
         return {
             "parameters": self.parameters,
             "distributions": {
-                name: fitted.to_dict() for name, fitted in self.distributions.items()
+                name: {"text": d.literal("s"), "mean": d.mean(), "variance": d.variance()}
+                for name, d in self.distributions.items()
             },
             "steps": {"used": self.parameters.get(RECORDED_STEPS, 0)},
             "size": self.parameters.get("size"),
@@ -207,14 +204,15 @@ class Calibration:
         }
 
 
-def calibrate(traces: Files, **options: Any) -> Calibration:
+def calibrate(traces: JobSources, **options: Any) -> Calibration:
     """Summarise a job as the parameters of a coarse model.
 
-    The traces are interpreted exactly as by :func:`spn.predict`.
+    These are the values that :func:`spn.predict` gives to the traced mechanism with
+    ``detail="coarse"``.
 
     Parameters
     ----------
-    traces : path or sequence of paths
+    traces : path, Trace, Profile or sequence of them
         Traces of one job, or the output of nccl-tests or iperf3, or both.
     **options
         ``mark`` and ``warmup`` as for :func:`spn.traces.steps`, and the options of
@@ -236,31 +234,44 @@ def calibrate(traces: Files, **options: Any) -> Calibration:
     >>> "compute" in calibration.settings()
     True
     """
-    inputs = read_inputs(traces, {"per_node": 1}, **options)
-    job, parameters, distributions = inputs.job, {}, {}
-    if job is not None:
-        if job.mechanism in PIPELINES:
-            message = (
-                "the ranks of a pipeline differ, so one set of parameters cannot describe them"
-            )
-            raise make_error(DataError, "E0840", message, help="use spn predict")
-        times, updates = _list_times(job)
-        passes = job.settings["accumulation"]
-        distributions = {"step": _fit(times)} | ({"apply": _fit(updates)} if updates.any() else {})
-        host = float(np.mean([step.idle for step in job.steps])) / passes
-        parameters = {"compute": times.mean() - host} | ({"host": host} if host else {})
-        parameters |= {"spread": distributions["step"].distribution.cv(), "update": updates.mean()}
-        parameters |= {
-            name: value
-            for name, value in job.settings.items()
-            if name in _PARAMETERS and (name != "accumulation" or job.shows_passes)
-        }
-        parameters |= ({"size": job.size} if job.size else {}) | {RECORDED_STEPS: len(times)}
-    parameters |= inputs.cluster.list_rates()
-    return Calibration(parameters, distributions, inputs)
+    inputs = read_inputs(traces, Settings().with_params({"per_node": 1}), **options)
+    rates = inputs.cluster.list_rates()
+    if inputs.job is None:
+        return Calibration(rates, {}, inputs)
+    parameters, distributions = _summarise_job(inputs, inputs.job)
+    return Calibration(parameters | rates, distributions, inputs)
 
 
-def calibrate_without_layout(traces: Files) -> Calibration:
+def _summarise_job(
+    inputs: Inputs, job: Profile
+) -> tuple[dict[str, float], dict[str, Distribution]]:
+    if Trait.PIPELINE in job.traits:
+        message = "the ranks of a pipeline differ, so one set of parameters cannot describe them"
+        raise make_error(DataError, "E0840", message, help="use spn predict")
+    # The file serves any accumulation and period, so its step is that of one independent pass.
+    inputs = replace(inputs.with_params({"accumulation": 1, "period": 1}), coarse=True)
+    configuration = configure(inputs, find_mechanism(job.mechanism), job.layout.devices)
+    values: dict[str, Any] = configuration.values
+    distributions = {name: values[name] for name in MEANS}
+    for distribution in distributions.values():
+        assign(distribution, sample_size=configuration.recorded_steps)
+    idle = np.mean([step.idle for step in job.steps] - list_loader_waits(job, job.steps))
+    host = float(idle) / job.settings["accumulation"]
+    parameters = {"compute": values["compute"] - host}
+    if host:
+        parameters["host"] = host
+    parameters["spread"] = distributions["step"].cv()
+    parameters |= {name: values[name] for name in ("update", "loading") if name in values}
+    parameters |= {name: value for name, value in job.settings.items() if name in _PARAMETERS}
+    if not job.shows_passes:
+        del parameters["accumulation"]
+    if job.size:
+        parameters["size"] = job.size
+    parameters[RECORDED_STEPS] = configuration.recorded_steps
+    return parameters, distributions
+
+
+def calibrate_without_layout(traces: JobSources) -> Calibration:
     """Calibrate a job, but only its local work and bytes if the number of devices is unknown."""
     try:
         return calibrate(traces)
@@ -268,28 +279,6 @@ def calibrate_without_layout(traces: Files) -> Calibration:
         if UNKNOWN_WORLD not in str(error):
             raise
     return calibrate(traces, layout="data=1")
-
-
-def _list_times(job: Profile) -> tuple[Floats, Floats]:
-    """Return the seconds of independent passes, and those of the updates."""
-    phases = [
-        (s.local - s.update + other_communication(s, job), s.update + s.server_update)
-        for s in job.steps
-    ]
-    alone = replace(job, logged_workers=0)  # Parameters describe a log as it is.
-    times, updates = separate_workers(alone, np.array(phases), job.steps, has_barrier=False).times.T
-    times += list_loader_waits(job, job.steps).mean()  # Coarse models have no loader.
-    passes = job.settings["accumulation"]
-    varied = np.maximum(times.mean() + (times - times.mean()) * np.sqrt(passes), RESOLUTION)
-    return varied * times.mean() / varied.mean() / passes, updates
-
-
-def _fit(seconds: Floats) -> Fit:
-    seconds = np.round(seconds, 12)  # An empirical distribution would show the rounding errors.
-    can_choose = len(seconds) >= LEAST or equal(seconds[seconds > 0], RESOLUTION)
-    return (
-        fit(seconds, seed=0, resolution=RESOLUTION) if can_choose else fit(seconds, "gamma", seed=0)
-    )
 
 
 def read_settings(path: str | Path) -> dict[str, Setting]:
@@ -347,7 +336,7 @@ def _anchor_paths(value: ast.Expr) -> str:
 
 def _add_fallbacks(values: dict[str, FileSetting]) -> None:
     """Adapt a calibration to models with fewer parameters; one without passes gets whole steps."""
-    for name, mean in _MEANS.items():
+    for name, mean in MEANS.items():
         if name in values and mean in values:
             values[name].constants = {mean: str(values[mean])}
     for name in values.keys() & _OPTIONAL:

@@ -8,13 +8,13 @@ import numpy as np
 
 from spn.core.distributions.base import SAMPLES_PER_MEMBER, largest_supported_group
 from spn.core.formatting import count
-from spn.sgd.caveat import Caveat
-from spn.sgd.job.profile import PIPELINES, Profile
+from spn.sgd.caveat import Caveat, as_caveat
+from spn.sgd.job.profile import Profile
 from spn.sgd.job.variation import find_loader
 from spn.sgd.job.workload import build_workload, has_other_traffic, other_communication
+from spn.sgd.mechanism import Trait
 from spn.sgd.model.configuration import Configuration, follows_schedule
 from spn.sgd.model.inputs import Inputs
-from spn.sgd.model.mechanism import Trait, find_mechanism
 from spn.sgd.prediction.assumptions import ONE_LAYER
 from spn.sgd.prediction.intervals import Outcome, bound_stalls, list_own_times, recording_error
 from spn.sgd.prediction.result import Assumption, format_time
@@ -26,7 +26,7 @@ MIN_EFFECT = 0.05  # of a step, for a finding to be reported at all
 
 def find_caveats(
     inputs: Inputs, assumptions: Sequence[Assumption], outcomes: Mapping[Configuration, Outcome]
-) -> Iterator[str]:
+) -> Iterator[Caveat]:
     """Yield the warnings, given the outcome of each mechanism with the most workers."""
     job = inputs.job
     assumed = {a.name: a.text for a in assumptions if a.origin == "assumed"}
@@ -45,23 +45,23 @@ def find_caveats(
         yield from _check_mechanism(inputs, configuration, outcome)
     if job:
         is_cpu = job.shows_passes and not job.steps[0].on_device and job.steps[0].operators
-        if is_cpu and inputs.cluster.name and "compute" not in inputs.params:
+        if is_cpu and inputs.cluster.name and inputs.settings.compute is None:
             message = (
                 f"the trace has no GPU, and {inputs.cluster.name} does not change its speed of "
                 "computation: record on the cluster's device, or give -p compute=TIME -p update=TIME"
             )
             yield Caveat(message, "W0802")
         yield from _check_resized(inputs, job)
-        yield from (w if isinstance(w, Caveat) else Caveat(w, "W0801") for w in job.warnings)
+        yield from (as_caveat(note, "W0801") for note in job.notes)
         outcome = max(outcomes.values(), key=lambda x: (x.synchronised, -x.period))
         yield from _check_stalls(job, outcome)
-        if job.mechanism not in PIPELINES:
+        if Trait.PIPELINE not in job.traits:
             yield from _check_ranks(job, outcome)
 
 
 def _check_resized(inputs: Inputs, job: Profile) -> Iterator[Caveat]:
     kept = [name for name in ("compute", "update") if name not in inputs.params]
-    if job.size and "parameters" in inputs.terms and kept:
+    if job.size and inputs.terms.parameters is not None and kept:
         options = " ".join(f"-p {name}=TIME" for name in kept)
         message = f"the traced times do not grow with parameters: for another model, give {options}"
         yield Caveat(message, "W0802")
@@ -87,7 +87,7 @@ def _check_network(
         message = f"{cluster.node.source} is within one machine and is not used: give -p per_node=N"
         yield Caveat(message, "W0803")
     traced = inputs.job.layout.devices if inputs.job else 1
-    if inputs.may_be_local() and "bandwidth" not in inputs.params and workers > traced:
+    if inputs.may_be_local() and inputs.settings.bandwidth is None and workers > traced:
         message = (
             "added workers get links as fast as the measured ones; if those were within one "
             "machine, give --cluster, or -p per_node=N and the --bandwidth between machines"
@@ -103,7 +103,8 @@ def _check_mechanism(
     inputs: Inputs, configuration: Configuration, outcome: Outcome
 ) -> Iterator[Caveat]:
     job = inputs.job
-    name = configuration.mechanism
+    mechanism = configuration.requested
+    name = mechanism.name
     if configuration.omissions:
         message = (
             f"{name} has no parameter for {' or '.join(configuration.omissions)}, so it does not "
@@ -112,7 +113,7 @@ def _check_mechanism(
         yield Caveat(message, "W0804")
     if job is None or "collectives" in configuration.tables:
         return
-    if follows_schedule(Inputs(job=job), name):
+    if follows_schedule(Inputs(job=job), mechanism):
         message = f"these settings replace the recorded collectives by the library's {name}"
         yield Caveat(f"{message}, which the replay does not check", "W0804", 1 - outcome.efficiency)
     if configuration.values.get("backend") == "gloo" and configuration.workers > 1:
@@ -121,8 +122,8 @@ def _check_mechanism(
             f"copies: trace two ranks of {name}, or set -p backend=nccl"
         )
         yield Caveat(message, "W0804")
-    is_wrapped = Trait.SHARDED_PARAMETERS in find_mechanism(name).traits
-    if is_wrapped and job.has_layers and "layers" not in inputs.params and outcome.load:
+    is_wrapped = Trait.SHARDED_PARAMETERS in mechanism.traits
+    if is_wrapped and job.has_layers and inputs.settings.layers is None and outcome.load:
         message = (
             f"{name} takes each of {configuration.values.get('layers')} layers as a "
             "wrapped unit with its own collectives: give the number of units as -p layers=N"
@@ -136,7 +137,7 @@ def _check_mechanism(
         blocked = np.mean([other_communication(step, job) for step in job.steps])
         yield Caveat(message, "W0804", float(blocked) / outcome.step_time or None)
     times = list_own_times(job)
-    test = independence(times) if name in ("ssp", "gossip") else None
+    test = independence(times) if Trait.SLACK in mechanism.traits else None
     if test and test.doubtful and times.std() > MIN_EFFECT * times.mean():
         message = f"slow steps come in runs, which {name} absorbs less well than the model assumes"
         yield Caveat(message, "W0804", times.std() / outcome.step_time)

@@ -16,13 +16,13 @@ from spn.core.model import Parameter
 from spn.core.result import Result
 from spn.experiments.runner import Context
 from spn.io.loading import Setting
-from spn.sgd.caveat import Caveat
-from spn.sgd.job.profile import SERVER_MECHANISMS
+from spn.sgd.caveat import Caveat, Note
+from spn.sgd.empirical import MEASUREMENT_ERROR
+from spn.sgd.mechanism import Mechanism, Trait
 from spn.sgd.model.configuration import DEFAULT_BANDWIDTH, configure
 from spn.sgd.model.inputs import Inputs
-from spn.sgd.model.mechanism import find_mechanism
 from spn.sgd.model.scenario import Plan, list_parameters, list_throughputs, try_plans
-from spn.sgd.prediction.measured import NOISE, Run, fit_parameters
+from spn.sgd.prediction.measured import Run, fit_parameters
 from spn.sgd.prediction.result import format_quantity, format_time
 
 MAX_AMBIGUITY = 1.2  # ratio between predictions that fit the measured runs equally well
@@ -39,11 +39,11 @@ class Tuning:
     inputs: Inputs
     ranges: dict[str, str] = field(default_factory=dict)
     ambiguity: dict[Plan, Floats] = field(default_factory=dict)
-    warnings: tuple[str, ...] = ()
+    warnings: tuple[Caveat, ...] = ()
 
 
 def find_logged_run(
-    inputs: Inputs, mechanism: str, runs: Sequence[Run], context: Context
+    inputs: Inputs, mechanism: Mechanism, runs: Sequence[Run], context: Context
 ) -> tuple[Run | None, list[str]]:
     """Return a log of several workers as a run, if `compute` can be fitted to it, and warnings."""
     job = inputs.job
@@ -58,19 +58,21 @@ def find_logged_run(
             f"the run with {r.workers} workers is no slower than the recorded steps: if these "
             "already contain communication, give --bandwidth and -p compute=fit"
             for r in runs
-            if r.workers > 1 and r.workers / r.value < (1 + NOISE) * seconds and not r.params
+            if r.workers > 1
+            and r.workers / r.value < (1 + MEASUREMENT_ERROR) * seconds
+            and not r.params
         ][:1]
     facts = f"the steps are of a run with {workers} workers and already contain communication"
-    if "bandwidth" in inputs.params or inputs.cluster.network:
+    if inputs.settings.bandwidth is not None or inputs.cluster.network:
         idle = Plan(mechanism, workers).with_params({"compute": 1e-6 * seconds})
         network = workers / list_throughputs(try_plans(inputs, [idle], context))[0]
-        if network > (1 + NOISE) * seconds:
+        if network > (1 + MEASUREMENT_ERROR) * seconds:
             return None, [
                 f"{facts}, but this network alone needs {format_time(network)} for a step of "
                 f"{format_time(seconds)}, so nothing is subtracted and predictions are too "
                 "slow: give the size, --bandwidth and -p per_node of that run, or -p compute=TIME"
             ]
-    return Run(mechanism, workers, (), workers / seconds), [
+    return Run(Plan(mechanism, workers), workers / seconds), [
         f"{facts}, so compute is fitted as if that run had used {mechanism} with the inputs "
         "below: to predict a change of these, also give the fitted value as -p compute=TIME"
     ]
@@ -79,11 +81,11 @@ def find_logged_run(
 def list_undetermined(inputs: Inputs, runs: Sequence[Run]) -> list[str]:
     """Return the main parameters that neither the trace nor the user has set."""
     job, names = inputs.job, ["bandwidth"]
-    used = {name for r in runs for name in find_mechanism(r.mechanism).parameters}
+    used = {name for r in runs for name in r.plan.mechanism.parameters}
     if (
         "algorithm" not in used
         and "stages" not in used
-        and not (job and job.mechanism in SERVER_MECHANISMS)
+        and not (job and Trait.SERVER in job.traits)
     ):
         names.append("update")  # a worker's optimizer says little about a server
     if job is None:
@@ -102,7 +104,7 @@ def fit_runs(
     """Fit the named parameters to the runs, and find how uncertain that leaves the `plans`."""
     if not names:
         return Tuning(inputs)
-    largest = {run.mechanism: Plan(run.mechanism, run.workers) for run in runs}
+    largest = {run.mechanism: Plan(run.plan.mechanism, run.workers) for run in runs}
     parameters = list_parameters(inputs, list(largest.values()))
     shortest = min(run.workers / run.value for run in runs)
     limits = np.array([_search_range(name, parameters.get(name), shortest) for name in names]).T
@@ -134,7 +136,7 @@ def fit_runs(
 
 def _measure_ambiguity(
     solve: Callable[[Sequence[Plan]], Floats], plans: Sequence[Plan], names: list[str]
-) -> tuple[dict[Plan, Floats], tuple[str, ...]]:
+) -> tuple[dict[Plan, Floats], tuple[Caveat, ...]]:
     """Compare the predictions of all values that fit, and name a run that would decide."""
     per_doubling = {(plan.mechanism, plan.workers.bit_length()): plan for plan in plans}
     sampled = sorted(per_doubling.values(), key=lambda plan: plan.workers)
@@ -162,7 +164,7 @@ def _measure_ambiguity(
 
 def compare_runs(
     inputs: Inputs, runs: Sequence[Run], known: Mapping[Plan, Result], context: Context
-) -> tuple[tuple[tuple[Run, float], ...], float, list[str]]:
+) -> tuple[tuple[tuple[Run, float], ...], float, list[Note]]:
     """Return the runs with their predictions, the root mean square log error, and warnings."""
     if not runs:
         return (), 0.0, []
@@ -171,16 +173,17 @@ def compare_runs(
         results = try_plans(inputs, [run.plan for run in runs], context)
     predicted = list_throughputs(results)
     misfit = np.nan_to_num(np.log(predicted / [run.value for run in runs]))
-    warnings: list[str] = []
+    warnings: list[Note] = []
     if abs(misfit).max() > math.log(1.15):
         worst = abs(np.expm1(misfit)).max()
         message = f"the model is off by up to {worst:.0%} on the measured runs"
         warnings.append(Caveat(f"{message}: fit a parameter with -p NAME=fit", effect=worst))
     runs = [replace(run, is_comparable=_is_comparable(inputs, run)) for run in runs]
     if others := [run for run in runs if not run.is_comparable]:
+        example = ", ".join(f"{name} = {value}" for name, value in others[0].params)
         warnings.append(
             f"the table omits {count(len(others), 'measured run')} with other parameter values, "
-            f"such as {', '.join(map(' = '.join, others[0].params))}"
+            f"such as {example}"
         )
     return (
         tuple(zip(runs, predicted.tolist(), strict=True)),
@@ -192,7 +195,9 @@ def compare_runs(
 def _is_comparable(inputs: Inputs, run: Run) -> bool:
     """Return whether a run has the parameter values of the prediction, however written."""
     cases = (inputs, inputs.with_params(dict(run.params))) if run.params else ()
-    models = [configure(replace(x, coarse=True), run.mechanism, run.workers).load() for x in cases]
+    models = [
+        configure(replace(x, coarse=True), run.plan.mechanism, run.workers).load() for x in cases
+    ]
     return len({tuple((p.name, float(p.value)) for p in m.parameters) for m in models}) <= 1
 
 

@@ -10,7 +10,14 @@ import numpy as np
 from scipy import special
 
 from spn.core.distributions.base import Floats, largest_supported_group
-from spn.sgd.job.profile import PIPELINES, Profile
+from spn.sgd.empirical import (
+    CONTENTION_ERROR,
+    COORDINATION_ERROR,
+    DOUBLING_ERROR,
+    RUN_ERROR,
+    SINGLE_STEP_ERROR,
+)
+from spn.sgd.job.profile import Profile
 from spn.sgd.job.slow_steps import find_slow_steps
 from spn.sgd.job.variation import (
     expected_wait,
@@ -20,17 +27,12 @@ from spn.sgd.job.variation import (
     sample_steps,
     separate_workers,
 )
+from spn.sgd.mechanism import Trait
 from spn.traces.fitting.independence import independence
 from spn.traces.fitting.maxima import estimate_maximum
 
 CONFIDENCE = 0.9
 Z = 1.645
-# Relative standard deviations of the model error; docs/validation.md gives their coverage.
-RUN_ERROR = 0.025  # between two runs of a job, with and without the profiler
-COORDINATION_ERROR = 0.07  # of the time spent communicating and waiting
-DOUBLING_ERROR = 0.01  # for each doubling of the workers beyond those observed
-CONTENTION_ERROR = 0.12  # on a saturated link, where workers lock into or out of phase
-SINGLE_STEP_ERROR = 0.15  # of a mean that rests on one step
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -110,7 +112,7 @@ def recording_error(job: Profile, outcome: Outcome) -> float:
     error = sampling_error(job, "local")
     if math.isnan(error):
         return Z * SINGLE_STEP_ERROR * outcome.efficiency
-    if job.mechanism not in PIPELINES:  # A bubble grows with the work, unlike a transfer.
+    if Trait.PIPELINE not in job.traits:  # A bubble grows with the work, unlike a transfer.
         error *= outcome.efficiency
     times = np.sort(list_own_times(job))
     times /= times.mean()
@@ -135,7 +137,7 @@ def bound_stalls(job: Profile, outcome: Outcome) -> tuple[float, float]:
     the host's stalls belong to the recording: to the profiler, or to a loader with a cold cache.
     """
     step_time = outcome.step_time
-    if len(job.runs) > 1 or job.mechanism in PIPELINES:
+    if len(job.runs) > 1 or Trait.PIPELINE in job.traits:
         return step_time, step_time
 
     def wait(seconds: Floats, workers: float = outcome.synchronised) -> float:

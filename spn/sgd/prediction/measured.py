@@ -7,18 +7,27 @@ import os
 import re
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass
+from datetime import timedelta
 from itertools import filterfalse
 from pathlib import Path
+from typing import TYPE_CHECKING, Any, TypeAlias
 
 import numpy as np
 
 from spn.core.distributions.base import Floats
 from spn.core.errors import DataError, SpnError, closest_match, make_error
-from spn.sgd.model.mechanism import canonical_name
+from spn.io.loading import Setting
+from spn.sgd.empirical import MEASUREMENT_ERROR
+from spn.sgd.mechanism import Mechanism, canonical_name
 from spn.sgd.model.scenario import Plan
 from spn.traces.files import open_sources
 from spn.traces.labels import UNITS
 from spn.traces.readers.csv_rows import numbered_rows
+
+if TYPE_CHECKING:
+    from pandas import DataFrame
+
+    Measured: TypeAlias = str | os.PathLike[str] | DataFrame
 
 THROUGHPUT_COLUMNS = ("worker_steps_per_s", "steps_per_s", "throughput", "value", "steps")
 TIME_COLUMNS = {
@@ -34,7 +43,6 @@ _DESCRIPTIVE = re.compile(
     r"|repetition|job|case|host|file|path|url|loss|std)s?|(mean|median|std|p\d\d|run)[\W_].*|"
 )
 MAX_DISAGREEMENT = 1.05  # between the columns of one run, which may be rounded
-NOISE = 0.03  # assumed standard deviation of a measurement, relative to its value
 CHI_SQUARED = 2.71  # 90 % quantile with one degree of freedom
 PRIOR_WIDTH = 20.0  # in the logarithm: matters only where the data say nothing
 STRIDE = 4.0  # factor between the values of a scan
@@ -45,30 +53,48 @@ WALKERS, MOVES = 300, 120  # of the random search on the interpolant
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """A measured throughput in worker steps per second, and the parameters that the run changed."""
+    """A measured throughput in worker steps per second, and what was run."""
 
-    mechanism: str
-    workers: int
-    params: tuple[tuple[str, str], ...]
+    plan: Plan
     value: float
     is_comparable: bool = True  # whether the prediction has the same parameter values
 
     @property
-    def plan(self) -> Plan:
-        """What was run."""
-        return Plan(self.mechanism, self.workers, self.params)
+    def mechanism(self) -> str:
+        """The name of the mechanism."""
+        return self.plan.mechanism.name
+
+    @property
+    def workers(self) -> int:
+        """The number of devices."""
+        return self.plan.workers
+
+    @property
+    def params(self) -> tuple[tuple[str, Setting], ...]:
+        """The parameters that the run changed."""
+        return self.plan.params
+
+    def to_dict(self) -> dict[str, Any]:
+        """Convert to JSON-compatible data."""
+        return {
+            "mechanism": self.mechanism,
+            "workers": self.workers,
+            "params": dict(self.params),
+            "value": self.value,
+            "is_comparable": self.is_comparable,
+        }
 
 
 def read_runs(
-    path: str | os.PathLike[str], mechanisms: Sequence[str], parameters: Collection[str]
+    measured: Measured, mechanisms: Sequence[Mechanism], parameters: Collection[str]
 ) -> tuple[list[Run], list[str]]:
-    """Read measured runs from a CSV file, averaging repetitions.
+    """Read measured runs from a CSV file or a data frame, averaging repetitions.
 
     Parameters
     ----------
-    path : str or path-like
+    measured : path or DataFrame
         Has the column ``workers``, a throughput or a step time, and optionally ``mechanism``.
-    mechanisms : sequence of str
+    mechanisms : sequence of Mechanism
         Rows of other mechanisms are skipped. Rows without one belong to the first.
     parameters : collection of str
         Columns with these names give parameter values of each run.
@@ -83,7 +109,13 @@ def read_runs(
     DataError
         If a column is missing, a value is invalid, or no row is usable (E0842).
     """
-    header, rows, warnings = _read_rows(path)
+    if isinstance(measured, str | os.PathLike):
+        path = os.fspath(measured)
+        header, rows, warnings = _read_rows(path)
+    else:
+        path = "the table of measured runs"
+        header, rows = _convert_frame(measured)
+        warnings = []
     names = [*THROUGHPUT_COLUMNS[:-1], *TIME_COLUMNS, THROUGHPUT_COLUMNS[-1]]
     # Beside another column, `steps` is the length of the run.
     columns = [n for n in names[:-1] if n in header] or [n for n in names if n in header]
@@ -91,21 +123,23 @@ def read_runs(
         raise _error(
             path, f"must have rows with distinct columns: workers and one of {', '.join(names)}"
         )
-    labels = {canonical_name(Path(m).stem): m for m in mechanisms} | {m: m for m in mechanisms}
-    repeats: dict[tuple[str, int, tuple[tuple[str, str], ...]], list[float]] = {}
+    labels = {canonical_name(Path(m.name).stem): m for m in mechanisms}
+    labels |= {canonical_name(m.name): m for m in mechanisms}
+    repeats: dict[Plan, list[float]] = {}
     skipped = set()
     for line, cells in rows:
-        row = dict(zip(header, cells, strict=False))
+        row = {name: cell for name, cell in zip(header, cells, strict=False) if cell != ""}
         workers, rate = _read_rate(path, line, row, columns)
-        name = canonical_name(row.get("mechanism") or mechanisms[0])
+        name = canonical_name(str(row.get("mechanism", mechanisms[0])))
         if name not in labels:
             skipped.add(name)
             continue
-        params = tuple((n, v) for n, v in row.items() if v and n in parameters and n != "workers")
-        repeats.setdefault((labels[name], workers, params), []).append(rate)
+        params = tuple((n, v) for n, v in row.items() if n in parameters and n != "workers")
+        repeats.setdefault(Plan(labels[name], workers, params), []).append(rate)
     if not repeats:
         raise _error(
-            path, f"has no run of {', '.join(mechanisms)}, only of {', '.join(sorted(skipped))}"
+            path,
+            f"has no run of {', '.join(map(str, mechanisms))}, only of {', '.join(sorted(skipped))}",
         )
     warnings += [f"measured runs of {', '.join(sorted(skipped))} are not used"] if skipped else []
     unused = [n for n in header if n not in (*parameters, *names, "mechanism")]
@@ -115,12 +149,30 @@ def read_runs(
             "measured runs that differ by over 15 % were averaged as repetitions: name what differs "
             "in a column such as bucket"
         )
-    return [Run(*key, float(np.mean(rates))) for key, rates in repeats.items()], warnings
+    return [Run(plan, float(np.mean(rates))) for plan, rates in repeats.items()], warnings
+
+
+def _convert_frame(frame: DataFrame) -> tuple[list[str], list[tuple[int, list[Any]]]]:
+    """Return the header and the numbered rows. A named index counts as a column."""
+    if not hasattr(frame, "itertuples"):
+        raise TypeError(f"measured must be a path or a DataFrame, got {type(frame).__name__}")
+    if levels := [name for name in frame.index.names if name and name not in frame.columns]:
+        frame = frame.reset_index(levels)
+    header = [str(name) for name in frame.columns]
+    cells = frame.astype(object).where(frame.notna(), "")
+    rows = [list(map(_convert_cell, header, row)) for row in cells.itertuples(index=False)]
+    return header, list(enumerate(rows, start=1))
+
+
+def _convert_cell(column: str, cell: object) -> object:
+    if isinstance(cell, timedelta):
+        return cell.total_seconds() / TIME_COLUMNS.get(column, 1.0)
+    return cell
 
 
 def _read_rows(
     path: str | os.PathLike[str],
-) -> tuple[list[str], list[tuple[int, list[str]]], list[str]]:
+) -> tuple[list[str], list[tuple[int, list[Any]]], list[str]]:
     """Return the header, the numbered rows, and warnings about the file."""
     warnings: list[str] = []
     try:
@@ -137,19 +189,20 @@ def _read_rows(
 
 
 def _read_rate(
-    path: str | os.PathLike[str], line: int, row: dict[str, str], columns: list[str]
+    path: str | os.PathLike[str], line: int, row: dict[str, Any], columns: list[str]
 ) -> tuple[int, float]:
     """Return the workers of a run and their steps per second, on which all `columns` must agree."""
     try:
-        workers = int(row["workers"])
+        workers = float(row["workers"])
         rates = {
             n: workers / (float(row[n]) * TIME_COLUMNS[n]) if n in TIME_COLUMNS else float(row[n])
             for n in columns
-            if row.get(n)
+            if n in row
         }
-    except (KeyError, ValueError, ZeroDivisionError):
+    except (KeyError, TypeError, ValueError, ZeroDivisionError):
         workers, rates = 0, {}
-    if workers < 1 or not rates or not all(0 < x < math.inf for x in rates.values()):
+    is_count = workers >= 1 and workers % 1 == 0
+    if not is_count or not rates or not all(0 < x < math.inf for x in rates.values()):
         raise _error(
             path, f"must have positive numbers for workers and {columns[0]} in line {line}"
         )
@@ -163,7 +216,7 @@ def _read_rate(
         listed = ", ".join(f"{n} gives {x:.4g}" for n, x in rates.items())
         help = "keep one column; steps per second are summed over all workers"
         raise _error(path, f"contradicts itself in line {line}: {listed} steps/s", help)
-    return workers, next(iter(rates.values()))
+    return int(workers), next(iter(rates.values()))
 
 
 def _describe_unused(columns: list[str], parameters: Collection[str]) -> Iterator[str]:
@@ -228,7 +281,11 @@ def fit_parameters(
     for _ in range(MAX_ROUNDS):
         points, expected = search.propose()
         new = search.select_new(points)
-        if not new or np.abs(search.evaluate(points[new]) / expected[new] - 1).max() < NOISE / 2:
+        if (
+            not new
+            or np.abs(search.evaluate(points[new]) / expected[new] - 1).max()
+            < MEASUREMENT_ERROR / 2
+        ):
             break
     values = search.to_values(search.propose()[0])
     return values[0], values[1:]
@@ -261,14 +318,16 @@ class _Search:
         simulated, new = np.array(list(self.ratios)), list[int]()
         for i, point in enumerate(points):
             distances = np.abs(np.vstack([simulated, points[new]]) - point) / self.high
-            if distances.max(axis=1).min() > (NOISE if i else NOISE / 5):  # the first is the best
+            if distances.max(axis=1).min() > (
+                MEASUREMENT_ERROR if i else MEASUREMENT_ERROR / 5
+            ):  # the first is the best
                 new.append(i)
         return new
 
     def bracket(self) -> None:
         """Lower each upper limit to a value that alone makes some run clearly too slow."""
         fastest = self.evaluate(self.low[None]).max()
-        too_slow = max(1.0, np.nan_to_num(fastest)) * (1 + 10 * NOISE)
+        too_slow = max(1.0, np.nan_to_num(fastest)) * (1 + 10 * MEASUREMENT_ERROR)
         below, above = self.low.copy(), self.high.copy()
         while (unresolved := above > STRIDE * below).any():
             middle = np.sqrt(below * above)
@@ -291,7 +350,7 @@ class _Search:
             raise make_error(DataError, "E0842", message) from None
 
         def cost(x: Floats) -> Floats:
-            misfit = np.log(np.maximum(surface(x / self.high), 1e-9)) / NOISE
+            misfit = np.log(np.maximum(surface(x / self.high), 1e-9)) / MEASUREMENT_ERROR
             return np.asarray(np.square(np.hstack([misfit, np.log(x) / PRIOR_WIDTH])).sum(axis=1))
 
         visited, costs = self._walk(cost)

@@ -12,9 +12,11 @@ from spn.core.formatting import count, number, quantity
 from spn.experiments.runner import Context
 from spn.sgd.hardware.cluster import assemble_cluster
 from spn.sgd.job.profile import Profile
+from spn.sgd.mechanism import find_mechanism
 from spn.sgd.model.configuration import Configuration
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.scenario import Plan, evaluate, try_plans
+from spn.sgd.model.terms import Terms
 from spn.sgd.prediction.intervals import sampling_error
 
 TOLERANCE = 0.05
@@ -117,8 +119,8 @@ def _as_traced(inputs: Inputs, job: Profile) -> tuple[Inputs, Plan]:
         missing |= {"bandwidth", "delay"}
     params = {name: value for name, value in inputs.params.items() if name in missing}
     cluster = assemble_cluster(None, job.link, (), 1) if job.link else inputs.cluster
-    traced = replace(inputs, params=params, cluster=cluster, given_terms={})
-    return traced, Plan(job.mechanism, job.layout.devices)
+    traced = replace(inputs.with_only(params), cluster=cluster, given_terms=Terms())
+    return traced, Plan(find_mechanism(job.mechanism), job.layout.devices)
 
 
 def configure_traced(inputs: Inputs, job: Profile) -> Configuration:
@@ -135,7 +137,7 @@ def replay_job(inputs: Inputs, context: Context) -> Replay | None:
     given = inputs
     inputs, plan = _as_traced(given, job)
     # The library's example values say nothing about this job, so unknown transfers take no time.
-    if inputs.cluster.network is None and "bandwidth" not in inputs.params:
+    if inputs.cluster.network is None and inputs.settings.bandwidth is None:
         plan = plan.with_params({"bandwidth": _INSTANT})
     if "activation" not in {*job.settings, *inputs.params}:
         plan = plan.with_params({"activation": 1})

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import os
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -24,6 +23,7 @@ from spn.core.provenance import canonical
 from spn.io.loading import Setting
 from spn.sgd.caveat import Caveat
 from spn.sgd.job.profile import Profile
+from spn.sgd.mechanism import Mechanism, MechanismSource, Trait, find_mechanism, list_mechanisms
 from spn.sgd.model.configuration import (
     Configuration,
     configure,
@@ -31,57 +31,85 @@ from spn.sgd.model.configuration import (
     is_traced_bucket,
 )
 from spn.sgd.model.inputs import Inputs
-from spn.sgd.model.mechanism import Trait, canonical_name, find_mechanism, list_mechanisms
-from spn.sgd.model.terms import TERMS, parse_list
+from spn.sgd.model.settings import convert_value, list_values
+from spn.sgd.model.terms import TERMS
 from spn.sgd.prediction.measured import Run
 from spn.simulation.options import require
 
+Mechanisms = MechanismSource | Iterable[MechanismSource]
 _SIZE_ADVICE = (
     "give the bytes of all gradients, as in -p size=100MB, or record backward() with "
     "record_shapes=True"
 )
 
 
-def require_step_time(mechanisms: Sequence[str], given: set[str]) -> None:
+def require_step_time(mechanisms: Sequence[Mechanism], given: set[str]) -> None:
     """Reject a prediction that would rest on the example time of a library model."""
     for mechanism in mechanisms:
-        names = find_mechanism(mechanism).parameters & {"compute", "step", "step_time"}
-        if names and not names & {*given, *find_mechanism(mechanism).own_declarations}:
+        names = mechanism.parameters & {"compute", "step", "step_time"}
+        declared = mechanism.own_declarations.keys() - {"step_time"}  # an example in checkpoint.spn
+        if names and not names & {*given, *declared, *mechanism.presets}:
             help = f"give a trace or a log, or the time on one device, as in -p {min(names)}=300ms"
             raise make_error(DataError, "E0840", "the time of a step is unknown", help=help)
 
 
-def resolve_mechanisms(
-    mechanism: str | os.PathLike[str] | Sequence[str] | None, job: Profile | None
-) -> list[str]:
-    """Return the standard names of the mechanisms, by default the traced one."""
-    if mechanism is None:
-        return [job.mechanism if job else "all-reduce"]
-    names = (
-        os.fspath(mechanism).split(",") if isinstance(mechanism, str | os.PathLike) else mechanism
-    )
-    require(len(names) > 0, "mechanism", "at least one name", names)
-    return list(dict.fromkeys(canonical_name(os.fspath(name)) for name in names))
+def read_mechanisms(
+    sources: Mechanisms | None, params: Mapping[str, Setting]
+) -> tuple[list[Mechanism], dict[str, Setting]]:
+    """Return the mechanisms, and the values that all of them have but `params` lacks.
+
+    Models that were all loaded with ``size="1 GB"`` describe a job of that size, which also holds
+    for the alternatives that the advice tries.
+    """
+    if sources is None:
+        return [], {}
+    items = sources.split(",") if isinstance(sources, str) else list_values(sources)
+    require(len(items) > 0, "mechanism", "at least one name", items)
+    named: dict[str, Mechanism] = {}
+    for mechanism in map(find_mechanism, items):
+        name = mechanism.name
+        if name in named and mechanism.is_equivalent(named[name]):
+            continue
+        if name in named:
+            name = f"{name} #{len(named) + 1}"
+        presets = {n: convert_value(v) for n, v in mechanism.presets.items() if n not in params}
+        is_changed = name != mechanism.name or mechanism.presets
+        named[name] = replace(mechanism, name=name, presets=presets) if is_changed else mechanism
+    first, *others = mechanisms = list(named.values())
+    shared = {n: v for n, v in first.presets.items() if all(m.presets.get(n) == v for m in others)}
+    for i, mechanism in enumerate(mechanisms):
+        if mechanism.presets:
+            own = {n: v for n, v in mechanism.presets.items() if n not in {*shared, "workers"}}
+            require("batch" not in own, "batch", "equal in all models", own.get("batch"))
+            mechanisms[i] = replace(mechanism, presets=own)
+    return mechanisms, shared
 
 
-def list_declared(mechanisms: Iterable[str]) -> set[str]:
+def find_default_mechanism(job: Profile | None) -> Mechanism:
+    """Return the traced mechanism, or all-reduce."""
+    return find_mechanism(job.mechanism if job else "all-reduce")
+
+
+def list_declared(mechanisms: Iterable[Mechanism]) -> set[str]:
     """Return the parameters that any of the mechanisms has."""
-    return {name for m in mechanisms for name in find_mechanism(m).parameters}
+    return {name for m in mechanisms for name in m.parameters}
 
 
 def check_parameters(
-    inputs: Inputs, mechanisms: Sequence[str], params: Mapping[str, Setting]
+    inputs: Inputs, mechanisms: Sequence[Mechanism], params: Mapping[str, Setting]
 ) -> Iterator[str]:
     """Reject parameters that cannot apply, and warn about those that apply in part."""
     declared, job = list_declared(mechanisms), inputs.job
     for name in params:
         if name not in declared:
-            message = f"{name} is not a parameter of {' or '.join(mechanisms)}"
+            message = f"{name} is not a parameter of {' or '.join(map(str, mechanisms))}"
             help = suggest(name, {*declared, *TERMS})
-            if owners := [m for m in list_mechanisms() if name in find_mechanism(m).parameters]:
+            if owners := [
+                m.name for m in map(find_mechanism, list_mechanisms()) if name in m.parameters
+            ]:
                 help = f"it belongs to other mechanisms, such as {join_names(owners[:3])}"
             raise make_error(ModelError, "E0212", message, help=help)
-        if lacking := [m for m in mechanisms if name not in find_mechanism(m).parameters]:
+        if lacking := [m.name for m in mechanisms if name not in m.parameters]:
             yield (
                 f"there is no parameter {name} in {', '.join(lacking)}, so it affects only the "
                 "other mechanisms"
@@ -94,10 +122,10 @@ def check_parameters(
             message = f"{name} has no effect with one worker per node"
             raise make_error(ModelError, "E0212", message, help="add -p per_node=N")
     for mechanism in mechanisms if inputs.job else ():
-        if not {"compute", "step"} & find_mechanism(mechanism).parameters:
+        if not {"compute", "step"} & mechanism.parameters:
             message = f"{mechanism} has no parameter compute or step, so it cannot use the trace"
             raise make_error(ModelError, "E0212", message, help='import "library/worker.spn"')
-        if "step" not in (names := find_mechanism(mechanism).parameters):
+        if "step" not in (names := mechanism.parameters):
             moments = "the mean and the cv" if "spread" in names else "the mean"
             yield (
                 f"{mechanism} gets only {moments} of the "
@@ -108,7 +136,7 @@ def check_parameters(
 
 def resolve_workers(
     inputs: Inputs,
-    mechanisms: Sequence[str],
+    mechanisms: Sequence[Mechanism],
     workers: int | Iterable[int] | None,
     runs: Sequence[Run],
 ) -> list[int]:
@@ -117,7 +145,7 @@ def resolve_workers(
     traced = (job.logged_workers or job.layout.devices) if job else 1
     node = inputs.per_node
     replica = _count_replica(inputs, mechanisms)
-    if workers is None and (listed := parse_list(inputs.params, "slowdown")):
+    if workers is None and (listed := inputs.settings.slowdown):
         workers = len(listed) * inputs.tensor
     if workers is None:
         most = (
@@ -150,15 +178,17 @@ def resolve_workers(
 
 
 def keep_global_batch(
-    inputs: Inputs, mechanisms: Sequence[str], counts: list[int], is_default: bool
+    inputs: Inputs, mechanisms: Sequence[Mechanism], counts: list[int], is_default: bool
 ) -> list[int]:
     """Return the numbers of workers that divide the global batch, as all listed ones must."""
-    if "global_batch" not in inputs.terms:
+    global_batch = inputs.terms.global_batch
+    if global_batch is None:
         return counts
-    for name in mechanisms:
-        can_accumulate = "accumulation" in find_mechanism(name).parameters
-        require(can_accumulate, "with global_batch, a mechanism", "able to accumulate", name)
-    uneven = [n for n in counts if any(round(inputs.count_passes(m, n), 9) % 1 for m in mechanisms)]
+    for m in mechanisms:
+        can_accumulate = "accumulation" in m.parameters
+        require(can_accumulate, "with global_batch, a mechanism", "able to accumulate", m.name)
+    passes = partial(inputs.count_passes, global_batch=global_batch)
+    uneven = [n for n in counts if any(round(passes(m, n), 9) % 1 for m in mechanisms)]
     is_range = is_default or len(counts) == counts[-1] - counts[0] + 1
     if uneven == counts or (uneven and not is_range):
         message = f"{uneven[0]} workers cannot divide the global batch into whole passes"
@@ -170,33 +200,32 @@ def keep_global_batch(
 def check_batch(inputs: Inputs) -> None:
     """Reject a given batch that is not the one whose time was recorded."""
     recorded = inputs.recording.sizes.get("batch_size")
-    if "tokens" in inputs.terms and "sequence" not in inputs.terms:
-        if "batch" not in inputs.given_terms:
+    if inputs.terms.counts_tokens:
+        if inputs.given_terms.batch is None:
             help = "give the tokens in a sample, as in -p sequence=2048"
             raise make_error(ModelError, "E0212", "tokens needs sequence", help=help)
-    elif recorded and recorded != inputs.terms["batch"] and "compute" not in inputs.params:
+    elif recorded and recorded != inputs.batch and inputs.settings.compute is None:
         message = f"the recorded times are for a batch of {recorded}"
         help = "record the other batch, give its time as -p compute=TIME, or raise global_batch"
         raise make_error(ModelError, "E0212", message, help=help)
 
 
-def _count_replica(inputs: Inputs, mechanisms: Sequence[str]) -> int:
+def _count_replica(inputs: Inputs, mechanisms: Sequence[Mechanism]) -> int:
     """Return the number of devices by which the job grows, keeping its traced layout."""
     kept = list_declared(mechanisms) & {"stages", "shards"} - inputs.params.keys()
     settings = inputs.job.settings if inputs.job else {}
     return inputs.tensor * math.prod(int(settings.get(name, 1)) for name in kept)
 
 
-def check_size(inputs: Inputs, mechanisms: Sequence[str], counts: Sequence[int]) -> list[str]:
+def check_size(
+    inputs: Inputs, mechanisms: Sequence[Mechanism], counts: Sequence[int]
+) -> list[Caveat]:
     """If the size of the gradients is needed but unknown, allow only a replay, with a warning."""
     job = inputs.job
-    if (
-        job is None
-        or job.size
-        or all(Trait.PIPELINE in find_mechanism(m).traits for m in mechanisms)
-    ):
+    if job is None or job.size or all(Trait.PIPELINE in m.traits for m in mechanisms):
         return []
-    is_changed = list(mechanisms) != [job.mechanism] or (job.workers > 1 and inputs.params)
+    is_traced = all(map(find_mechanism(job.mechanism).is_equivalent, mechanisms))
+    is_changed = not is_traced or (job.workers > 1 and inputs.params)
     if is_changed or set(counts) - {inputs.tensor, job.layout.devices}:
         message = "the trace does not record the size of the gradients"
         raise make_error(DataError, "E0840", message, help=_SIZE_ADVICE)
@@ -206,7 +235,7 @@ def check_size(inputs: Inputs, mechanisms: Sequence[str], counts: Sequence[int])
 
 
 def check_models(
-    inputs: Inputs, mechanisms: Sequence[str], counts: list[int], runs: Sequence[Run]
+    inputs: Inputs, mechanisms: Sequence[Mechanism], counts: list[int], runs: Sequence[Run]
 ) -> Iterator[str]:
     """Warn where the given or measured values do not reach the models as intended."""
     yield from _warn_own_nodes(inputs, mechanisms)
@@ -216,33 +245,33 @@ def check_models(
 
 
 def _warn_unused(
-    inputs: Inputs, mechanisms: Sequence[str], counts: list[int], runs: Sequence[Run]
+    inputs: Inputs, mechanisms: Sequence[Mechanism], counts: list[int], runs: Sequence[Run]
 ) -> Iterator[str]:
     """Warn about each given parameter that has no effect on the predicted models."""
     given, job = inputs.params, inputs.job
     cases = [(m, n, given) for n in reversed(counts) for m in mechanisms]
-    cases += [(r.mechanism, r.workers, {**given, **dict(r.params)}) for r in runs]
+    cases += [(r.plan.mechanism, r.workers, {**given, **dict(r.params)}) for r in runs]
     names = dict.fromkeys(name for *_, params in cases for name in params)
     names.pop("batch", None)  # It also converts steps to samples.
-    if job and is_traced_bucket(job, given):
+    if job and is_traced_bucket(job, inputs.settings):
         del names["bucket"]
     if job and "accumulation" in names and not job.shows_passes:
         yield (f"{UNKNOWN_PASSES.message}: {UNKNOWN_PASSES.help}")
 
-    def family(mechanism: str) -> str:
-        # Bundled mechanisms share their parameters, but a user's file may override one.
-        return mechanism if mechanism.endswith(".spn") else "the bundled mechanisms"
+    def family(mechanism: Mechanism) -> str:
+        # Standard mechanisms share their parameters, but another one may override some.
+        return "the standard mechanisms" if mechanism.is_standard else mechanism.name
 
     def find_override(
-        name: str, mechanism: str, workers: int, params: Mapping[str, Setting]
+        name: str, mechanism: Mechanism, workers: int, params: Mapping[str, Setting]
     ) -> Iterator[Override]:
-        configuration = configure(replace(inputs, params=params), mechanism, workers)
+        configuration = configure(inputs.with_only(params), mechanism, workers)
         for override in configuration.load().overrides:
             if override.name != name:
                 continue
             if override.has_effect is False:  # Other values may have been computed from it.
                 others = {n: value for n, value in params.items() if n != name}
-                without = configure(replace(inputs, params=others), mechanism, workers)
+                without = configure(inputs.with_only(others), mechanism, workers)
                 if canonical({**without.params, name: 0}) != canonical(
                     {**configuration.params, name: 0}
                 ):
@@ -254,26 +283,32 @@ def _warn_unused(
             with suppress(ModelError):  # The table reports an invalid configuration.
                 is_given = name in params and not isinstance(params[name], FileSetting)
                 # A size also scales the recorded collectives, before any model is built.
-                if (
-                    is_given
-                    and name in find_mechanism(m).parameters
-                    and not (job and name == "size")
-                ):
+                if is_given and name in m.parameters and not (job and name == "size"):
                     yield from find_override(name, m, n, params)
 
     families = dict.fromkeys(family(m) for m, *_ in cases)
     yield from describe_overrides({m: map(partial(overrides, m), names) for m in families})
-    for m in (m for m in mechanisms if m.endswith(".spn")):
+    for m in (m for m in mechanisms if not m.is_standard):
         with suppress(ModelError):
             yield from _describe_unused_declarations(configure(inputs, m, counts[-1]))
 
 
-def _warn_replaced(inputs: Inputs, mechanisms: Sequence[str], workers: int) -> Iterator[str]:
-    """Warn about the declarations in a user's model that measurements take the place of."""
+def _warn_replaced(inputs: Inputs, mechanisms: Sequence[Mechanism], workers: int) -> Iterator[str]:
+    """Warn about the declarations of a mechanism that measurements take the place of."""
+    # The period of local SGD is there to be read from a trace of local SGD.
+    traced = find_default_mechanism(inputs.job)
     for mechanism in mechanisms:
-        if own := find_mechanism(mechanism).own_declarations:
-            measured = configure(inputs, mechanism, workers).replaced_names
-            measured -= {"workers", *inputs.params}
+        changed = mechanism.list_changes(traced)
+        if own := [name for name in mechanism.own_declarations if name in changed]:
+            configuration = configure(inputs, mechanism, workers)
+            measured = configuration.replaced_names
+            if inputs.job and "collectives" in configuration.tables:
+                measured |= {"layers", *inputs.job.settings}
+            measured -= {"workers", *inputs.params, *mechanism.presets}
+            # Shards follow their declaration unless they were traced. That may need known nodes.
+            is_traced = inputs.job and "shards" in inputs.job.settings
+            if not is_traced or (inputs.per_node == 1 and "per_node" in mechanism.mentions):
+                measured.discard("shards")
             if "step" in inputs.params:
                 measured.discard("spread")
             if names := [name for name in own if name in measured]:
@@ -283,7 +318,7 @@ def _warn_replaced(inputs: Inputs, mechanisms: Sequence[str], workers: int) -> I
                 )
 
 
-def _warn_unequal(inputs: Inputs, mechanisms: Sequence[str], workers: int) -> Iterator[str]:
+def _warn_unequal(inputs: Inputs, mechanisms: Sequence[Mechanism], workers: int) -> Iterator[str]:
     """Warn if mechanisms are compared on different workloads or networks."""
     first, *others = mechanisms
     for other in others:
@@ -294,9 +329,9 @@ def _warn_unequal(inputs: Inputs, mechanisms: Sequence[str], workers: int) -> It
             )
 
 
-def _warn_own_nodes(inputs: Inputs, mechanisms: Sequence[str]) -> Iterator[str]:
+def _warn_own_nodes(inputs: Inputs, mechanisms: Sequence[Mechanism]) -> Iterator[str]:
     """Warn if a model groups its workers into nodes, of which the measurements know nothing."""
-    if "per_node" in inputs.params or inputs.per_node > 1 or not inputs.cluster.levels:
+    if inputs.settings.per_node is not None or inputs.per_node > 1 or not inputs.cluster.levels:
         return
     for mechanism in mechanisms:
         with suppress(ModelError):  # The table reports an invalid configuration.

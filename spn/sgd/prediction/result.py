@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import asdict, dataclass
-from typing import Any, Literal, get_args
+from dataclasses import asdict, dataclass, replace
+from typing import Any, Literal, Self, get_args
 
 from spn.core.expr.dimensions import BANDWIDTH, Dimension
 from spn.core.formatting import count, number, quantity
 from spn.core.result import Estimate, value_to_json
 from spn.core.result_table import ResultTable, Row
 from spn.core.table import Align, Column, Table
-from spn.sgd.caveat import Caveat, rank_caveats
+from spn.sgd.caveat import Caveat, Note, as_caveat
 from spn.sgd.hardware.network import Origin
 from spn.sgd.job.profile import Profile
 from spn.sgd.model.configuration import Configuration
@@ -30,13 +30,21 @@ _CHANGE_TITLES = {
 
 @dataclass(frozen=True, slots=True)
 class Assumption:
-    """An input of a prediction, with its value in base units and as text."""
+    """An input of a prediction, with its value in base units and as text.
+
+    ``mechanisms`` names those that get this value, and is empty unless others get another one.
+    """
 
     name: str
     value: float | str
     text: str
     origin: Origin
     note: str = ""
+    mechanisms: tuple[str, ...] = ()
+
+    def describe(self) -> str:
+        """Format the value, with its mechanisms if they differ."""
+        return f"{self.text} ({', '.join(self.mechanisms)})" if self.mechanisms else self.text
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -117,6 +125,12 @@ class Prediction(ResultTable):
     breakdowns: tuple[Breakdown, ...] = ()
     changes: tuple[Change, ...] = ()
     runs: tuple[tuple[Run, float], ...] = ()
+    _caveats: tuple[Caveat, ...] = ()  # the codes and effects of the notes
+
+    def with_notes(self, *notes: Note) -> Self:
+        """Return a copy with these warnings before the others."""
+        caveats = (*map(as_caveat, notes), *self._caveats)
+        return replace(self, notes=(*map(str, notes), *self.notes), _caveats=caveats)
 
     def _list_measured(self) -> list[float | None]:
         """Return the measured worker steps per second of each row, if there is such a run."""
@@ -173,14 +187,16 @@ class Prediction(ResultTable):
     @property
     def caveats(self) -> list[Caveat]:
         """All warnings, the one with the largest estimated effect first."""
-        return rank_caveats(self.warnings())
+        known = {caveat.message: caveat for caveat in reversed(self._caveats)}
+        caveats = [known.get(text) or as_caveat(text) for text in dict.fromkeys(self.warnings())]
+        return sorted(caveats, key=lambda caveat: -caveat.weight)
 
     def _warning_lines(self, verbose: bool) -> Iterator[str]:
         caveats = self.caveats
         shown = [c for c in caveats if c.weight >= MIN_SHOWN_EFFECT][:MAX_WARNINGS]
         for caveat in caveats:
             # A point that is missing or did not converge is never passed over.
-            is_failure = caveat.startswith(("failed", "interrupted", "NOT CONVERGED"))
+            is_failure = caveat.message.startswith(("failed", "interrupted", "NOT CONVERGED"))
             if verbose or is_failure or caveat.code == "W0808" or caveat in shown:
                 yield caveat.headline()
 
@@ -234,13 +250,13 @@ class Prediction(ResultTable):
 
     def _input_blocks(self, verbose: bool) -> Iterator[str | Table]:
         if verbose:
-            rows = tuple((a.name, a.text, a.origin, a.note) for a in self.assumptions)
+            rows = tuple((a.name, a.describe(), a.origin, a.note) for a in self.assumptions)
             yield Table(tuple(map(Column, ("input", "value", "origin", "note"))), rows)
             return
         # The table names the predicted mechanisms; this entry is about the trace.
         shown = [a for a in self.assumptions if (a.name, a.origin) != ("mechanism", "assumed")]
         for origin in get_args(Origin):
-            if values := [f"{a.name} {a.text}" for a in shown if a.origin == origin]:
+            if values := [f"{a.name} {a.describe()}" for a in shown if a.origin == origin]:
                 yield f"{origin.capitalize()}: {', '.join(values)}."
         hidden = len(self.caveats) - len(list(self._warning_lines(verbose)))
         more = f" and shows {count(hidden, 'more warning')}" if hidden else ""
@@ -278,9 +294,7 @@ class Prediction(ResultTable):
             "diagnostics": [
                 {"code": c.code, "message": str(c), "effect": c.effect} for c in self.caveats
             ],
-            "measured": [
-                asdict(r) | {"params": dict(r.params), "predicted": p} for r, p in self.runs
-            ],
+            "measured": [r.to_dict() | {"predicted": p} for r, p in self.runs],
             **{
                 key: [asdict(x) for x in getattr(self, key)]
                 for key in ("assumptions", "breakdowns", "changes")

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import inspect
 import math
-import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, fields, replace
 from functools import partial
 from itertools import product, starmap
-from typing import Any, Literal
+from typing import TYPE_CHECKING, Any, Literal
 
 import numpy as np
 
@@ -22,14 +21,15 @@ from spn.core.result import Estimate, Result
 from spn.core.result_table import ResultTable, Row
 from spn.experiments.runner import Context
 from spn.io.loading import Setting
-from spn.sgd.caveat import Caveat
-from spn.sgd.hardware.cluster import Cluster, parse_quantity
+from spn.sgd.caveat import Caveat, Note
+from spn.sgd.hardware.cluster import parse_quantity
+from spn.sgd.mechanism import Mechanism, Trait
 from spn.sgd.model.configuration import LINK_LOADS, align_means, find_own_means
-from spn.sgd.model.inputs import Inputs, read_inputs
-from spn.sgd.model.mechanism import find_mechanism
+from spn.sgd.model.inputs import ClusterSource, Inputs, JobSources, read_inputs
 from spn.sgd.model.memory import estimate_memory, find_optimizer_ratio
-from spn.sgd.model.scenario import Plan, evaluate, list_parameters, parameter_values
-from spn.sgd.model.terms import check_terms, scale_step, solve_failures, split_terms
+from spn.sgd.model.scenario import Plan, evaluate, parameter_values
+from spn.sgd.model.settings import SETTINGS, list_values
+from spn.sgd.model.terms import check_terms, parse_request, scale_step, solve_failures
 from spn.sgd.prediction import intervals, request
 from spn.sgd.prediction.assumptions import list_assumptions
 from spn.sgd.prediction.breakdown import explain_prediction, local_time
@@ -44,7 +44,6 @@ from spn.sgd.prediction.fitting import (
 from spn.sgd.prediction.measured import Run, read_runs
 from spn.sgd.prediction.replay import Replay, configure_traced, replay_job
 from spn.sgd.prediction.result import (
-    Assumption,
     Prediction,
     describe_run,
     find_rate,
@@ -54,24 +53,26 @@ from spn.sgd.prediction.result import (
     format_time,
 )
 from spn.sgd.prediction.violations import check_plans
-from spn.sgd.reading.read import Files
 from spn.simulation.options import require
 from spn.solvers import Simulation
+
+if TYPE_CHECKING:
+    from spn.sgd.prediction.measured import Measured
 
 FIT = "fit"  # as a parameter value, marks the parameter as unknown
 _READER_OPTIONS = ("layout", "mark", "warmup", "step_time", "column", "unit", "pattern")
 
 
 def predict(  # noqa: PLR0913
-    traces: Files = (),
+    traces: JobSources = (),
     *,
-    mechanism: str | os.PathLike[str] | Sequence[str] | None = None,
+    mechanism: request.Mechanisms | None = None,
     workers: int | Iterable[int] | None = None,
-    cluster: Cluster | str | os.PathLike[str] | None = None,
-    bandwidth: float | str | Sequence[float | str] | None = None,
-    params: Mapping[str, Setting] | None = None,
+    cluster: ClusterSource | None = None,
+    bandwidth: float | str | Iterable[float | str] | None = None,
+    params: Mapping[str, Any] | None = None,
     detail: Literal["fine", "coarse"] = "fine",
-    measured: str | os.PathLike[str] | None = None,
+    measured: Measured | None = None,
     explain: bool = True,
     preview: Callable[[Prediction], None] | None = None,
     **options: Any,
@@ -83,12 +84,12 @@ def predict(  # noqa: PLR0913
 
     Parameters
     ----------
-    traces : path or sequence of paths
+    traces : path, Trace, Profile or sequence of them
         A folder from ``spn record`` or the traces of one job, one per rank, and optionally
         the output of nccl-tests or iperf3.
-    mechanism : str or sequence of str, optional
-        Names such as "all-reduce", "async-ps", "ssp", "fsdp" or "1f1b", or model files. By default
-        the traced mechanism.
+    mechanism : str, path, Model or sequence of them, optional
+        Names such as "all-reduce", "async-ps", "ssp", "fsdp" or "1f1b", or models. By default the
+        traced mechanism. A model keeps the values with which it was loaded, unless they are given.
     workers : int or iterable of int, optional
         Numbers of devices. By default the traced number and powers of two up to 64.
     cluster : Cluster or path, optional
@@ -98,12 +99,13 @@ def predict(  # noqa: PLR0913
         several rates, the first applies to `measured` and to the explanation.
     params : mapping, optional
         Model parameters, such as ``bucket`` or ``compression``. They replace what the trace shows.
+        Numbers are in seconds and bytes. A ``dist`` also takes a Distribution or a Fit.
         The value "fit" marks a parameter to be fitted to `measured`. Terms such as ``batch``,
         ``samples`` and ``price`` add the time and cost of the run; see docs/how-to/plan.md.
     detail : {"fine", "coarse"}
         Whether to model the operations of a step or only its total time and bytes.
-    measured : path, optional
-        CSV file of runs, with the columns ``workers``, ``steps_per_s`` and optionally
+    measured : path or DataFrame, optional
+        Table of runs, with the columns ``workers``, ``steps_per_s`` and optionally
         ``mechanism``. Parameters that nothing else determines are fitted to it.
     explain : bool
         Whether to also find out where the time goes and which changes would help.
@@ -140,11 +142,14 @@ def predict(  # noqa: PLR0913
     0.4
     """
     reading = split_options(predict, detail, options)
-    rates = list_values(bandwidth)
+    rates = list_rates(bandwidth)
     params = merge_bandwidth(params, rates[0])
+    mechanisms, presets = request.read_mechanisms(mechanism, params)
+    workers = take_workers(presets, workers)
+    params = presets | params
     with Context.from_options("simulate", options).session() as context:
-        inputs = read_request(traces, mechanism, params, cluster, detail, reading)
-        mechanisms = request.resolve_mechanisms(mechanism, inputs.job)
+        inputs = read_request(traces, mechanisms, params, cluster, detail, reading)
+        mechanisms = mechanisms or [request.find_default_mechanism(inputs.job)]
         params = with_unknowns(inputs, params)
         plans, runs, warnings = _list_plans(inputs, mechanisms, workers, params, measured)
         basis = fit_basis(inputs, plans, params, runs, warnings, context)
@@ -168,7 +173,7 @@ class Basis:
     tuning: Tuning
     runs: Sequence[Run] = ()
     replay: Replay | None = None
-    warnings: Sequence[str] = ()
+    warnings: Sequence[Note] = ()
     assumes_memory: bool = False  # of a device
 
     @property
@@ -177,11 +182,27 @@ class Basis:
         return self.tuning.inputs
 
 
-def list_values(value: Any) -> list[Any]:
-    """Return the items of a list or of a text such as "10Gbps,25Gbps", or else the value alone."""
-    if isinstance(value, str) and not set(value) & set("(["):
-        return [part.strip() for part in value.split(",")]
-    return list(value) if isinstance(value, list | tuple) and value else [value]
+def list_rates(bandwidth: object) -> list[Any]:
+    """Return the rates in bytes per second. An absent or unknown rate is kept as it is."""
+    if bandwidth is None or _is_unknown(bandwidth):
+        return [bandwidth]
+    rates = list_values(bandwidth)
+    require(bool(rates), "bandwidth", "at least one rate", rates)
+    return [parse_quantity(rate, "bandwidth", SETTINGS["bandwidth"]) for rate in rates]
+
+
+def take_workers(
+    presets: dict[str, Setting], workers: int | Iterable[int] | None
+) -> int | list[int] | None:
+    """Remove the workers with which models were loaded, and return them unless some are given."""
+    preset = presets.pop("workers", None)
+    if workers is None and preset is not None:
+        return int(parse_quantity(preset, "workers", "count"))
+    return list(workers) if isinstance(workers, Iterable) else workers
+
+
+def _is_unknown(value: object) -> bool:
+    return isinstance(value, str) and value == FIT
 
 
 def split_options(
@@ -215,31 +236,28 @@ def merge_bandwidth(
 
 
 def read_request(
-    traces: Files,
-    mechanism: str | os.PathLike[str] | Sequence[str] | None,
+    traces: JobSources,
+    mechanisms: Sequence[Mechanism],
     params: Mapping[str, Setting],
-    cluster: Cluster | str | os.PathLike[str] | None,
+    cluster: ClusterSource | None,
     detail: str,
     reading: Mapping[str, Any],
 ) -> Inputs:
     """Read the files and the values, except those that are to be fitted."""
-    mechanisms = request.resolve_mechanisms(mechanism, None)
-    declared = request.list_declared(mechanisms)
-    if all(find_mechanism(name).is_bundled for name in mechanisms):
-        declared.discard("batch")
-    known, terms = split_terms({n: v for n, v in params.items() if str(v) != FIT}, declared)
-    inputs = read_inputs(traces, known, cluster, **reading)
+    known = {name: value for name, value in params.items() if not _is_unknown(value)}
+    terms, settings = parse_request(known, mechanisms)
+    inputs = read_inputs(traces, settings, cluster, **reading)
     inputs = replace(inputs, given_terms=terms, coarse=detail == "coarse")
     check_terms(inputs.terms)
     request.check_batch(inputs)
-    tensor = inputs.terms.get("tensor", inputs.tensor)
+    tensor = terms.tensor or inputs.tensor
     require(tensor == inputs.tensor, "tensor", f"the traced degree {inputs.tensor}", tensor)
     return inputs
 
 
 def with_unknowns(inputs: Inputs, given: Mapping[str, Setting]) -> dict[str, Setting]:
     """Return the parameters of the inputs, and those `given` that are to be fitted."""
-    return {**inputs.params, **{name: FIT for name, value in given.items() if str(value) == FIT}}
+    return {**inputs.params, **{name: FIT for name, value in given.items() if _is_unknown(value)}}
 
 
 def fit_basis(
@@ -247,7 +265,7 @@ def fit_basis(
     plans: Sequence[Plan],
     params: Mapping[str, Setting],
     runs: list[Run],
-    warnings: list[str],
+    warnings: list[Note],
     context: Context,
 ) -> Basis:
     """Fit the unknown values to the runs, and replay the trace."""
@@ -268,7 +286,7 @@ def fit_basis(
 
 
 def _add_bandwidths(
-    first: Prediction, basis: Basis, plans: list[Plan], rates: list[Setting], context: Context
+    first: Prediction, basis: Basis, plans: list[Plan], rates: list[float], context: Context
 ) -> Prediction:
     """Extend the prediction for the first rate by the rows of the others."""
     if len(rates) == 1:
@@ -276,7 +294,7 @@ def _add_bandwidths(
     rows: list[Row] = []
     summary: list[str] = []
     part = first
-    for rate in dict.fromkeys(parse_quantity(rate, "bandwidth", "bytes/s") for rate in rates):
+    for rate in dict.fromkeys(rates):
         if rows:
             tuning = replace(basis.tuning, inputs=basis.inputs.with_params({"bandwidth": rate}))
             part, _ = predict_plans(Basis(tuning, replay=basis.replay), plans, context)
@@ -291,30 +309,30 @@ def _add_bandwidths(
 
 def _list_plans(
     inputs: Inputs,
-    mechanisms: list[str],
+    mechanisms: list[Mechanism],
     workers: int | Iterable[int] | None,
     params: Mapping[str, Setting],
-    measured: str | os.PathLike[str] | None,
-) -> tuple[list[Plan], list[Run], list[str]]:
+    measured: Measured | None,
+) -> tuple[list[Plan], list[Run], list[Note]]:
     """Check the request, and return the plans to predict, the measured runs and warnings."""
     job = inputs.job
-    if job is None and not (measured or params):
+    if job is None and measured is None and not (params or any(m.presets for m in mechanisms)):
         help = "give a profiling trace, or describe the job with --measured or -p"
         raise make_error(DataError, "E0840", "there is nothing to predict from", help=help)
-    warnings = list(request.check_parameters(inputs, mechanisms, params))
+    warnings: list[Note] = list(request.check_parameters(inputs, mechanisms, params))
     runs: list[Run] = []
-    if measured:
+    if measured is not None:
         runs, remarks = read_runs(measured, mechanisms, request.list_declared(mechanisms))
         warnings += remarks
-    is_time_fitted = measured and params.keys() == inputs.params.keys()
+    is_time_fitted = measured is not None and params.keys() == inputs.params.keys()
     if job is None and not is_time_fitted:
         request.require_step_time(mechanisms, {*params, *(n for r in runs for n, _ in r.params)})
     counts = request.resolve_workers(inputs, mechanisms, workers, runs)
     counts = request.keep_global_batch(inputs, mechanisms, counts, workers is None)
     if job and "size" not in params:
         asked = [job.layout.devices] if workers is None else counts
-        if remarks := request.check_size(inputs, mechanisms, asked + [r.workers for r in runs]):
-            warnings += remarks
+        if caveats := request.check_size(inputs, mechanisms, asked + [r.workers for r in runs]):
+            warnings += caveats
             counts = asked
     warnings += request.check_models(inputs, mechanisms, counts, runs)
     return list(starmap(Plan, product(mechanisms, counts))), runs, warnings
@@ -345,21 +363,13 @@ def predict_plans(
             rows[plan] = replace(rows[plan], result=add_interval(basis, plan, result, misfit))
         last = list({plan.mechanism: plan for plan in results}.values())
         outcomes = {p.configure(inputs): _summarise_result(inputs, p, results[p]) for p in last}
-        assumptions = _collect_assumptions(tuning, last)
+        assumptions = tuple(list_assumptions(inputs, last, tuning.ranges))
         caveats = find_caveats(inputs, assumptions, outcomes)
         prediction = Prediction(
             rows=tuple(rows.values()),
             measure="steps",
             summary=tuple(_summarise(plan, rows[plan], inputs) for plan in last),
-            notes=(
-                *basis.warnings,
-                *_check_memory(inputs, rows),
-                *tuning.warnings,
-                *warnings,
-                *caveats,
-                *violations,
-                *table.notes,
-            ),
+            notes=table.notes,
             seed=table.seed,
             complete=table.complete,
             interrupted=table.interrupted,
@@ -373,7 +383,8 @@ def predict_plans(
             assumptions=assumptions,
             runs=compared,
         )
-    return prediction, results
+    notes = *basis.warnings, *_check_memory(inputs, rows), *tuning.warnings, *warnings
+    return prediction.with_notes(*notes, *caveats, *violations), results
 
 
 def _match_rows(plans: Sequence[Plan], table: ResultTable) -> dict[Plan, Row]:
@@ -382,7 +393,7 @@ def _match_rows(plans: Sequence[Plan], table: ResultTable) -> dict[Plan, Row]:
     rows = {}
     for row in table.rows:
         key = tuple(row.coordinates.values())
-        rows[next(plan for plan in remaining if (plan.mechanism, plan.workers) == key)] = row
+        rows[next(plan for plan in remaining if (plan.mechanism.name, plan.workers) == key)] = row
     for plan, row in rows.items():
         if row.result and not row.result["steps"] > 0:
             help = "look for a deadlock with spn prove"
@@ -393,30 +404,21 @@ def _match_rows(plans: Sequence[Plan], table: ResultTable) -> dict[Plan, Row]:
     return rows
 
 
-def _collect_assumptions(tuning: Tuning, plans: Sequence[Plan]) -> tuple[Assumption, ...]:
-    inputs = tuning.inputs
-    parameters = list_parameters(inputs, plans)
-    means = find_own_means(inputs, plans[0].mechanism, plans[0].workers)
-    parameters |= {name: replace(parameters[name], value=mean) for name, mean in means.items()}
-    configurations = [plan.configure(inputs) for plan in plans]
-    return tuple(
-        list_assumptions(inputs.with_params(means), configurations, parameters, tuning.ranges)
-    )
-
-
 def _summarise_result(inputs: Inputs, plan: Plan, result: Result) -> intervals.Outcome:
     mechanism = plan.mechanism
     workers = plan.workers
     values = parameter_values(result) | find_own_means(inputs, mechanism, workers)
     step_time = workers / result["steps"]
     replicas = workers // inputs.tensor // int(values.get("stages", 1))
+    traits = mechanism.traits
+    never_waits = Trait.ASYNCHRONOUS in traits and Trait.SLACK not in traits
     return intervals.Outcome(
         step_time=step_time,
         efficiency=min(float(np.nan_to_num(local_time(values))) / step_time, 1.0),
         load=next((result[name] for name in LINK_LOADS if name in result.measures), 0.0),
-        synchronised=1 if mechanism == "async-ps" else replicas,
+        synchronised=1 if never_waits else replicas,
         period=plan.configure(inputs).period,
-        is_contended="downlink" in result.measures and mechanism != "sync-ps" and workers > 1,
+        is_contended="downlink" in result.measures and Trait.BARRIER not in traits and workers > 1,
     )
 
 
@@ -451,7 +453,7 @@ def add_interval(basis: Basis, plan: Plan, result: Result, misfit: float) -> Res
     if memory := estimate_memory(inputs, plan.mechanism, values):
         note = "" if "activations" in memory else "lower bound"
         measures["memory"] = approximate(value=sum(memory.values()), unit="B", note=note)
-    if "batch" in inputs.terms:
+    if inputs.terms.batch is not None:
         measures |= _measure_run(inputs, plan.workers, values, measures)
     # The other notes concern the simulator.
     notes = tuple(n for n in result.notes if n.startswith("warning[") or not result.converged)
@@ -466,17 +468,17 @@ def _measure_run(
     passes = values.get("accumulation")
     if passes is None or "steps_per_cycle" in values:  # One pass of the net is a recorded step.
         passes = inputs.job.settings["accumulation"] if inputs.job else 1
-    per_worker = terms["batch"] * passes / (inputs.tensor * values.get("stages", 1))
+    per_worker = inputs.batch * passes / (inputs.tensor * values.get("stages", 1))
     rate = step["steps"].scaled(per_worker)
     measures = {"global_batch": Estimate(value=round(per_worker * workers))}
-    if "sequence" in terms or "tokens" not in terms:
+    if not terms.counts_tokens:
         measures["samples_per_second"] = rate
-    if "sequence" in terms or "tokens" in terms:
-        measures["tokens_per_second"] = rate.scaled(terms.get("sequence", 1))
+    if terms.sequence or terms.tokens:
+        measures["tokens_per_second"] = rate.scaled(terms.sequence or 1)
     for name, factor in scale_step(terms, workers, per_worker * workers).items():
         unit = "s" if name == "duration" else ""
         measures[name] = replace(step["step_time"].scaled(factor), unit=unit)
-    if "lifetime" in terms:
+    if terms.lifetime is not None:
         failures = solve_failures(terms, workers)
         interval = parameter_values(failures)["interval"]
         measures["goodput"] = failures.measures["goodput"]
@@ -495,7 +497,7 @@ def _describe_memory(inputs: Inputs, plan: Plan, result: Result) -> str:
     return f"{total}." if "activations" in parts else f"{total}, a lower bound without activations."
 
 
-def _check_memory(inputs: Inputs, rows: Mapping[Plan, Row]) -> list[str]:
+def _check_memory(inputs: Inputs, rows: Mapping[Plan, Row]) -> list[Caveat]:
     needs = {plan: r.measures["memory"].value for plan, r in rows.items() if "memory" in r.measures}
     largest = {plan.mechanism: plan for plan, size in needs.items() if size > inputs.capacity}
     return [

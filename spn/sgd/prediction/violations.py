@@ -12,8 +12,8 @@ from spn.core.errors import AnalysisError, ModelError, make_error
 from spn.core.result import PropertyResult
 from spn.core.result_table import Row
 from spn.sgd.caveat import Caveat
+from spn.sgd.mechanism import Trait
 from spn.sgd.model.inputs import Inputs
-from spn.sgd.model.mechanism import Trait, find_mechanism
 from spn.sgd.model.scenario import Plan, build_model
 from spn.solvers.properties import property_results
 from spn.statespace.space import Limits
@@ -48,7 +48,7 @@ def check_plans(inputs: Inputs, plans: Sequence[Plan]) -> tuple[dict[Plan, Row],
                     )
                     rows[plan] = Row(plan.configure(inputs).point().coordinates, error=error)
                 else:
-                    warnings.setdefault((plan.mechanism, name), Caveat(f"{message}; {_HELP}"))
+                    warnings.setdefault((plan.mechanism.name, name), Caveat(f"{message}; {_HELP}"))
     return rows, list(warnings.values())
 
 
@@ -60,5 +60,5 @@ def _check_plan(inputs: Inputs, plan: Plan) -> dict[str, PropertyResult]:
 
 def _may_fail(plan: Plan) -> bool:
     """Exempt the bundled servers and collectives, whose properties the tests prove for every size."""
-    mechanism = find_mechanism(plan.mechanism)
+    mechanism = plan.mechanism
     return not (mechanism.is_bundled and mechanism.traits & {Trait.SERVER, Trait.COLLECTIVES})

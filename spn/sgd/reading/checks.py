@@ -7,9 +7,10 @@ from collections.abc import Iterator, Sequence
 import numpy as np
 
 from spn.core.errors import DataError, make_error
-from spn.sgd.caveat import Caveat
-from spn.sgd.job.profile import PIPELINES, Profile, select_training, select_typical
+from spn.sgd.caveat import Caveat, Note
+from spn.sgd.job.profile import Profile, select_training, select_typical
 from spn.sgd.job.steps import Step, merge_gradients
+from spn.sgd.mechanism import Trait
 from spn.traces.classify import GRADIENT
 from spn.traces.records import INPUT_GRADIENTS, ZERO_DURATION, Flags, Layer, Trace
 from spn.traces.steps import LAUNCH, MAX_LOST_KERNELS
@@ -18,7 +19,9 @@ from spn.traces.steps import LAUNCH, MAX_LOST_KERNELS
 def check_one_model(trace: Trace, job: Profile) -> None:
     """Reject a folder in which a later run of another model has left its traces."""
     gradients, sizes = trace.named(GRADIENT), dict[int, set[int]]()
-    for part in np.unique(trace.part[gradients]).tolist() if job.mechanism not in PIPELINES else ():
+    for part in (
+        np.unique(trace.part[gradients]).tolist() if Trait.PIPELINE not in job.traits else ()
+    ):
         own = gradients & (trace.part == part)
         tensors = set(trace.bytes[own].tolist())
         if sizes.setdefault(int(trace.rank[own][0]), tensors) != tensors:
@@ -37,10 +40,10 @@ def check_work(trace: Trace, job: Profile) -> None:
         raise make_error(DataError, "E0805", message, help=help)
 
 
-def check_recording(trace: Trace, job: Profile, has_timeline: bool) -> list[str]:
+def check_recording(trace: Trace, job: Profile, has_timeline: bool) -> list[Note]:
     """Return warnings about what the trace may misrepresent."""
     warnings = trace.warnings()
-    if job.mechanism in PIPELINES:
+    if Trait.PIPELINE in job.traits:
         # A stage computes the gradient of its input for the previous one.
         warnings = [w for w in warnings if not w.startswith((INPUT_GRADIENTS, ZERO_DURATION))]
     timed = {
@@ -55,7 +58,7 @@ def check_recording(trace: Trace, job: Profile, has_timeline: bool) -> list[str]
     steps, passes = max(map(len, job.runs)), job.settings["accumulation"]
     warnings += _check_optimizer(job)
     warnings += _check_hidden_behaviour(trace, job)
-    if job.mechanism not in PIPELINES:
+    if Trait.PIPELINE not in job.traits:
         warnings += _check_regularity(select_training(job.steps), passes)
     if trace.named("CheckpointFunctionBackward").any() and job.schedule is None:
         warnings.append(
@@ -80,8 +83,8 @@ def check_recording(trace: Trace, job: Profile, has_timeline: bool) -> list[str]
         )
     if lacks_backward(trace):
         message = "the trace shows no backward pass: record CPU activity of a training loop"
-        warnings.append(Caveat(message, "W0801", 1.0))
-    return warnings
+        return [*warnings, Caveat(message, "W0801", 1.0)]
+    return [*warnings]
 
 
 def lacks_backward(trace: Trace) -> bool:

@@ -9,7 +9,7 @@ from dataclasses import replace
 import numpy as np
 
 from spn.core.distributions.base import Floats
-from spn.sgd.caveat import Caveat
+from spn.sgd.caveat import Caveat, Note
 from spn.sgd.job.layout import Layout
 from spn.sgd.job.profile import DEFAULT_BUCKET, Profile, count_reduced_bytes, reduces_every_pass
 from spn.sgd.job.schedule import Schedule, estimate_costs, find_schedule, is_gradient
@@ -66,11 +66,11 @@ def detect_collectives(job: Profile, groups: Groups, given_size: float | None) -
         link=link,
         schedule=schedule,
         overheads=overheads,
-        warnings=tuple(_check_schedule(job, schedule, mechanism)),
+        notes=tuple(_check_schedule(job, schedule, mechanism)),
     )
 
 
-def _check_schedule(job: Profile, schedule: Schedule, mechanism: str) -> Iterator[str]:
+def _check_schedule(job: Profile, schedule: Schedule, mechanism: str) -> Iterator[Note]:
     passes = job.settings["accumulation"]
     if job.workers > 1 and not schedule.is_gradient.any():
         yield Caveat(

@@ -60,5 +60,5 @@ def read_horovod(trace: Trace, groups: Groups, mark: str | None, warmup: int | N
         size=size or None,
         link=link,
         source=f"{count(len(steps), 'step')} of {count(groups.world, 'rank')} from Horovod's all-reduces",
-        warnings=tuple(warnings),
+        notes=tuple(warnings),
     )

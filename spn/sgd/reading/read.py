@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from textwrap import shorten
 from typing import Any
@@ -12,6 +13,7 @@ from typing import Any
 import numpy as np
 
 from spn.core.errors import DataError, make_error
+from spn.sgd.caveat import Note
 from spn.sgd.job.layout import Layout, parse_degrees
 from spn.sgd.job.profile import Profile, Recording, select_typical
 from spn.sgd.job.steps import (
@@ -53,6 +55,7 @@ from spn.sgd.reading.tables import (
 )
 from spn.traces import read
 from spn.traces import steps as find_steps
+from spn.traces.combine import combine
 from spn.traces.files import list_files
 from spn.traces.fitting import durations
 from spn.traces.records import (
@@ -71,7 +74,7 @@ MIN_FROZEN = 0.1  # of the gradients; slices of a trained weight also seem to be
 
 
 def read_profile(
-    files: Files,
+    files: Files | Trace | Sequence[Trace],
     *,
     layout: Layout | Mapping[str, int] | str | None = None,
     mark: str | None = None,
@@ -84,7 +87,7 @@ def read_profile(
 
     Parameters
     ----------
-    files : path or sequence of paths
+    files : path, Trace or sequence of them
         Traces of one or more ranks, their folder, or a log or table of step times.
     layout : Layout, mapping or str, optional
         Degrees of parallelism of the traced job, as in "tensor=2,data=8". Those that are left out
@@ -116,22 +119,62 @@ def read_profile(
     2
     """
     stated = parse_degrees(layout) if layout else {}
-    paths = list_paths(files)
-    recording = read_recording(paths) if paths else Recording()
-    trace = read(paths[0] if len(paths) == 1 else paths, **options)
-    unused = []
-    tables = {part.path for part in trace.parts if part.format in TABLE_FORMATS}
-    if tables and not trace.is_table():
-        unused = [path for path in paths if str(path) in tables]
-        trace = read([path for path in paths if path not in unused], **options)
+    sources = [files] if isinstance(files, str | os.PathLike | Trace) else list(files)
+    traces = [source for source in sources if isinstance(source, Trace)]
+    paths = list_paths([source for source in sources if not isinstance(source, Trace)])
+    if traces and any(value is not None for value in options.values()):
+        message = f"{', '.join(options)} cannot apply to a trace that has been read"
+        raise make_error(DataError, "E0840", message, help="give such options to spn.read_trace")
+    origins = [Path(trace.parts[0].path) for trace in traces] + paths
+    recording = read_recording(origins) if origins else Recording()
+    if traces:
+        trace, unused = _join_traces([*traces, *map(read, paths)])
+    else:
+        trace, unused = _read_files(paths, options)
     if step_time is not None:
         if trace.is_table():
             raise make_error(DataError, "E0840", "--step-time needs a profiler trace, not a log")
         recording = replace(recording, step_time=step_time, source="")
+    analyse = partial(_analyse, trace, unused, recording, mark, warmup, stated)
+    job = analyse(size)
+    return job if job.size else replace(job, with_size=analyse)
+
+
+def _read_files(paths: list[Path], options: Mapping[str, Any]) -> tuple[Trace, list[str]]:
+    """Return the records of a job, and the logs that a profiler trace makes unnecessary."""
+    trace = read(paths[0] if len(paths) == 1 else paths, **options)
+    tables = [part.path for part in trace.parts if part.format in TABLE_FORMATS]
+    if not tables or trace.is_table():
+        return trace, []
+    return read([path for path in paths if str(path) not in tables], **options), tables
+
+
+def _join_traces(traces: list[Trace]) -> tuple[Trace, list[str]]:
+    """Do the same for traces that have been read."""
+    used = [trace for trace in traces if not trace.is_table()] or traces
+    unused = [trace.origin.path for trace in traces if trace.is_table() and used is not traces]
+    if len(used) == 1:
+        return used[0], unused
+    if any(len(t.parts) > 1 for t in used) or len({t.origin.path for t in used}) < len(used):
+        message = "traces can be joined only if each was read from one file of its own"
+        help = "read all files of the job in one call of spn.read_trace"
+        raise make_error(DataError, "E0840", message, help=help)
+    return combine(used, f"{len(used)} files"), unused
+
+
+def _analyse(
+    trace: Trace,
+    unused: Sequence[str],
+    recording: Recording,
+    mark: str | None,
+    warmup: int | None,
+    stated: Mapping[str, int],
+    size: float | None,
+) -> Profile:
     job = detect_job(trace, mark, warmup, size or recording.sizes.get("trainable_bytes"), stated)
     job = apply_recording(job, trace, recording)
     warnings = (f"{path} is not used, since there is a profiler trace" for path in unused)
-    return replace(job, warnings=(*warnings, *job.warnings))
+    return replace(job, notes=(*warnings, *job.notes))
 
 
 def list_paths(files: Files) -> list[Path]:
@@ -156,7 +199,7 @@ def detect_job(
         help = "record at least three steps, and call profiler.step() after each"
         help = f"lower the warm-up of {warmup} steps, or {help}" if warmup else help
         raise make_error(DataError, "E0805", f"{trace.origin.path} has no complete step", help=help)
-    warnings = list(job.warnings)
+    warnings = list(job.notes)
     job = _count_gradients(job, trace)
     check_work(trace, job)
     job = _detect_mechanism(job, trace, groups, size)
@@ -168,12 +211,12 @@ def detect_job(
             "--bandwidth to subtract it"
         )
     has_timeline = not job.source and bool(trace.timed().any())
-    warnings = [*check_recording(trace, job, has_timeline), *warnings, *job.warnings]
+    warnings = [*check_recording(trace, job, has_timeline), *warnings, *job.notes]
     return replace(
         job,
         path=trace.origin.path,
         problems=trace.problems,
-        warnings=tuple(dict.fromkeys(warnings)),
+        notes=tuple(dict.fromkeys(warnings)),
     )
 
 
@@ -195,7 +238,7 @@ def _read_steps(
         logged = 0 if table.is_local else workers
         source = describe_source(trace, table)
         return Profile(
-            steps=steps, logged_workers=logged, source=source, warnings=tuple(warnings)
+            steps=steps, logged_workers=logged, source=source, notes=tuple(warnings)
         ), groups
     if not (len(trace) or len(trace.mark_number)):
         durations(trace)  # raises the error that lists the invalid records
@@ -206,14 +249,14 @@ def _read_steps(
     if not trace.timed().any():
         skipped = sum(problem.count for problem in complete.problems if problem.what == WARMUP_STEP)
         steps = [make_step(0, i, time * NS, 0.0) for i, time in enumerate(complete.step.tolist())]
-        return Profile(steps=steps, warnings=(*warnings, *report_warmup(skipped, warmup))), groups
+        return Profile(steps=steps, notes=(*warnings, *report_warmup(skipped, warmup))), groups
     steps, groups = _merge_tensor_groups(measure_steps(trace, complete, mark), groups)
     return Profile(
-        steps=steps, period=_measure_period(complete, steps), warnings=tuple(warnings)
+        steps=steps, period=_measure_period(complete, steps), notes=tuple(warnings)
     ), groups
 
 
-def _check_marks(trace: Trace, complete: Steps, mark: str | None, warmup: int | None) -> list[str]:
+def _check_marks(trace: Trace, complete: Steps, mark: str | None, warmup: int | None) -> list[Note]:
     """Reject steps without their kernels or backward pass, and warn if they are guessed or keep changing."""
     backward = trace.matching("^autograd::engine")
     in_steps = members(trace, complete, mark) >= 0
@@ -324,6 +367,6 @@ def _detect_mechanism(job: Profile, trace: Trace, groups: Groups, size: float | 
             f"the job had {world} ranks, but the trace shows no exchange of gradients, so its "
             "steps are taken as the work of one worker"
         )
-        job = replace(job, warnings=(warning,))
+        job = replace(job, notes=(warning,))
     is_sharded = trace.matching("^FSDP::|^FullyShardedDataParallel").any()
     return replace(job, layout=layout, mechanism="fsdp" if is_sharded else job.mechanism)

@@ -66,10 +66,10 @@ def apply_recording(job: Profile, trace: Trace, recording: Recording) -> Profile
                 "the recording has no trace, so its step times show neither layers nor "
                 "communication: record a longer run"
             )
-            job = replace(job, warnings=(warning, *job.warnings))
+            job = replace(job, notes=(warning, *job.notes))
         return job
     if recording.step_time is None:
-        return replace(job, warnings=(*_warn_overhead(job, trace), *job.warnings))
+        return replace(job, notes=(*_warn_overhead(job, trace), *job.notes))
     job = replace(job, recording=replace(recording, profiled_time=job.step_time))
     return _remove_overhead(job, recording.step_time)
 
@@ -112,7 +112,7 @@ def _scale_step(step: Step, factor: float, wait_factor: float) -> Step:
     )
 
 
-def _warn_overhead(job: Profile, trace: Trace) -> Iterator[str]:
+def _warn_overhead(job: Profile, trace: Trace) -> Iterator[Caveat]:
     starts = trace.start_ns[(trace.part == 0) & (trace.layer == Layer.HOST) & trace.timed()]
     if trace.origin.format != "Kineto" or len(starts) < 2:
         return

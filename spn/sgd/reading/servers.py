@@ -63,7 +63,7 @@ def detect_server(job: Profile, trace: Trace, world: int, given_size: float | No
             origin="estimated" if warnings else "measured",
             source="transfers from the server",
         ),
-        warnings=tuple(warnings),
+        notes=tuple(warnings),
     )
 
 

@@ -8,7 +8,7 @@ import numpy as np
 
 from spn.core.errors import DataError, make_error
 from spn.core.formatting import count, join_names
-from spn.sgd.caveat import Caveat
+from spn.sgd.caveat import Caveat, Note
 from spn.sgd.job.slow_steps import find_level_change, is_smoothed
 from spn.sgd.job.steps import NS, Step
 from spn.traces.readers.table_roles import GROUP_RATIO
@@ -18,7 +18,7 @@ from spn.traces.table_steps import Run, TableSteps
 MIN_ALIGNMENT = 3.5  # standard errors by which an offset must raise the correlation of two ranks
 
 
-def convert_table(table: TableSteps, warmup: int | None) -> tuple[list[Step], list[str]]:
+def convert_table(table: TableSteps, warmup: int | None) -> tuple[list[Step], list[Note]]:
     """Return the steps of a table. Those that may contain waiting are pooled as one worker's."""
     runs, first = table.runs, table.runs[0]
     times = first.compute + first.update
@@ -63,7 +63,7 @@ def count_logged_workers(trace: Trace) -> int:
     return max(counts) if trace.is_table() else 0
 
 
-def check_level(times: Ints, numbers: Ints) -> list[str]:
+def check_level(times: Ints, numbers: Ints) -> list[Note]:
     """Warn if a worker's step times change. `numbers` also covers the dropped warm-up steps."""
     if not (start := find_level_change(times * NS)):
         return []

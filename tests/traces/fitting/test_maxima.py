@@ -53,7 +53,7 @@ def test_a_rare_straggler_is_kept():
 
 def test_calibration_keeps_the_mean_and_warns_beyond_the_sample(tmp_path):
     calibration = spn.calibrate(TRACE)
-    distribution = calibration.distributions["step"].distribution
+    distribution = calibration.distributions["step"]
     x = np.array([step.local - step.update for step in calibration.inputs.job.steps])
     assert len(x) == 79 and distribution.mean() == pytest.approx(x.mean(), rel=1e-9)
     (tmp_path / "p.spn").write_text(str(calibration))

@@ -14,7 +14,6 @@ import numpy as np
 import pytest
 
 import spn
-from spn.sgd.model.inputs import read_inputs
 from spn.sgd.reading.read import detect_job
 from spn.traces import read_rows
 from spn.traces.fitting import bootstrap, durations
@@ -156,7 +155,7 @@ def test_unclear_tables(tmp_path: Path, text: str, options: dict[str, str], mess
     ids=["one run", "two epochs", "kept", "ranks", "given", "MLflow"],
 )
 def test_steps_of_a_job(tmp_path: Path, text: str, options: dict[str, Any], expected: Any) -> None:
-    job = read_inputs(write(tmp_path, text), {}, **options).job
+    job = spn.read_profile(write(tmp_path, text), **options)
     assert job.step_time == pytest.approx(np.mean(expected))
 
 

@@ -1,0 +1,278 @@
+"""Coordination mechanisms: model files that declare their traits.
+
+A mechanism's name only labels its results. Everything else is read from its statements.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Hashable, Iterable, Mapping
+from dataclasses import dataclass, field, replace
+from enum import StrEnum
+from functools import cache, cached_property, lru_cache, partial
+from itertools import count
+from pathlib import Path
+
+from spn.core import resources
+from spn.core.errors import ModelError, make_error, suggest
+from spn.core.model import FileSetting, Model
+from spn.core.source import Source
+from spn.io.loading import Files, Setting, get_definition, open_source, parse
+from spn.lang.include import resolve_includes
+from spn.lang.syntax import ast
+from spn.lang.syntax.concrete_syntax import nodes
+from spn.lang.syntax.parse import parse as parse_text
+
+MechanismSource = str | os.PathLike[str] | Model
+# What frameworks call the mechanisms of the library.
+_SYNONYMS = {
+    "ddp": "all-reduce",
+    "allreduce": "all-reduce",
+    "zero-1": "zero1",
+    "zero-2": "zero2",
+    "zero-3": "fsdp",
+    "zero3": "fsdp",
+}
+_STUDIES = (ast.Measure, ast.Property, ast.Expect, ast.Sweep)
+_serial_numbers = count()
+
+
+class Trait(StrEnum):
+    """The words of a ``traits`` statement; docs/reference/mechanisms.md defines them."""
+
+    DATA_PARALLEL = "data_parallel"
+    PIPELINE = "pipeline"
+    SERVER = "server"
+    COLLECTIVES = "collectives"
+    BUCKETS = "buckets"
+    BARRIER = "barrier"
+    SYNCHRONOUS = "synchronous"
+    ASYNCHRONOUS = "asynchronous"
+    SLACK = "slack"
+    LOCAL_STEPS = "local_steps"
+    SHARDED_OPTIMIZER = "sharded_optimizer"
+    SHARDED_PARAMETERS = "sharded_parameters"
+
+
+@dataclass(frozen=True, kw_only=True, eq=False)
+class Mechanism:
+    """A model that a prediction can configure. It is read once for each request.
+
+    Attributes
+    ----------
+    name : str
+        The label of its results.
+    source : Source
+        The text of the model.
+    base : Path
+        The folder in which its imports and data are looked up.
+    is_bundled : bool
+        Whether it is a file of the package. That may save work, but never decides a value.
+    presets : mapping
+        The values with which a :class:`spn.Model` was loaded.
+    added_imports : tuple of Path
+        Files that are imported after the text, such as the library's graph of operations.
+    added_declarations : mapping of str to str
+        Statements that follow the text, by the name that they declare.
+    """
+
+    name: str
+    source: Source = field(repr=False)
+    base: Path = field(repr=False)
+    is_bundled: bool = False
+    presets: Mapping[str, Setting] = field(default_factory=dict)
+    added_imports: tuple[Path, ...] = ()
+    added_declarations: Mapping[str, str] = field(default_factory=dict)
+
+    def __str__(self) -> str:
+        return self.name
+
+    @cached_property
+    def full_source(self) -> Source:
+        """The text with its additions."""
+        imports = [f'import "{file.as_posix()}"' for file in self.added_imports]
+        lines = [self.source.text, *imports, *self.added_declarations.values()]
+        return Source(self.source.name, "\n".join(lines))
+
+    @cached_property
+    def syntax(self) -> ast.File:
+        """The statements of the model and of all its imports."""
+        return resolve_includes(parse_text(self.full_source), Files(self.base))
+
+    @cached_property
+    def traits(self) -> frozenset[Trait]:
+        """What the model and its imports declare."""
+        words = ast.list_traits(self.syntax)
+        for word in sorted(words - set(Trait)):
+            help = suggest(word, list(Trait)) or f"the traits are {', '.join(Trait)}"
+            raise make_error(ModelError, "E0201", f"{self} has the unknown trait {word}", help=help)
+        return frozenset(map(Trait, words))
+
+    @cached_property
+    def _declarations(self) -> dict[str, ast.Param | ast.Dist]:
+        return {
+            s.name.text: s
+            for s in self.syntax.statements
+            if isinstance(s, ast.Dist) or (isinstance(s, ast.Param) and not s.derived)
+        }
+
+    @cached_property
+    def parameters(self) -> frozenset[str]:
+        """The parameters and distributions that can be set."""
+        return frozenset(self._declarations)
+
+    @cached_property
+    def own_declarations(self) -> dict[str, str]:
+        """The text of those that are declared outside the files of ``library/``, by name."""
+        return {n: s.span.text for n, s in self._declarations.items() if not is_from_library(s)}
+
+    @cached_property
+    def own_names(self) -> frozenset[str]:
+        """The parameters and distributions that do not have the library's default."""
+        return frozenset({*self.own_declarations, *self.presets})
+
+    @cached_property
+    def mentions(self) -> frozenset[str]:
+        """The identifiers with which the model adds to the library's nets and values."""
+        statements = (s for s in self.syntax.statements if not isinstance(s, _STUDIES))
+        own = tuple(s for s in statements if not is_from_library(s))
+        return frozenset(n.text for n in nodes(own) if isinstance(n, ast.Name | ast.Step))
+
+    @cached_property
+    def structure(self) -> frozenset[object]:
+        """What defines the net and its steps, apart from declared values."""
+        parts: set[object] = set()
+        declarations = set(map(id, self._declarations.values()))
+        for s in self.syntax.statements:
+            if isinstance(s, ast.Measure) and s.name.text == "steps":
+                parts.add(replace(s, doc=""))
+            elif isinstance(s, ast.Param) and s.default and s.default.span.source != s.span.source:
+                parts.add((s.name, s.default))  # the column of an imported table
+            elif id(s) not in declarations and not isinstance(s, _STUDIES):
+                parts.add(replace(s, doc=""))
+        return frozenset(parts)
+
+    def list_changes(self, other: Mechanism) -> set[str]:
+        """Return the parameters and distributions whose values differ from those of `other`."""
+        changed = {*self.presets, *other.presets, *(self.parameters ^ other.parameters)}
+        for name in (self.own_names | other.own_names) - changed:
+            if _get_value(self._declarations[name]) != _get_value(other._declarations[name]):
+                changed.add(name)
+        return changed
+
+    def has_net_of(self, other: Mechanism) -> bool:
+        """Return whether two mechanisms differ at most in values, as zero2 and fsdp do."""
+        return self is other or (self.traits == other.traits and self.structure == other.structure)
+
+    def is_equivalent(self, other: Mechanism) -> bool:
+        """Return whether two mechanisms are the same model, as a file and its copy are."""
+        if self is other:
+            return True
+        has_same_values = self.own_names == other.own_names and not self.list_changes(other)
+        return has_same_values and self.has_net_of(other)
+
+    @cached_property
+    def is_standard(self) -> bool:
+        """Whether the model is equivalent to a bundled one."""
+        bundled = map(find_mechanism, list_mechanisms())
+        return self.is_bundled or any(map(self.is_equivalent, bundled))
+
+    @cached_property
+    def loader(self) -> Callable[..., Model]:
+        """Builds the model from keywords, and is small enough to send to another process."""
+        return partial(_load_source, self.full_source, self.base, next(_serial_numbers))
+
+    def load(self, params: Mapping[str, Setting]) -> Model:
+        """Build the model with these values alone."""
+        return self.loader(**params)
+
+    def read_default(self, name: str, **params: float) -> float:
+        """Return the declared value of a parameter, which may depend on the others."""
+        return _read_defaults(self, **params)[name]
+
+
+def _get_value(declaration: ast.Param | ast.Dist) -> ast.Expr | None:
+    return declaration.default if isinstance(declaration, ast.Param) else declaration.distribution
+
+
+@lru_cache(maxsize=64)
+def _read_defaults(mechanism: Mechanism, /, **params: float) -> dict[str, float]:
+    declared = {name: value for name, value in params.items() if name in mechanism.parameters}
+    return {p.name: float(p.value) for p in mechanism.load(declared).parameters}
+
+
+def is_from_library(statement: ast.Statement) -> bool:
+    """Return whether a statement is in a file of ``library/``, or in a copy of one."""
+    return statement.span.source.text in _read_library()
+
+
+@cache
+def _read_library() -> frozenset[str]:
+    files = (resources.folder("models") / "library").glob("*.spn")
+    return frozenset(open_source(file)[0].text for file in files)
+
+
+def _load_source(source: Source, base: Path, serial: int, /, **params: Setting) -> Model:
+    """Build a model. A prediction needs the same one several times, so the last few are kept.
+
+    The `serial` number tells requests apart, because imported files may change between them.
+    """
+    load = _load_cached if _are_literal(params.values()) else _load_cached.__wrapped__
+    return load(source, base, serial, **params)
+
+
+@lru_cache(maxsize=8, typed=True)
+def _load_cached(source: Source, base: Path, serial: int, /, **params: Setting) -> Model:
+    return parse(source.text, name=source.name, base=base, params=params)
+
+
+def _are_literal(values: Iterable[Setting]) -> bool:
+    """Return whether values depend on no file. Text in quotes names a data file."""
+    return all(
+        isinstance(x, Hashable)
+        and not (isinstance(x, str) and '"' in x)
+        and not isinstance(x, FileSetting)
+        for x in values
+    )
+
+
+def canonical_name(name: str) -> str:
+    """Return the standard spelling of a mechanism's name; a file name is unchanged."""
+    spelling = name.strip().lower().replace("_", "-")
+    return name if spelling.endswith(".spn") else _SYNONYMS.get(spelling, spelling)
+
+
+@cache
+def list_mechanisms() -> tuple[str, ...]:
+    """Return the names of the bundled mechanisms, except the one that only replays a trace."""
+    files = (resources.folder("models") / "sgd").glob("*.spn")
+    return tuple(sorted(canonical_name(f.stem) for f in files if f.stem != "traced"))
+
+
+@cache
+def read_bundled(file: str) -> Mechanism:
+    """Return a file of the package, such as ``"sgd/traced.spn"``, whatever the working folder."""
+    source, base, stem = open_source(resources.folder("models") / file)
+    return Mechanism(name=canonical_name(stem), source=source, base=base, is_bundled=True)
+
+
+def find_mechanism(what: MechanismSource) -> Mechanism:
+    """Return a bundled mechanism such as ``"all-reduce"``, or that in a file or a model.
+
+    Raises
+    ------
+    ModelError
+        If the name is unknown, or the model cannot be rebuilt with other values.
+    """
+    if isinstance(what, Model):
+        source, base, presets = get_definition(what)
+        return Mechanism(name=what.name, source=source, base=base, presets=presets)
+    name = canonical_name(os.fspath(what))
+    if name.endswith(".spn"):
+        source, base, _ = open_source(name)
+        return Mechanism(name=name, source=source, base=base)
+    if name not in (names := list_mechanisms()):
+        notes = [f"give a .spn file or one of {', '.join(names)}"]
+        message = f"there is no mechanism {name}"
+        raise make_error(ModelError, "E0201", message, help=suggest(name, names), notes=notes)
+    return read_bundled(f"sgd/{name.replace('-', '_')}.spn")

@@ -1,0 +1,135 @@
+"""The model parameters that a user gives, converted from text, numbers and arrays."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field, fields, replace
+from typing import Any
+
+import numpy as np
+
+from spn.core.distributions.base import Distribution, to_floats
+from spn.core.errors import ModelError
+from spn.core.model import FileSetting
+from spn.io.loading import Setting
+from spn.lang.parameters import type_problem
+from spn.sgd.hardware.cluster import parse_parameter
+from spn.simulation.options import require
+
+
+def declare(kind: str) -> Any:
+    """Return an optional field of a record, whose values have this type of the model language."""
+    return field(default=None, metadata={"kind": kind})
+
+
+def list_kinds(record: type[Any]) -> dict[str, str]:
+    """Return the declared fields of a record with their types."""
+    return {f.name: f.metadata["kind"] for f in fields(record) if f.metadata}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Settings:
+    """Given parameter values in seconds and bytes. None stands for a value that was not given.
+
+    The parameters whose values decide how a model is configured are fields.
+
+    Attributes
+    ----------
+    params : mapping
+        All given values, as the models receive them.
+    redefined : frozenset of str
+        Names that a mechanism declares itself, perhaps with another type, as in ``period : time``.
+        The model checks such a value.
+    """
+
+    compute: float | None = declare("time")
+    update: float | None = declare("time")
+    size: float | None = declare("bytes in 1 B..1000 TB")
+    bucket: float | None = declare("bytes in 0 B..1000 TB")
+    bandwidth: float | None = declare("bytes/s in 1 B/s..1e9 TB/s")
+    local_bandwidth: float | None = declare("bytes/s in 1 B/s..1e9 TB/s")
+    accumulation: int | None = declare("count")
+    layers: int | None = declare("count")
+    per_node: int | None = declare("count")
+    shards: int | None = declare("count")
+    stages: int | None = declare("count")
+    microbatches: int | None = declare("count")
+    period: int | None = declare("count")
+    overlap: bool | None = declare("bool")
+    reshard: bool | None = declare("bool")
+    slowdown: tuple[float, ...] = ()  # if it is a list of numbers
+    params: Mapping[str, Setting] = field(default_factory=dict)
+    redefined: frozenset[str] = frozenset()
+
+    def with_params(self, values: Mapping[str, Setting]) -> Settings:
+        """Return a copy with further values, or raise ModelError if one is invalid."""
+        params = {**self.params, **values}
+        parsed: dict[str, Any] = {}
+        for name, value in values.items():
+            if name == "slowdown":
+                parsed[name] = parse_numbers(value, name)
+            elif name in SETTINGS and name in self.redefined:
+                with suppress(ModelError):
+                    parsed[name] = _parse_setting(name, value)
+            elif name in SETTINGS:
+                parsed[name] = _parse_setting(name, value)
+                if not isinstance(value, FileSetting):  # That has fallbacks for simpler models.
+                    params[name] = parsed[name]
+        return replace(self, params=params, **parsed)
+
+
+SETTINGS = list_kinds(Settings)
+
+
+def _parse_setting(name: str, value: Setting) -> float:
+    kind = SETTINGS[name]
+    # Searches set many numbers, whose ranges the models check.
+    if not isinstance(value, int | float) or value <= 0 or type_problem(value, kind):
+        value = parse_parameter(value, name, kind).value
+    if kind == "bool":
+        return bool(value)
+    return int(value) if kind == "count" else float(value)
+
+
+def is_sequence(value: object) -> bool:
+    """Return whether a value holds several others, as a list, a range or an array does."""
+    is_scalar = isinstance(value, str | bytes | Mapping) or getattr(value, "ndim", 1) == 0
+    return isinstance(value, Iterable) and not is_scalar
+
+
+def list_values(value: Any) -> list[Any]:
+    """Return the items of a sequence or of a text such as "10Gbps,25Gbps", or the value alone."""
+    if isinstance(value, str) and "," in value and not set(value) & set("(["):
+        return [part.strip() for part in value.split(",")]
+    return list(value) if is_sequence(value) else [value]
+
+
+def convert_value(value: Any) -> Any:
+    """Convert a fit to its distribution, and arrays and their scalars to hashable values."""
+    if isinstance(value, str | int | Distribution):
+        return value
+    if is_sequence(value):
+        items = tuple(map(convert_value, value))
+        if any(isinstance(item, str) for item in items):
+            return f"[{', '.join(map(str, items))}]"
+        return items
+    if isinstance(value, np.timedelta64):
+        return float(to_floats(value))
+    if isinstance(value, np.generic | np.ndarray):
+        return value.item()
+    return getattr(value, "distribution", value)
+
+
+def parse_numbers(value: object, name: str) -> tuple[float, ...]:
+    """Return one number for each worker, as in ``[32, 16]``, or none for any other value."""
+    if isinstance(value, str) and value.startswith(("[", "(")):
+        value = value[1:-1].split(",")
+    if not isinstance(value, list | tuple) or len(value) < 2:
+        return ()
+    try:
+        numbers = tuple(map(float, value))
+    except (TypeError, ValueError):
+        return ()  # Only the model can evaluate an expression.
+    require(min(numbers) > 0, name, "positive", list(numbers))
+    return numbers
