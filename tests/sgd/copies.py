@@ -2,6 +2,7 @@
 
 import json
 import re
+from difflib import unified_diff
 from functools import cache
 from pathlib import Path
 
@@ -57,4 +58,5 @@ def check_copies(name, kind, folder, explain):
 
     expected = predict(name)
     for file in write_copies(name, folder):
-        assert predict(file) == expected
+        differences = list(unified_diff(expected, predict(file), name, file, n=0))
+        assert not differences, "\n".join(differences)

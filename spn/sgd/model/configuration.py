@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import os
+import re
 from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
@@ -193,7 +194,8 @@ def format_scaled(distribution: Distribution, parameter: str, examples: str = ""
         return f"det({parameter})"
     if isinstance(distribution, Scaled):
         distribution = distribution.distribution
-    text = distribution.literal("s")
+    # Converting the parameters of a family leaves rounding errors, as in 0.060110000000000004.
+    text = re.sub(r"\d+\.\d{14,}", lambda x: f"{float(x[0]):.14g}", distribution.literal("s"))
     if isinstance(distribution, Phases):
         text = f'phases({text}, "{examples}")'
     return f"scale({text}, {parameter} / {distribution.mean():.7g} s)"
