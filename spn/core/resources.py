@@ -36,13 +36,19 @@ def folder(name: str) -> Path:
 
 
 def is_bundled(source: Source) -> bool:
-    """Return whether a file has the text of a bundled model, whatever its name or folder."""
-    return source.text in _read_bundled_texts()
+    """Return whether a file has the text of a bundled model, whatever its name or imports."""
+    return _strip_imports(source.text) in _read_bundled_texts()
 
 
 @cache
 def _read_bundled_texts() -> frozenset[str]:
-    return frozenset(path.read_text(encoding="utf-8") for path in folder("models").glob("*/*.spn"))
+    paths = folder("models").glob("*/*.spn")
+    return frozenset(_strip_imports(path.read_text(encoding="utf-8")) for path in paths)
+
+
+def _strip_imports(text: str) -> str:
+    """Remove the lines that a copy in another folder has to change."""
+    return re.sub(r'(?m)^import "[^"]*"$\n?', "", text).strip()
 
 
 def cache_folder(name: str) -> Path | None:

@@ -44,6 +44,8 @@ def describe(result, labels=()):
 
 def check_copies(name, kind, folder, explain):
     params = {"batch": 8, "activation_memory": "1 GB", "per_node": 2}
+    if name == "interleaved":
+        params["microbatches"] = 8  # Its four stages do not divide the traced six.
 
     def predict(mechanism):
         prediction = spn.predict(

@@ -84,7 +84,7 @@ def test_ten_steps_give_the_wait_for_the_slowest_of_64(family):
 
 
 def test_calibration_agrees_with_prediction():
-    trace = ROOT / "examples/training_trace.json.gz"
+    trace = spn.read_profile(ROOT / "examples/training_trace.json.gz")
     parameters = spn.calibrate(trace).parameters
     assert parameters["size"] == 4 * 1_323_018  # the weights of the recorded network
     inputs = {

@@ -211,10 +211,9 @@ def test_a_new_step_replaces_an_exported_table(table: str) -> None:
     spn.predict(trace, workers=4, bandwidth="1000 Gbit/s", **QUICK).focus.export("job.spn")
     model = spn.load("job.spn", step="uniform(0 s, 1 s)", accumulation=1, update="0 s")
     # The maximum of 4 has the mean 0.8 s. The tolerance is 8 standard errors.
-    assert spn.simulate(model, seed=1, precision=0.005)["step_time"] == pytest.approx(0.8, rel=0.02)
     redeclared = spn.parse('import "job.spn"  dist step = uniform(0 s, 1 s)', base=".")
     unrolled = spn.parse(unroll_model("job.spn", params={"step": "uniform(0 s, 1 s)"})[1])
-    for other in (redeclared, unrolled):
+    for other in (model, redeclared, unrolled):
         result = spn.simulate(other, seed=1, precision=0.005, precise_for=["step_time"])
         assert result["step_time"] == pytest.approx(0.8, rel=0.02)
     assert "step" in spn.load("sgd/all_reduce.spn").overridable
@@ -233,7 +232,7 @@ def test_export_keeps_the_recorded_step(table: str, mechanism: str, params: dict
     Path("own.spn").write_text('import "sgd/all_reduce.spn"  dist step = exp(mean = compute)')
     trace = Path(__file__).parents[2] / "examples/plain_trace.json.gz"
     source, detail = (table, "coarse") if params else (trace, "fine")
-    options = {"workers": 8, "params": JOB | params, "detail": detail, **QUICK}
+    options = {"workers": 4, "params": JOB | params, "detail": detail, **QUICK}
     prediction = spn.predict(source, mechanism=mechanism, **options)
     prediction.focus.export("job.spn")
     result = spn.simulate(spn.load("job.spn"), seed=1, precise_for=["steps"])

@@ -77,7 +77,7 @@ class Calibration:
     parameters : dict of str to float
         Values for the library's models, such as ``compute`` (seconds), ``size`` (bytes) and
         ``bandwidth`` (bytes per second).
-    distributions : dict of str to Fit
+    distributions : dict of str to Distribution
         The durations of a pass and of an update, in seconds.
     inputs : Inputs
         The profile and the cluster from which they derive.

@@ -61,4 +61,4 @@ def _check_plan(inputs: Inputs, plan: Plan) -> dict[str, PropertyResult]:
 def _may_fail(plan: Plan) -> bool:
     """Exempt the bundled servers and collectives, whose properties the tests prove for every size."""
     mechanism = plan.mechanism
-    return not (mechanism.is_bundled and mechanism.traits & {Trait.SERVER, Trait.COLLECTIVES})
+    return not (mechanism.is_standard and mechanism.traits & {Trait.SERVER, Trait.COLLECTIVES})
