@@ -402,13 +402,14 @@ def _add_workload(
     values |= _describe_sizes(inputs, job) | job.settings
     size = job.size or inputs.settings.size or 1.0
     share = _update_share(inputs, job, mechanism, workers)
-    if model is not mechanism and Trait.COLLECTIVES in model.traits:
+    is_variant = model is not mechanism
+    if is_variant and Trait.SERVER not in model.traits:
         workload, inputs = _follow_recording(inputs, job, size, share)
         period = float(workload.settings["steps_per_cycle"])
         tables = _describe_schedule(workload)
         values |= {**workload.settings, "operations": len(workload.names)}
         values.pop("weights", None)  # The recorded collectives include frozen parameters.
-    elif job.graph and model is not mechanism:
+    elif is_variant and job.graph:
         workload = _follow_graph(job)
         tables = _describe_graph(job.graph, inputs.params)
         values |= workload.settings

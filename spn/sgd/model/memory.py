@@ -18,7 +18,8 @@ def estimate_memory(
     """
     inputs = inputs.with_defaults(mechanism.presets)
     job = inputs.job
-    if not (inputs.settings.size is not None or (job and job.size)) or "weights" not in values:
+    has_size = inputs.settings.size or (job and job.size)
+    if not has_size or "weights" not in values:
         return {}
     if job and job.frozen and "weights" not in inputs.params:
         # A net that follows the recorded collectives does not know the frozen parameters.
@@ -34,7 +35,7 @@ def estimate_memory(
         recorded = find_mechanism(job.mechanism if job else "all-reduce")
         if Trait.PIPELINE in recorded.traits:
             traced["in_flight"] = recorded.read_default(
-                "in_flight", workers=traced["stages"], microbatches=traced["microbatches"]
+                "in_flight", workers=traced["stages"], microbatches=traced.get("microbatches", 1)
             )
         state = _divide_state(inputs, recorded, traced)
         if inputs.given_terms.peak_memory is not None and terms.peak_memory < sum(state.values()):
