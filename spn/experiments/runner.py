@@ -122,8 +122,8 @@ class Context:
     Attributes
     ----------
     seed : int, optional
-        Each point's stream depends only on this seed and its coordinates. By default a new seed
-        is drawn, or that of the checkpoint is used.
+        Each point's stream depends only on this seed, its coordinates and the position of its
+        model. By default a new seed is drawn, or that of the checkpoint is used.
     paired : bool
         Simulate all points with common random numbers. Requires the option ``horizon``.
     n_jobs : int, optional
@@ -330,7 +330,8 @@ class _Batch:
         self.journal = (
             Journal(context.checkpoint, context.seed or 0) if context.checkpoint else None
         )
-        self.keys = [_hash(context.seed, p.stream or p.coordinates) + p.variant for p in points]
+        self.keys = [_hash(context.seed, point.coordinates) + point.variant for point in points]
+        self.streams = [_hash(context.seed, stream) for stream in _list_streams(points)]
         self.outcomes: dict[int, _Outcome] = {}
         self.resumed = 0
         self.cutoff = time.monotonic() + budget.remaining() + GRACE_SECONDS
@@ -379,7 +380,7 @@ class _Batch:
         context = self.context
         options = dict(self.context.options)
         if self.is_random:
-            options["seed"] = context.seed if context.paired else int(self.keys[i][:13], 16)
+            options["seed"] = context.seed if context.paired else int(self.streams[i][:13], 16)
             options["n_jobs"] = max(1, (context.n_jobs or available_cores()) // workers)
         saved = None
         if self.journal:
@@ -417,6 +418,16 @@ def _make_self_contained(task: _Task) -> _Task:
     """Load the model here, because a remote worker may not see the same files."""
     model = replace(task.point.load(), variant=None, reader=None, resample=None, overrides=())
     return replace(task, point=replace(task.point, model=model, params={}, transform=None))
+
+
+def _list_streams(points: Sequence[Point]) -> Iterator[Coordinates]:
+    """Yield what selects each random stream. A model counts by its position, not by its name."""
+    positions: dict[str, int] = {}
+    for point in points:
+        stream = dict(point.stream or point.coordinates)
+        if MODEL in stream:
+            stream[MODEL] = positions.setdefault(stream[MODEL], len(positions))
+        yield stream
 
 
 def _hash(*values: object) -> str:
