@@ -3,13 +3,16 @@
 import json
 import pickle
 import re
+from contextlib import suppress
 
 import pytest
 
 import spn
 from spn.cli.main import main
 from spn.core.model import check_overrides
+from spn.core.provenance import digest
 from spn.sgd.prediction.calibrate import read_settings
+from tests.marks import slow
 
 TEXT = """param mean : time = 1 s  param on : bool = false  param factor : number = 2
 dist work = exp(mean = mean)  dist extra = exp(mean = 1 s)
@@ -227,3 +230,18 @@ def test_parameter_without_effect_on_one_of_two_models():
     table = spn.compare({"free": spn.parse(TEXT), "fixed": fixed}, {"mean": [0.5, 2]}, n_jobs=1)
     assert "parameter mean has no effect with these settings in fixed" in "".join(table.notes)
     assert unused(table) == ["mean"]
+
+
+@pytest.mark.parametrize("name", ["all_reduce", *slow(["async_ps", "fsdp", "1f1b", "gossip"])])
+def test_a_parameter_that_changes_the_model_is_never_reported(name):
+    """Building the model again is the oracle for the search through its text."""
+    model = spn.load(f"sgd/{name}.spn")
+    reported = set()
+    for p in model.parameters:
+        value = int(not p.value) if p.word else 2 * p.value or 1
+        with suppress(spn.ModelError):
+            changed = model.with_params(**{p.name: value})
+            if any(o.has_effect is False for o in changed.overrides if o.name == p.name):
+                assert digest(changed) == digest(model), p.name
+                reported.add(p.name)
+    assert reported

@@ -1,7 +1,7 @@
 """Provenance of results: model digest, parameters, options and software versions.
 
 The digest covers the net, measures and unit mode. It excludes documentation and source locations,
-so reformatting or moving a file does not change it.
+so reformatting, renaming or moving a file does not change it.
 """
 
 from __future__ import annotations
@@ -64,6 +64,11 @@ def digest(model: Model) -> str:
     return hashlib.sha256(text.encode()).hexdigest()
 
 
+def digest_net(net: Net) -> str:
+    """Return the hexadecimal SHA-256 of a net alone."""
+    return hashlib.sha256(_net_text(net.folded or net).encode()).hexdigest()
+
+
 @cached_by_net
 def _net_text(net: Net) -> str:
     """Serialise a net field by field, which is much faster than node by node."""
@@ -79,7 +84,7 @@ def _net_text(net: Net) -> str:
     ]
     order = [t.name for t in net.transitions], [len(t.arcs) for t in net.transitions]
     classes = net.folding.classes if net.folding else ()
-    return canonical((replace(net, places=(), transitions=()), order, columns, *classes))
+    return canonical((replace(net, name="", places=(), transitions=()), order, columns, *classes))
 
 
 def canonical(value: object) -> str:

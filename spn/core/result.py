@@ -405,10 +405,7 @@ class Result(Tabular):
             for name, e in self.measures.items()
             if (relative or absolute)
             and name in (options.get("precise_for") or self.measures)
-            and (
-                e.is_provisional
-                or not (e.error or 0.0) <= max(relative * abs(e.value), absolute)
-            )
+            and (e.is_provisional or not (e.error or 0.0) <= max(relative * abs(e.value), absolute))
         ]
         return ", ".join(names) if 0 < len(names) < len(self.measures) else "the values"
 

@@ -112,9 +112,7 @@ def select_best(
     confidence = estimate.confidence or 0.95
     first_stage = observations(table)
     with budget.limit(DEFAULT_SECONDS if math.isinf(budget.remaining()) else None):
-        remaining = kim_nelson(
-            first_stage, observe, indifference, confidence
-        )
+        remaining = kim_nelson(first_stage, observe, indifference, confidence)
     table = _name_best(table, [table.rows[i] for i in remaining])
     if len(remaining) > 1:
         return replace(table, complete=False).annotate("Allow more time or a larger indifference.")

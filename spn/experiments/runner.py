@@ -33,7 +33,7 @@ from spn.core.model import (
     describe_overrides,
     with_default_measures,
 )
-from spn.core.provenance import canonical, digest
+from spn.core.provenance import canonical, digest, digest_net
 from spn.core.result import Result
 from spn.core.result_table import MODEL, Coordinates, ResultTable, Row
 from spn.core.version import __version__
@@ -59,7 +59,7 @@ class Point:
     Attributes
     ----------
     coordinates : mapping
-        Identify the row and select its random stream. A coordinate that is also in `params` is
+        Identify the row. A coordinate that is also in `params` is
         converted to base units.
     model : Model, path or callable
         A callable, such as ``partial(spn.parse, text)``, receives `params` as keywords.
@@ -72,9 +72,9 @@ class Point:
     transform : callable, optional
         Applied to the model after loading.
     stream : mapping, optional
-        Selects the random stream in place of the coordinates.
+        Selects the random stream in place of the net, so that several points can share one.
     variant : str
-        Tells points apart in a checkpoint that share their coordinates and thus their stream.
+        Tells points apart that share their coordinates, or that repeat a net independently.
     """
 
     coordinates: Coordinates
@@ -122,8 +122,8 @@ class Context:
     Attributes
     ----------
     seed : int, optional
-        Each point's stream depends only on this seed, its coordinates and the position of its
-        model. By default a new seed is drawn, or that of the checkpoint is used.
+        Each point's stream depends only on this seed and its net.
+        By default a new seed is drawn, or that of the checkpoint is used.
     paired : bool
         Simulate all points with common random numbers. Requires the option ``horizon``.
     n_jobs : int, optional
@@ -309,12 +309,22 @@ def _solve_task(task: _Task) -> _Outcome:
                 with budget.share(task.share):
                     # An override may matter only at other points; see describe_unused.
                     model = replace(model, overrides=())
-                    outcome.result = solve(replace(model, sweeps=()), task.solver, **task.options)
+                    options = _assign_seed(task, model)
+                    outcome.result = solve(replace(model, sweeps=()), task.solver, **options)
     except SpnError as error:
         outcome.error = error
     except MemoryError:
         outcome.error = make_error(LimitExceededError, "E0602", "out of memory")
     return outcome
+
+
+def _assign_seed(task: _Task, model: Model) -> dict[str, Any]:
+    """Return the options with a point's own seed, which no name or spelling of a value affects."""
+    options = dict(task.options)
+    if "seed" in options and not isinstance(task.solver, PairedSimulation):
+        stream = task.point.stream or (digest_net(model.net), task.point.variant)
+        options["seed"] = int(_hash(options["seed"], stream)[:13], 16)
+    return options
 
 
 class _Batch:
@@ -331,7 +341,6 @@ class _Batch:
             Journal(context.checkpoint, context.seed or 0) if context.checkpoint else None
         )
         self.keys = [_hash(context.seed, point.coordinates) + point.variant for point in points]
-        self.streams = [_hash(context.seed, stream) for stream in _list_streams(points)]
         self.outcomes: dict[int, _Outcome] = {}
         self.resumed = 0
         self.cutoff = time.monotonic() + budget.remaining() + GRACE_SECONDS
@@ -380,7 +389,7 @@ class _Batch:
         context = self.context
         options = dict(self.context.options)
         if self.is_random:
-            options["seed"] = context.seed if context.paired else int(self.streams[i][:13], 16)
+            options["seed"] = context.seed
             options["n_jobs"] = max(1, (context.n_jobs or available_cores()) // workers)
         saved = None
         if self.journal:
@@ -418,16 +427,6 @@ def _make_self_contained(task: _Task) -> _Task:
     """Load the model here, because a remote worker may not see the same files."""
     model = replace(task.point.load(), variant=None, reader=None, resample=None, overrides=())
     return replace(task, point=replace(task.point, model=model, params={}, transform=None))
-
-
-def _list_streams(points: Sequence[Point]) -> Iterator[Coordinates]:
-    """Yield what selects each random stream. A model counts by its position, not by its name."""
-    positions: dict[str, int] = {}
-    for point in points:
-        stream = dict(point.stream or point.coordinates)
-        if MODEL in stream:
-            stream[MODEL] = positions.setdefault(stream[MODEL], len(positions))
-        yield stream
 
 
 def _hash(*values: object) -> str:

@@ -36,6 +36,7 @@ def bootstrap_points(points: Sequence[Point], replicates: int, seed: int) -> Ite
             yield replace(
                 point,
                 coordinates={**point.coordinates, REPLICATE: k},
+                variant=str(k),
                 properties=False,
                 transform=partial(_resample, (seed << 32) + k, point.transform),
             )

@@ -580,10 +580,8 @@ def _feeders(
 
 def _in_conflict(u: Transition, v: Transition) -> bool:
     """Return whether either transition consumes tokens that the other requires."""
-    return bool(
-        _places(u, (ArcKind.INPUT,)) & _places(v, NEEDS)
-        or _places(v, (ArcKind.INPUT,)) & _places(u, NEEDS)
-    )
+    takes = ArcKind.INPUT, ArcKind.FLUSH
+    return bool(_places(u, takes) & _places(v, NEEDS) or _places(v, takes) & _places(u, NEEDS))
 
 
 def _places(t: Transition, kinds: tuple[ArcKind, ...]) -> set[str]:

@@ -72,14 +72,6 @@ def test_layers_are_listed_for_each_mechanism(capsys):
     assert "Assumed: layers 1." in capsys.readouterr().out
 
 
-def test_names_do_not_change_a_simulated_comparison():
-    first, second = (
-        spn.compare({name: "intro/ring.spn"}, method="simulate", guarantees=False, **QUICK)
-        for name in ("ring", "mine")
-    )
-    assert first["steps"] == second["steps"]
-
-
 def test_library_declares_every_setting():
     models = [spn.load(f"sgd/{name}.spn") for name in ("ring", "fsdp", "gpipe", "local_sgd")]
     declared = {(p.name, p.kind) for model in models for p in model.parameters}

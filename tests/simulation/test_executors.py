@@ -72,6 +72,9 @@ CASES: dict[str, tuple[str, dict[str, Any]]] = {
     "classes": ("basics/initial_choice.spn", {"precision": 0.01}),
     "replications": ("basics/md1k.spn", {"horizon": 300.0, "precision": 0.02}),
     "fixed number": ("basics/mm1k.spn", {"replications": 40}),
+    # The limit on firings cuts these short.
+    "cut batches": ("basics/mm1k.spn", {"max_firings": 12_000}),
+    "cut replications": ("basics/mm1k.spn", {"horizon": 5000.0, "max_firings": 100_000}),
 }
 
 
@@ -122,9 +125,12 @@ def test_equal_to_the_local_result(kind: str, case: str, request: pytest.Fixture
     assert run_case(case, executor=request.getfixturevalue(kind)) == run_case(case)
 
 
-@pytest.mark.parametrize("n_jobs", [1, 5])
-def test_equal_for_any_number_of_threads(n_jobs: int) -> None:
-    assert run_case("batches", n_jobs=n_jobs) == run_case("batches")
+@pytest.mark.parametrize("case", ["batches", "cut batches", "cut replications"])
+def test_equal_for_any_number_of_threads(case: str) -> None:
+    expected = run_case(case, n_jobs=1)
+    assert expected["converged"] == (case == "batches")
+    for n_jobs in (2, 3, 5):
+        assert run_case(case, n_jobs=n_jobs) == expected
 
 
 def test_short_work_units_give_the_same_result(

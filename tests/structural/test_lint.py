@@ -11,9 +11,9 @@ from hypothesis import strategies as st
 
 import spn
 from spn.core.errors import Severity, SpnError
+from spn.core.model import check_overrides
 from spn.core.net import semantics
 from spn.core.net.model import initial_marking
-from spn.core.model import check_overrides
 from spn.io.loading import load, parse
 from spn.structural.bounds import bounds, flows
 from tests.models.shipped import COMPLETE
@@ -207,3 +207,8 @@ def test_net_built_in_python_gets_the_warnings() -> None:
         assert "arrive has no input arc" in str(result)
         assert "the priority of serve has no effect" in str(result)
         assert "W0303" not in str(result)
+
+
+def test_a_cancellation_is_not_concurrent_with_what_it_cancels() -> None:
+    text = 'import "sgd/backup_workers.spn"  measure own = E(#collected)'
+    assert not parse(text, workers=2, layers=2, sharing="tcp").warnings
