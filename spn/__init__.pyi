@@ -18,6 +18,7 @@ from .core.net.builder import NetBuilder as NetBuilder
 from .core.net.model import Net as Net
 from .core.result import Estimate as Estimate
 from .core.result import Result as Result
+from .core.result import Verdict as Verdict
 from .core.result_table import ResultTable as ResultTable
 from .core.result_table import Row as Row
 from .experiments.cdf import cdf as cdf
@@ -45,7 +46,6 @@ from .simulation.history import History as History
 from .simulation.history import path as path
 from .solvers import Simulation as Simulation
 from .solvers import solve as solve
-from .solvers.prove import Proof as Proof
 from .solvers.prove import Proofs as Proofs
 from .solvers.prove import prove as prove
 from .statespace.states import States as States

@@ -25,7 +25,7 @@ from spn.core import budget
 from spn.core.errors import Diagnostic, RunInterruptedError, SpnError
 from spn.core.formatting import count, join_names, shorten
 from spn.core.model import Model
-from spn.core.result import PropertyResult, record_to_json, value_to_json
+from spn.core.result import Verdict, record_to_json, value_to_json
 from spn.core.table import Align, Column, Table
 from spn.experiments.expectations import ExpectationResult, Outcome, check_expectations
 from spn.solvers.selection import MEASURES_SHARE, solve
@@ -37,7 +37,7 @@ OUTCOMES = {True: Outcome.PASS, False: Outcome.FAIL, None: Outcome.UNDECIDED}
 class _FileReport:
     path: Path
     expectations: list[ExpectationResult] = field(default_factory=list)
-    properties: Mapping[str, PropertyResult] = field(default_factory=dict)
+    properties: Mapping[str, Verdict] = field(default_factory=dict)
     errors: tuple[Diagnostic, ...] = ()
     code: Code = Code.OK  # that the errors call for
 
@@ -75,7 +75,7 @@ class _FileReport:
         echo(f"{self.path}: {_tally([self])}")
         rows = [(e.outcome, e.method, e.format_values(), e.text) for e in self.expectations]
         rows += [
-            (OUTCOMES[p.holds], "states", p.verdict, f"{n} : {shorten(p.claim, 80)}")
+            (OUTCOMES[p.holds], "states", p.cell(), f"{n} : {shorten(p.claim, 80)}")
             for n, p in self.properties.items()
         ]
         cells = tuple(

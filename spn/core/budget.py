@@ -81,8 +81,15 @@ def check() -> None:
 
 
 def spend(work: float) -> None:
-    """Charge work to all enclosing :func:`allow` blocks, and check the deadline."""
+    """Charge work to all enclosing :func:`allow` blocks, and check the deadline.
+
+    Work beyond the smallest allowance is not charged. A block that fails thus costs the enclosing
+    ones its own allowance, however its work was divided into calls.
+    """
     allowances = _allowances.get()
+    for allowance in allowances:
+        if work > allowance.left >= 0:
+            work = math.floor(allowance.left) + 1
     for allowance in allowances:
         allowance.left -= work
     for allowance in allowances:
@@ -128,6 +135,20 @@ def allow(work: float) -> Iterator[None]:
         if signal.args[0] is not allowance:
             raise
         raise make_error(WorkLimitError, "E0602", "the computation takes too much work") from None
+    finally:
+        _allowances.reset(token)
+
+
+@contextmanager
+def uncounted() -> Iterator[None]:
+    """Exempt a block from the enclosing allowances. It must limit its own work.
+
+    This is for results that are cached. Otherwise only the first request would pay for them, and an
+    outcome would depend on what ran before.
+    """
+    token = _allowances.set(())
+    try:
+        yield
     finally:
         _allowances.reset(token)
 

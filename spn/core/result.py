@@ -153,19 +153,51 @@ class RecurrentClass:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class PropertyResult:
-    """Whether a property holds in the timed net; ``holds`` is None if that is undecided.
+class Verdict:
+    """The outcome for one property. It is true if the property is proved.
 
-    ``reason`` says why. If it fails, ``firings`` is a feasible run from the initial marking to
-    ``marking`` (its non-empty places). ``untimed`` is the verdict with delays ignored, if known.
+    :func:`spn.solve` and :func:`spn.prove` return verdicts under ``properties``.
+
+    Attributes
+    ----------
+    holds : bool or None
+        True if proved for the timed net, False if refuted, and None if undecided.
+    claim, reason : str
+        The property as written, and how it was decided or why it was not.
+    limit : {"work", "time"} or None
+        The limit that left it undecided, if any. Only "time" depends on the machine.
+    untimed : bool or None
+        Whether it holds with the delays ignored, if that is known.
+    invariants : tuple of str
+        The facts from which it follows, unless `reason` states them. ``[i]`` is any replica.
+    firings, story : tuple of str
+        A run of the timed net that violates it, and a description of that run.
+    marking : mapping of str to int, or None
+        The non-empty places at the end of that run.
+    checked : tuple of dict
+        With ``for_all``, the parameter values for which it was found to hold one by one.
+    size : dict
+        With ``for_all``, the smallest parameter values for which it was found to fail.
+
+    Examples
+    --------
+    >>> model = spn.parse("place up = 1  timed fail : up -> ~ exp(mean = 1 h)")
+    >>> outcome = spn.prove(model)["no_deadlock"]
+    >>> outcome.holds, outcome.firings
+    (False, ('fail',))
     """
 
     holds: bool | None
-    claim: str
+    claim: str = ""
     reason: str = ""
-    firings: tuple[str, ...] = ()
-    marking: Mapping[str, int] | None = None
+    limit: str | None = None
     untimed: bool | None = None
+    invariants: tuple[str, ...] = ()
+    firings: tuple[str, ...] = ()
+    story: tuple[str, ...] = ()
+    marking: Mapping[str, int] | None = None
+    checked: tuple[Mapping[str, int], ...] = ()
+    size: Mapping[str, int] = field(default_factory=dict)
 
     def __bool__(self) -> bool:
         """Whether the property is known to hold."""
@@ -173,10 +205,12 @@ class PropertyResult:
 
     @property
     def verdict(self) -> str:
-        """The outcome in one word."""
-        if self.holds is None:
-            return "undecided"
-        return "holds" if self.holds else "FAILS"
+        """The outcome in one word: proved, refuted or undecided."""
+        return {True: "proved", False: "refuted", None: "undecided"}[self.holds]
+
+    def cell(self) -> str:
+        """Format the outcome for a table of results, in which a failure must stand out."""
+        return {True: "holds", False: "FAILS", None: "undecided"}[self.holds]
 
     def counterexample(self) -> str:
         """Describe the run that violates the property, or return "" if there is none."""
@@ -221,7 +255,7 @@ class Result(Tabular):
         False if the requested accuracy was not reached.
     classes : tuple of RecurrentClass
         The recurrent classes, if there are several or a marking is absorbing.
-    properties : mapping of str to PropertyResult
+    properties : mapping of str to Verdict
         The verdict on each declared property.
     details : mapping
         Statistics of the method, such as numbers of states or firings.
@@ -249,7 +283,7 @@ class Result(Tabular):
     residual: float | None = None
     converged: bool = True
     classes: tuple[RecurrentClass, ...] = ()
-    properties: Mapping[str, PropertyResult] = field(default_factory=dict)
+    properties: Mapping[str, Verdict] = field(default_factory=dict)
     details: Mapping[str, Any] = field(default_factory=dict)
     notes: tuple[str, ...] = ()
     seconds: float = 0.0
@@ -350,7 +384,7 @@ class Result(Tabular):
                 tuple(
                     (
                         n,
-                        p.verdict,
+                        p.cell(),
                         *((p.claim, p.reason) if verbose else ("", shorten(p.reason, MAX_REASON))),
                     )
                     for n, p in self.properties.items()

@@ -273,7 +273,7 @@ class ResultTable(Tabular):
             yield Column("", gap=1), [error for _, error in cells]
         verdicts = [row.result.properties if row.result else {} for row in rows]
         for name in dict.fromkeys(name for own in verdicts for name in own):
-            yield Column(name), [own[name].verdict if name in own else "" for own in verdicts]
+            yield Column(name), [own[name].cell() if name in own else "" for own in verdicts]
 
     def warnings(self) -> Iterator[str]:
         """Yield each caveat once, with the points that it concerns."""

@@ -11,14 +11,7 @@ from typing import Any
 
 from spn.core.errors import DataError, make_error
 from spn.core.files import write
-from spn.core.result import (
-    Estimate,
-    PropertyResult,
-    Provenance,
-    RecurrentClass,
-    Result,
-    value_to_json,
-)
+from spn.core.result import Estimate, Provenance, RecurrentClass, Result, Verdict, value_to_json
 
 HEADER = "spn experiment 1, seed "
 
@@ -55,10 +48,9 @@ class Journal:
 
 def _restore_result(data: dict[str, Any]) -> Result:
     data["measures"] = {name: Estimate(**e) for name, e in data["measures"].items()}
-    data["properties"] = {
-        name: PropertyResult(**p | {"firings": tuple(p["firings"])})
-        for name, p in data["properties"].items()
-    }
+    for p in data["properties"].values():
+        p.update({key: tuple(x) for key, x in p.items() if isinstance(x, list)})
+    data["properties"] = {name: Verdict(**p) for name, p in data["properties"].items()}
     data["classes"] = tuple(RecurrentClass(**c) for c in data["classes"])
     data["provenance"] = data["provenance"] and Provenance(**data["provenance"])
     data["notes"] = tuple(data["notes"])

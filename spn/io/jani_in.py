@@ -51,7 +51,6 @@ from spn.io.nondeterminism import (
     reachability_graph,
 )
 from spn.statespace.space import Graph
-from spn.structural.exclusion import is_unsatisfiable
 
 MAX_TRANSITIONS = 10_000  # after composing the automata
 _EXPRESSION_KEYS = {"exp", "left", "right", "if", "then", "else", "args", "ref", "value"}
@@ -313,17 +312,30 @@ class _Reader(Importer):
         net = self.build("", self.scope.source).net
         return net, reachability_graph(net)
 
+    def _find_violations(self) -> set[tuple[str, str]]:
+        """Return the pairs of a transition and a variable that its guard may not keep in range."""
+        conditions = {
+            (t.name, variable): fold(violation if t.guard is None else t.guard & violation)
+            for t in self.transitions
+            for variable, violation in self.out_of_range[t.name].items()
+        }
+        if not conditions:
+            return set()
+        from spn.proofs.prover import select_possible
+
+        spans = {
+            v.place: v.high - v.low for v in self.scope.variables.values() if v.high is not None
+        }
+        possible = select_possible(list(conditions.values()), spans)
+        return {pair for pair, condition in conditions.items() if condition in possible}
+
     def _check_ranges(self) -> None:
         """Reject a model that takes a variable out of its range within the explored states.
 
         Each assignment whose guard does not exclude this is replaced, where it would do so, by a
         transition that changes nothing.
         """
-        spans = {
-            v.place: v.high - v.low for v in self.scope.variables.values() if v.high is not None
-        }
-        index = {p.name: i for i, p in enumerate(self.places)}
-        upper = [spans.get(name, math.inf) for name in index]
+        possible = self._find_violations()
         checked: list[Transition] = []
         probes = {}
         for t in self.transitions:
@@ -333,7 +345,7 @@ class _Reader(Importer):
             ]
             arcs = tuple(replace(a, kind=ArcKind.TEST) for a in tests)
             for variable, violation in self.out_of_range[t.name].items():
-                if is_unsatisfiable(guard & violation, index, upper):
+                if (t.name, variable) not in possible:
                     continue
                 probe = replace(t, name=f"{t.name} {variable}", arcs=arcs, guard=guard & violation)
                 probes[len(checked)] = t.name, variable

@@ -167,7 +167,7 @@ class Builder:
             case ast.Place():
                 self._add_place(s, name, doc)
             case ast.Transition():
-                budget.check()
+                budget.spend(300)
                 self._add_transition(s, name, self.expander.wire(s, frame, name))
             case ast.Dist():
                 symbol = self.scope.values.get(s.name.text)

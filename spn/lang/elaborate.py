@@ -13,6 +13,7 @@ from dataclasses import replace
 from functools import cached_property, partial
 from typing import Any
 
+from spn.core import budget
 from spn.core.errors import ModelError, make_error
 from spn.core.model import Model
 from spn.core.net.model import Net, count_nodes
@@ -106,7 +107,7 @@ class _Unfolding:
                 f"{self.nodes:,} nodes; the limit is {MAX_STATEMENTS:,}"
             )
             raise make_error(ModelError, "E0431", message, help="use fewer replicas")
-        with _pause_collection():
+        with _pause_collection(), budget.uncounted():
             builder = Builder(self.source).run()
             return builder, builder.model()
 

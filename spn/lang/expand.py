@@ -120,7 +120,7 @@ class Expander:
     # --- declarations
 
     def _walk(self, statements: Iterable[ast.Statement], frame: Frame) -> None:
-        budget.check()
+        budget.spend(50)
         for statement in statements:
             self.report.instance = frame
             try:

@@ -148,10 +148,12 @@ class _Formula:
             or s.name.text in _list_used_names(s)
         ):
             return Unknown(f"{name.span.text} has no formula")
+        budget.spend(30)
         indices = dict(zip(variables, index, strict=True))
         return evaluator.evaluate(s.default, replace(self.home, indices=indices))
 
     def call(self, call: ast.Call, caller: Frame, evaluator: Lowering) -> Value:
+        budget.spend(30)
         bound: dict[str, Value] = {}
         frame = replace(self.home, indices=bound)
         for formal, argument in arguments_of(call, self.statement, evaluator.report):

@@ -8,19 +8,31 @@ a contradiction is a proof, while a solution may be spurious.
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Collection
 from dataclasses import replace
 from functools import cache
 
 import z3
 
-from spn.core.expr.nodes import BinaryOp, Function, Node, Tokens, as_node, places_of, walk
-from spn.core.expr.symbols import ZERO, add_all, collect, expand, find_places
+from spn.core import budget
+from spn.core.expr.nodes import (
+    COMPARISONS,
+    Binary,
+    BinaryOp,
+    Function,
+    Node,
+    Tokens,
+    as_node,
+    places_of,
+    walk,
+)
+from spn.core.expr.symbols import ZERO, UnsupportedError, add_all, collect, expand, find_places
 from spn.core.net.folding import Aggregate
 from spn.core.net.model import FLUSH, Transition, place_index
 from spn.lang.symbolic import ParametricNet
 from spn.proofs.flows import Peer, list_effects
-from spn.proofs.smt import Term, Translator, create_solver
+from spn.proofs.smt import TERM_WORK, Solver, Term, Translator
 
 # Terms are written for the replica EACH. Where a formula is not stated for all replicas, EACH is an
 # arbitrary one. ACTOR is the replica that fires, and PEER the one with which all are compared.
@@ -45,6 +57,14 @@ class Formula:
         self.count = Translator().number(family.count)
         self._witnesses = [EACH, ACTOR, PEER] if family.replicated and not is_coarse else [EACH]
         self._facts: list[Term] = []
+        # Names affect the search, and Z3's own fresh names depend on what ran before.
+        self._names = map("v{}".format, itertools.count())
+
+    def declare(self, sort: Term, *, is_replicated: bool = False) -> Term:
+        """Return a new variable, which may have a value for each replica."""
+        budget.spend(TERM_WORK)
+        name = next(self._names)
+        return z3.Function(name, REPLICA, sort)(EACH) if is_replicated else z3.Const(name, sort)
 
     def assume(self, *facts: Term) -> None:
         """State facts for all replicas."""
@@ -52,12 +72,13 @@ class Formula:
 
     def assume_for_some(self, fact: Term) -> None:
         """State that a fact holds for at least one replica."""
-        self._witnesses.append(z3.FreshConst(REPLICA))
+        self._witnesses.append(self.declare(REPLICA))
         self.assume(evaluate_at(fact, self._witnesses[-1]))
 
-    def create_solver(self) -> z3.Solver:
+    def create_solver(self) -> Solver:
         """Return a solver with the facts so far. Translating an aggregate adds further facts."""
-        solver = create_solver((*self.family.domain, *self.family.case))
+        solver = Solver((*self.family.domain, *self.family.case))
+        budget.spend(len(self._facts) * (20 + len(self._witnesses)))
         facts = z3.And(z3.Implies(self.count == 1, EACH == ACTOR), *self._facts)
         solver.add(*(evaluate_at(facts, witness) for witness in self._witnesses))
         return solver
@@ -74,10 +95,7 @@ class Marking(Translator):
         self.get_total = cache(self._create_total)
 
     def _create_count(self, name: str) -> Term:
-        if name in self.replicated:
-            count = z3.FreshFunction(REPLICA, z3.IntSort())(EACH)
-        else:
-            count = z3.FreshInt()
+        count = self.formula.declare(z3.IntSort(), is_replicated=name in self.replicated)
         self.formula.assume(count >= 0)
         return count
 
@@ -85,7 +103,7 @@ class Marking(Translator):
         own = self.get(name)
         if name not in self.replicated:
             return own
-        total = z3.FreshInt()
+        total = self.formula.declare(z3.IntSort())
         self.formula.assume(total >= own)
         if not self.formula.is_coarse:
             self.formula.assume(z3.Or(EACH == ACTOR, total >= own + evaluate_at(own, ACTOR)))
@@ -106,14 +124,25 @@ class Marking(Translator):
                 return z3.Not(self._hold_for_all(self.truth(~node.body)))
             case Aggregate():
                 own = self.number(node.body)
-                extreme = z3.FreshConst(own.sort())
+                extreme = self.formula.declare(own.sort())
                 self.formula.assume(own <= extreme if node.op is Function.MAX else own >= extreme)
                 self.formula.assume_for_some(own == extreme)
                 return extreme
+            case Binary() if node.op in COMPARISONS:
+                return self._compare(node)
         return super()._translate(node)
 
+    def _compare(self, node: Binary) -> Term:
+        """Translate a comparison. One such as ``sqrt(#p) < 3`` may be either true or false."""
+        try:
+            return super()._translate(node)
+        except UnsupportedError:
+            if self.replicated or not find_places(node):
+                raise
+            return self.formula.declare(z3.BoolSort())
+
     def _hold_for_all(self, condition: Term) -> Term:
-        holds = z3.FreshBool()
+        holds = self.formula.declare(z3.BoolSort())
         self.formula.assume(z3.Implies(holds, condition))
         self.formula.assume_for_some(z3.Implies(condition, holds))
         return holds
@@ -136,7 +165,7 @@ class Marking(Translator):
     def _add_up_nonlinear(self, body: Node) -> Term:
         """Use the pigeonhole principle: if one sum exceeds another, then so does one of its terms."""
         own = self.number(body)
-        total = z3.FreshConst(own.sort())
+        total = self.formula.declare(own.sort())
         for other in (as_node(0), as_node(1), *map(Tokens, sorted(places_of(body)))):
             excess = total - self.add_up(other)
             self.formula.assume_for_some(
@@ -218,6 +247,7 @@ def count_changes(
     family = firings.formula.family
     effects: dict[str, dict[str, Node]] = {p.name: {} for p in family.net.places}
     for t in family.net.transitions:
+        budget.spend(TERM_WORK * len(t.arcs))
         arcs = tuple(a for a in t.arcs if not (is_upper_bound and a.kind is FLUSH))
         for place, effect in list_effects(replace(t, arcs=arcs)).items():
             effects[place][t.name] = effect

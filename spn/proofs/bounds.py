@@ -13,7 +13,7 @@ from spn.core.expr.symbols import ZERO, Symbol, add_all, expand, find_places, si
 from spn.proofs.abstraction import Formula, Marking, Variation, count_changes, relate_by_firings
 from spn.proofs.flows import list_effects
 from spn.proofs.prover import Prover
-from spn.proofs.smt import Term, Translator, is_satisfiable, minimize
+from spn.proofs.smt import Solver, Term, Translator, minimize
 
 LARGEST = 10**12  # A quantity that reaches this is taken to have no bound.
 TRIAL_VALUES = (8, 3, 1, 20)
@@ -23,7 +23,7 @@ TRIAL_VALUES = (8, 3, 1, 20)
 class Quantity:
     """An integer, with constraints that allow at least all the values that it really takes."""
 
-    solver: z3.Solver
+    solver: Solver
     term: Term
 
 
@@ -79,10 +79,10 @@ def may_repeat(
     avoided = [firings.get(name) == 0 for name in without_one]
     fires = [(t, firings.get_total(t.name) > 0) for t in prover.net.transitions]
     solver = formula.create_solver()
-    if not is_satisfiable(solver, *avoided):
+    if not solver.is_satisfiable(*avoided):
         return False
     # The places that no recurring transition changes must suit all of these transitions at once.
-    recurring = [(t, term) for t, term in fires if is_satisfiable(solver, term, *avoided)]
+    recurring = [(t, term) for t, term in fires if solver.is_satisfiable(term, *avoided)]
     changed = {place for t, _ in recurring for place in list_effects(t)}
     formula.is_coarse = False
     base = Marking(formula)
@@ -93,7 +93,7 @@ def may_repeat(
         formula.assume_for_some(
             z3.Implies(term, Variation(base, changed).truth(prover.may_fire(t)))
         )
-    return is_satisfiable(formula.create_solver(), *avoided)
+    return formula.create_solver().is_satisfiable(*avoided)
 
 
 def find_upper_bound(cases: Sequence[Quantity], names: Sequence[str]) -> Node | None:
@@ -102,7 +102,7 @@ def find_upper_bound(cases: Sequence[Quantity], names: Sequence[str]) -> Node | 
     if guess is None:
         return None
     limit = Translator().number(guess)
-    return None if any(is_satisfiable(x.solver, x.term > limit) for x in cases) else guess
+    return None if any(x.solver.is_satisfiable(x.term > limit) for x in cases) else guess
 
 
 def _interpolate(cases: Sequence[Quantity], names: Sequence[str]) -> Node | None:
@@ -112,7 +112,7 @@ def _interpolate(cases: Sequence[Quantity], names: Sequence[str]) -> Node | None
         terms = []
         for corner in product(*((x, x + 1) for x in origin)):
             fixed = [Translator().truth(equal(s, x)) for s, x in zip(symbols, corner, strict=True)]
-            if any(is_satisfiable(x.solver, x.term >= LARGEST, *fixed) for x in cases):
+            if any(x.solver.is_satisfiable(x.term >= LARGEST, *fixed) for x in cases):
                 return None
             minima = {minimize(x.solver, -x.term, -LARGEST, *fixed) for x in cases}
             if minima == {None}:

@@ -7,21 +7,25 @@ averages over firings at all.
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import replace
 from fractions import Fraction
 from functools import partial
 
+from spn.core import budget
 from spn.core.expr.linear import linear_form
 from spn.core.expr.nodes import Binary, BinaryOp, Node, Number, as_node
+from spn.core.expr.symbols import UnsupportedError
 from spn.core.measure import Average, Throughput
 from spn.core.model import Model, Property, get_folded
 from spn.core.net.enabling import whenever_enabled
-from spn.proofs.replicas import prove_folded
-from spn.structural.exclusion import always
+from spn.proofs.replicas import has_many_replicas
 from spn.structural.incidence import incidence
 from spn.structural.marked_graph import list_empty_places
 from spn.structural.proof import is_conserved, prove
-from spn.structural.symmetry.tokens import reduce_replicas
+from spn.structural.symmetry.tokens import is_large, reduce_replicas
+
+WORK = 5_000_000  # for one attempt at a proof
 
 
 def substitute_constant_averages(model: Model) -> Model:
@@ -40,7 +44,7 @@ def reduce_to_tokens(model: Model) -> Model | None:
 
     def find_value(expression: Node, transition: str) -> Fraction | None:
         declared = _find_zero_claims(folded, expression, transition)
-        return Fraction(0) if declared and list(prove_folded(model, declared)) else None
+        return Fraction(0) if any(_prove_folded(model, p) for p in declared) else None
 
     return reduce_replicas(_substitute_averages(folded, find_value))
 
@@ -78,8 +82,35 @@ def _constant_value(model: Model, expression: Node, transition: str) -> Fraction
         return form[1]
     for p in _find_zero_claims(model, expression, transition):
         (claim,) = p.conditions
-        if list(prove_folded(model, [p])) or prove(net, claim) or always(net, claim):
+        if _prove_folded(model, p) or prove(net, claim) or _prove_unfolded(model, p):
             return Fraction(0)
     if is_conserved(incidence(net), form[0]):
         return form[1] + sum(form[0].get(p.name, 0) * p.initial for p in net.places)
     return None
+
+
+def _prove_folded(model: Model, p: Property) -> bool:
+    if not has_many_replicas(model.net):
+        return False
+    from spn.proofs.prover import create_provers
+
+    with suppress(UnsupportedError, budget.WorkLimitError), budget.allow(WORK):
+        (prover,) = create_provers(model)
+        return prover.prove_property(p, is_quick=not is_large(model.net)) is not None
+    return False
+
+
+def _prove_unfolded(model: Model, p: Property) -> bool:
+    """Try the markings if they are few, and otherwise invariants."""
+    from spn.statespace.properties import SMALL_GRAPH_WORK, Exploration, check_graph
+    from spn.statespace.space import Limits
+
+    with suppress(budget.WorkLimitError), budget.allow(SMALL_GRAPH_WORK):
+        verdict = dict(check_graph(Exploration(model.net, Limits()), {0: p}))[0]
+        if verdict.untimed is not None:
+            return verdict.untimed
+    from spn.proofs.prover import Prover
+
+    with suppress(UnsupportedError, budget.WorkLimitError), budget.allow(WORK):
+        return Prover(model.net).prove_property(p, is_quick=True) is not None
+    return False

@@ -84,6 +84,7 @@ def aggregate(family: ParametricNet, op: BinaryOp, node: Node) -> Node:
 
 def evaluate_initially(family: ParametricNet, node: Node) -> Node:
     """Return the initial value of an expression without aggregates."""
+    budget.spend(100 + len(family.net.places) // 10)
     initial = {p.name: p.initial for p in family.net.places}
     return simplify(fold(map_expression(node, lambda x: as_node(initial[x.place]))))
 
@@ -117,6 +118,7 @@ def find_invariants(
 
 
 def _add_weighted(flow: Flow) -> Node:
+    budget.spend(200 * len(flow))
     total = add_all(weight * quantity for quantity, weight in flow.items())
     return total if len(flow) > MAX_TERMS else simplify(total)
 
@@ -134,7 +136,7 @@ def _find_flows(quantities: Sequence[Node], rows: Sequence[Mapping[Node, Node]])
     index = {unknown: k for k, unknown in enumerate(unknowns)}
     equations = []
     for row in rows:
-        budget.check()
+        budget.spend(30 * len(row) * len(monomials))
         coefficients = defaultdict[Monomial, dict[int, Fraction]](dict)
         for q, m in ((q, m) for q in row for m in monomials if (q, m) in index):
             for product, weight in expand(collect({m: Fraction(1)}) * row[q]).items():
@@ -161,7 +163,7 @@ def _find_flows(quantities: Sequence[Node], rows: Sequence[Mapping[Node, Node]])
 def _shorten(basis: list[Row]) -> list[Row]:
     """Combine the vectors of a basis where that gives fewer terms, which are easier to read."""
     for i, j in permutations(range(len(basis)), 2):
-        budget.check()
+        budget.spend(2)
         if common := basis[i].keys() & basis[j].keys():
             k = min(common)
             basis[i] = min(

@@ -14,12 +14,13 @@ from itertools import combinations, islice
 
 import z3
 
+from spn.core import budget
 from spn.core.expr.nodes import ONE, Binary, BinaryOp, Node, Tokens, as_node, equal, walk
 from spn.core.expr.symbols import ZERO, UnsupportedError, conjoin, find_places
 from spn.core.model import Model, Property
 from spn.core.net.enabling import folded_enabling_condition
 from spn.core.net.folding import Aggregate
-from spn.core.net.model import ArcKind, Immediate, Transition, immediate_transitions
+from spn.core.net.model import ArcKind, Immediate, Net, Transition, immediate_transitions
 from spn.lang.symbolic import ParametricNet, list_cases
 from spn.proofs.abstraction import (
     ACTOR,
@@ -41,13 +42,14 @@ from spn.proofs.flows import (
     is_replicated,
     list_effects,
 )
-from spn.proofs.smt import Term, is_satisfiable, list_values, read_integer
+from spn.proofs.smt import Solver, Term, list_values, read_integer
 from spn.structural.marked_graph import is_live_marked_graph, precedence_graph
 
 _SUMMABLE = (BinaryOp.EQ, BinaryOp.LE, BinaryOp.GE)
 _STATE_EQUATION = "the state equation in integers"
-MAX_GUESSED = 80  # places of a net for which invariants are guessed
+MAX_GUESSED = 80  # places of a parametric net for which invariants are guessed
 MAX_PAIRS = 150  # guesses that two places exclude each other
+CONDITION_WORK = 200_000
 MAX_CORE = 12  # invariants of a proof among which redundant ones are sought
 
 
@@ -56,6 +58,23 @@ def create_provers(model: Model, symbols: Collection[str] = ()) -> list[Prover]:
     if model.instantiate is None or model.has_edited_net:
         raise UnsupportedError("the model was not loaded from a model file")
     return [Prover(family) for family in list_cases(model.instantiate(), symbols, list_values)]
+
+
+def select_possible(conditions: Sequence[Node], upper: Mapping[str, int]) -> set[Node]:
+    """Leave out the conditions that are provably false for all token counts up to `upper`."""
+    marking = Marking(Formula(ParametricNet(Net(name="", places=(), transitions=()))))
+    marking.formula.assume(*(marking.get(place) <= most for place, most in upper.items()))
+    terms = {}
+    for condition in conditions:
+        with suppress(UnsupportedError):
+            terms[condition] = marking.truth(condition)
+    solver = marking.formula.create_solver()
+    possible = set(conditions)
+    for condition, term in terms.items():
+        with suppress(UnsupportedError, budget.WorkLimitError), budget.allow(CONDITION_WORK):
+            if not solver.is_satisfiable(term):
+                possible.remove(condition)
+    return possible
 
 
 def find_property(properties: Sequence[Property], p: Property) -> Property:
@@ -69,20 +88,23 @@ def find_property(properties: Sequence[Property], p: Property) -> Property:
 
 
 class Prover:
-    """Collects the invariants of a parametric net, and proves claims from them.
+    """Collects the invariants of a parametric or an ordinary net, and proves claims from them.
 
     A condition that reads a replicated place outside an aggregate is about every replica. All
     methods raise UnsupportedError if the solver gives up.
     """
 
-    def __init__(self, family: ParametricNet) -> None:
-        self.family = family
-        self.net = family.net
+    def __init__(self, net: ParametricNet | Net) -> None:
+        self._is_from_file = isinstance(net, ParametricNet)
+        self.family = net if isinstance(net, ParametricNet) else ParametricNet(net)
+        self.net = self.family.net
+        self._may_guess = not self._is_from_file or len(self.net.places) <= MAX_GUESSED
         self._is_strengthened = False
 
     @cached_property
     def enabled(self) -> dict[str, Node]:
         """The enabling condition of each transition."""
+        budget.spend(len(self.net.transitions) * (30 + len(self.net.places) // 50))
         return {t.name: folded_enabling_condition(t, self.net) for t in self.net.transitions}
 
     @cached_property
@@ -105,7 +127,8 @@ class Prover:
 
     def get_condition(self, p: Property) -> Node:
         """Return the condition on markings that a safety property claims."""
-        p = find_property(self.family.properties, p)
+        if self._is_from_file:
+            p = find_property(self.family.properties, p)
         match p.claim:
             case "deadlock_free":
                 return ~self.all_disabled(self.enabled)
@@ -147,17 +170,18 @@ class Prover:
         firings = Marking(Formula(self.family))
         changes = list(count_changes(firings, of_totals=True, is_upper_bound=True).values())
         firings.formula.assume(z3.Sum(changes) > 0, *(change >= 0 for change in changes))
-        return len(changes) < len(self.net.places) or is_satisfiable(
-            firings.formula.create_solver()
+        return (
+            len(changes) < len(self.net.places) or firings.formula.create_solver().is_satisfiable()
         )
 
     def prove(self, condition: Node, *, is_quick: bool = False) -> list[str] | None:
         """Return the facts from which a condition follows, or None if no proof is found."""
+        totals = (False, True) if self.family.replicated else (False,)
         if len(self.net.places) > MAX_GUESSED:  # Its invariants are many and long.
-            for with_totals in (False, True):
+            for with_totals in totals:
                 if self._follows_from_state_equation(condition, with_totals=with_totals):
                     return [_STATE_EQUATION]
-        for with_totals in (False, True):
+        for with_totals in totals:
             if (proof := self._deduce(condition, with_totals=with_totals)) is not None:
                 return proof
         self.strengthen()
@@ -179,13 +203,13 @@ class Prover:
             )
         )
         violated = marking.truth(~condition)
-        return not is_satisfiable(formula.create_solver(), violated)
+        return not formula.create_solver().is_satisfiable(violated)
 
     def implies(self, condition: Node) -> bool:
         """Return whether a condition follows from the invariants found so far."""
-        return not is_satisfiable(self.seek_violation(condition))
+        return not self.seek_violation(condition).is_satisfiable()
 
-    def seek_violation(self, condition: Node, *, with_firings: bool = False) -> z3.Solver:
+    def seek_violation(self, condition: Node, *, with_firings: bool = False) -> Solver:
         """Return a solver for the markings that satisfy the invariants, but not the condition."""
         formula = Formula(self.family)
         marking = self.create_marking(formula)
@@ -228,20 +252,22 @@ class Prover:
             facts[_STATE_EQUATION] = relate_by_firings(
                 InitialMarking(formula), marking, Marking(formula)
             )
-        switches = {text: z3.FreshBool() for text in facts}
+        switches = {text: formula.declare(z3.BoolSort()) for text in facts}
         formula.assume(*(z3.Implies(switches[text], fact) for text, fact in facts.items()))
         violated = marking.truth(~condition)
         solver = formula.create_solver()
         solver.add(violated)
-        if is_satisfiable(solver, *switches.values()):
+        if solver.is_satisfiable(*switches.values()):
             return None
-        core = {switch.get_id() for switch in solver.unsat_core()}
+        core = {switch.get_id() for switch in solver.list_core()}
         used = [text for text, switch in switches.items() if switch.get_id() in core]
         for text in used[::-1] if len(used) <= MAX_CORE else ():
-            with suppress(UnsupportedError):
-                if not is_satisfiable(
-                    solver, *(switches[other] for other in used if other != text)
-                ):
+            # The proof must not be lost in an attempt to shorten it.
+            with (
+                suppress(UnsupportedError, budget.WorkLimitError),
+                budget.allow(budget.remaining_work() / MAX_CORE),
+            ):
+                if not solver.is_satisfiable(*(switches[other] for other in used if other != text)):
                     used.remove(text)
         return used
 
@@ -249,9 +275,8 @@ class Prover:
 
     def strengthen(self) -> None:
         """Add the invariants that rest on flush, test and inhibitor arcs."""
-        if self._is_strengthened or len(self.net.places) > MAX_GUESSED:
+        if self._is_strengthened or not self._may_guess:
             return
-        self._is_strengthened = True
         # A transition that resets places often restores the sums that the others preserve.
         effects = {
             name: dict(row)
@@ -278,6 +303,7 @@ class Prover:
         self._add_inductive(
             [*blocked, *equations, *(x for e in equations for x in self._weaken(e))]
         )
+        self._is_strengthened = True
 
     def _weaken(self, equation: Binary) -> Iterator[Node]:
         if not isinstance(equation.right, Peer):
@@ -300,6 +326,7 @@ class Prover:
 
     def may_fire(self, t: Transition) -> Node:
         """Return the condition that a transition is enabled, and none of a higher priority."""
+        budget.spend(20 * len(self.net.transitions))
         rivals = (
             u.name
             for u in immediate_transitions(self.net)
@@ -317,18 +344,18 @@ class Prover:
             change = Successor(before, t).number(quantity) - before.number(quantity)
             fires = evaluate_at(before.truth(self.may_fire(t)), ACTOR)
             solver = before.formula.create_solver()
-            if is_satisfiable(solver, fires):
+            if solver.is_satisfiable(fires):
                 value = read_integer(solver, change)
-                if is_satisfiable(solver, fires, change != value):
+                if solver.is_satisfiable(fires, change != value):
                     return {}
                 changes[t.name] = as_node(value)
         return changes
 
     def _add_inductive(self, guesses: Sequence[Node]) -> None:
         """Add the largest set of guesses that hold initially, and that together survive any firing."""
-        if not guesses or len(self.net.places) > MAX_GUESSED:
+        if not guesses or not self._may_guess:
             return
-        switches = {guess: z3.FreshBool() for guess in guesses}
+        switches = {guess: z3.Bool(f"guess {k}") for k, guess in enumerate(guesses)}
         initial = InitialMarking(Formula(self.family))
         claims = {guess: initial.truth(guess) for guess in switches}
         _remove_violated(initial.formula.create_solver(), claims, switches)
@@ -338,6 +365,7 @@ class Prover:
         )
         steps = []
         for t in self.net.transitions:
+            budget.spend(20 * len(switches))
             after = Successor(before, t)
             claims = {
                 x: after.truth(x) for x in switches if not find_places(x).isdisjoint(after.effects)
@@ -353,15 +381,14 @@ class Prover:
 
 
 def _remove_violated(
-    solver: z3.Solver, claims: Mapping[Node, Term], switches: dict[Node, Term], *assumptions: Term
+    solver: Solver, claims: Mapping[Node, Term], switches: dict[Node, Term], *assumptions: Term
 ) -> None:
     """Remove guesses from `switches` until the claims about the remaining ones cannot fail."""
     while left := {guess: claim for guess, claim in claims.items() if guess in switches}:
-        if not is_satisfiable(
-            solver, z3.Not(z3.And(*left.values())), *switches.values(), *assumptions
+        if not solver.is_satisfiable(
+            z3.Not(z3.And(*left.values())), *switches.values(), *assumptions
         ):
             return
-        solution = solver.model()
         for guess, claim in left.items():
-            if not z3.is_true(solution.eval(claim, model_completion=True)):
+            if not z3.is_true(solver.evaluate(claim)):
                 del switches[guess]

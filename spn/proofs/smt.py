@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import operator
 from collections.abc import Callable, Iterator, Sequence
 from fractions import Fraction
@@ -24,7 +25,14 @@ from spn.core.expr.nodes import (
 )
 from spn.core.expr.symbols import Symbol, Unknown, UnsupportedError, format_formula
 
-QUERY_SECONDS = 10.0
+# The limit of one query, in Z3's own units. In nonlinear arithmetic a unit gets slower as the numbers
+# grow, so this does not rise with the allowance.
+MAX_RESOURCES = 3_000_000
+RESOURCES_PER_WORK = 2
+MAX_SETTING = 2**32 - 1  # As a timeout, this means none.
+CONTEXT_WORK = 3_000
+QUERY_WORK = 300
+TERM_WORK = 80
 
 Term = Any  # an expression of Z3
 _ARITHMETIC: dict[BinaryOp | Function, Callable[..., Term]] = {
@@ -72,7 +80,7 @@ class Translator:
 
     def _look_up(self, node: Node) -> Term:
         if (term := self._terms.get(node)) is None:
-            budget.check()
+            budget.spend(TERM_WORK)
             term = self._terms[node] = self._translate(node)
         return term
 
@@ -102,34 +110,69 @@ class Translator:
         raise UnsupportedError(f"{format_formula(node)} is not rational arithmetic")
 
 
-def is_satisfiable(solver: z3.Solver, *assumptions: Term) -> bool:
-    """Run the solver. Raise UnsupportedError if it finds neither a solution nor a contradiction."""
-    budget.check()
-    solver.set(timeout=1 + int(1000 * min(QUERY_SECONDS, budget.remaining())), ctrl_c=False)
-    outcome = solver.check(*assumptions)
-    if outcome == z3.unknown:
-        budget.check()
-        raise UnsupportedError("the SMT solver gave up")
-    return bool(outcome == z3.sat)
+class Solver:
+    """A Z3 solver whose work is counted. It assumes some conditions on symbols.
+
+    Z3's search depends on the order in which a context has created and freed its terms. Each solver
+    therefore copies the terms to a context of its own, and does not hand the copies out.
+    """
+
+    def __init__(self, conditions: Sequence[Node] = ()) -> None:
+        budget.spend(CONTEXT_WORK)
+        self._context = z3.Context()
+        self._solver = z3.SimpleSolver(ctx=self._context)
+        self._solver.set(ctrl_c=False)
+        self._resources = 0
+        self.add(*map(Translator().truth, conditions))
+
+    def add(self, *facts: Term) -> None:
+        """Assume facts in all further queries."""
+        self._solver.add(*(fact.translate(self._context) for fact in facts))
+
+    def is_satisfiable(self, *assumptions: Term) -> bool:
+        """Run the solver. Raise UnsupportedError if it finds neither a solution nor a contradiction."""
+        budget.spend(QUERY_WORK + 20 * len(assumptions))
+        affordable = RESOURCES_PER_WORK * (budget.remaining_work() + 1)
+        self._solver.set(
+            rlimit=math.ceil(min(affordable, MAX_RESOURCES)),
+            timeout=int(min(1 + 1000 * budget.remaining(), MAX_SETTING)),
+        )
+        outcome = self._solver.check(*(x.translate(self._context) for x in assumptions))
+        before = self._resources
+        self._resources = self._solver.statistics().get_key_value("rlimit count")
+        budget.spend((self._resources - before) // RESOURCES_PER_WORK)
+        if outcome == z3.unknown:
+            raise UnsupportedError("the SMT solver gave up")
+        return bool(outcome == z3.sat)
+
+    def evaluate(self, term: Term) -> Term:
+        """Return the value of a term in the last solution."""
+        budget.spend(TERM_WORK)
+        value = self._solver.model().eval(term.translate(self._context), model_completion=True)
+        return value.translate(term.ctx)
+
+    def list_core(self) -> list[Term]:
+        """Return assumptions of the last query that suffice for its contradiction."""
+        return list(self._solver.unsat_core().translate(z3.main_ctx()))
 
 
-def read_integer(solver: z3.Solver, term: Term) -> int:
+def read_integer(solver: Solver, term: Term) -> int:
     """Return the value of a term in the last solution."""
-    value = solver.model().eval(term, model_completion=True)
-    if not z3.is_true(z3.simplify(value == _floor_divide(value, z3.IntVal(1)))):
+    value = solver.evaluate(term)
+    if not value.is_int() and not z3.is_true(z3.simplify(z3.IsInt(value))):
         raise UnsupportedError("a count can be a fraction")
     return int(value.as_string())
 
 
-def minimize(solver: z3.Solver, term: Term, least: int, *assumptions: Term) -> int | None:
+def minimize(solver: Solver, term: Term, least: int, *assumptions: Term) -> int | None:
     """Return the minimum of an integer term, or at most `least` if that is reached; None if infeasible."""
-    if not is_satisfiable(solver, *assumptions):
+    if not solver.is_satisfiable(*assumptions):
         return None
     best = read_integer(solver, term)
     step = 1
     while least < best:
         trial = max(best - step, (least + best) // 2)
-        if is_satisfiable(solver, term <= trial, *assumptions):
+        if solver.is_satisfiable(term <= trial, *assumptions):
             best = read_integer(solver, term)
             step *= 8
         else:
@@ -137,31 +180,25 @@ def minimize(solver: z3.Solver, term: Term, least: int, *assumptions: Term) -> i
     return best
 
 
-def create_solver(conditions: Sequence[Node]) -> z3.Solver:
-    """Return a solver that assumes some conditions on symbols."""
-    solver = z3.SimpleSolver()
-    solver.add(*map(Translator().truth, conditions))
-    return solver
-
-
 @lru_cache(maxsize=1024)
+@budget.uncounted()
 def list_values(node: Node, conditions: tuple[Node, ...], limit: int) -> list[int]:
     """Return up to `limit` values of an expression over symbols that satisfy the conditions."""
     term = Translator().number(node)
-    solver = create_solver(conditions)
+    solver = Solver(conditions)
     values: list[int] = []
-    while len(values) < limit and is_satisfiable(solver):
+    while len(values) < limit and solver.is_satisfiable():
         values.append(read_integer(solver, term))
         solver.add(term != values[-1])
     return values
 
 
-def iterate_sizes(solver: z3.Solver, names: Sequence[str]) -> Iterator[dict[str, int]]:
+def iterate_sizes(solver: Solver, names: Sequence[str]) -> Iterator[dict[str, int]]:
     """Yield all values of some counts for which there is a solution, in the order of their sum."""
     terms = {name: Translator().number(Symbol(name)) for name in names}
     total = z3.Sum(*terms.values())
     while (least := minimize(solver, total, 0)) is not None:
-        while is_satisfiable(solver, total == least):
+        while solver.is_satisfiable(total == least):
             size = {name: read_integer(solver, term) for name, term in terms.items()}
             yield size
             solver.add(z3.Or([terms[name] != n for name, n in size.items()]))

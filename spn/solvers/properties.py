@@ -8,9 +8,8 @@ refute a property but never prove one.
 from __future__ import annotations
 
 import math
-import time
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import replace
 from fractions import Fraction
@@ -30,7 +29,6 @@ from spn.core.distributions.triangular import Triangular
 from spn.core.errors import AnalysisError
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import constant, exact, has_power
-from spn.core.model import Model, Property
 from spn.core.net import semantics
 from spn.core.net.joint import correlated_rows
 from spn.core.net.model import (
@@ -38,29 +36,32 @@ from spn.core.net.model import (
     Memory,
     Net,
     Timed,
-    count_nodes,
-    disable_transitions,
     initial_marking,
     timed_transitions,
     transition_index,
     with_marking,
 )
-from spn.core.provenance import provenance
-from spn.core.result import PropertyResult, Result
-from spn.proofs.replicas import prove_folded
+from spn.core.result import Verdict
 from spn.solvers.deterministic.steps import SETTLING, TANGIBLE, State, Steps
 from spn.solvers.deterministic.unboundedness import repeatable_from
 from spn.statespace.extremes import avoid_tiny_draws, change_spread, favour_extremes, favour_windows
 from spn.statespace.fairness import preserves_liveness
 from spn.statespace.packing import pack_markings
-from spn.statespace.properties import SAFETY, GraphChecker, Monitor, Verdict, decide
+from spn.statespace.properties import (
+    COMPILE_WORK,
+    SAFETY,
+    Exploration,
+    Findings,
+    GraphChecker,
+    Monitor,
+    Pending,
+    name_tokens,
+)
 from spn.statespace.space import TINY_SPEED, Graph, Ints, Limits
 from spn.statespace.unboundedness import path_to, sequence
 from spn.statespace.witness import FULL_SUPPORT
 from spn.structural.token_identity import find_distinct_tokens
 
-DEFAULT_SECONDS = 30.0  # for all properties of a model, unless a time limit is set
-MAX_UNFOLDED = 10_000  # nodes that unfolding may add in order to check a property
 SCHEDULE_WORK = 200_000  # timed states times (transitions + clocks)
 SHORT_RUNS_WORK = 500_000  # firings times transitions
 SHORTEST_RUN = 10  # firings per transition
@@ -86,17 +87,7 @@ _EXACT_RANGE = (
 Segment = tuple[Ints, Ints, bool]
 
 
-def check_properties(
-    net: Net, properties: Sequence[Property], limits: Limits, *, try_structure: bool = True
-) -> tuple[Verdict, ...]:
-    """Return the verdict on every property. Those that run out of time are undecided."""
-    with budget.limit(DEFAULT_SECONDS if math.isinf(budget.remaining()) else None):
-        verdicts = decide(net, properties, limits, _TIMED_CHECKS, try_structure=try_structure)
-    underflow = Verdict(holds=None, reason="a speed becomes too small to represent")
-    return tuple(underflow if _rests_on_underflow(net, v) else v for v in verdicts)
-
-
-def _rests_on_underflow(net: Net, verdict: Verdict) -> bool:
+def rests_on_underflow(net: Net, verdict: Verdict) -> bool:
     """Return whether a counterexample passes a marking in which a speed is about to round to 0."""
     if verdict.holds is not False or not verdict.firings:
         return False
@@ -113,10 +104,10 @@ def _rests_on_underflow(net: Net, verdict: Verdict) -> bool:
     return False
 
 
-def _check_fairness(
-    net: Net, properties: dict[int, Property], limits: Limits, checker: GraphChecker | None
-) -> Iterator[tuple[int, Verdict]]:
+def check_fairness(exploration: Exploration, properties: Pending) -> Findings:
     """Carry liveness over from the untimed net if the delays cannot starve a transition."""
+    net = exploration.net
+    checker = exploration.checker
     if checker is None or any(is_truncated(t.distribution) for t in timed_transitions(net)):
         return
     for i, p in properties.items():
@@ -128,22 +119,7 @@ def _check_fairness(
             yield i, checker.verdict(p)
 
 
-def _check_races(
-    net: Net, properties: dict[int, Property], limits: Limits, checker: GraphChecker | None
-) -> Iterator[tuple[int, Verdict]]:
-    """Decide properties on the net without the transitions that lose every race."""
-    if checker is None or correlated_rows(net):
-        return
-    if losers := dict(_find_losers(net, checker.graph)):
-        reduced = disable_transitions(net, (transition_index(net)[name] for name in losers))
-        races = ", ".join(f"{winner} always precedes {loser}" for loser, winner in losers.items())
-        verdicts = decide(reduced, list(properties.values()), limits, _TIMED_CHECKS)
-        for i, verdict in zip(properties, verdicts, strict=True):
-            if verdict.holds is not None:
-                yield i, replace(verdict, reason=f"{verdict.reason}; {races}")
-
-
-def _find_losers(net: Net, graph: Graph) -> Iterator[tuple[str, str]]:
+def find_losers(net: Net, graph: Graph) -> Iterator[tuple[str, str]]:
     """Yield (b, a) if, with probability 1, transition a ends each clock of b before it expires.
 
     The single clock of a must run whenever one of b does, and be shorter. Its firing must disable
@@ -160,10 +136,10 @@ def _find_losers(net: Net, graph: Graph) -> Iterator[tuple[str, str]]:
         survives = running.copy()  # a clock of b outlasts the vanishing markings on the way
         passing = graph.vanishing[graph.source]
         while (new := passing & survives[graph.target] & ~survives[graph.source]).any():
-            budget.check()
+            budget.spend(10 + len(graph.source) // 100)
             survives[graph.source[new]] = True
         for a in winners:
-            budget.check()
+            budget.spend(10 + len(graph.source) // 100)
             races = (graph.transition == index[a.name]) & running[graph.source]
             if (
                 len(np.unique(graph.source[races])) == running.sum()
@@ -211,10 +187,9 @@ def _find_support(distribution: Distribution) -> list[float | Fraction]:
     return [y if float(y) == x else exact(x) for x, y in zip(ends, simple, strict=True)]
 
 
-def _check_schedule(
-    net: Net, properties: dict[int, Property], limits: Limits, _: GraphChecker | None
-) -> Iterator[tuple[int, Verdict]]:
+def check_schedule(exploration: Exploration, properties: Pending) -> Findings:
     """Decide properties on the graph of markings and remaining delays."""
+    net = exploration.net
     delays = {t.distribution for t in timed_transitions(net)}
     if any(d.atoms() is None or is_truncated(d) for d in delays):
         return
@@ -222,18 +197,16 @@ def _check_schedule(
         return
     steps = Steps(net)
     pending = dict(properties)
-    # A short prefix often shows the counterexample, so that it is in time under a short limit.
+    # A short prefix often shows the counterexample, at a fraction of the work.
     for work in (SCHEDULE_WORK // 50, SCHEDULE_WORK):
         if not pending:
             return
-        for i, verdict in _check_prefix(steps, dict(pending), limits, work):
+        for i, verdict in _check_prefix(steps, dict(pending), exploration.limits, work):
             yield i, verdict
             del pending[i]
 
 
-def _check_prefix(
-    steps: Steps, properties: dict[int, Property], limits: Limits, max_work: int
-) -> Iterator[tuple[int, Verdict]]:
+def _check_prefix(steps: Steps, properties: Pending, limits: Limits, max_work: int) -> Findings:
     """Yield the verdicts that follow from as much of the schedule as ``max_work`` allows."""
     states, graph, complete = _explore_schedule(steps, limits, max_work)
     if steps.rounded:  # Rounding may create or break ties.
@@ -271,11 +244,12 @@ def _explore_schedule(
     work = 0
     complete = True
     for source, state in enumerate(states):
-        budget.check()
-        work += _step_cost(steps, state)
+        cost = _step_cost(steps, state)
+        work += cost
         if work > max_work or len(states) > limits.states:
             complete = False
             break
+        budget.spend(5 * cost)
         branches = steps.after(state).branches
         if any(max(branch.state.marking, default=0) >= 2**63 for branch in branches):
             complete = False
@@ -341,15 +315,14 @@ def _plan_runs(net: Net, limits: Limits) -> list[tuple[Callable[[], Net], int]]:
     return [*plan, *[(windows, short)] * (runs // 2), *((x, medium) for x in single_windows)]
 
 
-def _check_runs(
-    net: Net, properties: dict[int, Property], limits: Limits, checker: GraphChecker | None
-) -> Iterator[tuple[int, Verdict]]:
+def check_runs(exploration: Exploration, properties: Pending) -> Findings:
     """Look for counterexamples in one long run and many short ones, with fixed seeds."""
+    net = exploration.net
     rules = semantics.rules(net)
     monitors = {
         i: monitor
         for i, p in properties.items()
-        if (monitor := Monitor(rules, p, checker)).refutable
+        if (monitor := Monitor(rules, p, exploration.checker)).refutable
     }
     if not monitors:
         return
@@ -362,7 +335,7 @@ def _check_runs(
         )
     )
     names = np.array([t.name for t in net.transitions], dtype=object)
-    for seed, (variant, length) in enumerate(_plan_runs(net, limits)):
+    for seed, (variant, length) in enumerate(_plan_runs(net, exploration.limits)):
         firings: list[Ints] = []
         waiting = dict.fromkeys(monitors, False)
         with suppress(AnalysisError):  # The run has outgrown the simulator.
@@ -370,7 +343,7 @@ def _check_runs(
                 _simulate_run(partial(build, variant, sign), rules, seed, length) for sign in signs
             )
             for fired, markings, final in _common_prefix(run, other[0]) if other else run:
-                budget.check()
+                budget.spend(200 + len(fired) // 5 + markings.size // 100)
                 for i, monitor in list(monitors.items()):
                     k, reason, waiting[i] = monitor.scan(markings, final=final, waiting=waiting[i])
                     if reason:
@@ -381,15 +354,12 @@ def _check_runs(
                                 holds=False,
                                 reason=f"{reason} (in a timed run)",
                                 firings=tuple(names[np.concatenate([*firings, fired[:k]])]),
-                                marking=tuple(markings[k].tolist()),
+                                marking=name_tokens(net, markings[k].tolist()),
                             ),
                         )
                 if not monitors:
                     return
                 firings.append(fired)
-
-
-_TIMED_CHECKS = (_check_schedule, _check_races, _check_fairness, _check_runs)
 
 
 def _has_fair_ties(net: Net) -> bool:
@@ -400,6 +370,7 @@ def _has_fair_ties(net: Net) -> bool:
 
 def _compile_variant(net: Net, inexact: frozenset[str], sign: int) -> CompiledNet:
     """Compile one of two nets whose common runs do not depend on rounding."""
+    budget.spend(2 * COMPILE_WORK * len(net.transitions))
     compiled = compile_net(_perturb(net, inexact, sign))
     if sign >= 0:
         return compiled
@@ -459,7 +430,7 @@ def _simulate_run(
     while (choices := semantics.enabled_immediates(rules, path[-1])) and len(initial) < min(
         length, SHORT_RUNS_WORK // len(rules.transitions)
     ):
-        budget.check()
+        budget.spend(10 + len(rules.transitions))
         initial.append(choices[rng.integers(len(choices))][0])
         path.append(semantics.fire(rules, initial[-1], path[-1]))
     if initial:
@@ -478,56 +449,3 @@ def _simulate_run(
         finally:  # A violation can precede an error.
             fired = engine.take_log()["transition"].copy()
             yield fired, engine.replay(start, fired), final
-
-
-def property_results(model: Model, limits: Limits) -> dict[str, PropertyResult]:
-    """Return the result for each property, by name."""
-    verdicts: dict[str, Verdict] = {}
-    if model.properties and model.net.folded:
-        folded_nodes = len(model.net.folded.places) + len(model.net.folded.transitions)
-        if sum(count_nodes(model.net)) - folded_nodes > MAX_UNFOLDED:
-            reason = "there are too many replicas to check; try fewer"
-            verdicts = {p.name: Verdict(holds=None, reason=reason) for p in model.properties}
-        with (
-            suppress(budget.TimeLimitError),
-            budget.limit(DEFAULT_SECONDS),
-            budget.share(0.5),
-        ):
-            for p in prove_folded(model, model.properties):
-                reason = "by the structure; `spn prove` lists the invariants"
-                verdicts[p.name] = Verdict(holds=True, reason=reason, untimed=True)
-    if rest := [p for p in model.properties if p.name not in verdicts]:
-        verdicts |= zip(
-            (p.name for p in rest), check_properties(model.net, rest, limits), strict=True
-        )
-    return {p.name: _property_result(model, p, verdicts[p.name]) for p in model.properties}
-
-
-def _property_result(model: Model, p: Property, v: Verdict) -> PropertyResult:
-    marking = (
-        None
-        if v.marking is None
-        else {q.name: k for q, k in zip(model.net.places, v.marking, strict=True) if k}
-    )
-    return PropertyResult(
-        holds=v.holds,
-        claim=p.text or p.claim,
-        reason=v.reason,
-        firings=v.firings,
-        marking=marking,
-        untimed=v.untimed,
-    )
-
-
-def solve_properties_only(model: Model, limits: Limits) -> Result:
-    """Build the result of a model that has properties but no measures."""
-    began = time.perf_counter()
-    verdicts = property_results(model, limits)
-    return Result(
-        method="reachability",
-        reason="properties only",
-        measures={},
-        properties=verdicts,
-        seconds=time.perf_counter() - began,
-        provenance=provenance(model, {}),
-    )

@@ -41,9 +41,9 @@ from spn.solvers.options import (
     with_notes,
 )
 from spn.solvers.product_form.stations import count_markings
-from spn.solvers.properties import property_results, solve_properties_only
 from spn.solvers.simulation import Simulation
 from spn.solvers.state_limit import state_limit
+from spn.solvers.verdicts import property_results, solve_properties_only
 from spn.statespace.bounded_search import max_concurrent_clocks
 from spn.structural.bounds import bounds
 from spn.structural.lint import lint_built_model

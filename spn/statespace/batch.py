@@ -26,7 +26,7 @@ class ClockCounter:
 
     def running(self, t: int, markings: Ints) -> Ints:
         """Return the clocks of transition ``t`` in tangible markings of shape (n, places)."""
-        budget.check()
+        budget.spend(5 + markings.size // 500)
         assert markings.shape[1] >= len(self.net.places)
         counts = np.empty(len(markings), dtype=np.int64)
         self._kernel.count_clocks(t, np.ascontiguousarray(markings), counts)

@@ -48,7 +48,7 @@ def visit_markings(net: Net) -> Iterator[Visit]:
 
 
 def _visit(r: Rules, m: Marking) -> Visit:
-    budget.check()
+    budget.spend(5 * len(r.transitions))
     enabled = [t for t, _ in semantics.enabled_immediates(r, m)]
     vanishing = bool(enabled)
     if not vanishing:

@@ -20,6 +20,7 @@ from spn.core.net.model import OUTPUT, Net, Timed, timed_transitions
 from spn.statespace.components import strong_components
 from spn.statespace.space import Bools, Graph
 from spn.structural.incidence import incidence
+from spn.structural.lp import solve_program
 
 TAIL = 0.001  # probability of a fast, and of a slow, delay
 MAX_WORK = 20_000_000  # arcs times transitions
@@ -41,7 +42,7 @@ def preserves_liveness(net: Net, graph: Graph) -> bool:
 
 def _may_avoid(net: Net, graph: Graph, avoided: int) -> bool:
     """Return whether a run might go on for ever without one transition."""
-    budget.check()
+    budget.spend(200 + len(graph.source) // 10)
     kept = graph.transition != avoided
     indptr = np.searchsorted(graph.source[kept], np.arange(len(graph.vanishing) + 1))
     count, label = strong_components(indptr, graph.target[kept])
@@ -60,9 +61,6 @@ def _may_avoid(net: Net, graph: Graph, avoided: int) -> bool:
 
 def _may_keep_up(net: Net, fires: Bools) -> bool:
     """Return whether some rates of the transitions that fire balance the flow of every place."""
-    from scipy.optimize import linprog
-
-    budget.check()
     matrix = incidence(net)
     if matrix.varying:
         return True
@@ -84,7 +82,7 @@ def _may_keep_up(net: Net, fires: Bools) -> bool:
         else:
             rates[i, 1] = float(t.servers) / slow
     rates /= rates[:, 0].max() or 1.0
-    solution = linprog(
+    solution = solve_program(
         np.zeros(len(rates)),
         A_eq=changes,
         b_eq=np.zeros(len(changes)),

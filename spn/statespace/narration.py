@@ -43,7 +43,8 @@ def _describe_run(net: Net, firings: Sequence[str]) -> Iterator[str]:
         if "." not in t.name or any("." not in a.place for a in t.arcs)
     }
     shown = [name for name in firings if name in visible] or firings
-    stretches = [list(names) for _, names in groupby(shown, _find_replica)]
+    start = shown[: MAX_LINES * MAX_NAMES + 1]  # A longer run is always tallied.
+    stretches = [list(names) for _, names in groupby(start, _find_replica)]
     if len(stretches) <= MAX_LINES and all(len(names) <= MAX_NAMES for names in stretches):
         yield from (f"{k}. {', '.join(names)}" for k, names in enumerate(stretches, 1))
         return

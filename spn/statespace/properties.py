@@ -3,7 +3,7 @@
 The untimed graph lets every running clock expire next, so it contains every run of the timed net,
 vanishing markings included. A safety property that holds there holds for all delays. Any other
 verdict carries over only if timing excludes no firing order (:func:`time_limited`). Otherwise it
-is undecided here, and :mod:`spn.solvers.properties` examines the timed net itself.
+is undecided here. :mod:`spn.solvers.verdicts` applies these checks and others in turn.
 """
 
 from __future__ import annotations
@@ -11,9 +11,9 @@ from __future__ import annotations
 import math
 from bisect import bisect_left
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
-from dataclasses import dataclass, replace
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import replace
 from fractions import Fraction
 from functools import cached_property
 
@@ -43,6 +43,7 @@ from spn.core.net.model import (
     transition_index,
 )
 from spn.core.net.semantics import Rules
+from spn.core.result import Verdict
 from spn.statespace.batch import ClockCounter
 from spn.statespace.components import closed, reaching, strong_components
 from spn.statespace.explore import expression_values
@@ -53,7 +54,6 @@ from spn.statespace.space import Bools, Floats, Graph, Ints, Limits
 from spn.statespace.unboundedness import SHOWN, path_to
 from spn.statespace.witness import FULL_SUPPORT, is_schedulable
 from spn.structural.bounds import place_bounds
-from spn.structural.exclusion import always, no_dead_marking
 from spn.structural.incidence import incidence
 from spn.structural.liveness import commoner, inapplicable
 from spn.structural.marked_graph import (
@@ -66,91 +66,69 @@ from spn.structural.proof import is_conserved, prove
 from spn.structural.semiflows import Limits as SearchLimits
 from spn.structural.siphons import minimal_siphons
 
-SUMS = "the token invariants allow no {} marking"
 SAFETY = ("always", "invariant", "bounded", "deadlock_free")
 UNBOUNDED = ("E0600", "E0601")
 # Largest states * transitions for which a shortest liveness counterexample is computed.
 MARKS = 200_000_000
 SEARCHED = 5_000  # markings searched for a counterexample when the graph cannot be built
 SMALL_GRAPH = 30  # transitions of a marked graph up to which a deadlock gets a firing sequence
+SMALL_GRAPH_WORK = 50_000  # less than importing Z3 and asking it a question
+COMPILE_WORK = 150  # per transition
 SEARCH = SearchLimits(most=200, seconds=1.0)  # for siphons
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Verdict:
-    """The verdict on one property.
+Pending = dict[int, Property]  # undecided properties by position
+Findings = Iterator[tuple[int, Verdict]]  # what a check has to say about some of them
 
-    ``holds`` is about the timed net and ``untimed`` about the net with its delays ignored; None
-    means undecided. ``firings`` lead from the initial marking to ``marking``, where it fails.
+
+class Exploration:
+    """A net, and what the exploration of its untimed graph has shown.
+
+    Attributes
+    ----------
+    checker : GraphChecker or None
+        The untimed graph, once it is complete.
+    failure : SpnError or None
+        The error that ended its exploration.
     """
 
-    holds: bool | None
-    reason: str = ""
-    firings: tuple[str, ...] = ()
-    marking: Marking | None = None
-    untimed: bool | None = None
+    def __init__(self, net: Net, limits: Limits) -> None:
+        self.net = net
+        self.limits = limits
+        self.checker: GraphChecker | None = None
+        self.failure: SpnError | None = None
+        self.is_finished = False
+
+    @cached_property
+    def rules(self) -> Rules:
+        """The rules of the untimed net."""
+        return semantics.rules(untimed_net(self.net))
 
 
-# Yields (position, verdict) for those properties that it decides, given the untimed graph if any.
-TimedCheck = Callable[
-    [Net, dict[int, Property], Limits, "GraphChecker | None"], Iterator[tuple[int, Verdict]]
-]
-
-
-def decide(
-    net: Net,
-    properties: Sequence[Property],
-    limits: Limits,
-    timed_checks: Sequence[TimedCheck] = (),
-    *,
-    try_structure: bool = True,
-) -> tuple[Verdict, ...]:
-    """Return the verdict on every property, in order.
-
-    Structural proofs come first, then the untimed graph, a partial search and ``timed_checks``.
-    Each stage but the last gets half of the remaining time (:mod:`spn.core.budget`). An error in a
-    marking of the untimed graph is raised if it leaves a property undecided.
-    """
-    verdicts = [
-        Verdict(holds=None, reason="the time limit was reached; raise --max-seconds")
-    ] * len(properties)
-
-    def undecided() -> dict[int, Property]:
-        return {i: p for i, p in enumerate(properties) if verdicts[i].holds is None}
-
-    for i, p in enumerate(properties if try_structure else ()):
-        with suppress(budget.TimeLimitError), budget.share(0.5):
-            budget.check()
-            if (proof := decide_by_structure(net, p)) is not None:
-                verdicts[i] = replace(proof, untimed=proof.holds)
-    if not undecided():
-        return tuple(verdicts)
-    checker = None
-    failure = None
+def check_graph(exploration: Exploration, properties: Pending) -> Findings:
+    """Decide properties on the untimed graph, or say why that is not possible."""
+    if exploration.is_finished:
+        return
+    net = exploration.net
     try:
-        with suppress(budget.TimeLimitError), budget.share(0.5):
-            budget.check()
-            rules = semantics.rules(untimed_net(net))
-            checker = GraphChecker(rules, explore_graph(rules.net, limits))
-            restricting = time_limited(net, rules, checker.graph)
-            for i, p in undecided().items():
-                verdicts[i] = _carry_over(
-                    net, p, checker.verdict(p), restricting or _heavy_tailed(net, p)
-                )
+        if exploration.checker is None:
+            budget.spend(COMPILE_WORK * len(net.transitions))
+            graph = explore_graph(exploration.rules.net, exploration.limits)
+            exploration.checker = GraphChecker(exploration.rules, graph)
+        checker = exploration.checker
+        restricting = time_limited(net, checker.rules, checker.graph)
+        for i, p in properties.items():
+            yield i, _carry_over(net, p, checker.verdict(p), restricting or _heavy_tailed(net, p))
     except SpnError as error:
-        failure = error
-        for i, p in undecided().items():
-            verdicts[i] = _without_graph(net, p, error, limits)
-    checks = (_search_feasible, *timed_checks)
-    for check in checks:
-        if pending := undecided():
-            with suppress(budget.TimeLimitError), budget.share(1 if check is checks[-1] else 0.5):
-                budget.check()
-                for i, verdict in check(net, pending, limits, checker):
-                    verdicts[i] = replace(verdict, untimed=verdicts[i].untimed)
-    if undecided() and failure is not None and not isinstance(failure, AnalysisError):
-        raise failure
-    return tuple(verdicts)
+        exploration.failure = error
+        for i, p in properties.items():
+            yield i, _without_graph(net, p, error, exploration.limits)
+    exploration.is_finished = True
+
+
+def name_tokens(net: Net, marking: Sequence[int]) -> dict[str, int]:
+    """Return the token counts of the non-empty places by name."""
+    return {place.name: n for place, n in zip(net.places, marking, strict=True) if n}
 
 
 def _carry_over(net: Net, p: Property, verdict: Verdict, restricting: str) -> Verdict:
@@ -212,7 +190,7 @@ def time_limited(net: Net, r: Rules, graph: Graph) -> str:
         return ""
     clocks = ClockCounter(r.net)
     for start, block in graph.markings.blocks():
-        budget.check()
+        budget.spend(block.size // 200)
         rows = block[~graph.vanishing[start : start + len(block)]]
         if np.any(sum(clocks.running(i, rows) for i in bounded) > 1):
             return _list_names(list(bounded.values()))
@@ -278,8 +256,7 @@ def _growth_in_timed_net(net: Net, growth: Diagnostic, limits: Limits) -> Diagno
     index = transition_index(net)
     unrestricted = disable_transitions(untimed_net(net), (index[name] for name in bounded))
     try:
-        with budget.share(0.5):
-            explore_graph(unrestricted, replace(limits, states=min(limits.states, SEARCHED)))
+        explore_graph(unrestricted, replace(limits, states=min(limits.states, SEARCHED)))
     except SpnError as error:
         if error.diagnostics[0].code in UNBOUNDED:
             return error.diagnostics[0]
@@ -415,16 +392,17 @@ class Monitor:
         return ""
 
 
-def _search_feasible(
-    net: Net, properties: dict[int, Property], limits: Limits, checker: GraphChecker | None
-) -> Iterator[tuple[int, Verdict]]:
+def search_feasible(exploration: Exploration, properties: Pending) -> Findings:
     """Search breadth first along firings that are possible whatever the ages of the clocks.
 
     This finds short counterexamples that are too improbable for simulation.
     """
+    net = exploration.net
     r = semantics.rules(net)
     monitors = {
-        i: monitor for i, p in properties.items() if (monitor := Monitor(r, p, checker)).refutable
+        i: monitor
+        for i, p in properties.items()
+        if (monitor := Monitor(r, p, exploration.checker)).refutable
     }
     instant = {
         i: _may_be_instant(t)
@@ -435,7 +413,7 @@ def _search_feasible(
     parents: dict[Marking, tuple[Marking, int] | None] = {first: None}
     queue = deque([(first, frozenset[int]())])
     while queue and monitors and len(parents) < SEARCHED:
-        budget.check()
+        budget.spend(30 + 3 * len(net.transitions))
         m, before = queue.popleft()
         waiting = frozenset(
             i for i, monitor in monitors.items() if monitor.is_waiting(m, i in before)
@@ -456,7 +434,7 @@ def _search_feasible(
                         holds=False,
                         reason=reason,
                         firings=_firing_sequence(net, parents, m),
-                        marking=m,
+                        marking=name_tokens(net, m),
                     ),
                 )
         clocks = {t: semantics.running_clocks(r, t, m) for t, _ in successors if t in instant}
@@ -485,7 +463,15 @@ def _condition(p: Property) -> Node:
 # --- by the structure -----------------------------------------------------------------------------
 
 
-def decide_by_structure(net: Net, p: Property) -> Verdict | None:
+def check_structure(exploration: Exploration, properties: Pending) -> Findings:
+    """Decide properties by circuits, place bounds and the state equation in real numbers."""
+    for i, p in properties.items():
+        budget.spend(20 * len(exploration.net.places))
+        if (verdict := _decide_by_structure(exploration.net, p)) is not None:
+            yield i, replace(verdict, untimed=verdict.holds)
+
+
+def _decide_by_structure(net: Net, p: Property) -> Verdict | None:
     """Decide a property by structural analysis, or return None. The net may be unbounded."""
     if p.claim in ("bounded", "deadlock_free", "live") and (graph := precedence_graph(net)):
         if p.claim == "bounded":
@@ -498,18 +484,17 @@ def decide_by_structure(net: Net, p: Property) -> Verdict | None:
             return Verdict(holds=False, reason=describe_circuit(empty_circuit(graph)))
     match p.claim:
         case "invariant":
-            return _refute_invariant(net, p) or _always_by_structure(net, _condition(p))
+            refutation = _refute_invariant(net, p)
+            return _always_by_structure(net, _condition(p)) if refutation is None else refutation
         case "always":
             return _always_by_structure(net, p.conditions[0])
         case "bounded":
             return _bounded_by_structure(net)
-        case "deadlock_free" | "live":
-            return _by_siphons(net, p.claim)
     return None
 
 
 def _always_by_structure(net: Net, condition: Node) -> Verdict | None:
-    why = prove(net, condition) or (SUMS.format("other") if always(net, condition) else None)
+    why = prove(net, condition)
     return None if why is None else Verdict(holds=True, reason=f"by the structure: {why}")
 
 
@@ -525,7 +510,7 @@ def _refute_invariant(net: Net, p: Property) -> Verdict | None:
     return Verdict(
         holds=False,
         reason="it is false initially, and no firing changes it",
-        marking=initial_marking(net),
+        marking=name_tokens(net, initial_marking(net)),
     )
 
 
@@ -539,19 +524,18 @@ def _bounded_by_structure(net: Net) -> Verdict | None:
     return Verdict(holds=True, reason=f"by the structure{where}")
 
 
-def _by_siphons(net: Net, claim: str) -> Verdict | None:
-    """Prove deadlock freedom by invariants or siphons, or free-choice liveness by siphons."""
-    if claim == "deadlock_free" and no_dead_marking(net):
-        return Verdict(holds=True, reason=f"by the structure: {SUMS.format('dead')}")
-    if inapplicable(net):
-        return None
+def check_siphons(exploration: Exploration, properties: Pending) -> Findings:
+    """Prove deadlock freedom, or the liveness of a free-choice net, by Commoner's condition."""
+    net = exploration.net
+    claims = {i: p.claim for i, p in properties.items() if p.claim in ("deadlock_free", "live")}
+    if not claims or inapplicable(net):
+        return
     conclusion = commoner(net, minimal_siphons(net, SEARCH))
-    holds = conclusion.live if claim == "live" else conclusion.deadlock_free
-    return (
-        Verdict(holds=True, reason="by the structure: every siphon holds a marked trap")
-        if holds
-        else None
-    )
+    reason = "by the structure: every siphon holds a marked trap"
+    for i, claim in claims.items():
+        holds = conclusion.live if claim == "live" else conclusion.deadlock_free
+        if holds:
+            yield i, Verdict(holds=True, reason=reason, untimed=True)
 
 
 # --- on the graph ---------------------------------------------------------------------------------
@@ -641,7 +625,7 @@ class GraphChecker:
         return tuple(self.net.transitions[t].name for t in fired if t >= 0)
 
     def _counterexample(self, state: int, reason: str) -> Verdict:
-        marking: Marking = tuple(self.graph.markings[state].tolist())
+        marking = name_tokens(self.net, self.graph.markings[state].tolist())
         return Verdict(holds=False, reason=reason, firings=self._firings_to(state), marking=marking)
 
     def _where(self, condition: Node) -> Bools:
@@ -780,7 +764,7 @@ class GraphChecker:
 
     def _reaching(self, goal: Bools, through: Bools) -> Bools:
         """Return a mask of the states in ``goal`` or with a path to it within ``through``."""
-        budget.check()
+        budget.spend(20 + len(self.graph.source) // 20)
         return reaching(self.graph.source, self.graph.target, goal, through)
 
 

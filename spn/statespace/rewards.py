@@ -96,7 +96,7 @@ class Rewards(Mapping[Reward, Floats]):
         assert len(fields.table) >= len(self.compiled.net.places)
         kernel.set_fields(fields.table, fields.width, False)
         for begin in range(0, len(self.markings), BLOCK):
-            budget.check()
+            budget.spend(min(BLOCK, len(self.markings) - begin) // 10)
             rows = slice(begin, begin + BLOCK)
             yield kernel, np.ascontiguousarray(self.markings.words[rows]), rows
 

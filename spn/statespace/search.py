@@ -36,6 +36,8 @@ MAX_LOAD_FACTOR = 0.7  # of the hash table
 MAX_STATES = 2**31 - 2  # state indices are 32-bit
 TIGHT_FROM = 3_000  # states at which fields are cut to the structural bounds
 CHUNK = 1 << 22  # states hashed between checks of the time limit
+NODES_PER_WORK = 100  # places and transitions of a state that are examined in one unit of work
+FIRINGS_PER_WORK = 8
 SUCCESSOR = np.dtype("u8, f8, i8")  # the struct Successor of spn/kernels/search.pxd
 
 
@@ -76,6 +78,7 @@ class Search:
         self.arrays.update(weights=np.empty(MIN_CAPACITY), successors=np.empty(1024, SUCCESSOR))
         self.fields = fields([])
         self._tight = False
+        self._spent = 0
         self._repack([max(MIN_FIELD, compiled.tokens)] * len(self.net.places))
 
     @property
@@ -108,13 +111,14 @@ class Search:
         while True:
             budget.check()
             started = self.count > 0
+            pause_at = int(min(self.watch.next_count, max_states + 1, MAX_STATES)) if started else 1
             capacity = min(
                 len(self.arrays["parents"]), int(MAX_LOAD_FACTOR * len(self.arrays["slots"]))
             )
             status = self.kernel.expand(
                 self.arrays,
                 capacity,
-                int(min(self.watch.next_count, MAX_STATES)) if started else 1,
+                pause_at,
                 self._canonicalise if self.canonical else None,
             )
             if not started and self.count > 0:  # the first row is the initial distribution
@@ -122,6 +126,7 @@ class Search:
                     self.arrays["targets"][: self.arcs], self.arrays["weights"][: self.arcs]
                 )
                 self.kernel.discard_arcs()
+            self._spend()
             if status == Status.ZERO_TIME_LOOP or self.count > max_states:
                 return False
             self._check_limits()
@@ -129,7 +134,17 @@ class Search:
                 del self.arrays["slots"]
                 self._check_underflow()
                 return True
-            self._grow_buffers(status)
+            if status != Status.PAUSED or self.count >= pause_at:  # not the end of a time slice
+                self._grow_buffers(status)
+
+    def _spend(self) -> None:
+        """Charge by running totals, which do not depend on when the kernel has paused."""
+        progress = self.kernel.progress()
+        nodes = len(self.net.places) + len(self.net.transitions)
+        total = max(0, progress["expanded"]) * nodes // NODES_PER_WORK
+        total += progress["firings"] // FIRINGS_PER_WORK
+        budget.spend(total - self._spent)
+        self._spent = total
 
     def _check_underflow(self) -> None:
         """Reject a state space that may be finite only because a decaying speed was rounded to 0."""

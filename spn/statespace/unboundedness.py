@@ -109,7 +109,7 @@ def find_growth(r: Rules, history: History) -> None:
 
 def _growth_at(r: Rules, path: Path) -> Growth | None:
     """Find growth between a path's last marking and its nearest suitable ancestor."""
-    budget.check()
+    budget.spend(20 * len(path.markings))
     candidates = (_repeatable(r, path, at) for at in _covered_positions(path.markings))
     return next((g for g in candidates if g is not None), None)
 

@@ -20,6 +20,7 @@ from spn.core.distributions.leaves import leaves
 from spn.core.errors import SpnError
 from spn.core.net import semantics
 from spn.core.net.model import Memory, Net, Timed, initial_marking, transition_index
+from spn.structural.lp import solve_program
 from spn.structural.token_identity import find_distinct_tokens
 
 FULL_SUPPORT = frozenset(
@@ -75,8 +76,6 @@ def is_schedulable(net: Net, firings: Sequence[str]) -> bool:
     False proves nothing: sequences with ties, latencies, resumed work or clocks of distinct tokens
     are not examined.
     """
-    from scipy.optimize import linprog
-
     try:
         clocks = _follow_clocks(net, firings) if len(firings) <= MAX_FIRINGS else None
     except SpnError:  # The untimed net has no scales, so one can be undefined.
@@ -104,12 +103,12 @@ def is_schedulable(net: Net, firings: Sequence[str]) -> bool:
         map(np.array, zip(*rows, strict=True)) for rows in (inequalities, equations)
     )
     unit = max(-b_ub.min(), b_eq.max()) or min(b_ub[b_ub > 0], default=1.0)
-    solution = linprog(
+    solution = solve_program(
         -margin,
-        a_ub,
-        b_ub / unit,
-        a_eq,
-        b_eq / unit,
+        A_ub=a_ub,
+        b_ub=b_ub / unit,
+        A_eq=a_eq,
+        b_eq=b_eq / unit,
         bounds=(0, 1e4),  # Longer times would have rounding errors near the margin.
         options={"primal_feasibility_tolerance": MIN_MARGIN / 100},
     )
@@ -126,7 +125,7 @@ def _follow_clocks(net: Net, firings: Sequence[str]) -> list[_Clock] | None:
     clocks = list[_Clock]()
     suspended = set[int]()
     for position, fired in enumerate(index[name] for name in firings):
-        budget.check()
+        budget.spend(5 * len(net.transitions))
         rates = semantics.clock_rates(rules, marking) if fired in timed else {}
         for i, t in timed.items() if rates else ():
             needed = semantics.running_clocks(rules, i, marking)

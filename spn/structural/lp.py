@@ -18,7 +18,8 @@ from spn.structural.incidence import Vector
 
 DENOMINATORS = (1, 60, 2520, 10**6)  # tried in this order when a number is made a fraction
 MAX_VARIABLES = 20_000
-SECONDS = 10.0
+MAX_WORK = 10_000_000  # of one program
+SETUP_WORK = 2_000
 ROUNDING = 1e-12  # error of a floating-point sum, relative to the sizes of its terms
 CONSTANT = -1  # key of the constant term in a row of the exact simplex method
 
@@ -41,6 +42,25 @@ Real = float | Fraction
 Rows = Sequence[Mapping[int, Real]]
 
 
+def solve_program(cost: Any, options: Mapping[str, Any] | None = None, **constraints: Any) -> Any:
+    """Call :func:`scipy.optimize.linprog` with a limit on its iterations, and charge for them."""
+    budget.spend(SETUP_WORK)  # before the slow import
+    from scipy.optimize import linprog
+
+    matrices = [constraints.get(name) for name in ("A_ub", "A_eq")]
+    entries = len(cost) + sum(int((a != 0).sum()) for a in matrices if a is not None)
+    budget.spend(3 * entries)
+    iteration_work = 10 + entries // 200
+    limits = {
+        "maxiter": 1 + int(min(MAX_WORK, budget.remaining_work())) // iteration_work,
+        "time_limit": budget.remaining(),
+    }
+    settings: Any = {**limits, **(options or {})}
+    solution = linprog(cost, method="highs", options=settings, **constraints)
+    budget.spend(solution.nit * iteration_work)
+    return solution
+
+
 def minimum(  # noqa: PLR0913
     cost: Mapping[int, float],
     n: int,
@@ -57,7 +77,6 @@ def minimum(  # noqa: PLR0913
     The constraints are ``at_most x <= limits``, ``equal x = values`` and ``low <= x <= high``.
     """
     import numpy as np
-    from scipy.optimize import linprog
 
     if n > MAX_VARIABLES:
         return Solution("failed")
@@ -71,18 +90,14 @@ def minimum(  # noqa: PLR0913
         zip(np.broadcast_to(low, n).tolist(), np.broadcast_to(high, n).tolist(), strict=True)
     )
     for presolve in (True, False):  # presolve reports some unbounded programs as infeasible
-        solution: Any = linprog(
+        solution = solve_program(
             objective,
             A_ub=_sparse(at_most, n),
             b_ub=np.asarray(limits, dtype=float) if at_most else None,
             A_eq=_sparse(equal, n),
             b_eq=np.asarray(values, dtype=float) if equal else None,
             bounds=bounds,
-            method="highs",
-            options={
-                "time_limit": min(SECONDS, max(1.0, budget.remaining())),
-                "presolve": presolve,
-            },
+            options={"presolve": presolve},
         )
         status = {0: "optimal", 2: "infeasible", 3: "unbounded"}.get(solution.status, "failed")
         if status != "infeasible":
@@ -140,7 +155,7 @@ class ExactSimplex:
 
     def __init__(self, rows: Rows, ends: Sequence[Real], n: int) -> None:
         self.slacks = range(n, n + len(rows))
-        self.clock = StepBudget(SECONDS / 2)
+        self.clock = StepBudget(MAX_WORK / 2 / budget.WORK_PER_SECOND)
         # Each basic variable as an affine function of the others.
         self.basic = {
             k: {j: -Fraction(v) for j, v in {**row, CONSTANT: -end}.items() if v}

@@ -183,8 +183,8 @@ def describe_circuit(circuit: list[str]) -> str:
 
 def has_path(graph: Precedence, source: str, target: str, tokens: int) -> bool:
     """Return whether a path with at most this many tokens leads from `source` to `target`."""
-    budget.check()
     for name, distance in _token_distances(graph, source):
+        budget.spend(5)
         if name == target or distance > tokens:
             return distance <= tokens
     return False

@@ -15,10 +15,10 @@ capacities, priorities and timing, which only remove markings.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterator, Mapping, Sequence, Set
-from dataclasses import replace
+from collections.abc import Iterator, Mapping, Sequence, Set
+from contextlib import suppress
+from dataclasses import dataclass, replace
 from fractions import Fraction
-from functools import cache, partial
 from itertools import product as combinations
 
 from spn.core import budget
@@ -30,8 +30,7 @@ from spn.core.net.model import Net, cached_by_net
 from spn.structural.algebra import product
 from spn.structural.bounds import Bounds, bounds
 from spn.structural.incidence import Incidence, Vector, incidence
-from spn.structural.inequalities import AtLeast, System
-from spn.structural.lp import integer_candidates, minimum
+from spn.structural.lp import MAX_WORK, integer_candidates, minimum
 from spn.structural.marked_graph import precedence_graph
 
 MAX_SYSTEMS = 64
@@ -40,15 +39,36 @@ MAX_MARKED_GRAPH = 100  # places up to which its invariants are listed
 MAX_SIZE = 4_000  # places; of a larger net, only those nearest to the condition are used
 
 
+@dataclass(frozen=True, slots=True)
+class AtLeast:
+    """sum of weights * tokens >= total, in integers."""
+
+    weights: Mapping[int, int]
+    total: int
+
+
+System = tuple[AtLeast, ...]  # a conjunction
+
+
 def prove(net: Net, condition: Node) -> str | None:
     """Describe a proof that ``condition`` always holds, or return None if none is found."""
-    return _prover(net)(condition)
+    known = _known_proofs(net)
+    with suppress(budget.WorkLimitError), budget.allow(MAX_WORK):
+        if condition in known:
+            proof, work = known[condition]
+            budget.spend(work)  # The outcome must not depend on what ran before.
+            return proof
+        before = budget.remaining_work()
+        proof = _prove(net, condition)
+        known[condition] = proof, round(before - budget.remaining_work())
+        return proof
+    return None
 
 
 @cached_by_net
-def _prover(net: Net) -> Callable[[Node], str | None]:
-    """Remember proofs, since a property may be needed for a measure too."""
-    return cache(partial(_prove, net))
+def _known_proofs(net: Net) -> dict[Node, tuple[str | None, int]]:
+    """Remember proofs and their work, since a property may be needed for a measure too."""
+    return {}
 
 
 def _prove(net: Net, condition: Node) -> str | None:
@@ -65,7 +85,7 @@ def _prove(net: Net, condition: Node) -> str | None:
     token_bounds = Bounds({}, (), False) if large else bounds(net)
     proof: dict[str, None] = {}
     for system in systems:
-        budget.check()
+        budget.spend(10 * len(matrix.places))
         reasons = _refute(matrix, token_bounds, system)
         if reasons is None:
             return None

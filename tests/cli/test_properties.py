@@ -47,6 +47,11 @@ def test_properties_as_json(machine: Run) -> None:
         "firings": [],
         "marking": None,
         "untimed": True,
+        "limit": None,
+        "invariants": [],
+        "story": [],
+        "checked": [],
+        "size": {},
     }
     assert data["properties"]["never"]["firings"] == ["fail", "fail"]
     assert data["properties"]["never"]["marking"] == {"down": 2}
@@ -176,7 +181,7 @@ def test_expectations_of_other_parameters(machine: Run) -> None:
 
 
 def test_failed_and_undecided_properties_do_not_pass(
-    machine: Run,
+    machine: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     done = machine("test", "machine.spn")
     assert done.code == 1 and done.out.splitlines()[0] == "machine.spn: 1 passed, 1 FAILED"
@@ -184,7 +189,8 @@ def test_failed_and_undecided_properties_do_not_pass(
     Path("open.spn").write_text(
         "place q timed t : -> q ~ exp(mean = 1 s) property r : reversible\n"
     )
-    done = machine("test", "open.spn", "--max-seconds", "2")
+    monkeypatch.setattr("spn.solvers.verdicts.WORK", 50_000)
+    done = machine("test", "open.spn")
     assert done.code == 3 and "1 undecided" in done.out
 
 

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 import spn
-from spn.core.result import Estimate, PropertyResult, Result
+from spn.core.result import Estimate, Result, Verdict
 from spn.core.result_table import ResultTable, Row
 from tests.experiments.queues import queue
 
@@ -40,7 +40,7 @@ def test_long_explanations_are_only_verbose():
         reason=long,
         measures={"x": Estimate(value=1)},
         details={"halves": 3.2},
-        properties={"safe": PropertyResult(holds=True, claim=long, reason=long)},
+        properties={"safe": Verdict(holds=True, claim=long, reason=long)},
     )
     assert max(map(len, repr(result).splitlines())) < 100 and "halves" not in repr(result)
     assert "halves" in str([*result.blocks(verbose=True)])

@@ -16,10 +16,10 @@ from spn.core.compiled import compile_net
 from spn.core.errors import SemanticsError
 from spn.core.net import semantics
 from spn.core.net.model import Marking, Net, initial_marking, transition_index
+from spn.core.result import Verdict
 from spn.io.loading import parse
 from spn.simulation.engines.reference import Trajectory
-from spn.solvers.properties import check_properties
-from spn.statespace.properties import Verdict
+from spn.solvers.verdicts import ProofSearch
 from spn.statespace.space import Limits
 
 CLAIMS = (
@@ -96,7 +96,7 @@ def replay_witness(net: Net, verdict: Verdict) -> None:
     for name in verdict.firings:
         assert index[name] in semantics.may_fire(rules, marking)
         marking = semantics.fire(rules, index[name], marking)
-    assert marking == verdict.marking
+    assert {p.name: n for p, n in zip(net.places, marking, strict=True) if n} == verdict.marking
 
 
 def violations(net: Net, run: Run, firings: int) -> list[bool]:
@@ -123,7 +123,7 @@ def cross_check(seed: int, runs: int = 4, firings: int = 400) -> list[bool | Non
     net = model.net
     try:
         sample = [simulate_run(net, 10_000 + k, firings) for k in range(runs)]
-        verdicts = check_properties(net, model.properties, Limits(states=1500))
+        verdicts = ProofSearch(model, limits=Limits(states=1500)).decide(model.properties)
     except SemanticsError:  # A zero-time loop.
         return []
     observed = np.array([violations(net, run, firings) for run in sample])

@@ -68,7 +68,7 @@ def generate(seed):
     )
 
 
-@pytest.mark.parametrize("seeds", [range(12), pytest.param(range(12, 312), marks=pytest.mark.slow)])
+@pytest.mark.parametrize("seeds", [range(9), pytest.param(range(9, 312), marks=pytest.mark.slow)])
 def test_verdicts_agree_with_exploration(seeds):
     outcomes = Counter()
     for seed in seeds:

@@ -13,8 +13,8 @@ from spn.core.model import Model
 from spn.simulation.run import trajectory
 from spn.solvers import CTMCSolver, ForkJoinSolver
 from spn.solvers.deterministic.steps import Steps
-from spn.solvers.properties import check_properties
 from spn.solvers.state_limit import state_limit
+from spn.solvers.verdicts import ProofSearch
 from spn.statespace import space
 from spn.statespace.space import Limits
 
@@ -388,7 +388,7 @@ def test_tiny_draw_keeps_two_messages_in_order(gap: str) -> None:
         immediate next : first, second -> go
         measure overtaken = E(#second | early)  property ordered : always #second <= #first""")
     assert spn.simulate(model, seed=1, horizon=100, replications=8)["overtaken"] == 0
-    (verdict,) = check_properties(model.net, model.properties, Limits(states=500))
+    (verdict,) = ProofSearch(model, limits=Limits(states=500)).decide(model.properties)
     assert verdict.holds is not False
 
 
@@ -413,7 +413,7 @@ def test_tiny_transfer_delays_a_large_one() -> None:
         timed large : a -> x ~ 1 GB over l  timed small : b -> y ~ gamma(mean = 1 MB, cv = 2) over l
         timed timer : c -> z ~ det(1 s)  immediate next : x, y, z -> a, b, c
         property p : always #x <= #z""")
-    (verdict,) = check_properties(model.net, model.properties, Limits(states=10_000))
+    (verdict,) = ProofSearch(model, limits=Limits(states=10_000)).decide(model.properties)
     assert verdict.holds is not False
 
 

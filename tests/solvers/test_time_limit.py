@@ -19,7 +19,6 @@ from spn.experiments.sweep import sweep
 from spn.io.loading import parse
 from spn.solvers import CTMCSolver, selection, solve
 from spn.solvers.product_form.convolution import Convolution
-from spn.statespace import properties
 
 MODEL = """param n : count = 1 place a = n, b
 timed t : a -> b ~ exp(mean = 1 s) servers 1 timed u : b -> a ~ exp(mean = 1 s) servers 1
@@ -64,16 +63,6 @@ def test_work_and_not_the_clock_decides_the_method(
         stall.granted.append(elapsed)
         outcome = selection.solve_exactly(model)
     assert getattr(outcome, "method", "simulate") == method
-
-
-def test_properties_have_a_default_limit(stall: Stall, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(properties, "explore_graph", stall)
-    result = solve(parse(MODEL), max_states=100)
-    assert (result.measures["steps"].value, result.properties["p"].holds, stall.granted) == (
-        0.5,
-        None,
-        [15],
-    )
 
 
 def test_points_share_the_limit(stall: Stall, monkeypatch: pytest.MonkeyPatch) -> None:

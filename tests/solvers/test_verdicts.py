@@ -8,7 +8,7 @@ import spn
 from spn.core.errors import AnalysisError
 from spn.io.loading import parse
 from spn.solvers import solve
-from spn.solvers.properties import check_properties
+from spn.solvers.verdicts import ProofSearch
 from spn.statespace.space import Limits
 from spn.statespace.states import states
 from tests.oracles.verdicts import cross_check, replay_witness
@@ -112,7 +112,7 @@ JOBS = (
 )
 def test_verdict(net: str, claim: str, holds: bool | None) -> None:
     model = parse(f"{net} property p : {claim}")
-    (verdict,) = check_properties(model.net, model.properties, Limits(states=1000))
+    (verdict,) = ProofSearch(model, limits=Limits(states=1000)).decide(model.properties)
     assert verdict.holds is holds
     if holds is False and claim != "bounded":
         replay_witness(model.net, verdict)
@@ -177,9 +177,9 @@ def test_deep_counterexamples_are_found(claim: str, firings: int, monkeypatch) -
     monkeypatch.setattr("spn.solvers.properties.SEGMENT", 100_000)
     monkeypatch.setattr("spn.statespace.properties.SEARCHED", 10)
     model = parse(f"{DEEP} property p : {claim}")
-    (verdict,) = check_properties(model.net, model.properties, Limits(states=30_000))
+    (verdict,) = ProofSearch(model, limits=Limits(states=30_000)).decide(model.properties)
     assert verdict.holds is False and len(verdict.firings) == firings
-    assert verdict.marking == (0, 1, verdict.firings.count("t"))
+    assert verdict.marking == {"x": 1, "n": verdict.firings.count("t")}
 
 
 @pytest.mark.parametrize("service", ["empirical([1, 2.2], weights = [9, 1])", "uniform(1, 2.2)"])
@@ -199,7 +199,7 @@ def test_rounding_of_a_paused_clock_gives_no_counterexample() -> None:
         timed good : a, on -> a, off ~ det(10 s) resets late
         timed late : a -> bad ~ uniform(10 s, 11 s) speed #on
         property safe : always #bad == 0""")
-    (verdict,) = check_properties(model.net, model.properties, Limits(states=2000))
+    (verdict,) = ProofSearch(model, limits=Limits(states=2000)).decide(model.properties)
     assert verdict.holds is not False
 
 
@@ -216,7 +216,7 @@ def test_counterexample_does_not_rest_on_rounding(
     first: str, second: str, holds: bool | None
 ) -> None:
     model = parse(race(f"det({first} s)", f"det({second} s)") + " property p : always #c == 0")
-    assert check_properties(model.net, model.properties, Limits(states=500))[0].holds is holds
+    assert ProofSearch(model, limits=Limits(states=500)).decide(model.properties)[0].holds is holds
 
 
 RACE = """place idle = {tokens}, done, late

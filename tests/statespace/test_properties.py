@@ -12,8 +12,10 @@ from hypothesis import strategies as st
 from spn.core.model import Model
 from spn.core.net import semantics
 from spn.core.net.model import initial_marking, timed_transitions
+from spn.core.result import Verdict
 from spn.io.loading import load, parse
-from spn.statespace.properties import Verdict, decide, takes_any_time, untimed_net
+from spn.solvers.verdicts import ProofSearch
+from spn.statespace.properties import takes_any_time, untimed_net
 from spn.statespace.space import Limits
 
 SMALL = Limits(states=2_000)
@@ -22,7 +24,7 @@ CYCLE = "place a = 1, b, c timed t : a -> b ~ exp(mean = 1 s) timed u : b -> a ~
 
 def verdict(net: str, claim: str) -> Verdict:
     model = parse(f"{net} property p : {claim}")
-    return decide(model.net, model.properties, SMALL)[0]
+    return ProofSearch(model, limits=SMALL).decide(model.properties)[0]
 
 
 @pytest.mark.parametrize(
@@ -101,7 +103,11 @@ def test_philosophers() -> None:
     model = load("models/basics/philosophers_deadlock.spn")
     text = model.source.text if model.source else ""
     outcome = verdict(text, "deadlock_free")
-    assert len(outcome.firings) == 4 and outcome.marking is not None and sum(outcome.marking) == 4
+    assert (
+        len(outcome.firings) == 4
+        and outcome.marking is not None
+        and sum(outcome.marking.values()) == 4
+    )
     assert verdict(text, "bounded").holds
 
 
@@ -110,8 +116,9 @@ def test_philosophers() -> None:
 RACE = "place a = 1, b = 1, x, y timed t : a -> x ~ det(1 s) timed u : b -> y ~ det(2 s) "
 
 
-def test_properties_depending_on_constant_delays_are_undecided() -> None:
-    assert verdict(RACE, "always not (#y == 1 and #x == 0)").holds is None
+def test_properties_can_depend_on_constant_delays() -> None:
+    ordered = verdict(RACE, "always not (#y == 1 and #x == 0)")
+    assert (ordered.holds, ordered.untimed) == (True, False)
     assert verdict(RACE, "live").holds is False  # The delays allow t to fire, and it does so once.
     assert verdict(RACE, "always #x <= 1").holds is True
     assert verdict(RACE, "always #a == 0").holds is False  # from the start
@@ -224,12 +231,13 @@ def test_against_brute_force(text: str) -> None:
         [i for i, m in enumerate(markings) if m[0] > 0 and _avoids(i, target, hopeless, arcs)],
     ]
     far = _distances(arcs)
-    verdicts = decide(model.net, model.properties, SMALL)
+    verdicts = ProofSearch(model, limits=SMALL).decide(model.properties)
     assert [v.holds for v in verdicts] == expected
     for v, displayed in zip(verdicts, witnesses, strict=True):
         if v.holds is False:
-            assert v.marking == _fired(model, v.firings)
-            assert markings.index(v.marking) in displayed and len(v.firings) == min(
+            marking = tuple(v.marking.get(p.name, 0) for p in model.net.places)
+            assert marking == _fired(model, v.firings)
+            assert markings.index(marking) in displayed and len(v.firings) == min(
                 far[i] for i in displayed
             )
 

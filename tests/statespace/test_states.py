@@ -12,7 +12,7 @@ import spn
 from spn.core.errors import AnalysisError
 from spn.core.net.builder import NetBuilder
 from spn.io.loading import parse
-from spn.statespace.properties import decide
+from spn.solvers.verdicts import ProofSearch
 from spn.statespace.space import Limits
 from spn.statespace.states import states
 from tests.statespace.test_properties import brute, nets
@@ -159,7 +159,7 @@ def test_claims_about_machines_that_can_be_lost() -> None:
     )
     text += "timed lose : down -> broken ~ exp(mean = 1 s) when #down > 5 and #broken < 2"
     model = parse(text + "\n" + "\n".join(f"property c{i} : {c}" for i, c in enumerate(claims)))
-    small = decide(model.net, model.properties, Limits())
+    small = ProofSearch(model, limits=Limits()).decide(model.properties)
     assert [v.holds for v in small] == [False, True, False, False, False]
     assert "not after" in small[4].reason or "never" in small[4].reason
 

@@ -98,7 +98,7 @@ def test_freedom_from_deadlock_and_liveness_of_a_huge_net() -> None:
     outcomes = verdicts(text + "property p : deadlock_free\nproperty q : live")
     assert outcomes["p"] == (
         True,
-        "by the structure: the token invariants allow no dead marking",
+        "follows, for any delays, from invariants",
     )
     assert outcomes["q"] == (True, "by the structure: every siphon holds a marked trap")
 

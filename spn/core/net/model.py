@@ -14,6 +14,7 @@ from fractions import Fraction
 from functools import wraps
 from typing import Literal, TypeVar
 
+from spn.core import budget
 from spn.core.distributions.base import Distribution
 from spn.core.expr.nodes import ONE, Exact, Node, as_node
 from spn.core.net.folding import Folding, Unfoldable
@@ -244,7 +245,8 @@ def cached_by_net(function: Callable[[Net], T]) -> Callable[[Net], T]:
         for known, value in tuple(recent):  # other threads may append
             if known is net:
                 return value
-        value = function(net)
+        with budget.uncounted():
+            value = function(net)
         recent.append((net, value))
         return value
 

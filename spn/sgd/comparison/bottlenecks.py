@@ -58,8 +58,8 @@ def _get_values(model: Model) -> dict[str, float]:
 
 
 def _find_limits(model: Model) -> dict[str, float]:
-    budget.check()
     model = get_folded(model) or model
+    budget.spend(100 * len(model.net.transitions))
     weights = get_step_weights(model)
     return find_limits(model.net, weights) if weights else {}
 

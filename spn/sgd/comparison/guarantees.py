@@ -14,6 +14,7 @@ from functools import cache, cached_property
 from pathlib import Path
 
 from spn.core import budget
+from spn.core.errors import make_error
 from spn.core.expr.nodes import ONE, Binary, BinaryOp, Node, Number, Tokens, as_node, walk
 from spn.core.expr.symbols import (
     ZERO,
@@ -37,13 +38,16 @@ from spn.core.source import Span
 from spn.proofs.bounds import Quantity, find_upper_bound, may_repeat, observe_firings, observe_value
 from spn.proofs.flows import aggregate, evaluate_initially, is_replicated
 from spn.proofs.prover import Prover, create_provers
-from spn.proofs.smt import is_satisfiable, list_values
-from spn.solvers.prove import NO_DEADLOCK, ProofSearch, format_sizes
+from spn.proofs.smt import list_values
+from spn.solvers.prove import NO_DEADLOCK
+from spn.solvers.verdicts import ProofSearch, format_sizes, scale_work
 
 WORKERS = "workers"
 UNDECIDED = "undecided"
 NOT_DECLARED = "-"
-SECONDS = 10.0  # per guarantee
+OUT_OF_WORK = "undecided (work limit)"
+OUT_OF_TIME = "undecided (time limit)"
+WORK = 10_000_000  # per guarantee
 MAX_SYMBOLS = 3
 _START = re.compile(r"worker\[[\d*]+\]\.start")
 _INDEX = re.compile(r"\[.*?\]")
@@ -58,12 +62,18 @@ def derive_guarantees(model: Model) -> dict[str, str]:
     scopes = cache(lambda: _list_scopes(model))
     cells = dict.fromkeys(_DERIVATIONS, UNDECIDED)
     for heading, derive in _DERIVATIONS.items():
-        with suppress(budget.TimeLimitError), budget.limit(min(SECONDS, budget.remaining() / 2)):
-            for names in scopes():
-                with suppress(UnsupportedError):
-                    if text := derive(search(names)):
-                        cells[heading] = _qualify(text, model, {*scopes()[0]} - {*names})
-                        break
+        try:
+            with budget.limit(None), budget.allow(scale_work(WORK)):
+                for names in scopes():
+                    budget.check()
+                    with suppress(UnsupportedError):
+                        if text := derive(search(names)):
+                            cells[heading] = _qualify(text, model, {*scopes()[0]} - {*names})
+                            break
+        except budget.WorkLimitError:
+            cells[heading] = OUT_OF_WORK
+        except budget.TimeLimitError:
+            cells[heading] = OUT_OF_TIME
     return cells
 
 
@@ -103,8 +113,12 @@ def _format_bound(bound: Node) -> str:
 
 def _decide(search: ProofSearch, p: Property) -> bool | None:
     """Return a verdict. Counterexamples are sought only for the model's own values."""
-    proof = search.find_proof(p) if search.names else search.decide(p)
-    return None if proof is None else proof.holds
+    (verdict,) = search.decide([p], skip=[ProofSearch.check_sizes])
+    if verdict.limit == "time":
+        raise budget.time_limit_error()
+    if verdict.limit == "work" and not search.names:
+        raise make_error(budget.WorkLimitError, "E0602", verdict.reason)
+    return verdict.holds
 
 
 # --- Each derivation returns "" if it fails.
@@ -323,7 +337,7 @@ class _Training:
             per_step = observe_firings(
                 self.prover, given, self.enabled[given], self.starts[0], is_own=True
             )
-            if is_satisfiable(per_step.solver, per_step.term > 1):
+            if per_step.solver.is_satisfiable(per_step.term > 1):
                 raise UnsupportedError(f"{given} can fire several times in a step")
             return observe_value(self.prover, own, self.enabled[given])  # a backlog of updates
         if not self.prover.implies((own <= 1) & (~self.enabled[self.starts[0]] | (own <= 0))):

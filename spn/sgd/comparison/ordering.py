@@ -13,7 +13,7 @@ from spn.core.distributions.families import Deterministic
 from spn.core.errors import ModelError, NotApplicableError
 from spn.core.expr.nodes import Exact
 from spn.core.model import Model, get_folded
-from spn.core.net.model import timed_transitions
+from spn.core.net.model import count_nodes, timed_transitions
 from spn.core.result import Result
 from spn.core.result_table import MODEL, Coordinates, ResultTable
 from spn.experiments.paired import PairedSimulation, linear_combination, significant_difference
@@ -27,6 +27,7 @@ MAX_DELAY = 3600  # seconds; the end of the range of `delay`
 MAX_SENTENCES = 8
 PAIRED_STEPS = 1000  # per replication, after a fifth as many for the warm-up
 MAX_PAIRED_WORKERS = 64
+FIRINGS_PER_WORK = 5
 
 
 @dataclass(frozen=True)
@@ -105,6 +106,7 @@ def _dominates(first: Model, second: Model) -> bool:
     if one.net.folding != other.net.folding and not (is_large(first.net) or is_large(second.net)):
         one = first
         other = second
+    budget.spend(50 * len(one.net.transitions))
     weights = get_step_weights(one)
     return bool(weights) and weights == get_step_weights(other) and dominates(one.net, other.net)
 
@@ -213,9 +215,16 @@ def _simulate_paired(pair: Sequence[Alternative], table: ResultTable) -> list[Re
     solver = PairedSimulation(
         seed=table.seed or 0, warmup=0.2 * length, horizon=1.2 * length, replications=16
     )
-    with suppress(budget.TimeLimitError, NotApplicableError), budget.share(0.25):
+    # A transition fires about once per step.
+    transitions = sum(count_nodes(x.model.net)[1] for x in pair)
+    work = solver.replications * PAIRED_STEPS * transitions // FIRINGS_PER_WORK
+    if work > budget.remaining_work() / 4:
+        return []
+    budget.spend(work)
+    with suppress(NotApplicableError), budget.uncounted():
         results = [solve(Point({}, x.model, measures=["steps"]).load(), solver) for x in pair]
         if any(result.interrupted for result in results):
             raise KeyboardInterrupt
+        budget.check()
         return results if all(result.converged for result in results) else []
     return []

@@ -19,9 +19,10 @@ from spn.sgd.comparison.bottlenecks import describe_bound
 from spn.sgd.comparison.ordering import Alternative, add_ordering
 from spn.simulation.options import require
 from spn.solvers import Solver
+from spn.solvers.verdicts import describe_work_limit, scale_work
 
 MAX_ALTERNATIVES = 8  # with more than this, only the last one of each model is examined
-SECONDS = 30.0  # for the theorems, and for the bounds
+WORK = 30_000_000  # for the theorems and the bounds
 SCOPE = "Guarantees are for arbitrary delays and every valid number of workers N, unless values are given."
 
 
@@ -107,7 +108,7 @@ def _conclude(table: ResultTable, points: list[Point], wanted: bool | None) -> R
         return table
     points = [replace(point, measures=None, properties=True) for point in points]
     try:
-        with budget.share(0.9):
+        with budget.limit(None):  # turns the deadline into an error here
             names = {
                 name for name, model in first_models(points).items() if _is_mechanism(model, wanted)
             }
@@ -119,7 +120,7 @@ def _conclude(table: ResultTable, points: list[Point], wanted: bool | None) -> R
             if alternatives:
                 shown = _select_shown(alternatives)
                 table = _add_guarantees(table, shown)
-                with budget.limit(SECONDS):
+                with budget.allow(scale_work(WORK)):
                     table = add_ordering(table, alternatives)
                     table = _add_bounds(table, shown)
             elif wanted:
@@ -127,6 +128,8 @@ def _conclude(table: ResultTable, points: list[Point], wanted: bool | None) -> R
                     "Note that guarantees need a mechanism with the measure staleness or step_time; "
                     "the option properties checks a model's own properties."
                 )
+    except budget.WorkLimitError:
+        table = table.annotate(f"In the search for theorems and bounds, {describe_work_limit()}.")
     except budget.TimeLimitError:
         table = table.annotate("The search for theorems and bounds ran out of time.")
     return table
@@ -149,10 +152,7 @@ def _add_guarantees(table: ResultTable, alternatives: Sequence[Alternative]) -> 
     def label(coordinates: Coordinates) -> str:
         return table.label({n: value for n, value in coordinates.items() if n != "workers"})
 
-    proved = {}
-    for k, x in enumerate(alternatives):
-        with budget.share(1 / (len(alternatives) - k + 1)):
-            proved[label(x.coordinates)] = derive_guarantees(x.model)
+    proved = {label(x.coordinates): derive_guarantees(x.model) for x in alternatives}
     points = (replace(row, guarantees=proved.get(label(row.coordinates), {})) for row in table)
     table = replace(table, rows=tuple(points))
     rows = [{MODEL: name, **cells} for name, cells in proved.items()]

@@ -9,16 +9,16 @@ from functools import cache
 
 from spn.core import budget
 from spn.core.errors import AnalysisError, ModelError, make_error
-from spn.core.result import PropertyResult
+from spn.core.result import Verdict
 from spn.core.result_table import Row
 from spn.sgd.caveat import Caveat
 from spn.sgd.mechanism import Trait
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.scenario import Plan, build_model
-from spn.solvers.properties import property_results
+from spn.solvers.verdicts import property_results, scale_work
 from spn.statespace.space import Limits
 
-SECONDS = 5.0  # for all plans
+WORK = 5_000_000  # for all plans
 _HELP = "`spn prove MODEL --for-all workers` shows how"
 LIMITS = Limits(states=20_000)
 
@@ -29,7 +29,7 @@ def check_plans(inputs: Inputs, plans: Sequence[Plan]) -> tuple[dict[Plan, Row],
     check = cache(lambda plan: _check_plan(inputs, plan))
     warnings: dict[tuple[str, str], Caveat] = {}
     plans = sorted(filter(_may_fail, plans), key=lambda plan: plan.workers)
-    with budget.limit(min(SECONDS, budget.remaining() / 2)):
+    with suppress(budget.WorkLimitError), budget.allow(scale_work(WORK)):
         for plan in plans:
             for name in (name for name, outcome in check(plan).items() if not outcome):
                 # A run that fails among many workers can be too rare to find.
@@ -52,8 +52,8 @@ def check_plans(inputs: Inputs, plans: Sequence[Plan]) -> tuple[dict[Plan, Row],
     return rows, list(warnings.values())
 
 
-def _check_plan(inputs: Inputs, plan: Plan) -> dict[str, PropertyResult]:
-    with suppress(budget.TimeLimitError, ModelError), budget.share(0.4):
+def _check_plan(inputs: Inputs, plan: Plan) -> dict[str, Verdict]:
+    with suppress(budget.WorkLimitError, ModelError), budget.allow(0.4 * budget.remaining_work()):
         return property_results(build_model(inputs, replace(plan, coarse=True)), LIMITS)
     return {}
 

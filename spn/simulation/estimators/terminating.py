@@ -35,7 +35,7 @@ from spn.simulation.estimators.transient import (
 )
 from spn.simulation.estimators.value_ranges import ValueRanges
 from spn.simulation.streams import EngineChoice, Simulator
-from spn.statespace.properties import decide
+from spn.statespace.properties import Exploration, check_graph, search_feasible
 from spn.statespace.space import Limits
 
 PASSAGE_REPEATS = 32  # fewer, because first passages are repeated in Python
@@ -142,7 +142,11 @@ class PassageEstimation(TransientEstimation):
         ):
             return False
         home = Property(name="target", claim="home", conditions=(self.condition,))
-        return True if decide(self.stopped, [home], Limits())[0].holds is False else None
+        exploration = Exploration(self.stopped, Limits())
+        for check in (check_graph, search_feasible):
+            if any(verdict.holds is False for _, verdict in check(exploration, {0: home})):
+                return True
+        return None
 
     def _means(self) -> list[int]:
         """Return the positions of the mean times among the rewards."""

@@ -176,7 +176,7 @@ class Folder:
         self.moves = {t.name: {} for t in (*self.own, *self.touching)}
         at = 0
         while at < len(self.states):
-            budget.check()
+            budget.spend(10 * len(self.moves))
             m = self.states[at]
             enabled = (
                 t

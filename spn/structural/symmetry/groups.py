@@ -244,7 +244,7 @@ class _Family:
             self.label = list(range(len(self.parts)))
             return
         while True:
-            budget.check()
+            budget.spend(100 * len(self.parts))
             signatures = self._signatures()
             colours: dict[Hashable, int] = {}
             new = []
@@ -291,7 +291,7 @@ class _Family:
             inside = [i for i, k in enumerate(self.label) if k == label]
             parts: dict[int, list[int]] = {}
             for i in inside:
-                budget.check()
+                budget.spend(1)
                 parts.setdefault(new[i], []).append(i)
             # In a tie, report the class with more facts as the exception.
             largest = max(parts.values(), key=lambda m: (len(m), -len(signatures[m[0]])))

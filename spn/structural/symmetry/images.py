@@ -25,7 +25,7 @@ def images(p: Reward, groups: Sequence[Group]) -> tuple[Reward, ...]:
     orbit = {_key(p, keys): p}
     todo = [p]
     while todo:
-        budget.check()
+        budget.spend(20 * len(renamings))
         q = todo.pop()
         for names in renamings:
             r = rename_reward(q, names)

@@ -63,7 +63,7 @@ def reduction(
     foldable = {p: _of_counts(p, net) if groups else p for p in rewards}
     work.terms = {q: ((1.0, q),) for q in dict.fromkeys(foldable.values())}
     for k in range(len(work.groups)):
-        budget.check()
+        budget.spend(50 * len(net.transitions))
         work.fold(k)
     left = [g for g in work.groups if g is not None]
     terms, averaged = _orbit_means(work.terms, left)
@@ -208,7 +208,7 @@ def _orbit_means(
     averaged: set[Reward] = set()
     orbits: dict[Reward, tuple[Reward, ...]] = {}
     for p, weighted in terms.items():
-        budget.check()
+        budget.spend(20 * len(weighted))
         new: list[tuple[float, Reward]] = []
         for f, q in weighted:
             if q not in orbits:  # The members of an orbit share it.

@@ -20,7 +20,7 @@ from spn.core.net import semantics
 from spn.core.net.model import Marking, initial_marking, transition_index
 from spn.simulation.engines.rewards import RewardAccumulator
 from spn.simulation.history import History
-from spn.solvers.properties import check_properties
+from spn.solvers.verdicts import ProofSearch
 from spn.statespace.space import Limits
 from spn.viz.tokengame.frames import Frame, View
 from spn.viz.tokengame.games import Game
@@ -88,7 +88,7 @@ def counterexample(view: View, name: str) -> Recording:
         suggestion = closest_match(name, names)
         help = f"did you mean {suggestion}?" if suggestion else f"there are {', '.join(names)}"
         raise make_error(ModelError, "E0931", f"{model.name} has no property {name}", help=help)
-    (outcome,) = check_properties(model.net, [p], Limits(states=MAX_STATES))
+    (outcome,) = ProofSearch(model, limits=Limits(states=MAX_STATES)).decide([p])
     if outcome.holds is not False or outcome.marking is None:
         verdict = {True: "holds", False: "fails", None: "is not decided"}[outcome.holds]
         message = f"property {name} {verdict}, and there is no counterexample to follow"

@@ -1,0 +1,430 @@
+"""The stages by which properties are decided, for given or for all parameter values.
+
+Every command that gives a verdict runs ``STAGES`` in order. A stage ends when it has used its share
+of the counted work (:mod:`spn.core.budget`), so the outcome does not depend on the machine's speed.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import AbstractContextManager, suppress
+from dataclasses import dataclass, replace
+from functools import cached_property
+from itertools import islice
+from typing import TYPE_CHECKING
+
+from spn.core import budget
+from spn.core.errors import AnalysisError, ModelError, SemanticsError
+from spn.core.expr.nodes import Node
+from spn.core.expr.symbols import UnsupportedError, format_formula
+from spn.core.model import Model, Property
+from spn.core.net.joint import correlated_rows
+from spn.core.net.model import count_nodes, disable_transitions, transition_index
+from spn.core.provenance import provenance
+from spn.core.result import Result, Verdict
+from spn.lang.evaluate import MAX_STATEMENTS
+from spn.proofs.replicas import has_many_replicas
+from spn.solvers.properties import (
+    check_fairness,
+    check_runs,
+    check_schedule,
+    find_losers,
+    rests_on_underflow,
+)
+from spn.statespace.narration import narrate
+from spn.statespace.properties import (
+    SAFETY,
+    SMALL_GRAPH_WORK,
+    Exploration,
+    Findings,
+    Pending,
+    check_graph,
+    check_siphons,
+    check_structure,
+    search_feasible,
+)
+from spn.statespace.space import Limits
+from spn.structural.lp import SETUP_WORK
+from spn.structural.symmetry.tokens import is_large
+
+if TYPE_CHECKING:
+    from spn.proofs.prover import Prover
+
+WORK = 30_000_000  # for all properties of a model
+UNFOLDING_WORK = 400  # per node
+MAX_UNFOLDED = 10_000  # nodes that unfolding may add in order to check a property
+MAX_STATES = 2_000_000
+SIZES = 6  # per parameter, that are checked one by one if there is no proof
+STATES_PER_SIZE = 200_000
+NO_TIME = "the time limit was reached; raise --max-seconds"
+Size = Mapping[str, int]
+Check = Callable[["ProofSearch", Pending], Findings]
+
+
+def scale_work(work: float) -> float:
+    """Return an allowance, raised in proportion if the user has granted more than a minute."""
+    minutes = budget.granted() / 60
+    return work * minutes if 1 < minutes < math.inf else work
+
+
+def describe_work_limit() -> str:
+    """Say that the work has run out, and how to grant more."""
+    return f"the work limit was reached; --max-seconds above {scale_work(60):g} raises it"
+
+
+def _allow_share(share: float) -> AbstractContextManager[None]:
+    return budget.allow(share * budget.remaining_work())
+
+
+def format_sizes(sizes: Sequence[Size]) -> str:
+    """Format parameter values as ``workers = 1, 2`` or ``workers = 1, bound = 0; …``."""
+    first, *others = sizes[0]
+    if not others:
+        return f"{first} = {', '.join(str(size[first]) for size in sizes)}"
+    return "; ".join(", ".join(f"{name} = {n}" for name, n in size.items()) for size in sizes)
+
+
+class ProofSearch(Exploration):
+    """Decides the properties of a model, for all values of the count parameters `names`.
+
+    Attributes
+    ----------
+    domain : list of Node
+        The conditions under which the values are valid. It is complete once `provers` has been read.
+    """
+
+    def __init__(
+        self, model: Model, names: Sequence[str] = (), limits: Limits | None = None
+    ) -> None:
+        super().__init__(model.net, limits or Limits(states=MAX_STATES))
+        self.model = model
+        self.names = names
+        self.domain: list[Node] = []
+        self._is_unfolded = False
+        self._declared: tuple[Node, ...] = ()
+        self._obstacle = "the invariants that were found do not imply it"
+        self._verdicts: dict[int, Verdict] = {}
+        self._out_of_work: set[int] = set()
+
+    def decide(
+        self, properties: Sequence[Property], *, skip: Sequence[Check] = ()
+    ) -> list[Verdict]:
+        """Return the verdict on every property, in order.
+
+        The stages whose checks are in `skip` are left out. An error in a marking of
+        the untimed graph is raised if it leaves a property undecided.
+        """
+        self._verdicts = dict.fromkeys(range(len(properties)), Verdict(holds=None))
+        self._out_of_work = set()
+        self.is_finished = False
+        stages = [x for x in STAGES if x.check not in skip]
+        pending = dict(enumerate(properties))
+        try:
+            with budget.limit(None), budget.allow(scale_work(WORK)):
+                for stage in stages:
+                    if pending and stage.applies(self):
+                        self._run(stage, pending)
+        except budget.WorkLimitError:
+            self._out_of_work.update(pending)
+        except budget.TimeLimitError:
+            for i in pending:
+                self._verdicts[i] = replace(self._verdicts[i], reason=NO_TIME, limit="time")
+        if pending and self.failure and not isinstance(self.failure, AnalysisError):
+            raise self.failure
+        return [self._conclude(i, p) for i, p in enumerate(properties)]
+
+    def _run(self, stage: Stage, pending: Pending) -> None:
+        """Record the findings of a stage, and remove the properties that it decides."""
+        groups = [{i: p} for i, p in pending.items()] if stage.is_separate else [dict(pending)]
+        reserved = (1 - stage.share) * budget.remaining_work()
+        for k, group in enumerate(groups):
+            budget.check()
+            available = max(0, budget.remaining_work() - reserved)
+            # The first property also pays for the invariants that all of them use.
+            work = min(stage.max_work, available / min(2, len(groups) - k))
+            try:
+                with budget.allow(work):
+                    for i, verdict in stage.check(self, group):
+                        self._record(i, verdict, pending)
+            except budget.WorkLimitError:
+                if work < stage.max_work:
+                    self._out_of_work.update(group)
+
+    def _record(self, i: int, verdict: Verdict, pending: Pending) -> None:
+        if i not in pending:
+            return
+        if verdict.untimed is None:
+            verdict = replace(verdict, untimed=self._verdicts[i].untimed)
+        self._verdicts[i] = verdict
+        if verdict.holds is not None:
+            del pending[i]
+
+    def _conclude(self, i: int, p: Property) -> Verdict:
+        """Add the claim, the story of a counterexample, and the limit that was reached."""
+        verdict = self._verdicts[i]
+        if verdict.holds is None and verdict.limit is None and i in self._out_of_work:
+            reason = "; ".join(filter(None, (verdict.reason, describe_work_limit())))
+            verdict = replace(verdict, reason=reason, limit="work")
+        elif verdict.marking is not None and not self.names:
+            marking = tuple(verdict.marking.get(place.name, 0) for place in self.net.places)
+            with budget.suspended():  # The counterexample must not be lost.
+                verdict = replace(
+                    verdict, story=tuple(narrate(self.net, p, verdict.firings, marking))
+                )
+                if rests_on_underflow(self.net, verdict):
+                    verdict = Verdict(holds=None, reason="a speed becomes too small to represent")
+        return replace(verdict, claim=p.text or p.claim)
+
+    # --- which stages apply
+
+    def is_parametric(self) -> bool:
+        """Return whether the verdicts are for all values of some parameters."""
+        return bool(self.names)
+
+    def is_single(self) -> bool:
+        """Return whether the verdicts are for one net."""
+        return not self.names
+
+    def is_unfolded(self) -> bool:
+        """Return whether that net is available with all its replicas."""
+        return self._is_unfolded
+
+    def prefers_folded(self) -> bool:
+        """Return whether a proof for all replicas at once should precede an exploration."""
+        return self.is_parametric() or has_many_replicas(self.net)
+
+    def is_costly_to_unfold(self) -> bool:
+        """Return whether even a long search for such a proof should precede it."""
+        return self.is_single() and self.prefers_folded() and is_large(self.net)
+
+    # --- stages
+
+    def unfold(self, properties: Pending) -> Findings:
+        """Charge for writing out the replicas, whether or not an earlier analysis has done so."""
+        folded = self.net.folded or self.net
+        nodes = sum(count_nodes(self.net))
+        added = nodes - len(folded.places) - len(folded.transitions) - len(folded.links)
+        is_possible = not added or nodes <= MAX_STATEMENTS
+        if is_possible and added <= scale_work(MAX_UNFOLDED):
+            budget.spend(UNFOLDING_WORK * added)
+            self._is_unfolded = True
+            return
+        if is_possible:
+            self._out_of_work.update(properties)
+        for i in properties:
+            yield i, Verdict(holds=None, reason="there are too many replicas to check; try fewer")
+
+    @cached_property
+    def provers(self) -> list[Prover]:
+        """A prover for each case of the model file; none if it has no parametric form."""
+        from spn.lang.symbolic import SymbolicEvaluator
+        from spn.proofs.prover import create_provers
+        from spn.proofs.smt import list_values
+
+        if self.names and self.model.instantiate:
+            self.domain = SymbolicEvaluator(
+                self.model.instantiate(), self.names, list_values
+            ).domain
+        self._declared = tuple(self.domain)
+        try:
+            provers = create_provers(self.model, self.names)
+        except UnsupportedError as error:
+            self._obstacle = str(error)
+            return []
+        implied = (condition for x in provers for condition in x.family.domain)
+        self.domain = list(dict.fromkeys((*self.domain, *implied)))
+        return provers
+
+    @cached_property
+    def _unfolded_prover(self) -> Prover:
+        from spn.proofs.prover import Prover
+
+        return Prover(self.net)
+
+    def prove_first(self, properties: Pending) -> Findings:
+        """Look for a proof that makes it unnecessary to write out the replicas."""
+        return self._prove_folded(properties, is_quick=not self.is_costly_to_unfold())
+
+    def prove_quickly(self, properties: Pending) -> Findings:
+        """Look for a simple proof from invariants, unless that was the first stage."""
+        if not self.net.folded:
+            yield from self.prove_unfolded(properties, is_quick=True)
+        elif not self.prefers_folded():
+            yield from self._prove_folded(properties, is_quick=True)
+
+    def prove_thoroughly(self, properties: Pending) -> Findings:
+        """Guess further invariants of the folded net, unless the first stage has done so."""
+        if (self.names or self.net.folded) and not self.is_costly_to_unfold():
+            yield from self._prove_folded(properties, is_quick=False)
+
+    def _prove_folded(self, properties: Pending, *, is_quick: bool) -> Findings:
+        """Prove properties from invariants that cover all replicas and parameter values."""
+        for i, p in self._select_provable(properties).items():
+            try:
+                proof = _find_proof(self.provers, p, is_quick=is_quick)
+                obstacle = self._obstacle
+            except UnsupportedError as error:
+                proof = None
+                obstacle = str(error)
+            if proof:
+                yield i, proof
+            elif self.names and is_quick:
+                yield i, Verdict(holds=None, reason=f"no general proof, because {obstacle}")
+
+    def prove_unfolded(self, properties: Pending, *, is_quick: bool = False) -> Findings:
+        """Prove properties from invariants of the net as it is, wherever it comes from."""
+        for i, p in self._select_provable(properties).items():
+            if p.claim in SAFETY:
+                with suppress(UnsupportedError):
+                    if proof := _find_proof([self._unfolded_prover], p, is_quick=is_quick):
+                        yield i, proof
+
+    def _select_provable(self, properties: Pending) -> Pending:
+        """Leave out what the untimed net has settled, since invariants describe only that net."""
+        if self.checker and self.is_finished:
+            return {}
+        return {i: p for i, p in properties.items() if self._verdicts[i].untimed is None}
+
+    def check_races(self, properties: Pending) -> Findings:
+        """Decide properties on the net without the transitions that lose every race."""
+        if self.checker is None or correlated_rows(self.net):
+            return
+        losers = dict(find_losers(self.net, self.checker.graph))
+        if not losers:
+            return
+        net = disable_transitions(self.net, (transition_index(self.net)[name] for name in losers))
+        races = ", ".join(f"{winner} always precedes {loser}" for loser, winner in losers.items())
+        search = ProofSearch(Model(name=self.model.name, net=net), limits=self.limits)
+        for i, verdict in zip(properties, search.decide(list(properties.values())), strict=True):
+            if verdict.holds is not None:
+                yield i, replace(verdict, reason=f"{verdict.reason}; {races}", untimed=None)
+            elif verdict.limit:
+                self._out_of_work.add(i)
+        budget.check()
+
+    def check_sizes(self, properties: Pending) -> Findings:
+        """Check a property for the smallest parameter values that invariants do not settle."""
+        ((i, p),) = properties.items()
+        reason = self._verdicts[i].reason or "no general proof"
+        checked: list[Size] = []
+        limit = SIZES * len(self.names)
+        with suppress(UnsupportedError):
+            suspects = self._list_suspects(p, limit + 1)
+            for k, size in enumerate(suspects[:limit]):
+                verdict = self._check_size(p, size)
+                if verdict.holds is False:
+                    yield i, replace(verdict, size=size, checked=tuple(checked))
+                    return
+                if verdict.holds:
+                    checked.append(size)
+                elif len(checked) == k:
+                    reason += f"; it may fail for {format_sizes([size])}"
+                if verdict.limit:
+                    self._out_of_work.add(i)
+                yield i, Verdict(holds=None, reason=reason, checked=tuple(checked))
+                budget.check()
+            if checked == suspects:
+                reason = "every value that invariants do not settle was checked by itself"
+                yield i, Verdict(holds=True, reason=reason, checked=tuple(checked))
+
+    def _list_suspects(self, p: Property, limit: int) -> list[Size]:
+        """Return the smallest values for which the invariants leave a violation possible."""
+        from spn.proofs.smt import Solver, iterate_sizes
+
+        for with_firings in (True, False) if self.provers else ():
+            with suppress(UnsupportedError, budget.WorkLimitError), _allow_share(0.1):
+                solvers = [
+                    x.seek_violation(x.get_condition(p), with_firings=with_firings)
+                    for x in self.provers
+                ]
+                sizes: list[Size] = [
+                    size for x in solvers for size in islice(iterate_sizes(x, self.names), limit)
+                ]
+                return sorted(sizes, key=lambda size: sum(size.values()))[:limit]
+        return list(islice(iterate_sizes(Solver(self._declared), self.names), limit))
+
+    def _check_size(self, p: Property, size: Size) -> Verdict:
+        from spn.proofs.prover import find_property
+
+        # These stages have already failed for the sizes that the provers suspect.
+        tried = (ProofSearch.prove_first, ProofSearch.prove_quickly) if self.provers else ()
+        try:
+            with _allow_share(0.5):
+                variant = self.model.with_params(**size)
+                search = ProofSearch(variant, limits=replace(self.limits, states=STATES_PER_SIZE))
+                return search.decide([find_property(variant.properties, p)], skip=tried)[0]
+        except budget.WorkLimitError:
+            return Verdict(holds=None, limit="work")
+        except (ModelError, SemanticsError):
+            return Verdict(holds=None)
+
+
+def _find_proof(provers: Sequence[Prover], p: Property, *, is_quick: bool) -> Verdict | None:
+    """Return a proof that covers all cases or None, or raise UnsupportedError."""
+    if not provers:
+        return None
+    facts: list[str] = []
+    for prover in provers:
+        used = prover.prove_property(p, is_quick=is_quick)
+        if used is None:
+            return None
+        case = " and ".join(map(format_formula, prover.family.case))
+        facts += (f"if {case}: {fact}" if case else fact for fact in used)
+    reason = "follows, for any delays, from invariants" if facts else "holds in any marking"
+    return Verdict(holds=True, reason=reason, invariants=tuple(facts), untimed=True)
+
+
+@dataclass(frozen=True)
+class Stage:
+    """A check that may use a share of the remaining work, up to `max_work`.
+
+    If `is_separate`, the properties divide that share, so that a hard one blocks no other.
+    """
+
+    check: Check
+    applies: Callable[[ProofSearch], bool] = ProofSearch.is_unfolded
+    share: float = 0.5
+    max_work: float = math.inf
+    is_separate: bool = False
+
+
+STAGES = (
+    Stage(ProofSearch.prove_first, ProofSearch.prefers_folded, is_separate=True),
+    Stage(ProofSearch.check_sizes, ProofSearch.is_parametric, share=0.7, is_separate=True),
+    Stage(ProofSearch.unfold, ProofSearch.is_single),
+    Stage(check_structure, max_work=SETUP_WORK - 1, is_separate=True),  # no linear programs yet
+    Stage(check_graph, max_work=SMALL_GRAPH_WORK),
+    Stage(check_structure, is_separate=True),
+    Stage(ProofSearch.prove_quickly, share=0.2, is_separate=True),
+    Stage(check_siphons),
+    Stage(check_graph),
+    Stage(search_feasible),
+    Stage(check_schedule),
+    Stage(ProofSearch.check_races),
+    Stage(check_fairness),
+    Stage(check_runs, share=0.7),
+    Stage(ProofSearch.prove_thoroughly, lambda _: True, is_separate=True),
+    Stage(ProofSearch.prove_unfolded, is_separate=True),
+)
+
+
+def property_results(model: Model, limits: Limits) -> dict[str, Verdict]:
+    """Return the verdict on each declared property, by name."""
+    verdicts = ProofSearch(model, limits=limits).decide(model.properties)
+    return {p.name: verdict for p, verdict in zip(model.properties, verdicts, strict=True)}
+
+
+def solve_properties_only(model: Model, limits: Limits) -> Result:
+    """Build the result of a model that has properties but no measures."""
+    began = time.perf_counter()
+    verdicts = property_results(model, limits)
+    return Result(
+        method="reachability",
+        reason="properties only",
+        measures={},
+        properties=verdicts,
+        seconds=time.perf_counter() - began,
+        provenance=provenance(model, {}),
+    )
