@@ -179,8 +179,9 @@ class Prover:
         totals = (False, True) if self.family.replicated else (False,)
         if len(self.net.places) > MAX_GUESSED:  # Its invariants are many and long.
             for with_totals in totals:
-                if self._follows_from_state_equation(condition, with_totals=with_totals):
-                    return [_STATE_EQUATION]
+                with suppress(UnsupportedError):
+                    if self._follows_from_state_equation(condition, with_totals=with_totals):
+                        return [_STATE_EQUATION]
         for with_totals in totals:
             if (proof := self._deduce(condition, with_totals=with_totals)) is not None:
                 return proof
@@ -300,9 +301,9 @@ class Prover:
         blocked = [
             equal(Tokens(p), 0) | equal(Tokens(q), 0) for p in own if p in tested for q in own
         ]
-        self._add_inductive(
-            [*blocked, *equations, *(x for e in equations for x in self._weaken(e))]
-        )
+        guesses = [*blocked, *equations, *(x for e in equations for x in self._weaken(e))]
+        # Without replicas, every guess is about a sum that these effects leave unchanged.
+        self._add_inductive(guesses, harmless=() if self.family.replicated else effects)
         self._is_strengthened = True
 
     def _weaken(self, equation: Binary) -> Iterator[Node]:
@@ -337,22 +338,28 @@ class Prover:
     def _find_changes(self, quantity: Node) -> dict[str, Node]:
         """Return by how much transitions change a shared quantity; nothing unless that is fixed."""
         before = self.create_marking(Formula(self.family))
-        changes = {}
+        steps = {}
         for t in self.net.transitions:
             if find_places(quantity).isdisjoint(list_effects(t)):
                 continue
             change = Successor(before, t).number(quantity) - before.number(quantity)
             fires = evaluate_at(before.truth(self.may_fire(t)), ACTOR)
-            solver = before.formula.create_solver()
+            steps[t.name] = fires, change
+        solver = before.formula.create_solver()
+        changes = {}
+        for name, (fires, change) in steps.items():
             if solver.is_satisfiable(fires):
                 value = read_integer(solver, change)
                 if solver.is_satisfiable(fires, change != value):
                     return {}
-                changes[t.name] = as_node(value)
+                changes[name] = as_node(value)
         return changes
 
-    def _add_inductive(self, guesses: Sequence[Node]) -> None:
-        """Add the largest set of guesses that hold initially, and that together survive any firing."""
+    def _add_inductive(self, guesses: Sequence[Node], harmless: Collection[str] = ()) -> None:
+        """Add the largest set of guesses that hold initially, and that together survive any firing.
+
+        The transitions `harmless` are known to preserve each guess.
+        """
         if not guesses or not self._may_guess:
             return
         switches = {guess: z3.Bool(f"guess {k}") for k, guess in enumerate(guesses)}
@@ -365,6 +372,8 @@ class Prover:
         )
         steps = []
         for t in self.net.transitions:
+            if t.name in harmless:
+                continue
             budget.spend(20 * len(switches))
             after = Successor(before, t)
             claims = {

@@ -16,6 +16,7 @@ Whole = Ints | Halves
 WORD = 64
 MAX_FIELD_BITS = 63  # bits of a field: the largest int64
 ROWS = 100_000  # unpacked at a time
+CACHED_ROWS = 1 << 14  # whose columns are scanned while they are in the processor's cache
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,7 +128,13 @@ class Markings:
 
     def most(self) -> Ints:
         """Return the maximum token count of each place."""
-        return np.array([int(self.column(p).max()) for p in range(self.places)], dtype=np.int64)
+        most = np.zeros(self.places, dtype=np.int64)
+        for begin in range(0, len(self), CACHED_ROWS):
+            block = Markings(
+                np.asfortranarray(self.words[begin : begin + CACHED_ROWS]), self.fields
+            )
+            most[:] = np.maximum(most, [block.column(p).max() for p in range(self.places)])
+        return most
 
     def __getitem__(self, at: Any) -> Ints:
         if isinstance(at, tuple):

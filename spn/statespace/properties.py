@@ -90,6 +90,8 @@ class Exploration:
         The untimed graph, once it is complete.
     failure : SpnError or None
         The error that ended its exploration.
+    is_finished : bool
+        Whether :func:`check_graph` has run to its end for the current properties.
     """
 
     def __init__(self, net: Net, limits: Limits) -> None:

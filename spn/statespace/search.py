@@ -38,6 +38,7 @@ TIGHT_FROM = 3_000  # states at which fields are cut to the structural bounds
 CHUNK = 1 << 22  # states hashed between checks of the time limit
 NODES_PER_WORK = 100  # places and transitions of a state that are examined in one unit of work
 FIRINGS_PER_WORK = 8
+CASCADES_PER_WORK = 2  # firings that are followed through vanishing markings
 SUCCESSOR = np.dtype("u8, f8, i8")  # the struct Successor of spn/kernels/search.pxd
 
 
@@ -79,6 +80,8 @@ class Search:
         self.fields = fields([])
         self._tight = False
         self._spent = 0
+        has_cascades = eliminate and len(self.rules.timed) < len(self.net.transitions)
+        self._firings_per_work = CASCADES_PER_WORK if has_cascades else FIRINGS_PER_WORK
         self._repack([max(MIN_FIELD, compiled.tokens)] * len(self.net.places))
 
     @property
@@ -142,7 +145,7 @@ class Search:
         progress = self.kernel.progress()
         nodes = len(self.net.places) + len(self.net.transitions)
         total = max(0, progress["expanded"]) * nodes // NODES_PER_WORK
-        total += progress["firings"] // FIRINGS_PER_WORK
+        total += progress["firings"] // self._firings_per_work
         budget.spend(total - self._spent)
         self._spent = total
 
@@ -253,6 +256,7 @@ class Search:
 
     def most(self) -> Ints:
         """Return the largest token count seen in each place."""
+        budget.spend(self.count * len(self.net.places) // 1000)
         return self.markings.most()
 
     def ends(self) -> list[int]:
