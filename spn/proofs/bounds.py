@@ -74,9 +74,9 @@ def may_repeat(
     for of_totals in (False, True):
         changes = count_changes(firings, of_totals=of_totals, is_upper_bound=True)
         formula.assume(*(change >= 0 for change in changes.values()))
-    formula.assume(z3.Or([firings.get_total(name) > 0 for name in repeated]))
-    formula.assume(*(firings.get_total(name) == 0 for name in without))
-    avoided = [firings.get(name) == 0 for name in without_one]
+    formula.assume(z3.Or([firings.get_total(name) > 0 for name in sorted(repeated)]))
+    formula.assume(*(firings.get_total(name) == 0 for name in sorted(without)))
+    avoided = [firings.get(name) == 0 for name in sorted(without_one)]
     fires = [(t, firings.get_total(t.name) > 0) for t in prover.net.transitions]
     solver = formula.create_solver()
     if not solver.is_satisfiable(*avoided):

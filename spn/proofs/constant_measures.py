@@ -102,11 +102,10 @@ def _prove_folded(model: Model, p: Property) -> bool:
 
 def _prove_unfolded(model: Model, p: Property) -> bool:
     """Try the markings if they are few, and otherwise invariants."""
-    from spn.statespace.properties import SMALL_GRAPH_WORK, Exploration, check_graph
+    from spn.statespace.properties import Exploration, check_small_graph
     from spn.statespace.space import Limits
 
-    with suppress(budget.WorkLimitError), budget.allow(SMALL_GRAPH_WORK):
-        verdict = dict(check_graph(Exploration(model.net, Limits()), {0: p}))[0]
+    for _, verdict in check_small_graph(Exploration(model.net, Limits()), {0: p}):
         if verdict.untimed is not None:
             return verdict.untimed
     from spn.proofs.prover import Prover

@@ -43,7 +43,6 @@ from spn.solvers.options import (
 from spn.solvers.product_form.stations import count_markings
 from spn.solvers.simulation import Simulation
 from spn.solvers.state_limit import state_limit
-from spn.solvers.verdicts import property_results, solve_properties_only
 from spn.statespace.bounded_search import max_concurrent_clocks
 from spn.structural.bounds import bounds
 from spn.structural.lint import lint_built_model
@@ -208,6 +207,8 @@ def add_properties(result: Result | None, model: Model, options: Mapping[str, An
     """Run the second stage of :func:`solve` on the result of :func:`solve_measures`."""
     if result is not None and (not model.properties or result.details.get("interrupted")):
         return result
+    from spn.solvers.verdicts import property_results, solve_properties_only
+
     limits = CTMCSolver(
         **{"max_states": AUTO_STATES, **_select_options(options, CHAIN_OPTIONS)}
     ).limits()

@@ -36,12 +36,12 @@ from spn.solvers.properties import (
 from spn.statespace.narration import narrate
 from spn.statespace.properties import (
     SAFETY,
-    SMALL_GRAPH_WORK,
     Exploration,
     Findings,
     Pending,
     check_graph,
     check_siphons,
+    check_small_graph,
     check_structure,
     search_feasible,
 )
@@ -395,7 +395,7 @@ STAGES = (
     Stage(ProofSearch.check_sizes, ProofSearch.is_parametric, share=0.7, is_separate=True),
     Stage(ProofSearch.unfold, ProofSearch.is_single),
     Stage(check_structure, max_work=SETUP_WORK - 1, is_separate=True),  # no linear programs yet
-    Stage(check_graph, max_work=SMALL_GRAPH_WORK),
+    Stage(check_small_graph),
     Stage(check_structure, is_separate=True),
     Stage(ProofSearch.prove_quickly, share=0.2, is_separate=True),
     Stage(check_siphons),

@@ -12,7 +12,7 @@ import math
 from bisect import bisect_left
 from collections import deque
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from fractions import Fraction
 from functools import cached_property
@@ -47,9 +47,10 @@ from spn.core.result import Verdict
 from spn.statespace.batch import ClockCounter
 from spn.statespace.components import closed, reaching, strong_components
 from spn.statespace.explore import expression_values
-from spn.statespace.graph import explore_graph
+from spn.statespace.graph import distribution_array, explore_graph, graph_of
 from spn.statespace.packing import pack_markings
 from spn.statespace.rewards import Rewards
+from spn.statespace.search import TIGHT_FROM, Search
 from spn.statespace.space import Bools, Floats, Graph, Ints, Limits
 from spn.statespace.unboundedness import SHOWN, path_to
 from spn.statespace.witness import FULL_SUPPORT, is_schedulable
@@ -72,7 +73,7 @@ UNBOUNDED = ("E0600", "E0601")
 MARKS = 200_000_000
 SEARCHED = 5_000  # markings searched for a counterexample when the graph cannot be built
 SMALL_GRAPH = 30  # transitions of a marked graph up to which a deadlock gets a firing sequence
-SMALL_GRAPH_WORK = 50_000  # less than importing Z3 and asking it a question
+SMALL_NET = 100  # transitions up to which the markings are tried before a solver is imported
 COMPILE_WORK = 150  # per transition
 SEARCH = SearchLimits(most=200, seconds=1.0)  # for siphons
 
@@ -105,6 +106,20 @@ class Exploration:
     def rules(self) -> Rules:
         """The rules of the untimed net."""
         return semantics.rules(untimed_net(self.net))
+
+
+def check_small_graph(exploration: Exploration, properties: Pending) -> Findings:
+    """Apply :func:`check_graph` if the markings are so few that no structural bounds are needed."""
+    if exploration.checker is None and len(exploration.net.transitions) <= SMALL_NET:
+        net = exploration.rules.net
+        budget.spend(COMPILE_WORK * len(net.transitions))
+        limits = replace(exploration.limits, bounded=True)
+        with suppress(SpnError):  # The full exploration reports it.
+            search = Search(compile_net(net), distribution_array(net), limits, eliminate=False)
+            if search.run(min(TIGHT_FROM - 1, limits.states)):
+                exploration.checker = GraphChecker(exploration.rules, graph_of(search))
+    if exploration.checker is not None:
+        yield from check_graph(exploration, properties)
 
 
 def check_graph(exploration: Exploration, properties: Pending) -> Findings:

@@ -90,7 +90,7 @@ def test_measures_are_printed_first(
         printed.append(capsys.readouterr().out)
         return {}
 
-    monkeypatch.setattr(selection, "property_results", record)
+    monkeypatch.setattr("spn.solvers.verdicts.property_results", record)
     assert main(["solve", str(path), "--method", "ctmc", "--max-seconds", "1000"]) == 0
     assert "steps" in printed[0]
 
