@@ -50,6 +50,7 @@ from spn.io.nondeterminism import (
     find_relevant_choice,
     reachability_graph,
 )
+from spn.proofs import Z3_LOCK
 from spn.statespace.space import Graph
 
 MAX_TRANSITIONS = 10_000  # after composing the automata
@@ -326,7 +327,8 @@ class _Reader(Importer):
         spans = {
             v.place: v.high - v.low for v in self.scope.variables.values() if v.high is not None
         }
-        possible = select_possible(list(conditions.values()), spans)
+        with Z3_LOCK:
+            possible = select_possible(list(conditions.values()), spans)
         return {pair for pair, condition in conditions.items() if condition in possible}
 
     def _check_ranges(self) -> None:

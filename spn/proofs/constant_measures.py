@@ -19,6 +19,7 @@ from spn.core.expr.symbols import UnsupportedError
 from spn.core.measure import Average, Throughput
 from spn.core.model import Model, Property, get_folded
 from spn.core.net.enabling import whenever_enabled
+from spn.proofs import Z3_LOCK
 from spn.proofs.replicas import has_many_replicas
 from spn.structural.incidence import incidence
 from spn.structural.marked_graph import list_empty_places
@@ -94,7 +95,7 @@ def _prove_folded(model: Model, p: Property) -> bool:
         return False
     from spn.proofs.prover import create_provers
 
-    with suppress(UnsupportedError, budget.WorkLimitError), budget.allow(WORK):
+    with Z3_LOCK, suppress(UnsupportedError, budget.WorkLimitError), budget.allow(WORK):
         (prover,) = create_provers(model)
         return prover.prove_property(p, is_quick=not is_large(model.net)) is not None
     return False
@@ -110,6 +111,6 @@ def _prove_unfolded(model: Model, p: Property) -> bool:
             return verdict.untimed
     from spn.proofs.prover import Prover
 
-    with suppress(UnsupportedError, budget.WorkLimitError), budget.allow(WORK):
+    with Z3_LOCK, suppress(UnsupportedError, budget.WorkLimitError), budget.allow(WORK):
         return Prover(model.net).prove_property(p, is_quick=True) is not None
     return False

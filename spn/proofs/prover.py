@@ -42,7 +42,7 @@ from spn.proofs.flows import (
     is_replicated,
     list_effects,
 )
-from spn.proofs.smt import Solver, Term, list_values, read_integer
+from spn.proofs.smt import Solver, Term, list_preconditions, list_values, read_integer
 from spn.structural.marked_graph import is_live_marked_graph, precedence_graph
 
 _SUMMABLE = (BinaryOp.EQ, BinaryOp.LE, BinaryOp.GE)
@@ -132,10 +132,9 @@ class Prover:
         match p.claim:
             case "deadlock_free":
                 return ~self.all_disabled(self.enabled)
-            case "always":
-                return p.conditions[0]
-            case "invariant":
-                return equal(*p.conditions)
+            case "always" | "invariant":
+                condition = p.conditions[0] if p.claim == "always" else equal(*p.conditions)
+                return conjoin([condition, *list_preconditions(condition)])
         raise UnsupportedError(f"invariants cannot prove `{p.claim}` for this net")
 
     def prove_property(self, p: Property, *, is_quick: bool = False) -> list[str] | None:

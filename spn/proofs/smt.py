@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import operator
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
 from fractions import Fraction
 from functools import lru_cache, reduce
 from typing import Any
@@ -22,8 +23,18 @@ from spn.core.expr.nodes import (
     Number,
     Unary,
     UnaryOp,
+    children,
+    equal,
 )
-from spn.core.expr.symbols import Symbol, Unknown, UnsupportedError, format_formula
+from spn.core.expr.symbols import (
+    ZERO,
+    Symbol,
+    Unknown,
+    UnsupportedError,
+    find_places,
+    format_formula,
+)
+from spn.core.net.folding import Aggregate
 
 # The limit of one query, in Z3's own units. In nonlinear arithmetic a unit gets slower as the numbers
 # grow, so this does not rise with the allowance.
@@ -33,6 +44,9 @@ MAX_SETTING = 2**32 - 1  # As a timeout, this means none.
 CONTEXT_WORK = 3_000
 QUERY_WORK = 300
 TERM_WORK = 80
+
+# The garbage collector may free terms in a thread that does not hold spn.proofs.Z3_LOCK.
+z3.Z3_enable_concurrent_dec_ref(z3.main_ctx().ref())
 
 Term = Any  # an expression of Z3
 _ARITHMETIC: dict[BinaryOp | Function, Callable[..., Term]] = {
@@ -60,6 +74,34 @@ def _floor_divide(a: Term, b: Term) -> Term:
     if a.is_int() and b.is_int():
         return z3.If(b > 0, a / b, -a / -b)  # Z3 rounds up if the divisor is negative.
     return z3.ToInt(a / b)
+
+
+def list_preconditions(node: Node) -> Iterator[Node]:
+    """Yield conditions on the marking under which an expression has a value.
+
+    Z3 gives x / 0 an arbitrary value, so it would prove ``#p / #p == #p / #p`` for an empty place.
+    """
+    match node:
+        case Binary(op=BinaryOp.AND | BinaryOp.OR):
+            is_settled = ~node.left if node.op is BinaryOp.AND else node.left
+            yield from list_preconditions(node.left)
+            yield from (is_settled | x for x in list_preconditions(node.right))
+            return
+        case Conditional():
+            yield from list_preconditions(node.test)
+            yield from (~node.test | x for x in list_preconditions(node.then))
+            yield from (node.test | x for x in list_preconditions(node.otherwise))
+            return
+        case Aggregate():
+            yield from (
+                replace(node, op=BinaryOp.AND, body=x) for x in list_preconditions(node.body)
+            )
+        case Binary(op=BinaryOp.DIV | BinaryOp.IDIV | BinaryOp.MOD) if find_places(node.right):
+            yield ~equal(node.right, 0)
+        case Binary(op=operation) | Call(function=operation) if operation not in _ARITHMETIC:
+            yield ZERO
+    for child in children(node):
+        yield from list_preconditions(child)
 
 
 class Translator:

@@ -25,6 +25,7 @@ from spn.core.net.model import count_nodes, disable_transitions, transition_inde
 from spn.core.provenance import provenance
 from spn.core.result import Result, Verdict
 from spn.lang.evaluate import MAX_STATEMENTS
+from spn.proofs import Z3_LOCK
 from spn.proofs.replicas import has_many_replicas
 from spn.solvers.properties import (
     check_fairness,
@@ -122,7 +123,7 @@ class ProofSearch(Exploration):
         stages = [x for x in STAGES if x.check not in skip]
         pending = dict(enumerate(properties))
         try:
-            with budget.limit(None), budget.allow(scale_work(WORK)):
+            with Z3_LOCK, budget.limit(None), budget.allow(scale_work(WORK)):
                 for stage in stages:
                     if pending and stage.applies(self):
                         self._run(stage, pending)

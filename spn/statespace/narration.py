@@ -21,7 +21,7 @@ def narrate(net: Net, p: Property, firings: Sequence[str], marking: Marking) -> 
     tokens = {place.name: n for place, n in zip(net.places, marking, strict=True) if n}
     lines = _abridge(list(_describe_run(net, firings)), MAX_LINES)
     when = "Now" if firings else "Initially"
-    if semantics.is_dead(semantics.rules(net), marking) and not p.conditions:
+    if not p.conditions and semantics.is_dead(semantics.rules(net), marking):
         waits = [f"  {line}" for line in _describe_waits(net, marking, firings)]
         return [*lines, f"{when} nothing can fire.", *_abridge(waits, MAX_LINES)]
     places = {q for c in p.conditions for q in _find_culprits(net, c, marking)} or tokens

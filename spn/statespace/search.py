@@ -178,6 +178,7 @@ class Search:
     def _canonicalise(self, count: int) -> bool:
         """Replace the successors by their representatives, or widen the fields for a retry."""
         assert self.canonical is not None
+        budget.spend(100 + count * len(self.net.places) // 30)
         words = self.arrays["successor_markings"][:count]
         rows = self.canonical(Markings(words, self.fields)[:])
         if (rows > self.fields.most).any():

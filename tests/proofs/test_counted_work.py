@@ -4,6 +4,7 @@ import itertools
 import os
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
 
 import pytest
@@ -70,9 +71,11 @@ def count_work(model, for_all=()):
 
 
 @pytest.mark.parametrize("for_all", [(), "workers"])
-def test_caches_do_not_change_the_work(for_all):
+def test_caches_and_threads_do_not_change_the_work(for_all):
     model = spn.load("sgd/ssp.spn", workers=3, bound=2)
-    assert count_work(model, for_all) == count_work(model, for_all)
+    with ThreadPoolExecutor(2) as pool:
+        first, second = pool.map(count_work, [model] * 2, [for_all] * 2)
+    assert first == second
 
 
 @pytest.mark.slow

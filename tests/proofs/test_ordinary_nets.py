@@ -87,3 +87,16 @@ def test_inhibitor_weighted_by_its_own_place_can_cause_a_deadlock() -> None:
     net = parse("place p timed t : !#p*p -> p ~ exp(rate = 1/s)").net
     assert semantics.is_dead(semantics.rules(net), (1,))
     assert not no_dead_marking(net)
+
+
+@pytest.mark.parametrize(
+    ("claim", "is_proved"),
+    [
+        ("#a / #a == #a / #a", False),
+        ("sqrt(#a - 1) < 5 or #a < 5", False),
+        ("#a == 0 or 2 / #a >= 1", True),
+    ],
+)
+def test_a_claim_that_can_be_undefined_is_not_proved(claim: str, is_proved: bool) -> None:
+    model = parse(f"place a = 2 timed t : a -> ~ det(1 s) servers 1 property p : always {claim}")
+    assert (Prover(model.net).prove_property(*model.properties) is not None) == is_proved

@@ -35,6 +35,7 @@ from spn.core.net.folding import Aggregate
 from spn.core.net.model import FLUSH, INPUT, OUTPUT, Arc, ArcKind, timed_transitions
 from spn.core.resources import is_bundled
 from spn.core.source import Span
+from spn.proofs import Z3_LOCK
 from spn.proofs.bounds import Quantity, find_upper_bound, may_repeat, observe_firings, observe_value
 from spn.proofs.flows import aggregate, evaluate_initially, is_replicated
 from spn.proofs.prover import Prover, create_provers
@@ -63,7 +64,7 @@ def derive_guarantees(model: Model) -> dict[str, str]:
     cells = dict.fromkeys(_DERIVATIONS, UNDECIDED)
     for heading, derive in _DERIVATIONS.items():
         try:
-            with budget.limit(None), budget.allow(scale_work(WORK)):
+            with Z3_LOCK, budget.limit(None), budget.allow(scale_work(WORK)):
                 for names in scopes():
                     budget.check()
                     with suppress(UnsupportedError):
