@@ -34,7 +34,7 @@ PRINTED_BY = {
     "simulation/timeline": "simulate",
     "solvers": f"{SOLVING} draw",
     "solvers/options": "solve simulate",
-    "statespace/properties": SOLVING,
+    "solvers/verdicts": SOLVING,
     "structural/summary_format": "structure",
     "traces": "trace fit calibrate predict",
     "traces/readers/registry": "trace calibrate",

@@ -97,7 +97,7 @@ def counterexample(view: View, name: str) -> Recording:
             "E0932",
             message,
             span=p.span,
-            notes=[outcome.reason] if outcome.reason else [],
+            notes=[outcome.reason] if outcome.reason and not outcome.limit else [],
         )
     index = transition_index(model.net)
     steps = ((None, index[t]) for t in outcome.firings)
