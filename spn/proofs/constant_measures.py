@@ -14,9 +14,9 @@ from functools import partial
 
 from spn.core import budget
 from spn.core.expr.linear import linear_form
-from spn.core.expr.nodes import Binary, BinaryOp, Node, Number, as_node
+from spn.core.expr.nodes import Binary, BinaryOp, Node, Number, as_node, equal
 from spn.core.expr.symbols import UnsupportedError
-from spn.core.measure import Average, Throughput
+from spn.core.measure import Average, Throughput, atoms
 from spn.core.model import Model, Property, get_folded
 from spn.core.net.enabling import whenever_enabled
 from spn.proofs import Z3_LOCK
@@ -48,6 +48,31 @@ def reduce_to_tokens(model: Model) -> Model | None:
         return Fraction(0) if any(_prove_folded(model, p) for p in declared) else None
 
     return reduce_replicas(_substitute_averages(folded, find_value))
+
+
+def prove_value_at_firings(model: Model, average: Average, value: int) -> bool:
+    """Return whether the x of ``E(x | t)`` provably has a value whenever t fires.
+
+    The simulator asks this when it has seen no other value.
+    """
+    from spn.proofs.prover import Prover, create_provers
+
+    def prove_with(prover: Prover, observed: Average) -> bool:
+        transition = next(t for t in prover.net.transitions if t.name == observed.given)
+        claim = ~prover.may_fire(transition) | equal(observed.value, value)
+        return prover.prove(claim, is_quick=True) is not None
+
+    with Z3_LOCK, suppress(UnsupportedError, budget.WorkLimitError), budget.allow(WORK):
+        # A measure with a folded form is the one in the file, which the prover reads again.
+        for measure in model.measures:
+            if measure.folded and model.net.folded and [*atoms(measure.body)] == [average]:
+                (prover,) = create_provers(model)
+                match atoms(prover.family.measures.get(measure.name, as_node(0))):
+                    case [Average() as folded] if prove_with(prover, folded):
+                        return True
+    with Z3_LOCK, suppress(UnsupportedError, budget.WorkLimitError), budget.allow(WORK):
+        return prove_with(Prover(model.net), average)
+    return False
 
 
 def _find_zero_claims(model: Model, expression: Node, transition: str) -> list[Property]:

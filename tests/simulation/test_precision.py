@@ -10,8 +10,8 @@ from spn.simulation import simulate
 
 POOL = """
 place up = 1, down
-timed fail : up -> down ~ exp(rate = 1/ms)
-timed fix : down -> up ~ exp(rate = 99/ms)
+timed fail : up -> down ~ exp(rate = 1/s)
+timed fix : down -> up ~ exp(rate = 99/s)
 measure good = P(#up == 1)
 measure bad = P(#down == 1)
 measure lost in 1/ms = throughput(fail)
@@ -19,12 +19,12 @@ measure lost in 1/ms = throughput(fail)
 
 
 def test_absolute_precision() -> None:
-    """0.99 firings a ms to ± 0.02 a ms, which takes so long that 0.01 is known to 3 %, but no
+    """0.99 firings a second to ± 0.02 a second, which takes so long that 0.01 is known to 3 %, but no
     better.
     """
     result = simulate(parse(POOL), seed=1, absolute=0.02)
     assert result.converged
-    widths = {n: (v.half_width or 0) / v.unit_factor for n, v in result.measures.items()}
+    widths = {n: v.half_width for n, v in result.measures.items()}
     assert max(widths.values()) <= 0.02 and result.measures["lost"].unit_factor == 1000
     assert widths["bad"] > 0.01 * result["bad"]
     assert abs(result["bad"] - 0.01) < 2 * widths["bad"]
@@ -48,9 +48,7 @@ def test_either_precision_target_suffices() -> None:
         relative.details["firings"], absolute.details["firings"]
     )
     for v in both.measures.values():
-        assert v.half_width is not None and v.half_width <= max(
-            0.03 * v.value, 0.003 * v.unit_factor
-        ) * (1 + 1e-12)
+        assert v.half_width is not None and v.half_width <= max(0.03 * v.value, 0.003) * (1 + 1e-12)
 
 
 def test_precision_for_chosen_measures() -> None:
@@ -70,7 +68,7 @@ def test_unselected_measures_are_still_estimated() -> None:
     assert (
         result.converged and first.half_width is not None and first.half_width <= 0.05 * first.value
     )
-    assert abs(first.value - 1e-3) < 2 * first.half_width
+    assert abs(first.value - 1) < 2 * first.half_width
     assert result.measures["good"].half_width is not None
 
 

@@ -411,3 +411,11 @@ def test_deterministic_replications_account_for_a_partial_period() -> None:
         for name, expected in (("rate", 1 / 6), ("share", 0.5)):
             v = result.measures[name]
             assert abs(v.value - expected) <= (v.half_width or 0) + 1e-12
+
+
+@pytest.mark.parametrize(("name", "staleness"), [("async_ps", 3), ("sync_ps", 0)])
+def test_a_constant_measure_has_no_error(name: str, staleness: int) -> None:
+    result = simulate(spn.load(f"sgd/{name}.spn", layers=2), seed=1, precision=0.1)
+    estimate = result.measures["staleness"]
+    assert (estimate.value, estimate.half_width) == (pytest.approx(staleness), 0)
+    assert "inf" not in str(result)

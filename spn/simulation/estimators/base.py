@@ -17,6 +17,7 @@ from spn.core.errors import AnalysisError, RunInterruptedError, make_error
 from spn.core.expr.nodes import Node, constant, places_of
 from spn.core.formatting import join_names
 from spn.core.measure import (
+    Average,
     FiringRate,
     Horizon,
     Measure,
@@ -30,6 +31,7 @@ from spn.core.measure import (
 from spn.core.model import Model
 from spn.core.provenance import provenance
 from spn.core.result import Estimate, RecurrentClass, Result
+from spn.proofs.constant_measures import prove_value_at_firings
 from spn.simulation.control import Control, Progress
 from spn.simulation.engines.protocol import Counter, Floats, StopReason
 from spn.simulation.estimators.assessment import MARGIN, Assessment
@@ -157,6 +159,7 @@ class Estimation:
         self.min_replications = 0
         self.settled = False
         self.reason = ""
+        self._is_constant: dict[Reward, bool] = {}
         self._set_up(engine)
 
     def _set_up(self, engine: EngineChoice) -> None:
@@ -508,6 +511,7 @@ class Estimation:
                         else i.half_width == 0 and self.proofs.varies_at_firings(p)
                     )
                 )
+                unobserved = tuple(p for p in unobserved if not self._is_proved_constant(sample, p))
                 if unobserved:
                     state.unseen[m.name] = unobserved
                     state.intervals[m.name] = i.with_width(
@@ -523,6 +527,18 @@ class Estimation:
                 )
             if math.isnan(i.value) and m.name not in state.unseen:
                 state.intervals[m.name] = i.with_width(0.0)
+
+    def _is_proved_constant(self, sample: Outcome, p: Reward) -> bool:
+        """Return whether invariants show that a transition earns the same at all its firings."""
+        if self.graph is not None or not isinstance(p, FiringRate) or not places_of(p.value):
+            return False
+        means = dict(zip(self.rewards, sample.averages(), strict=True))
+        if p not in self._is_constant and (rate := means.get(FiringRate(p.transition))):
+            average = Average(p.value, p.transition)
+            self._is_constant[p] = prove_value_at_firings(
+                self.model, average, round(means[p] / rate)
+            )
+        return self._is_constant.get(p, False)
 
     def _missing_rewards(self, measure: Measure, constants: Mapping[Reward, float]) -> set[Reward]:
         """Return the rewards of a measure that were never earned, though they may be."""
