@@ -14,7 +14,7 @@ JOB = {"compute": "1 s", "size": "2.5 GB", "spread": "0.2"}
 # command, mechanism, parameters, method
 REQUESTS = [
     ("simulate", "fsdp", {"workers": 256, "layers": 3}, "max-plus recursion"),
-    ("simulate", "ssp", {"workers": 3}, "event queue"),
+    ("simulate", "k_async", {"workers": 3}, "event queue"),
     ("compare", "all_reduce", {"layers": 2}, "max-plus recursion"),
     ("predict", "all_reduce", JOB | {"layers": 2}, None),
 ]

@@ -121,7 +121,12 @@ class Predict(TraceCommand):
         return options | {"params": parse_assignments(self.parameter), "progress": status.on_points}
 
     def run(self) -> int:
+        from spn.viz.output import IMAGE_FORMATS
+
         options = self.collect_options()
+        suffixes = {Path(path).suffix[1:].lower() for path in self.output or ()}
+        has_document = bool(suffixes - {*IMAGE_FORMATS, "spn"})
+        options["percentiles"] = self.verbose or self.json or has_document
         shown: list[str | Table] = []
 
         def print_table(prediction: Prediction) -> None:

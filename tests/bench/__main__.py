@@ -73,6 +73,7 @@ def measure(trees, folder, fresh):
         yield from zip(labels, *times, strict=True)
     for label, arguments in {
         "comparison of three mechanisms, best of three, s": compare,
+        "`spn solve basics/mm1k.spn`, s": ["solve", "basics/mm1k.spn"],
         "`spn solve sgd/ring.spn`, s": ["solve", "sgd/ring.spn"],
         "`spn simulate sgd/async_ps.spn`, s": ["simulate", "sgd/async_ps.spn", "--seed", 1],
     }.items():

@@ -286,10 +286,13 @@ def _refine_tick(net: Net, ticks: int) -> int:
     marking = {p.name: p.initial for p in net.places}
     capacities = {link.name: link.capacity for link in net.links}
     members: dict[tuple[int, Exact], Distribution] = {}  # by identity and seconds per unit of work
+    typical_factors: dict[tuple[Node, Node], list[Exact]] = {}  # Replicas have equal expressions.
     for t in _with_discrete_work(net):
         if _has_variable_timing(t):
+            if (factors := typical_factors.get((t.scale, t.speed))) is None:
+                factors = typical_factors[t.scale, t.speed] = [*_typical_factors(t, marking)]
             factor = _factor(t) / _peak_rate(t, capacities)
-            for typical in (1, *_typical_factors(t, marking)):
+            for typical in (1, *factors):
                 members[id(t.distribution), factor * typical] = t.distribution
     cache: dict[tuple[int, Exact, Exact, Exact], int | None] = {}
     denominators = [

@@ -194,6 +194,8 @@ def _find_framework_name(mechanism: Mechanism) -> str:
     """Return what PyTorch calls a mechanism, if it provides it."""
     if mechanism.is_bundled and mechanism.name in FRAMEWORK_NAMES:  # saves reading the others
         return FRAMEWORK_NAMES[mechanism.name]
+    if Trait.SERVER in mechanism.traits:
+        return ""
     for name, setting in FRAMEWORK_NAMES.items():
         if mechanism.is_equivalent(find_mechanism(name)):
             return setting

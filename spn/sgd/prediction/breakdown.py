@@ -58,7 +58,12 @@ def local_time(values: Mapping[str, float]) -> float:
 
 
 def explain_prediction(
-    inputs: Inputs, prediction: Prediction, results: Mapping[Plan, Result], context: Context
+    inputs: Inputs,
+    prediction: Prediction,
+    results: Mapping[Plan, Result],
+    context: Context,
+    *,
+    percentiles: bool,
 ) -> Prediction:
     """Add where the time goes with the most workers, and which changes would help."""
     longest = max(result.details.get("firings", 0) for result in results.values())
@@ -75,7 +80,8 @@ def explain_prediction(
     try:
         with budget.limit(None):  # turns the deadline into an error here
             prediction = replace(
-                prediction, breakdowns=break_down(inputs, cases, simulate, context)
+                prediction,
+                breakdowns=break_down(inputs, cases, simulate, context, percentiles=percentiles),
             )
             trials = try_changes(inputs, prediction, results, simulate)
             changes, unconverged = select_changes(trials)
@@ -99,7 +105,12 @@ def _is_resolved(baselines: Sequence[float], precision: float, estimates: Estima
 
 
 def break_down(
-    inputs: Inputs, cases: Mapping[Plan, Result], simulate: Simulate, context: Context
+    inputs: Inputs,
+    cases: Mapping[Plan, Result],
+    simulate: Simulate,
+    context: Context,
+    *,
+    percentiles: bool = True,
 ) -> tuple[Breakdown, ...]:
     """Split the step of each plan by comparison with an instant network and data loader."""
     instant = []
@@ -107,23 +118,26 @@ def break_down(
         # A server's workers interact within a step only through transfers.
         has_server = Trait.SERVER in plan.mechanism.traits
         instant.append(replace(plan.with_params(INSTANT | {"loading": 0}), coarse=has_server))
-    sampled = [None if plan.workers > MAX_UNFOLDED else plan.configure(inputs) for plan in cases]
+    # The model has spread such slow steps over all others, so it lacks their percentiles.
+    if percentiles and inputs.job and _has_shared_variation(inputs.job):
+        percentiles = False
+    sampled = [
+        plan.configure(inputs) if percentiles and plan.workers <= MAX_UNFOLDED else None
+        for plan in cases
+    ]
     apply = context.executor.map if isinstance(context.executor, LocalPool) else map
     deadline = time.time() + budget.remaining()
     sample = partial(_sample_until, seed=context.seed or 0, deadline=deadline)
     samples = apply(sample, sampled, [result["step_time"] for result in cases.values()])
-    # The model has spread such slow steps over all others, so it lacks their percentiles.
-    is_levelled = inputs.job and _has_shared_variation(inputs.job)
     breakdowns = []
     for plan, rate, times in zip(cases, list_throughputs(simulate(instant)), samples, strict=True):
         parts, bottleneck = _split_step(inputs, plan, cases[plan], plan.workers / rate, simulate)
-        size = 0 if is_levelled else len(times)
         breakdowns.append(
             Breakdown(
                 mechanism=plan.mechanism.name,
                 workers=plan.workers,
-                median=float(np.median(times)) if size else math.nan,
-                p99=float(np.quantile(times, 0.99)) if size >= 200 else math.nan,
+                median=float(np.median(times)) if len(times) else math.nan,
+                p99=float(np.quantile(times, 0.99)) if len(times) >= 200 else math.nan,
                 parts=parts,
                 bottleneck=bottleneck,
             )

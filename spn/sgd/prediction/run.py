@@ -74,6 +74,7 @@ def predict(  # noqa: PLR0913
     detail: Literal["fine", "coarse"] = "fine",
     measured: Measured | None = None,
     explain: bool = True,
+    percentiles: bool = True,
     preview: Callable[[Prediction], None] | None = None,
     **options: Any,
 ) -> Prediction:
@@ -109,6 +110,8 @@ def predict(  # noqa: PLR0913
         ``mechanism``. Parameters that nothing else determines are fitted to it.
     explain : bool
         Whether to also find out where the time goes and which changes would help.
+    percentiles : bool
+        Whether that includes the median and 99th percentile of a step, which take another run.
     preview : callable, optional
         Receives the prediction as soon as its table is complete, before the explanation.
     **options
@@ -161,7 +164,9 @@ def predict(  # noqa: PLR0913
         # Parameters that fit equally well can have different bottlenecks.
         if explain and table.complete and not basis.tuning.warnings and not out_of_time:
             prediction = replace(table, rows=prediction.rows)
-            prediction = explain_prediction(basis.inputs, prediction, results, context)
+            prediction = explain_prediction(
+                basis.inputs, prediction, results, context, percentiles=percentiles
+            )
             return replace(prediction, rows=table.rows)
         return table
 
