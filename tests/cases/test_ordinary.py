@@ -17,6 +17,8 @@ from tests.datasets import DATA
 CASES = [pytest.param(x, id=x.name) for x in sorted((DATA / "ordinary").iterdir())]
 # They need tens of millions of firings at any precision, to sample their slow events.
 LONG = {"sgd-spot-restart", "sgd-slow-periods"}
+# Their exact methods take as long at any precision, so tests/verify would only repeat them.
+LONG |= {"checkpoint-weibull", "mg1-lognormal-cv3", "mg1-pareto-4", "mm4-p99"}
 
 
 def check_case(folder: Path, **options: float) -> None:

@@ -151,6 +151,7 @@ def test_tie_between_bottlenecks_is_reported(mean, is_tie):
     assert ("The effect of v may be as large" in spn.sensitivity(model).summary[0]) == is_tie
 
 
+@pytest.mark.slow
 def test_folded_workers_have_the_elasticities_of_tokens():
     """The model passes through other processes, and must stay folded there."""
     folded = spn.sensitivity(spn.load("sgd/async_ps.spn", workers=2), ["steps"], n_jobs=2)

@@ -128,7 +128,7 @@ def test_running_clocks(statement: str) -> None:
         ("sync_ps", {"slowest": 1.5}),
         ("backup_workers", {"bandwidth": 1e10}),
         ("k_async", {}),
-        ("quorum", {}),
+        pytest.param("quorum", {}, marks=pytest.mark.slow),
         ("ad_psgd", {}),
         ("k_batch", {}),
         ("k_batch_sync", {"bandwidth": 1e10}),

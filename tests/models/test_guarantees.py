@@ -18,6 +18,7 @@ SMALL = {
     "overlap": {"layers": 2},
 }
 # Maximum staleness, and the stopped workers that training survives.
+VARIANTS = ("k_async", "k_batch", "k_batch_sync")  # of async_ps and backup_workers
 FORMULAS = {
     "all_reduce": ("0", "0"),
     "async_ps": ("unbounded", "≥ N - 1"),
@@ -64,7 +65,7 @@ def test_exploration_agrees(workers):
         assert all(explore(spn.load(f"sgd/{name}.spn", workers=workers, **params)).values()), name
 
 
-@pytest.mark.parametrize("name", FORMULAS)
+@pytest.mark.parametrize("name", [*sorted(FORMULAS.keys() - VARIANTS), *slow(VARIANTS)])
 def test_formulas(name):
     cells = derive_guarantees(spn.load(f"sgd/{name}.spn"))
     assert (cells["max staleness"], cells["stopped workers survived"]) == FORMULAS[name]
@@ -107,7 +108,14 @@ def test_stopping_one_more_of_four_workers_ends_training(name, survived):
         ("backup_workers", "join worker[i].start : !enough     ->", "", "fresh", 1),
         ("checkpoint", "-> up, starting", "-> ", "no_deadlock", 1),
         ("gossip", "paired[i], no_offer", "paired[i]", "no_deadlock", 2),
-        ("k_async", "server(needed)", "server(needed, 1)", "no_deadlock", 4),
+        pytest.param(
+            "k_async",
+            "server(needed)",
+            "server(needed, 1)",
+            "no_deadlock",
+            4,
+            marks=pytest.mark.slow,
+        ),
         ("quorum", "deadline     : open, ?minimum*", "deadline : open, ?", "quorum", 2),
         ("ssp", "bound + 1, ahead", "bound + 1 + (i == 2), ahead", "bounded_lead", 2),
         ("streaming_diloco", "interval + lag,", "interval - lag,", "no_deadlock", 1),

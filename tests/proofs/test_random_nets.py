@@ -68,7 +68,7 @@ def generate(seed):
     )
 
 
-@pytest.mark.parametrize("seeds", [range(9), pytest.param(range(9, 312), marks=pytest.mark.slow)])
+@pytest.mark.parametrize("seeds", [range(5), pytest.param(range(5, 312), marks=pytest.mark.slow)])
 def test_verdicts_agree_with_exploration(seeds):
     outcomes = Counter()
     for seed in seeds:

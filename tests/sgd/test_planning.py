@@ -132,7 +132,12 @@ def test_nothing_is_feasible(options, constraint, workers, capsys):
 
 @pytest.mark.parametrize(
     ("bandwidth", "memory", "spread"),
-    [("20Gbps", 200e9, 0), ("800Gbps", 40e9, 0), ("400Gbps", 70e9, 0.2), ("8Tbps", 200e9, 0.2)],
+    [
+        ("20Gbps", 200e9, 0),
+        ("400Gbps", 70e9, 0.2),
+        pytest.param("800Gbps", 40e9, 0, marks=pytest.mark.slow),
+        pytest.param("8Tbps", 200e9, 0.2, marks=pytest.mark.slow),
+    ],
 )
 def test_search_agrees_with_exhaustive_evaluation(bandwidth, memory, spread):
     """With variation, 2.5 % is over 3.5 standard errors: a false alarm has probability 0.002."""

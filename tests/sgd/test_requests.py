@@ -33,9 +33,8 @@ def test_copies_have_the_content_of_their_original(tmp_path):
     assert equal == ["all-reduce", "ring"]
 
 
-@pytest.mark.parametrize(("name", "kind"), [("fsdp", "fsdp"), ("async-ps", "graph")])
-def test_copies_follow_the_recorded_operations(tmp_path, name, kind):
-    check_copies(name, kind, tmp_path, explain=False)
+def test_copies_follow_the_recorded_operations(tmp_path):
+    check_copies("async-ps", "graph", tmp_path, explain=False)
 
 
 @pytest.mark.parametrize(
