@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import wraps
 from typing import ParamSpec, TypeVar
 
@@ -55,3 +55,8 @@ def strict_keywords(function: Callable[P, T]) -> Callable[P, T]:
 def list_names(names: str | Iterable[str]) -> list[str]:
     """Convert one name, or any collection of names such as an array, to a list."""
     return [names] if isinstance(names, str) else [str(name) for name in names]
+
+
+def convert_mapping(values: Mapping[str, T] | None) -> dict[str, T]:
+    """Copy an optional mapping. A Series or a DataFrame has no truth value, but serves as one."""
+    return {} if values is None else dict(values)

@@ -11,6 +11,7 @@ from typing import Any
 from spn.core.errors import AnalysisError, ModelError, RunInterruptedError, make_error
 from spn.core.expr.dimensions import NUMBER, TIME
 from spn.core.formatting import join_names, quantity
+from spn.core.keywords import convert_mapping
 from spn.core.model import Model, describe_layers
 from spn.core.result_table import MODEL, ResultTable
 from spn.experiments import derived
@@ -88,8 +89,8 @@ def run_comparison(
     """Do the work of :func:`spn.compare`. `conclude` adds what is specific to a field."""
     started = time.perf_counter()
     models = name_models(models)
-    grid = grid or {}
-    params = params or {}
+    grid = convert_mapping(grid)
+    params = convert_mapping(params)
     if options.get("prices") is not None:
         options["prices"] = dict(options["prices"])  # A Series has no truth value.
     analyses = Analyses(

@@ -13,7 +13,7 @@ import numpy as np
 
 from spn.core.distributions.base import unwrap_fit
 from spn.core.errors import AnalysisError, ModelError, make_error, suggest
-from spn.core.keywords import list_names
+from spn.core.keywords import convert_mapping, list_names
 from spn.core.model import Model
 from spn.core.result_table import MODEL, ResultTable
 from spn.experiments.runner import Context, Point, describe_unused, run
@@ -81,7 +81,7 @@ def sweep(
     context = Context.from_options(method, options)
     measures = None if measures is None else list_names(measures)
     models = name_models(models)
-    points, notes = grid_points(models, grid or {}, params or {})
+    points, notes = grid_points(models, convert_mapping(grid), convert_mapping(params))
     if grid is None:
         points = [
             p.with_params(v) for p in points for own in declared_sweeps(p.load()) for v in own

@@ -29,7 +29,7 @@ from spn.core.errors import (
     make_error,
 )
 from spn.core.expr.nodes import Exact, Node
-from spn.core.keywords import strict_keywords
+from spn.core.keywords import convert_mapping, strict_keywords
 from spn.core.model import (
     RECORDED_STEPS,
     UNKNOWN_PASSES,
@@ -79,12 +79,13 @@ __all__ = [
 def _merge_overrides(
     params: Mapping[str, Setting] | None, overrides: Mapping[str, Setting]
 ) -> dict[str, Setting]:
+    params = convert_mapping(params)
     for name in overrides:
-        if name in (params or {}):
+        if name in params:
             raise make_error(
                 ModelError, "E0201", f"{name} is set twice, in params and as a keyword"
             )
-    return {name: unwrap_fit(value) for name, value in {**(params or {}), **overrides}.items()}
+    return {name: unwrap_fit(value) for name, value in {**params, **overrides}.items()}
 
 
 def load(

@@ -152,6 +152,13 @@ class Mechanism:
                 parts.add(replace(s, doc=""))
         return frozenset(parts)
 
+    def redeclares(self, name: str) -> bool:
+        """Return whether the model replaces an imported parameter by a plain number."""
+        declaration = self._declarations.get(name)
+        if name not in self.own_declarations or not isinstance(declaration, ast.Param):
+            return False
+        return declaration.replaces is not None and isinstance(declaration.default, ast.Number)
+
     def list_changes(self, other: Mechanism) -> set[str]:
         """Return the parameters and distributions whose values differ from those of `other`."""
         changed = {*self.presets, *other.presets, *(self.parameters ^ other.parameters)}

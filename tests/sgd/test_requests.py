@@ -147,3 +147,21 @@ def test_width_of_the_interval(mechanism, contention):
     deviation = math.hypot(0.025, 0.07 * exposed, 0.01 * 3, contention * load**2)
     steps = row.measures["steps"]
     assert math.log(steps.high / steps.low) == pytest.approx(2 * 1.645 * deviation, rel=0.01)
+
+
+def test_runs_of_a_mechanism_are_runs_of_its_copy(tmp_path):
+    (runs := tmp_path / "runs.csv").write_text(f"mechanism,workers,steps_per_s\nddp,8,{8 / FULL}")
+    mine = spn.parse('import "sgd/all_reduce.spn"')
+    ((run, predicted),) = predict(mechanism=mine, params=CONSTANT, measured=runs).runs
+    assert predicted == pytest.approx(run.value)
+
+
+def test_a_plan_counts_declared_passes_and_reports_unused_values():
+    pandas = pytest.importorskip("pandas")
+    text = 'import "sgd/all_reduce.spn"  param accumulation : count = 4  param batch : count = 8'
+    params = pandas.Series(CONSTANT | {"samples": 1e5, "slow_factor": 3, "weights": "3 GB"})
+    plan = spn.plan(
+        mechanism=spn.parse(text), params=params, deadline=1e6, workers=4.0, explain=False, **QUICK
+    )
+    assert plan.best["global_batch"] == 4 * 4 * 8
+    assert "parameter slow_factor has no effect" in str(plan)

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Literal
 from spn.core.errors import DataError, ModelError, make_error
 from spn.core.expr.dimensions import BANDWIDTH
 from spn.core.formatting import count
+from spn.core.keywords import convert_mapping
 from spn.core.result_table import Row
 from spn.experiments.runner import Context
 from spn.io.loading import Setting
@@ -126,7 +127,7 @@ def plan(  # noqa: PLR0913
     4
     """
     reading = split_options(plan, detail, options)
-    params = dict(params or {})
+    params = convert_mapping(params)
     rates = list_rates(bandwidth)
     mechanisms, presets = request.read_mechanisms(mechanism, merge_bandwidth(params, rates[0]))
     counts = take_workers(presets, workers)
@@ -302,7 +303,9 @@ def _fit_profile(
     warnings: list[str] = []
     if measured is not None:
         runs, warnings = read_runs(measured, [default], request.list_declared(mechanisms))
-    plans = [Plan(m, n) for m in mechanisms for n in counts if "stages" not in m.parameters]
+    unstaged = [m for m in mechanisms if "stages" not in m.parameters]
+    warnings += request.check_effects(inputs, unstaged, [max(counts)], runs)
+    plans = [Plan(m, n) for m in unstaged for n in counts]
     return fit_basis(
         inputs, plans or [Plan(mechanisms[0], counts[0])], params, runs, [*warnings], context
     )

@@ -18,7 +18,7 @@ from spn.core.distributions.base import Floats
 from spn.core.errors import DataError, SpnError, closest_match, make_error
 from spn.io.loading import Setting
 from spn.sgd.empirical import MEASUREMENT_ERROR
-from spn.sgd.mechanism import Mechanism, canonical_name
+from spn.sgd.mechanism import Mechanism, canonical_name, find_mechanism, list_mechanisms
 from spn.sgd.model.scenario import Plan
 from spn.traces.files import open_sources
 from spn.traces.labels import UNITS
@@ -131,6 +131,11 @@ def read_runs(
         row = {name: cell for name, cell in zip(header, cells, strict=False) if cell != ""}
         workers, rate = _read_rate(path, line, row, columns)
         name = canonical_name(str(row.get("mechanism", mechanisms[0])))
+        if name not in labels and name in list_mechanisms():
+            # Runs of all-reduce are also runs of a file that only imports it.
+            same = next(filter(find_mechanism(name).is_equivalent, mechanisms), None)
+            if same:
+                labels[name] = same
         if name not in labels:
             skipped.add(name)
             continue

@@ -64,6 +64,10 @@ def read_mechanisms(
     if sources is None:
         return [], {}
     items = sources.split(",") if isinstance(sources, str) else list_values(sources)
+    if isinstance(sources, Mapping):
+        raise TypeError(
+            "mechanism must be a name, a path, a Model or a list of them, got a mapping"
+        )
     require(len(items) > 0, "mechanism", "at least one name", items)
     named: dict[str, Mechanism] = {}
     for mechanism in map(find_mechanism, items):
@@ -83,6 +87,24 @@ def read_mechanisms(
             require("batch" not in own, "batch", "equal in all models", own.get("batch"))
             mechanisms[i] = replace(mechanism, presets=own)
     return mechanisms, shared
+
+
+def adopt_declared(inputs: Inputs, mechanisms: Sequence[Mechanism]) -> Inputs:
+    """Take the batch and the accumulation from the mechanisms, unless they are given or traced.
+
+    These also convert steps to samples, so it is not enough that the nets have them.
+    """
+
+    def find_common(name: str) -> float | None:
+        values = {m.read_default(name) if m.redeclares(name) else None for m in mechanisms}
+        return values.pop() if len(values) == 1 else None
+
+    if inputs.terms.batch is None and (batch := find_common("batch")):
+        inputs = replace(inputs, given_terms=replace(inputs.given_terms, batch=batch))
+    is_open = inputs.job is None and inputs.terms.global_batch is None
+    if is_open and (passes := find_common("accumulation")):
+        inputs = inputs.with_defaults({"accumulation": int(passes)})
+    return inputs
 
 
 def find_default_mechanism(job: Profile | None) -> Mechanism:
@@ -159,7 +181,7 @@ def resolve_workers(
         whole = math.lcm(node, replica)
         return sorted({n - n % whole or n for n in (traced, *powers)} | {r.workers for r in runs})
     counts = list(dict.fromkeys(workers)) if isinstance(workers, Iterable) else [workers]
-    valid = all(isinstance(n, int | np.integer) and n > 0 for n in counts)
+    valid = all(isinstance(n, int | float | np.number) and n > 0 and n % 1 == 0 for n in counts)
     require(valid and bool(counts), "workers", "positive integers", workers)
     broken = [n for n in counts if n % replica]
     uneven = [n for n in counts if n > node and n % node]
@@ -239,9 +261,16 @@ def check_models(
 ) -> Iterator[str]:
     """Warn where the given or measured values do not reach the models as intended."""
     yield from _warn_own_nodes(inputs, mechanisms)
+    yield from check_effects(inputs, mechanisms, counts, runs)
+    yield from _warn_unequal(inputs, mechanisms, counts[-1])
+
+
+def check_effects(
+    inputs: Inputs, mechanisms: Sequence[Mechanism], counts: list[int], runs: Sequence[Run]
+) -> Iterator[str]:
+    """Warn about given values without effect, and declared ones that are replaced."""
     yield from _warn_unused(inputs, mechanisms, counts, runs)
     yield from _warn_replaced(inputs, mechanisms, counts[-1])
-    yield from _warn_unequal(inputs, mechanisms, counts[-1])
 
 
 def _warn_unused(
@@ -253,8 +282,9 @@ def _warn_unused(
     cases += [(r.plan.mechanism, r.workers, {**given, **dict(r.params)}) for r in runs]
     names = dict.fromkeys(name for *_, params in cases for name in params)
     names.pop("batch", None)  # It also converts steps to samples.
+    names.pop("weights", None)  # They also take memory.
     if job and is_traced_bucket(job, inputs.settings):
-        del names["bucket"]
+        names.pop("bucket", None)
     if job and "accumulation" in names and not job.shows_passes:
         yield (f"{UNKNOWN_PASSES.message}: {UNKNOWN_PASSES.help}")
 
@@ -290,7 +320,7 @@ def _warn_unused(
     yield from describe_overrides({m: map(partial(overrides, m), names) for m in families})
     for m in (m for m in mechanisms if not m.is_standard):
         with suppress(ModelError):
-            yield from _describe_unused_declarations(configure(inputs, m, counts[-1]))
+            yield from _describe_unused_declarations(configure(inputs, m, counts[-1]), job)
 
 
 def _warn_replaced(inputs: Inputs, mechanisms: Sequence[Mechanism], workers: int) -> Iterator[str]:
@@ -312,9 +342,11 @@ def _warn_replaced(inputs: Inputs, mechanisms: Sequence[Mechanism], workers: int
             if "step" in inputs.params:
                 measured.discard("spread")
             if names := [name for name in own if name in measured]:
+                needs_coarse = not inputs.coarse and not {"spread", "step"}.isdisjoint(names)
+                options = "-p and --detail coarse" if needs_coarse else "-p"
                 yield (
                     f"the recorded values replace {join_names(names)} of {mechanism}: "
-                    "to keep a value, give it with -p"
+                    f"to keep a value, give it with {options}"
                 )
 
 
@@ -344,9 +376,10 @@ def _warn_own_nodes(inputs: Inputs, mechanisms: Sequence[Mechanism]) -> Iterator
             ]
 
 
-def _describe_unused_declarations(configuration: Configuration) -> list[str]:
+def _describe_unused_declarations(configuration: Configuration, job: Profile | None) -> list[str]:
     """Return the warnings about declarations without effect in a user's model."""
-    model, replaced = configuration.load(), configuration.replaced_names
+    model = configuration.load()
+    replaced = configuration.replaced_names | {"weights", *(job.settings if job else ())}
     unused = [w for w in model.warnings if w.code == "W0202"]
     unused = [w for w in unused if w.span and w.span.text not in replaced]
     reported = replaced | {w.span.text for w in unused if w.span}

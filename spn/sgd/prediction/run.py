@@ -16,7 +16,7 @@ from spn.core import budget
 from spn.core.errors import DataError, ModelError, make_error
 from spn.core.expr.dimensions import BANDWIDTH
 from spn.core.formatting import count
-from spn.core.keywords import check_keywords
+from spn.core.keywords import check_keywords, convert_mapping
 from spn.core.result import Estimate, Result
 from spn.core.result_table import ResultTable, Row
 from spn.experiments.runner import Context
@@ -107,7 +107,8 @@ def predict(  # noqa: PLR0913
         Whether to model the operations of a step or only its total time and bytes.
     measured : path or DataFrame, optional
         Table of runs, with the columns ``workers``, ``steps_per_s`` and optionally
-        ``mechanism``. Parameters that nothing else determines are fitted to it.
+        ``mechanism``. Parameters that nothing else determines are fitted to it. With runs of
+        servers only, that includes the ``update`` of a traced worker.
     explain : bool
         Whether to also find out where the time goes and which changes would help.
     percentiles : bool
@@ -229,7 +230,7 @@ def merge_bandwidth(
     params: Mapping[str, Setting] | None, bandwidth: float | str | None
 ) -> dict[str, Setting]:
     """Return the parameters with the bandwidth, which may be given only once."""
-    params = dict(params or {})
+    params = convert_mapping(params)
     require(
         "workers" not in params, "workers", "given as --workers or workers=", params.get("workers")
     )
@@ -253,6 +254,7 @@ def read_request(
     terms, settings = parse_request(known, mechanisms)
     inputs = read_inputs(traces, settings, cluster, **reading)
     inputs = replace(inputs, given_terms=terms, coarse=detail == "coarse")
+    inputs = request.adopt_declared(inputs, mechanisms)
     check_terms(inputs.terms)
     request.check_batch(inputs)
     tensor = terms.tensor or inputs.tensor
