@@ -45,6 +45,7 @@ def sweep(
     grid : mapping of str to iterable, optional
         Values of each parameter as a list, range, array or Series, in base units or as text such
         as ``"10 Gbit/s"``. The default is the ``sweep`` statements of the models.
+        The columns of a DataFrame are combined in the same way.
         An empty grid gives one row per model.
     method : str or Solver
         As for :func:`spn.solve`.

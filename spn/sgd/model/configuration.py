@@ -462,6 +462,7 @@ def _build_schedule_model(mechanism: Mechanism, traced: Mechanism) -> Mechanism:
     """Return traced.spn with the values in which a mechanism differs from the `traced` one."""
     model = read_bundled(_TRACED)
     names = (mechanism.list_changes(traced) & model.parameters) - _ALWAYS_MEASURED
+    names -= {"accumulation"}  # The recorded cycle contains all its passes.
     added = {name: text for name, text in mechanism.own_declarations.items() if name in names}
     if not added:
         return model

@@ -320,7 +320,7 @@ def _warn_unused(
     yield from describe_overrides({m: map(partial(overrides, m), names) for m in families})
     for m in (m for m in mechanisms if not m.is_standard):
         with suppress(ModelError):
-            yield from _describe_unused_declarations(configure(inputs, m, counts[-1]), job)
+            yield from _describe_unused_declarations(configure(inputs, m, counts[-1]))
 
 
 def _warn_replaced(inputs: Inputs, mechanisms: Sequence[Mechanism], workers: int) -> Iterator[str]:
@@ -376,10 +376,10 @@ def _warn_own_nodes(inputs: Inputs, mechanisms: Sequence[Mechanism]) -> Iterator
             ]
 
 
-def _describe_unused_declarations(configuration: Configuration, job: Profile | None) -> list[str]:
+def _describe_unused_declarations(configuration: Configuration) -> list[str]:
     """Return the warnings about declarations without effect in a user's model."""
     model = configuration.load()
-    replaced = configuration.replaced_names | {"weights", *(job.settings if job else ())}
+    replaced = configuration.replaced_names | {"weights"}
     unused = [w for w in model.warnings if w.code == "W0202"]
     unused = [w for w in unused if w.span and w.span.text not in replaced]
     reported = replaced | {w.span.text for w in unused if w.span}
