@@ -253,7 +253,7 @@ def test_distribution_keeps_its_mean_without_the_other_settings(tmp_path):
 
 
 def test_deadline_during_the_explanation_keeps_the_prediction(monkeypatch):
-    def expire(*_):
+    def expire(*_, **options: object):
         budget._deadline.set(0.0)
         budget.check()
 
