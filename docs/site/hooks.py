@@ -20,7 +20,7 @@ from mkdocs.structure.pages import Page
 import spn
 from spn.cli.app import COMMANDS, build_app
 from spn.sgd.comparison.guarantees import derive_guarantees
-from spn.solvers.methods import METHODS
+from spn.solvers.methods import METHODS, load_method
 
 ROOT = Path(__file__).resolve().parents[2]
 DOCS = ROOT / "docs"
@@ -87,7 +87,9 @@ def _api_reference() -> Iterator[str]:
         for task, cells in re.findall(r"(?m)^\| (.*?) \|(.*`.*)", text)
     }
     sections["Choose a solver from `spn.solvers`"] = {
-        solver.__name__: solver for solver in METHODS.values() if solver.__name__ not in spn.__all__
+        solver.__name__: solver
+        for solver in map(load_method, METHODS)
+        if solver.__name__ not in spn.__all__
     }
     for title, members in sections.items():
         yield f"## {title}\n"
