@@ -3,25 +3,17 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from collections.abc import Callable
+from dataclasses import dataclass
 from importlib import import_module
 from pathlib import PurePath
 from typing import TYPE_CHECKING
 
 from spn.core.model import Model
+from spn.io.choice import Choice
 
 if TYPE_CHECKING:
     from spn.io.plain import ExportedModel
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Choice:
-    """The net to read from a file (empty for its only net), overrides and loss policy."""
-
-    net: str = ""
-    values: Mapping[str, object] = field(default_factory=dict)
-    lossy: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -59,8 +59,8 @@ from spn.core.net.model import (
     timed_transitions,
 )
 from spn.core.source import Span
-from spn.io import Choice
 from spn.io.arithmetic import ZERO, number, split_call, total
+from spn.io.choice import Choice
 from spn.io.colours import Colour, ColouredExpression, Palette, check_size, instance_name
 from spn.io.importer import (
     Importer,

@@ -23,8 +23,8 @@ from spn.core.expr.nodes import Number, Tokens, constant
 from spn.core.model import Model
 from spn.core.net.model import INFINITE, Arc, ArcKind, Immediate, Place, Timed, Transition
 from spn.core.source import Source, Span
-from spn.io import Choice
 from spn.io.arithmetic import parse
+from spn.io.choice import Choice
 from spn.io.greatspn import distribution, local_rate
 from spn.io.importer import Importer, exponential, require_integer
 

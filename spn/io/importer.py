@@ -30,8 +30,8 @@ from spn.core.model import Model, Parameter
 from spn.core.net.check import check
 from spn.core.net.model import Arc, ArcKind, Net, Place, Timed, Transition
 from spn.core.source import Source, Span
-from spn.io import Choice
 from spn.io.arithmetic import Names, number, parse
+from spn.io.choice import Choice
 from spn.io.xml import Element
 
 

@@ -40,8 +40,8 @@ from spn.core.measure import Average, Horizon, Measure, Passage, Throughput
 from spn.core.model import Model, Parameter
 from spn.core.net.model import Arc, ArcKind, Immediate, Net, Place, Timed, Transition
 from spn.core.source import Source, Span
-from spn.io import Choice
 from spn.io.arithmetic import LARGEST_EXPONENT, ZERO, number, total
+from spn.io.choice import Choice
 from spn.io.importer import Importer, enabling_condition, exponential
 from spn.io.jani_expressions import Scope, Variable, entries
 from spn.io.nondeterminism import (

@@ -22,7 +22,7 @@ from spn.core.measure import Average, Measure, Throughput
 from spn.core.model import Model
 from spn.core.net.check import check
 from spn.core.net.model import INFINITE, Arc, ArcKind, Immediate, Net, Place, Timed, Transition
-from spn.io import Choice
+from spn.io.choice import Choice
 from spn.io.xml import Element
 from spn.io.xml import parse as parse_xml
 

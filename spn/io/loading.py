@@ -39,7 +39,8 @@ from spn.core.model import (
     check_overrides,
 )
 from spn.core.source import Source
-from spn.io import TARGETS, Choice, Format, as_bytes, format_of, target_of
+from spn.io import TARGETS, Format, as_bytes, format_of, target_of
+from spn.io.choice import Choice
 from spn.io.plain import ExportedModel, export_warning, omission_warnings
 from spn.lang.build import Instantiation
 from spn.lang.dependencies import has_effect

@@ -54,8 +54,8 @@ from spn.core.net.model import (
     immediate_transitions,
     initial_marking,
 )
-from spn.io import Choice
 from spn.io.arithmetic import ZERO, number, parse, total
+from spn.io.choice import Choice
 from spn.io.importer import (
     Importer,
     enabling_condition,

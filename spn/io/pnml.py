@@ -24,8 +24,8 @@ from spn.core.expr.nodes import ONE, Node, Tokens, call, constant
 from spn.core.formatting import count
 from spn.core.model import Model
 from spn.core.net.model import INFINITE, Arc, ArcKind, Immediate, Memory, Place, Timed, Transition
-from spn.io import Choice
 from spn.io.arithmetic import ZERO, number, parse, total
+from spn.io.choice import Choice
 from spn.io.importer import (
     Importer,
     element_error,

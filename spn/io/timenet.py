@@ -31,8 +31,8 @@ from spn.core.expr.nodes import (
 from spn.core.measure import Average, Throughput
 from spn.core.model import Model
 from spn.core.net.model import INFINITE, Arc, ArcKind, Immediate, Memory, Place, Timed, Transition
-from spn.io import Choice
 from spn.io.arithmetic import ZERO, number, parse, split_call
+from spn.io.choice import Choice
 from spn.io.importer import Importer, element_error, exponential, index_by, make_arcs
 from spn.io.xml import Element
 from spn.io.xml import parse as parse_xml

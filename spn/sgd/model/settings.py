@@ -9,7 +9,7 @@ from typing import Any
 
 import numpy as np
 
-from spn.core.distributions.base import Distribution, to_floats
+from spn.core.distributions.base import Distribution, to_floats, unwrap_fit
 from spn.core.errors import ModelError
 from spn.core.model import FileSetting
 from spn.io.loading import Setting
@@ -118,7 +118,7 @@ def convert_value(value: Any) -> Any:
         return float(to_floats(value))
     if isinstance(value, np.generic | np.ndarray):
         return value.item()
-    return getattr(value, "distribution", value)
+    return unwrap_fit(value)
 
 
 def parse_numbers(value: object, name: str) -> tuple[float, ...]:

@@ -123,7 +123,7 @@ def test_viz_is_imported_lazily() -> None:
     script = "import spn, sys; spn.solve(spn.load('basics/ring.spn'));"
     script += (
         "print([m for m in sys.modules if m.startswith(('matplotlib', 'spn.viz', "
-        "'pandas', 'IPython'))])"
+        "'spn.viz.notebook', 'pandas', 'IPython'))])"
     )
     done = subprocess.run(
         [sys.executable, "-c", script], capture_output=True, text=True, check=True

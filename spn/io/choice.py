@@ -1,0 +1,15 @@
+"""What to import from a file of another tool."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Choice:
+    """The net to read from a file (empty for its only net), overrides and loss policy."""
+
+    net: str = ""
+    values: Mapping[str, object] = field(default_factory=dict)
+    lossy: bool = False
