@@ -56,8 +56,9 @@ class Parameter:
 class Property(Unfoldable):
     """A qualitative property of the reachable markings.
 
-    ``claim`` is always, invariant, live, bounded, deadlock_free, reversible, home or leads.
-    ``conditions`` holds its operands: two for leads and invariant, otherwise at most one.
+    ``claim`` is always, invariant, live, bounded, deadlock_free, reversible, home, leads, progress,
+    survives or max_staleness. ``conditions`` holds its operands: two for leads and invariant,
+    otherwise at most one.
     """
 
     name: str
@@ -159,6 +160,11 @@ class Model(NotebookDisplay):
         """Whether a ``sweep`` statement varies a parameter that was not overridden."""
         fixed = {p.name for p in self.parameters if p.fixed}
         return any(set(s.names) - fixed for s in self.sweeps)
+
+    @property
+    def size_parameter(self) -> str:
+        """The name of the parameter in ``role size``, or "" if there is none."""
+        return (self.net.folded or self.net).roles.size
 
     @property
     def has_edited_net(self) -> bool:

@@ -170,6 +170,8 @@ class Verdict:
         Whether it holds with the delays ignored, if that is known.
     invariants : tuple of str
         The facts from which it follows, unless `reason` states them. ``[i]`` is any replica.
+    assumptions : tuple of str
+        The conditions under which the verdict is meant, such as the absence of further faults.
     firings, story : tuple of str
         A run of the timed net that violates it, and a description of that run.
     marking : mapping of str to int, or None
@@ -193,6 +195,7 @@ class Verdict:
     limit: str | None = None
     untimed: bool | None = None
     invariants: tuple[str, ...] = ()
+    assumptions: tuple[str, ...] = ()
     firings: tuple[str, ...] = ()
     story: tuple[str, ...] = ()
     marking: Mapping[str, int] | None = None

@@ -521,6 +521,7 @@ class Builder:
             instances=tuple(self.expander.instances),
             index_names=self.expander.list_index_names(),
             folding=folding,
+            roles=self.expander.roles,
         )
 
     def warnings(self, net: Net) -> tuple[Diagnostic, ...]:

@@ -12,6 +12,7 @@ from spn.lang import joint
 from spn.lang.check import Checker, kind_of
 from spn.lang.distributions import check_distribution
 from spn.lang.infer import Context, Type, describe_dimension
+from spn.lang.roles import check_role
 from spn.lang.scope import (
     FORMALS,
     IN_BRANCH,
@@ -88,6 +89,8 @@ class Composition(Checker):
                 self._check_settings_inside(statement, [test])
             case ast.Join():
                 self._join(statement)
+            case ast.Role():
+                check_role(statement, self.scope, self.report)
             case ast.Dist(name=name) | ast.Measure(name=name) if (
                 symbol := self.scope.values.get(name.text)
             ) and symbol.branches:

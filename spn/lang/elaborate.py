@@ -116,7 +116,7 @@ class _Unfolding:
         return replace(
             folded,
             net=folded.net.defer_unfolding(
-                self._unfold_net, "places", "links", "transitions", "replicas", "instances"
+                self._unfold_net, "places", "links", "transitions", "replicas", "instances", "roles"
             ),
             measures=self._defer_each(folded, "measures", "body"),
             properties=self._defer_each(folded, "properties", "conditions"),

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 from spn.core import budget
 from spn.core.expr.nodes import as_node
 from spn.core.net.folding import ReplicaClass
-from spn.core.net.model import FLUSH, OUTPUT, ArcKind, Instance, Member, Replicas
+from spn.core.net.model import FLUSH, OUTPUT, ArcKind, Instance, Member, Replicas, Roles
 from spn.core.source import Span, position
 from spn.lang import joint
 from spn.lang.compose import arguments_of, kind_of_formal
@@ -24,6 +24,7 @@ from spn.lang.evaluate import Frame, InvalidValueError
 from spn.lang.lower import Lowering
 from spn.lang.names import Declaration
 from spn.lang.replicas import NotSymmetricError
+from spn.lang.roles import resolve_roles
 from spn.lang.scope import Component, EvaluationError, Kind
 from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import quoted
@@ -71,6 +72,8 @@ class Expander:
         self.report = evaluator.report
         self.elements: list[Element] = []
         self.instances: list[Instance] = []  # at the top level
+        self.roles = Roles()
+        self._pending_roles: list[tuple[ast.Role, Frame]] = []
         self._open_ifs = 0
         self._nodes: dict[Kind, list[str]] = {kind: [] for kind in NODES}
         self._contents: dict[str, dict[str, tuple[str, ...]]] = {}  # the nodes of each instance
@@ -81,8 +84,9 @@ class Expander:
         self._calls: dict[int, tuple[int, list[tuple[ast.Formal, ast.Argument | None]]]] = {}
 
     def expand(self, statements: Sequence[ast.Statement], frame: Frame) -> None:
-        """Declare all names, and assign each ``join`` to its transitions."""
+        """Declare all names, and assign each ``join`` and ``role`` to its nodes."""
         self._walk(statements, frame)
+        self.roles = resolve_roles(self._pending_roles, self.names)
         for join, inner in self._pending_joins:
             self.report.instance = inner
             try:
@@ -141,6 +145,8 @@ class Expander:
                 self._use(s, frame)
             case ast.For() | ast.If():
                 self._expand_block(s, frame)
+            case ast.Role():
+                self._pending_roles.append((s, frame))
             case ast.Link():
                 self._declare(Kind.LINK, s, frame, s.doc)
             case ast.Measure():

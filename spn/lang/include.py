@@ -9,7 +9,7 @@ from __future__ import annotations
 import csv
 import os
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from fractions import Fraction
 from typing import Protocol
@@ -22,6 +22,7 @@ from spn.lang.syntax.parse import parse, parse_constant
 
 LABEL_COLUMN = "name"  # describes a row for the reader and sets nothing
 MAX_IMPORTS = 200  # files
+_NOT_IMPORTED = (ast.Expect, ast.Sweep, ast.UnitsNone)
 _REDECLARABLE = (ast.Param, ast.Dist, ast.Measure, ast.Property, ast.Component)
 
 
@@ -37,6 +38,7 @@ def resolve_includes(file: ast.File, reader: Reader | None) -> ast.File:
     resolver = _Includes(reader)
     statements = resolver.apply_redeclarations(resolver.expand(file, (file.source.name,)))
     resolver.apply_tables(statements)
+    statements = resolver.replace_roles(statements)
     return replace(file, statements=tuple(_declare_choices(statements)))
 
 
@@ -82,7 +84,8 @@ class _Includes:
         included = parse(source)
         if _is_unitless(included) != _is_unitless(file):
             raise _error(include, "`units none` must be in both files or in neither")
-        return list(_select_imported(self.expand(included, (*importers, source.name))))
+        statements = self.expand(included, (*importers, source.name))
+        return list(_leave_out(statements, lambda s: isinstance(s, _NOT_IMPORTED)))
 
     def apply_redeclarations(self, statements: list[ast.Statement]) -> list[ast.Statement]:
         """Let a file's declarations replace those it imports, at the earlier of both positions."""
@@ -103,6 +106,19 @@ class _Includes:
             if isinstance(own := merged[at], ast.Param) and own.default:
                 self.redeclared.add(own.name.text)
         return merged
+
+    def replace_roles(self, statements: list[ast.Statement]) -> list[ast.Statement]:
+        """Drop the imported declarations of each role that a file declares itself."""
+        roles = list(ast.list_roles(tuple(statements)))
+        replaced = {
+            id(old)
+            for old in roles
+            for new in roles
+            if new.name == old.name and self._replaces(new, old)
+        }
+        if not replaced:
+            return statements
+        return list(_leave_out(statements, lambda s: id(s) in replaced))
 
     def apply_tables(self, statements: list[ast.Statement]) -> None:
         """Set the defaults of arrays. As with declarations, a file replaces what it imports."""
@@ -144,18 +160,20 @@ class _Includes:
         return other.span.source.name in self.imports.get(one.span.source.name, ())
 
 
-def _select_imported(statements: Iterable[ast.Statement]) -> tuple[ast.Statement, ...]:
-    """Return the statements that an importing file receives, also within blocks."""
+def _leave_out(
+    statements: Iterable[ast.Statement], is_unwanted: Callable[[ast.Statement], bool]
+) -> tuple[ast.Statement, ...]:
+    """Remove some statements, also within blocks."""
 
-    def select(s: ast.Statement) -> ast.Statement:
+    def prune(s: ast.Statement) -> ast.Statement:
         if isinstance(s, ast.If):
-            return replace(
-                s, then=_select_imported(s.then), otherwise=_select_imported(s.otherwise)
-            )
-        return replace(s, body=_select_imported(s.body)) if isinstance(s, ast.For) else s
+            then = _leave_out(s.then, is_unwanted)
+            return replace(s, then=then, otherwise=_leave_out(s.otherwise, is_unwanted))
+        if isinstance(s, ast.For | ast.Component):
+            return replace(s, body=_leave_out(s.body, is_unwanted))
+        return s
 
-    left_out = (ast.Expect, ast.Sweep, ast.UnitsNone)
-    return tuple(select(s) for s in statements if not isinstance(s, left_out))
+    return tuple(prune(s) for s in statements if not is_unwanted(s))
 
 
 def _is_unitless(file: ast.File) -> bool:

@@ -10,12 +10,14 @@ from spn.core.expr.nodes import COMPARISONS, BinaryOp
 from spn.lang.infer import USAGE, Context, Inference, Type, as_number, excerpt
 from spn.lang.scope import Kind, Symbol
 from spn.lang.syntax import ast
-from spn.lang.syntax.keywords import CLAIMS, PLAIN_CLAIMS, quoted
+from spn.lang.syntax.keywords import CLAIMS, COUNT_CLAIMS, PLAIN_CLAIMS, quoted
 
 BOUNDS = (BinaryOp.LE, BinaryOp.GT)
 CLAIM_USAGE = {
     "always": "always #a + #b <= 3",
     "invariant": "invariant #a + #b == 3",
+    "survives": "survives(1)",
+    "max_staleness": "max_staleness(2)",
     "home": "home(#idle == 3)",
     "leads": "leads(#sent > 0, #received > 0)",
 }
@@ -177,11 +179,15 @@ class QueryChecker(Inference):
         if len(p.arguments) != arity or (p.called and arity == 0):
             usage = CLAIM_USAGE.get(word, word)
             takes = ("nothing", "one condition", "two conditions")[arity]
+            if word in COUNT_CLAIMS:
+                takes = "one count"
             self.report.error("E0221", f"`{word}` takes {takes}", p.span, help=f"write {usage}")
             return
         where = Context(f"property {quoted(p.name.text)}", markings=True)
         if word == "invariant":
             self._invariant(p.arguments[0], where)
+        elif word in COUNT_CLAIMS:
+            self.quantity(p.arguments[0], NUMBER, Context(where.what))
         else:
             for condition in p.arguments:
                 self.condition(condition, where)

@@ -415,8 +415,9 @@ def _no_member(kind: Kind, name: ast.Name, scope: Scope, within: str, report: Re
 
 # --- declaring ------------------------------------------------------------------------------------
 
-IN_COMPONENT = (ast.Places, ast.Link, ast.Transition, ast.Dist, ast.Use, ast.For, ast.If, ast.Join)
-IN_LOOP = (ast.Places, ast.Link, ast.Transition, ast.Use, ast.For, ast.If, ast.Join, ast.Expect)
+_IN_ANY_BLOCK = (ast.Places, ast.Link, ast.Transition, ast.Use, ast.For, ast.If, ast.Join, ast.Role)
+IN_COMPONENT = (*_IN_ANY_BLOCK, ast.Dist)
+IN_LOOP = (*_IN_ANY_BLOCK, ast.Expect)
 IN_BRANCH = (*IN_COMPONENT, ast.Measure, ast.Expect, ast.Property)
 
 

@@ -10,6 +10,7 @@ STATEMENTS = {
     "let": "a derived constant or function: `let half(n : count) : count = n div 2`",
     "require": 'a condition on parameters: `require n mod 2 == 0 : "n must be even"`',
     "traits": "words that describe the model to other tools: `traits synchronous`",
+    "role": "what some nodes mean for training: `role update : optimize`",
     "param": "a constant that the caller may change: `param n : count = 4 in 1..64`",
     "dist": "a distribution under a name: `dist step = exp(mean = 3 ms)`",
     "link": "a network link shared by transfers: `link up(capacity = 10 Gbit/s)`",
@@ -97,6 +98,9 @@ CLAIMS = {
     "bounded": "no place grows without limit",
     "deadlock_free": "no reachable marking is dead",
     "reversible": "the initial marking can always be reached again",
+    "progress": "a step can always be completed again",
+    "survives": "steps continue although this many workers stop: survives(1)",
+    "max_staleness": "no gradient is applied after more other updates: max_staleness(2)",
     "home": "a marking with this condition can always be reached: home(#a == 1)",
     "leads": "from every marking with the first condition one with the second is reached: "
     "leads(#a > 0, #b > 0)",

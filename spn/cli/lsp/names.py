@@ -256,6 +256,11 @@ class _Reader:
                 self.name(transition, (Space.TRANSITION,), region)
                 self.arcs(s, region)
                 self.each(s.over, (Space.LINK,), region)
+            case ast.Role():
+                spaces = {"size": (Space.VALUE,), "gradient": (Space.PLACE,)}
+                self.each(
+                    s.targets, spaces.get(s.name.text, (Space.TRANSITION, Space.VALUE)), region
+                )
             case ast.Use():
                 self.use(s, region)
             case ast.Sweep(axes=axes):

@@ -51,6 +51,7 @@ _RESERVED: Final = frozenset(
         "sweep",
         "require",
         "traits",
+        "role",
         "units",
         "flush",
         "join",

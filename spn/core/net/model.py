@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field, fields, replace
 from enum import StrEnum
 from fractions import Fraction
 from functools import wraps
@@ -188,6 +188,41 @@ class Instance:
     transitions: tuple[str, ...] = ()
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Roles:
+    """What the parts of a net mean for training, by full name. An undeclared role is empty.
+
+    Attributes
+    ----------
+    size : str
+        The count parameter that gives the number of workers.
+    step : tuple of str
+        The transitions that complete a step.
+    read : tuple of str
+        The transitions with which a worker reads the parameters for a new gradient.
+    compute : tuple of str
+        The timed transitions in which a stopped worker hangs. Each of their clocks is a worker.
+    gradient : tuple of str
+        The places from which finished gradients are taken to be applied.
+    update, local_update : tuple of str
+        The transitions that change the shared parameters, or one worker's copy of them.
+    fault : tuple of str
+        The transitions that stand for failures and timeouts.
+    """
+
+    size: str = ""
+    step: tuple[str, ...] = ()
+    read: tuple[str, ...] = ()
+    compute: tuple[str, ...] = ()
+    gradient: tuple[str, ...] = ()
+    update: tuple[str, ...] = ()
+    local_update: tuple[str, ...] = ()
+    fault: tuple[str, ...] = ()
+
+
+ROLES = tuple(role.name for role in fields(Roles))
+
+
 @dataclass(frozen=True, slots=True, kw_only=True, repr=False)
 class Net(Unfoldable):
     """An immutable stochastic Petri net, usually created with :class:`NetBuilder`.
@@ -206,6 +241,8 @@ class Net(Unfoldable):
         The arrays and component instances of the source model. Ignored in comparisons.
     index_names : mapping
         The index variables of each array, as in ``{"worker": ("i",), "worker.forward": ("k",)}``.
+    roles : Roles
+        The nodes that the ``role`` statements name. Ignored in comparisons.
     folding : Folding or None
         Set only in ``net.folded``, where a node may stand for many replicas.
 
@@ -224,6 +261,7 @@ class Net(Unfoldable):
     index_names: Mapping[str, tuple[str, ...]] = field(
         default_factory=dict, compare=False, repr=False
     )
+    roles: Roles = field(default=Roles(), compare=False, repr=False)
     folding: Folding | None = field(default=None, compare=False, repr=False)
     span: Span | None = field(default=None, compare=False, repr=False)
 

@@ -17,6 +17,7 @@ from spn.core.expr.evaluate import UndefinedError, binary
 from spn.core.expr.nodes import LOGICAL, BinaryOp
 from spn.core.expr.units import UNITS
 from spn.core.model import RECORDED_STEPS, Parameter, declare_sample_size
+from spn.core.net.model import ROLES
 from spn.core.source import Source
 from spn.lang.arithmetic import chain
 from spn.lang.build import Builder, Instantiation
@@ -66,6 +67,11 @@ def unroll_file(
             dropped.append(s)
         else:
             retained.append(writer.write_out(element))
+    for word in ROLES:
+        if word != "size" and (nodes := getattr(model.net.roles, word)):
+            span = file.statements[0].span
+            targets = tuple(ast.Name(node, span) for node in nodes)
+            retained.append(ast.Role(name=ast.Name(word, span), targets=targets, span=span))
     if model.unitless:
         retained.insert(0, ast.UnitsNone(span=file.statements[0].span))
     plain = replace(file, statements=tuple(sorted(retained, key=_section)))

@@ -289,6 +289,14 @@ class Traits(Statement):
 
 
 @_node(kw_only=True)
+class Role(Statement):
+    """``role name : target, target``."""
+
+    name: Name
+    targets: tuple[Name, ...]
+
+
+@_node(kw_only=True)
 class Dist(Statement):
     """``dist name = distribution``."""
 
@@ -562,6 +570,14 @@ def list_traits(file: File) -> frozenset[str]:
     return frozenset(w.text for s in file.statements if isinstance(s, Traits) for w in s.words)
 
 
+def list_roles(statements: tuple[Statement, ...]) -> Iterator[Role]:
+    """Yield the ``role`` statements, including those in blocks and components."""
+    for s in statements:
+        if isinstance(s, Role):
+            yield s
+        yield from list_roles(child_statements(s))
+
+
 def list_shape(node: Expr) -> tuple[int, ...] | None:
     """Return the lengths of nested lists, or None if those of one level differ."""
     if not isinstance(node, ListOf):
@@ -618,6 +634,8 @@ def expressions(statement: Statement) -> Iterator[Expr]:  # noqa: PLR0912
             ]
         case Join(transition=transition, arcs=arcs, clauses=clauses):
             roots = [*_paths((transition, *statement.over)), *_of_arcs(arcs), *_of_clauses(clauses)]
+        case Role(targets=targets):
+            roots = [*_paths(targets)]
         case Component(formals=formals):
             roots = [e for f in formals for e in (f.type, f.default)]
         case Use(index=index, arguments=arguments):

@@ -11,6 +11,7 @@ PLAIN = frozenset(
         "let",
         "require",
         "traits",
+        "role",
         "dist",
         "link",
         "place",
@@ -66,8 +67,9 @@ CONTEXTUAL = (
 TYPES = ("count", "number", "probability", "bool", "time", "bytes")
 FUNCTIONS = ("abs", "floor", "ceil", "min", "max", "sqrt", "ln", "exp")
 MEASURES = ("P", "E", "throughput", "utilisation", "sojourn", "quantile")
-PLAIN_CLAIMS = ("live", "bounded", "deadlock_free", "reversible")
-CLAIMS = ("always", "invariant", *PLAIN_CLAIMS, "home", "leads")
+PLAIN_CLAIMS = ("live", "bounded", "deadlock_free", "reversible", "progress")
+COUNT_CLAIMS = ("survives", "max_staleness")
+CLAIMS = ("always", "invariant", *PLAIN_CLAIMS, "home", "leads", *COUNT_CLAIMS)
 REDUCTIONS = ("sum", "min", "max", "all", "any")  # over an index
 # Distributions with a grammar of their own.
 COMBINATORS = (

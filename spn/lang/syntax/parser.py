@@ -332,6 +332,11 @@ class _Builder(lark.Transformer[Token, Any]):
         words = tuple(map(self._name, parts[1:]))
         return ast.Traits(words=words, span=self._span(parts), doc=self._doc(parts[0]))
 
+    def role(self, parts: list[Part]) -> ast.Role:
+        keyword, name, targets = parts
+        span = self._between(keyword, targets[-1])
+        return ast.Role(name=self._name(name), targets=targets, span=span, doc=self._doc(keyword))
+
     def default(self, parts: list[Part]) -> tuple[str, ast.Expr]:
         return "default", parts[0]
 
