@@ -396,6 +396,8 @@ class Result(Tabular):
         for name, p in self.properties.items():
             if not (p.holds or p.counterexample() or verbose) and len(p.reason) > MAX_REASON:
                 yield f"note: {name} {'is undecided' if p.holds is None else 'fails'}: {p.reason}"
+            if p.holds and p.assumptions:
+                yield f"note: {name} assumes {join_names(p.assumptions)}"
         yield from map(label_note, self.warnings())
         model = f"{self.provenance.model}: " if self.provenance else ""
         accuracy = describe_accuracy(self.measures.values(), self.seed) or self.method
@@ -417,7 +419,13 @@ class Result(Tabular):
         """Yield what a reader must know before using the values."""
         if not self.converged:
             yield f"NOT CONVERGED: {self._imprecise_measures()} did not reach the requested accuracy"
-        yield from (f"{n} {run}" for n, p in self.properties.items() if (run := p.counterexample()))
+        first_with: dict[str, str] = {}
+        for name, p in self.properties.items():
+            if run := p.counterexample():
+                first = first_with.setdefault(run, name)
+                yield (
+                    f"{name} {run}" if first == name else f"{name} fails in the same run as {first}"
+                )
         yield from self.notes
 
     def with_warnings(self, warnings: Iterable[Diagnostic]) -> Result:

@@ -7,12 +7,15 @@ Where the structure depends on them, as in ``if workers > 1``, the values are sp
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
+from functools import reduce
+from operator import mul
 from typing import Any
 
 from spn.core import budget
 from spn.core.distributions.families import Exponential
+from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import (
     COMPARISONS,
     LOGICAL,
@@ -30,7 +33,17 @@ from spn.core.expr.nodes import (
 from spn.core.expr.symbols import Symbol, Unknown, UnsupportedError, find_places, simplify, walk_all
 from spn.core.model import Property
 from spn.core.net.folding import ReplicaClass
-from spn.core.net.model import FLUSH, Immediate, Net, Place, Timed, place_index, transition_index
+from spn.core.net.model import (
+    FLUSH,
+    INFINITE,
+    Immediate,
+    Net,
+    Place,
+    Timed,
+    Transfer,
+    place_index,
+    transition_index,
+)
 from spn.core.source import Span
 from spn.lang.arithmetic import to_scalar
 from spn.lang.build import Builder, Instantiation
@@ -49,6 +62,7 @@ DIFFERENT_REPLICAS = "the replicas are not interchangeable"
 
 # Lists the values of an expression under some conditions, but no more than a given number.
 ListValues = Callable[[Node, tuple[Node, ...], int], list[int]]
+Factors = list[tuple[ast.Expr, Frame]]
 
 
 @dataclass(frozen=True, eq=False)
@@ -58,7 +72,8 @@ class ParametricNet:
     Attributes
     ----------
     net : Net
-        Its initial markings and capacities may be expressions, and its delays mean nothing. If it
+        Its initial markings and capacities may be expressions, and so may its servers. Its delays
+        mean nothing, but a speed, share or weight that is positive here is really positive. If it
         is folded, it has one class of ``count`` replicas, at least one.
     domain, case : tuple of Node
         The conditions under which the model is valid, and under which it has this structure.
@@ -168,9 +183,22 @@ class _UntimedNames(Names):
     def resolve_all(self, kind: Kind, name: ast.Name, frame: Frame) -> list[str]:
         return [""] if kind is Kind.LINK else super().resolve_all(kind, name, frame)
 
+    @contextmanager
+    def require_declared(self) -> Iterator[None]:
+        """Raise NotSymmetricError now, and not in `verify`, if a block names a particular replica."""
+        known = len(self._pending)
+        try:
+            yield
+            if any((kind, name) not in self.declared for kind, name, *_ in self._pending[known:]):
+                raise NotSymmetricError
+        finally:
+            del self._pending[known:]
+
 
 class SymbolicEvaluator(Lowering):
     """Evaluates the constants of a file into ``frame``, and collects their ranges in ``domain``."""
+
+    names: _UntimedNames
 
     def __init__(
         self,
@@ -392,16 +420,50 @@ class SymbolicBuilder(Builder):
         guard = (
             _require_known(self._clause(wiring, "when", name)) if "when" in wiring.clauses else None
         )
+        common: dict[str, Any] = {
+            "name": name,
+            "arcs": arcs,
+            "guard": guard,
+            "resets": tuple(wiring.resets),
+        }
         if s.distribution:
-            self.transitions.append(
-                Timed(name=name, arcs=arcs, guard=guard, distribution=Exponential(rate=1.0))
-            )
+            self.transitions.append(Timed(**common, **self._describe_clock(s.distribution, wiring)))
             return
         priority = 1
         for clause, frame in wiring.clauses.get("priority", ()):
             assert clause.value is not None
             priority = self.evaluator.integer(clause.value, frame, "a priority")
-        self.transitions.append(Immediate(name=name, arcs=arcs, guard=guard, priority=priority))
+        weight = self._multiply(_select_varying(_list_factors(wiring, "weight")))
+        self.transitions.append(Immediate(**common, priority=priority, weight=weight))
+
+    def _describe_clock(self, distribution: ast.Expr, wiring: Wiring) -> dict[str, Any]:
+        """Return the fields of a timed transition that say how many clocks run, and when."""
+        rates = [
+            (argument.value, self.frame)
+            for node in ast.walk(distribution)
+            if isinstance(node, ast.Call)
+            for argument in node.arguments
+            if argument.name and argument.name.text == "rate"
+        ]
+        share = self._multiply(_list_factors(wiring, "share"))
+        servers: Value = INFINITE if wiring.links or "servers" in wiring.clauses else 1
+        for node, frame in _list_factors(wiring, "servers"):
+            servers = self.evaluator.attempt(node, frame)
+        return {
+            "distribution": Exponential(rate=1.0),
+            "speed": self._multiply([*_list_factors(wiring, "speed"), *_select_varying(rates)]),
+            "transfer": Transfer(links=(), share=share) if wiring.links else None,
+            "servers": servers,
+        }
+
+    def _multiply(self, factors: Factors) -> Node:
+        """Return a product that only sets delays, so it need not be the same for all replicas."""
+        try:
+            with self.evaluator.names.require_declared():
+                values = [as_node(self.evaluator.attempt(node, frame)) for node, frame in factors]
+        except NotSymmetricError:
+            return Unknown(DIFFERENT_REPLICAS)
+        return fold(reduce(mul, values)) if values else ONE
 
     def finish(self) -> ParametricNet:
         """Return the net of this case."""
@@ -417,6 +479,16 @@ class SymbolicBuilder(Builder):
             self._restrict_properties(net),
             evaluator.measures,
         )
+
+
+def _list_factors(wiring: Wiring, word: str) -> Factors:
+    return [(clause.value, frame) for clause, frame in wiring.clauses.get(word, ()) if clause.value]
+
+
+def _select_varying(factors: Factors) -> Factors:
+    """Leave out a constant rate or weight, which is positive in every valid model."""
+    parts = (part for node, _ in factors for part in ast.walk(node))
+    return factors if any(isinstance(part, ast.Marking) for part in parts) else []
 
 
 def _list_used_names(s: ast.Param) -> Iterator[str]:

@@ -47,6 +47,7 @@ from spn.structural.marked_graph import is_live_marked_graph, precedence_graph
 
 _SUMMABLE = (BinaryOp.EQ, BinaryOp.LE, BinaryOp.GE)
 _STATE_EQUATION = "the state equation in integers"
+MARKED_GRAPH = "the net is a marked graph in which every circuit holds a token"
 MAX_GUESSED = 80  # places of a parametric net for which invariants are guessed
 MAX_PAIRS = 150  # guesses that two places exclude each other
 CONDITION_WORK = 200_000
@@ -81,6 +82,8 @@ def find_property(properties: Sequence[Property], p: Property) -> Property:
     """Return the form that a property takes with other parameter values."""
     if not (p.folded or p).conditions:
         return p
+    if p.span is None and not any(map(find_places, p.conditions)):
+        return p
     for other in properties:
         if p.span and other.span == p.span:
             return other
@@ -100,6 +103,7 @@ class Prover:
         self.net = self.family.net
         self._may_guess = not self._is_from_file or len(self.net.places) <= MAX_GUESSED
         self._is_strengthened = False
+        self._proofs: dict[Node, list[str] | None] = {}
 
     @cached_property
     def enabled(self) -> dict[str, Node]:
@@ -125,10 +129,13 @@ class Prover:
         """Return the condition that no copy of these transitions is enabled."""
         return aggregate(self.family, BinaryOp.AND, conjoin(~self.enabled[name] for name in names))
 
+    def get_property(self, p: Property) -> Property:
+        """Return the form that a property takes in this net."""
+        return find_property(self.family.properties, p) if self._is_from_file else p
+
     def get_condition(self, p: Property) -> Node:
         """Return the condition on markings that a safety property claims."""
-        if self._is_from_file:
-            p = find_property(self.family.properties, p)
+        p = self.get_property(p)
         match p.claim:
             case "deadlock_free":
                 return ~self.all_disabled(self.enabled)
@@ -140,7 +147,7 @@ class Prover:
     def prove_property(self, p: Property, *, is_quick: bool = False) -> list[str] | None:
         """Return the facts from which a property follows, or None if no proof is found."""
         if p.claim in ("deadlock_free", "live", "bounded") and self.is_live_marked_graph():
-            return ["the net is a marked graph in which every circuit holds a token"]
+            return [MARKED_GRAPH]
         if p.claim == "bounded" and not self._can_grow():
             return ["no combination of firings adds tokens without removing others"]
         if (
@@ -175,6 +182,11 @@ class Prover:
 
     def prove(self, condition: Node, *, is_quick: bool = False) -> list[str] | None:
         """Return the facts from which a condition follows, or None if no proof is found."""
+        if self._proofs.get(condition) is None:  # `progress` often comes down to `deadlock_free`.
+            self._proofs[condition] = self._search_proof(condition, is_quick=is_quick)
+        return self._proofs[condition]
+
+    def _search_proof(self, condition: Node, *, is_quick: bool) -> list[str] | None:
         totals = (False, True) if self.family.replicated else (False,)
         if len(self.net.places) > MAX_GUESSED:  # Its invariants are many and long.
             for with_totals in totals:

@@ -77,8 +77,15 @@ class Proofs(Tabular):
     def blocks(self, verbose: bool = False) -> Iterator[str | Table]:
         """Yield the verdicts and their evidence; if `verbose`, with all invariants and firings."""
         yield self.to_table()
+        first_with: dict[object, str] = {}
         for name, p in self.properties.items():
             yield f"{name}: {p.reason}"
+            if p.assumptions:
+                yield f"  It assumes {join_names(p.assumptions)}."
+            first = first_with.setdefault((p.invariants, p.story, p.firings), name)
+            if first != name and (p.story or p.invariants[1:]):
+                yield f"  The same {'run' if p.story else 'invariants'} as for {first}."
+                continue
             shown = p.invariants if verbose else p.invariants[:MAX_SHOWN]
             yield from (f"  {line}" for line in (*shown, *p.story))
             if hidden := len(p.invariants) - len(shown):

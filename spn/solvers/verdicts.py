@@ -7,6 +7,7 @@ of the counted work (:mod:`spn.core.budget`), so the outcome does not depend on 
 from __future__ import annotations
 
 import math
+import re
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager, suppress
@@ -17,11 +18,12 @@ from typing import TYPE_CHECKING
 
 from spn.core import budget
 from spn.core.errors import AnalysisError, ModelError, SemanticsError
-from spn.core.expr.nodes import Node
-from spn.core.expr.symbols import UnsupportedError, format_formula
+from spn.core.expr.nodes import Node, constant
+from spn.core.expr.symbols import UnsupportedError, format_formula, substitute
+from spn.core.formatting import join_names
 from spn.core.model import Model, Property
 from spn.core.net.joint import correlated_rows
-from spn.core.net.model import count_nodes, disable_transitions, transition_index
+from spn.core.net.model import count_nodes, disable_transitions, timed_transitions, transition_index
 from spn.core.provenance import provenance
 from spn.core.result import Result, Verdict
 from spn.lang.evaluate import MAX_STATEMENTS
@@ -35,6 +37,7 @@ from spn.solvers.properties import (
     rests_on_underflow,
 )
 from spn.statespace.narration import narrate
+from spn.statespace.progress import PROGRESS, add_stops
 from spn.statespace.properties import (
     SAFETY,
     Exploration,
@@ -44,6 +47,7 @@ from spn.statespace.properties import (
     check_siphons,
     check_small_graph,
     check_structure,
+    is_bounded,
     search_feasible,
 )
 from spn.statespace.space import Limits
@@ -102,12 +106,14 @@ class ProofSearch(Exploration):
         super().__init__(model.net, limits or Limits(states=MAX_STATES))
         self.model = model
         self.names = names
+        self.roles = (model.net.folded or model.net).roles
         self.domain: list[Node] = []
         self._is_unfolded = False
         self._declared: tuple[Node, ...] = ()
         self._obstacle = "the invariants that were found do not imply it"
         self._verdicts: dict[int, Verdict] = {}
         self._out_of_work: set[int] = set()
+        self._properties: Sequence[Property] = ()
 
     def decide(
         self, properties: Sequence[Property], *, skip: Sequence[Check] = ()
@@ -121,7 +127,12 @@ class ProofSearch(Exploration):
         self._out_of_work = set()
         self.is_finished = False
         stages = [x for x in STAGES if x.check not in skip]
+        self._properties = properties
         pending = dict(enumerate(properties))
+        for i, p in enumerate(properties):
+            if role := self._find_missing_role(p):
+                self._verdicts[i] = Verdict(holds=None, reason=f"there is no `role {role}`")
+                del pending[i]
         try:
             with Z3_LOCK, budget.limit(None), budget.allow(scale_work(WORK)):
                 for stage in stages:
@@ -136,11 +147,26 @@ class ProofSearch(Exploration):
             raise self.failure
         return [self._conclude(i, p) for i, p in enumerate(properties)]
 
+    def _find_missing_role(self, p: Property) -> str:
+        if p.claim in PROGRESS and not self.roles.step:
+            return "step"
+        return "compute" if p.claim == "survives" and not self.roles.compute else ""
+
+    def _is_suited(self, stage: Stage, p: Property) -> bool:
+        if p.claim == "survives":
+            return stage.check in (*SMT_CHECKS, *_STOP_CHECKS)
+        if p.claim == "progress" and self.roles.fault:  # These let a fault win every race.
+            return stage.check not in (check_schedule, ProofSearch.check_races)
+        return True
+
     def _run(self, stage: Stage, pending: Pending) -> None:
         """Record the findings of a stage, and remove the properties that it decides."""
-        groups = [{i: p} for i, p in pending.items()] if stage.is_separate else [dict(pending)]
+        suited = {i: p for i, p in pending.items() if self._is_suited(stage, p)}
+        groups = [{i: p} for i, p in suited.items()] if stage.is_separate else [suited]
         reserved = (1 - stage.share) * budget.remaining_work()
         for k, group in enumerate(groups):
+            if pending.keys().isdisjoint(group):
+                continue
             budget.check()
             available = max(0, budget.remaining_work() - reserved)
             # The first property also pays for the invariants that all of them use.
@@ -161,6 +187,11 @@ class ProofSearch(Exploration):
         self._verdicts[i] = verdict
         if verdict.holds is not None:
             del pending[i]
+        if verdict.holds is False and self._properties[i].claim == "deadlock_free":
+            for j, p in enumerate(self._properties):
+                if p.claim == "progress":  # The same run refutes it.
+                    self._verdicts[j] = replace(verdict, untimed=False, checked=())
+                    pending.pop(j, None)
 
     def _conclude(self, i: int, p: Property) -> Verdict:
         """Add the claim, the story of a counterexample, and the limit that was reached."""
@@ -168,7 +199,7 @@ class ProofSearch(Exploration):
         if verdict.holds is None and verdict.limit is None and i in self._out_of_work:
             reason = "; ".join(filter(None, (verdict.reason, describe_work_limit())))
             verdict = replace(verdict, reason=reason, limit="work")
-        elif verdict.marking is not None and not self.names:
+        elif verdict.marking is not None and not verdict.story and not self.names:
             marking = tuple(verdict.marking.get(place.name, 0) for place in self.net.places)
             with budget.suspended():  # The counterexample must not be lost.
                 verdict = replace(
@@ -176,6 +207,12 @@ class ProofSearch(Exploration):
                 )
                 if rests_on_underflow(self.net, verdict):
                     verdict = Verdict(holds=None, reason="a speed becomes too small to represent")
+        if p.claim in PROGRESS and verdict.holds is False:
+            verdict = replace(verdict, untimed=False)
+        if p.claim in PROGRESS:
+            faults = dict.fromkeys(re.sub(r"\[.*?\]", "", name) for name in self.roles.fault)
+            assumptions = (f"no further fault ({join_names(faults)})",) if faults else ()
+            verdict = replace(verdict, assumptions=assumptions)
         return replace(verdict, claim=p.text or p.claim)
 
     # --- which stages apply
@@ -277,7 +314,7 @@ class ProofSearch(Exploration):
     def prove_unfolded(self, properties: Pending, *, is_quick: bool = False) -> Findings:
         """Prove properties from invariants of the net as it is, wherever it comes from."""
         for i, p in self._select_provable(properties).items():
-            if p.claim in SAFETY:
+            if p.claim in (*SAFETY, *PROGRESS):
                 with suppress(UnsupportedError):
                     if proof := _find_proof([self._unfolded_prover], p, is_quick=is_quick):
                         yield i, proof
@@ -285,8 +322,26 @@ class ProofSearch(Exploration):
     def _select_provable(self, properties: Pending) -> Pending:
         """Leave out what the untimed net has settled, since invariants describe only that net."""
         if self.checker and self.is_finished:
-            return {}
+            properties = {i: p for i, p in properties.items() if p.claim == "survives"}
         return {i: p for i, p in properties.items() if self._verdicts[i].untimed is None}
+
+    def check_stops(self, properties: Pending) -> Findings:
+        """Decide ``survives`` as the progress of a net in which workers can stop."""
+        ((i, p),) = properties.items()
+        if p.claim != "survives" or (stopped := constant(p.conditions[0])) is None:
+            return
+        net = add_stops(self.net, max(0, math.floor(stopped)))
+        search = ProofSearch(Model(name=self.model.name, net=net), limits=self.limits)
+        (verdict,) = search.decide([Property(name=p.name, claim="progress")], skip=SMT_CHECKS)
+        # In that net, the clock of a stopped token runs on, and can expire in place of another.
+        computations = (t for t in timed_transitions(net) if t.name in net.roles.compute)
+        is_inexact = any(t.servers != 1 and is_bounded(t) for t in computations)
+        if is_inexact and verdict.holds is not None and not verdict.untimed:
+            verdict = Verdict(
+                holds=None, reason="it may depend on the delays", untimed=verdict.untimed
+            )
+        yield i, verdict
+        budget.check()
 
     def check_races(self, properties: Pending) -> Findings:
         """Decide properties on the net without the transitions that lose every race."""
@@ -332,12 +387,15 @@ class ProofSearch(Exploration):
 
     def _list_suspects(self, p: Property, limit: int) -> list[Size]:
         """Return the smallest values for which the invariants leave a violation possible."""
+        from spn.proofs.progress import derive_condition
+        from spn.proofs.prover import Prover
         from spn.proofs.smt import Solver, iterate_sizes
 
+        get_condition = derive_condition if p.claim in PROGRESS else Prover.get_condition
         for with_firings in (True, False) if self.provers else ():
             with suppress(UnsupportedError, budget.WorkLimitError), _allow_share(0.1):
                 solvers = [
-                    x.seek_violation(x.get_condition(p), with_firings=with_firings)
+                    x.seek_violation(get_condition(x, p), with_firings=with_firings)
                     for x in self.provers
                 ]
                 sizes: list[Size] = [
@@ -355,7 +413,10 @@ class ProofSearch(Exploration):
             with _allow_share(0.5):
                 variant = self.model.with_params(**size)
                 search = ProofSearch(variant, limits=replace(self.limits, states=STATES_PER_SIZE))
-                return search.decide([find_property(variant.properties, p)], skip=tried)[0]
+                p = find_property(variant.properties, p)
+                if p.span is None:
+                    p = replace(p, conditions=tuple(substitute(x, size) for x in p.conditions))
+                return search.decide([p], skip=tried)[0]
         except budget.WorkLimitError:
             return Verdict(holds=None, limit="work")
         except (ModelError, SemanticsError):
@@ -364,11 +425,15 @@ class ProofSearch(Exploration):
 
 def _find_proof(provers: Sequence[Prover], p: Property, *, is_quick: bool) -> Verdict | None:
     """Return a proof that covers all cases or None, or raise UnsupportedError."""
+    from spn.proofs.progress import prove_progress
+    from spn.proofs.prover import Prover
+
     if not provers:
         return None
+    prove = prove_progress if p.claim in PROGRESS else Prover.prove_property
     facts: list[str] = []
     for prover in provers:
-        used = prover.prove_property(p, is_quick=is_quick)
+        used = prove(prover, p, is_quick=is_quick)
         if used is None:
             return None
         case = " and ".join(map(format_formula, prover.family.case))
@@ -391,6 +456,13 @@ class Stage:
     is_separate: bool = False
 
 
+SMT_CHECKS = (
+    ProofSearch.prove_first,
+    ProofSearch.prove_quickly,
+    ProofSearch.prove_thoroughly,
+    ProofSearch.prove_unfolded,
+)
+_STOP_CHECKS = (ProofSearch.check_sizes, ProofSearch.unfold, ProofSearch.check_stops)
 STAGES = (
     Stage(ProofSearch.prove_first, ProofSearch.prefers_folded, is_separate=True),
     Stage(ProofSearch.check_sizes, ProofSearch.is_parametric, share=0.7, is_separate=True),
@@ -399,6 +471,7 @@ STAGES = (
     Stage(check_small_graph),
     Stage(check_structure, is_separate=True),
     Stage(ProofSearch.prove_quickly, share=0.2, is_separate=True),
+    Stage(ProofSearch.check_stops, share=0.7, is_separate=True),
     Stage(check_siphons),
     Stage(check_graph),
     Stage(search_feasible),

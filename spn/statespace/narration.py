@@ -21,9 +21,11 @@ def narrate(net: Net, p: Property, firings: Sequence[str], marking: Marking) -> 
     tokens = {place.name: n for place, n in zip(net.places, marking, strict=True) if n}
     lines = _abridge(list(_describe_run(net, firings)), MAX_LINES)
     when = "Now" if firings else "Initially"
-    if not p.conditions and semantics.is_dead(semantics.rules(net), marking):
+    is_dead = not p.conditions and semantics.is_dead(semantics.rules(net), marking)
+    if is_dead or p.claim == "progress":
         waits = [f"  {line}" for line in _describe_waits(net, marking, firings)]
-        return [*lines, f"{when} nothing can fire.", *_abridge(waits, MAX_LINES)]
+        state = "nothing can fire" if is_dead else "training is stalled"
+        return [*lines, f"{when} {state}.", *_abridge(waits, MAX_LINES)]
     places = {q for c in p.conditions for q in _find_culprits(net, c, marking)} or tokens
     counts = [f"#{place} = {tokens.get(place, 0)}" for place in sorted(places)]
     return [*lines, f"{when} {', '.join(_abridge(counts, MAX_NAMES)) or 'all places are empty'}."]

@@ -49,6 +49,14 @@ from spn.statespace.components import closed, reaching, strong_components
 from spn.statespace.explore import expression_values
 from spn.statespace.graph import distribution_array, explore_graph, graph_of
 from spn.statespace.packing import pack_markings
+from spn.statespace.progress import (
+    describe_recurrence,
+    describe_stall,
+    find_fair_cycle,
+    find_lost_goal,
+    find_stalls,
+    list_goals,
+)
 from spn.statespace.rewards import Rewards
 from spn.statespace.search import TIGHT_FROM, Search
 from spn.statespace.space import Bools, Floats, Graph, Ints, Limits
@@ -135,7 +143,11 @@ def check_graph(exploration: Exploration, properties: Pending) -> Findings:
         checker = exploration.checker
         restricting = time_limited(net, checker.rules, checker.graph)
         for i, p in properties.items():
-            yield i, _carry_over(net, p, checker.verdict(p), restricting or _heavy_tailed(net, p))
+            verdict = checker.verdict(p)
+            if p.claim == "progress" and verdict.holds:
+                yield i, _carry_over_progress(net, checker.graph, verdict, restricting)
+            else:
+                yield i, _carry_over(net, p, verdict, restricting or _heavy_tailed(net, p))
     except SpnError as error:
         exploration.failure = error
         for i, p in properties.items():
@@ -160,6 +172,16 @@ def _carry_over(net: Net, p: Property, verdict: Verdict, restricting: str) -> Ve
         f"{restricting} may exclude some of its runs"
     )
     return Verdict(holds=None, reason=reason, untimed=verdict.holds)
+
+
+def _carry_over_progress(net: Net, graph: Graph, verdict: Verdict, restricting: str) -> Verdict:
+    """Say for which delays a net has progress, given that its untimed graph has."""
+    for noun, goal in list_goals(net.roles).items():
+        if cycle := find_fair_cycle(net, graph, goal):
+            if restricting:
+                return Verdict(holds=None, reason=describe_recurrence(cycle, noun))
+            return replace(verdict, reason=f"{verdict.reason}, with these delays")
+    return replace(verdict, reason=f"{verdict.reason}, for any delays", untimed=True)
 
 
 def untimed_net(net: Net) -> Net:
@@ -322,7 +344,8 @@ class Monitor:
     """Recognises markings that refute a property once the timed net has reached them.
 
     What is unreachable from a marking in the untimed graph is unreachable in the timed net too.
-    Without that graph, only a marking in which nothing can fire refutes a liveness property.
+    Without that graph, only a marking in which nothing can fire refutes a liveness property,
+    except for ``progress``.
     """
 
     def __init__(self, rules: Rules, p: Property, checker: GraphChecker | None) -> None:
@@ -389,9 +412,14 @@ class Monitor:
         p = self.property
         if p.claim in ("always", "invariant"):
             return "violated" if self._truth(_condition(p), m) is False else ""
+        if p.claim == "progress" and not self.traps and (noun := find_lost_goal(self.rules, m)):
+            return describe_stall(noun)
         if not final and not (self.traps and np.array(m, dtype=np.int64).tobytes() in self.traps):
             return ""
         match p.claim:
+            case "progress":
+                noun = find_lost_goal(self.rules, m)
+                return describe_stall(noun) if noun else "training cannot continue"
             case "deadlock_free" if semantics.is_dead(self.rules, m):
                 return "no transition is enabled"
             case "live" if self.rules.transitions:
@@ -490,7 +518,10 @@ def check_structure(exploration: Exploration, properties: Pending) -> Findings:
 
 def _decide_by_structure(net: Net, p: Property) -> Verdict | None:
     """Decide a property by structural analysis, or return None. The net may be unbounded."""
-    if p.claim in ("bounded", "deadlock_free", "live") and (graph := precedence_graph(net)):
+    is_about_circuits = p.claim in ("bounded", "deadlock_free", "live") or (
+        p.claim == "progress" and not net.roles.fault
+    )
+    if is_about_circuits and (graph := precedence_graph(net)):
         if p.claim == "bounded":
             return _bounded_by_structure(net) or Verdict(
                 holds=True, reason="by the structure: every place is on a circuit"
@@ -595,6 +626,8 @@ class GraphChecker:
                 outcome = self._check_reversible()
             case "live":
                 outcome = self._check_live()
+            case "progress":
+                outcome = self._check_progress()
             case "home":
                 outcome = self._check_home(p.conditions[0])
             case _:
@@ -615,6 +648,8 @@ class GraphChecker:
 
     def traps(self, p: Property) -> Bools:
         """Return the states from which the goal of a liveness property cannot be reached."""
+        if p.claim == "progress":
+            return np.asarray(np.any(list(find_stalls(self.net, self.graph).values()), axis=0))
         if p.claim == "live":
             _, label, is_terminal = self._components()
             fired = firing_in(
@@ -685,6 +720,12 @@ class GraphChecker:
         return Verdict(
             holds=True, reason=f"in all {self.n:,} {self.noun} a transition is enabled{stuck}"
         )
+
+    def _check_progress(self) -> Verdict:
+        for noun, is_stalled in find_stalls(self.net, self.graph).items():
+            if is_stalled.any():
+                return self._counterexample(int(is_stalled.argmax()), describe_stall(noun))
+        return Verdict(holds=True, reason=f"from all {self.n:,} {self.noun}")
 
     def _check_reversible(self) -> Verdict:
         lost = np.flatnonzero(~self._reaching(self._initial(), np.ones(self.n, dtype=bool)))

@@ -42,11 +42,12 @@ def check_plans(inputs: Inputs, plans: Sequence[Plan]) -> tuple[dict[Plan, Row],
                 message = f"property {name} of {plan.mechanism} fails with {failed.workers} workers"
                 if failed is not plan:
                     message += ", and could not be proved for more"
-                if check(plan)[name].claim == "deadlock_free":
+                if check(plan)[name].claim in ("deadlock_free", "progress"):
                     error = make_error(
                         AnalysisError, "E0404", f"training can deadlock: {message}", help=_HELP
                     )
-                    rows[plan] = Row(plan.configure(inputs).point().coordinates, error=error)
+                    coordinates = plan.configure(inputs).point().coordinates
+                    rows.setdefault(plan, Row(coordinates, error=error))
                 else:
                     warnings.setdefault((plan.mechanism.name, name), Caveat(f"{message}; {_HELP}"))
     return rows, list(warnings.values())

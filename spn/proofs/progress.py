@@ -1,0 +1,334 @@
+"""Proofs that training can continue for any delays, also if some workers stop.
+
+Suppose that a run has no further fault, and never fires a goal again. From some point on it fires
+only *background* transitions, such as those of slow periods. If another timed transition is then
+running, and the background can neither disable nor reset it, it must fire: a contradiction. That
+such a transition always runs is a condition on markings, which invariants can prove.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from contextlib import suppress
+from dataclasses import replace
+
+import z3
+
+from spn.core import budget
+from spn.core.expr.evaluate import fold
+from spn.core.expr.nodes import (
+    ONE,
+    Binary,
+    BinaryOp,
+    Call,
+    Conditional,
+    Function,
+    Node,
+    Number,
+    Tokens,
+    call,
+    conditional,
+    constant,
+)
+from spn.core.expr.symbols import ZERO, UnsupportedError, add_all, conjoin, find_places, simplify
+from spn.core.model import Property
+from spn.core.net.model import (
+    FLUSH,
+    INFINITE,
+    INPUT,
+    OUTPUT,
+    ArcKind,
+    Immediate,
+    Timed,
+    Transition,
+    immediate_transitions,
+    timed_transitions,
+)
+from spn.proofs.abstraction import Formula, Marking, Variation, count_changes
+from spn.proofs.bounds import find_upper_bound, may_repeat, observe_value
+from spn.proofs.flows import aggregate, is_replicated, list_effects
+from spn.proofs.prover import MARKED_GRAPH, Prover
+from spn.proofs.smt import Term
+from spn.statespace.progress import describe_recurrence, list_goals
+
+
+def prove_progress(prover: Prover, p: Property, *, is_quick: bool = False) -> list[str] | None:
+    """Return the facts from which `progress` or `survives` follows, or None."""
+    is_plain = _get_stopped(prover, p) == ZERO and not prover.net.roles.fault
+    if is_plain and prover.is_live_marked_graph():
+        return [MARKED_GRAPH]
+    facts = prover.prove(derive_condition(prover, p), is_quick=is_quick)
+    if facts is None:
+        for noun, goal in list_goals(prover.net.roles).items():
+            background = _find_background(prover, goal, may_stop=False)
+            if any(isinstance(t, Timed) and t.resets for t in background):
+                raise UnsupportedError(describe_recurrence(background, noun))
+    return facts
+
+
+def derive_condition(prover: Prover, p: Property) -> Node:
+    """Return a condition on all reachable markings that implies `progress` or `survives`."""
+    stopped = _get_stopped(prover, p)
+    conditions = _list_choice_conditions(prover)
+    for goal in list_goals(prover.net.roles).values():
+        is_waiting, computing = _describe_wait(prover, goal, may_stop=stopped != ZERO)
+        conditions.append(~is_waiting if stopped == ZERO else ~is_waiting | (computing > stopped))
+    return conjoin(dict.fromkeys(conditions))
+
+
+def guess_survived(provers: Sequence[Prover], names: Sequence[str]) -> Node | None:
+    """Return the best f for which ``survives(f)`` is likely to be proved, or None.
+
+    It is a formula in the parameters `names`, or a positive number.
+    """
+    if not provers or not all(x.net.roles.step and x.net.roles.compute for x in provers):
+        return None
+    cases = []
+    try:
+        for prover in provers:
+            prover.strengthen()
+            goals = list_goals(prover.net.roles).values()
+            waits = dict.fromkeys(_describe_wait(prover, goal, may_stop=True) for goal in goals)
+            cases += (observe_value(prover, -count, is_waiting) for is_waiting, count in waits)
+        negative = find_upper_bound(cases, names)
+    except UnsupportedError:
+        return None
+    if negative is None:
+        return None
+    survived = fold(simplify(-negative - 1))
+    return None if isinstance(survived, Number) and survived.value < 1 else survived
+
+
+def needs_every_worker(prover: Prover) -> bool:
+    """Try to prove that, at every size, a single stopped worker can end training."""
+    roles = prover.net.roles
+    computations = [t for t in timed_transitions(prover.net) if t.name in roles.compute]
+    with suppress(UnsupportedError):
+        goals = list_goals(roles).values()
+        return any(_waits_for(prover, goal, t) for t in computations for goal in goals)
+    return False
+
+
+def _waits_for(prover: Prover, goal: Collection[str], t: Timed) -> bool:
+    """Try to prove that a goal cannot recur once one worker hangs in a transition."""
+    faults = prover.net.roles.fault
+    # Without a shared transition, each replica is a marked graph of its own.
+    is_connected = any(name not in prover.family.replicated for name in prover.enabled)
+    is_one_graph = is_connected and prover.is_live_marked_graph()
+    if not is_one_graph and may_repeat(prover, goal, without=faults, without_one=[t.name]):
+        return False
+    if t.servers == 1:
+        return True
+    # The other clocks go on, but the tokens of the stopped one keep the transition enabled.
+    others = [u for u in prover.net.transitions if u is not t and u.name not in faults]
+    if not _get_sole_input(prover, t, others):
+        return False
+    is_idle = prover.all_disabled([t.name])
+    blocked = [u.name for u in others if prover.implies(is_idle | prover.all_disabled([u.name]))]
+    return not may_repeat(prover, goal, without=(*faults, *blocked))
+
+
+def _get_stopped(prover: Prover, p: Property) -> Node:
+    if not prover.net.roles.step:
+        raise UnsupportedError("for some values, there is no `role step`")
+    if p.claim == "progress":
+        return ZERO
+    return fold(call("max", 0, prover.get_property(p).conditions[0]))
+
+
+# --- what must be running
+
+
+def _describe_wait(prover: Prover, goal: Collection[str], *, may_stop: bool) -> tuple[Node, Node]:
+    """Return when nothing is bound to fire except workers that may stop, and how many these are."""
+    roles = prover.net.roles
+    background = _find_background(prover, goal, may_stop=may_stop)
+    changed = {place for t in background for place in list_effects(t)}
+    ignored = {*roles.fault, *(name for t in background for name in (t.name, *t.resets))}
+    may_grow = bool(background) and _may_grow(prover, background)
+    plain = []
+    paused = []
+    computing = []
+    for t in prover.net.transitions:
+        if isinstance(t, Immediate):
+            plain.append(t.name)
+            continue
+        moves = _derive_positivity(prover, t.speed * t.transfer.share if t.transfer else t.speed)
+        runs = prover.enabled[t.name] & moves
+        # A clock whose speed tends to 0 need not expire.
+        may_fade = may_grow and (t.transfer or changed & find_places(t.speed))
+        if t.name in ignored or changed & find_places(runs) or may_fade:
+            continue
+        if may_stop and t.name in roles.compute:
+            computing.append(_count_workers(prover, t, moves))
+        elif moves == ONE:
+            plain.append(t.name)
+        else:
+            paused.append(aggregate(prover.family, BinaryOp.AND, ~runs))
+    return conjoin([prover.all_disabled(plain), *paused]), add_all(computing)
+
+
+def _count_workers(prover: Prover, t: Timed, moves: Node) -> Node:
+    """Return a lower bound on the number of running clocks in all copies of a transition."""
+    count = prover.enabled[t.name] if moves == ONE else prover.enabled[t.name] & moves
+    inputs = [a for a in t.arcs if a.kind is INPUT]
+    if t.servers != 1 and [a.multiplicity for a in inputs] == [ONE]:
+        tokens: Node = Tokens(inputs[0].place)
+        if t.servers != INFINITE:
+            tokens = call("min", tokens, t.servers)
+        if is_replicated(prover.family, tokens) == (t.name in prover.family.replicated):
+            count = conditional(count, tokens, 0)
+    return aggregate(prover.family, BinaryOp.ADD, count)
+
+
+def _list_choice_conditions(prover: Prover) -> list[Node]:
+    """Return conditions under which every vanishing marking can be left without a fault."""
+    immediates = immediate_transitions(prover.net)
+    eligible = {t.name: _derive_positivity(prover, t.weight) for t in immediates}
+    eligible.update(dict.fromkeys(prover.net.roles.fault, ZERO))
+    conditions = []
+    for t in immediates:
+        if eligible[t.name] != ONE:
+            has_no_choice = conjoin(
+                aggregate(prover.family, BinaryOp.AND, ~(prover.enabled[u.name] & eligible[u.name]))
+                for u in immediates
+                if u.priority == t.priority
+            )
+            conditions.append(~(prover.may_fire(t) & has_no_choice))
+    return conditions
+
+
+def _derive_positivity(prover: Prover, factor: Node) -> Node:
+    """Return a condition under which a speed or weight is positive; ONE if it always is."""
+    match factor:
+        case Number():
+            return ONE if factor.value > 0 else ZERO
+        case Call(function=Function.EXP):
+            return ONE
+        case Binary(op=BinaryOp.POW, left=base) | Call(function=Function.SQRT, arguments=(base,)):
+            return _derive_positivity(prover, base)
+        case Binary(op=BinaryOp.MUL | BinaryOp.DIV):
+            parts = (_derive_positivity(prover, x) for x in (factor.left, factor.right))
+            return conjoin(x for x in parts if x != ONE)
+        case Conditional():
+            then, otherwise = (
+                _derive_positivity(prover, x) for x in (factor.then, factor.otherwise)
+            )
+            if then == otherwise:
+                return then
+    marking = Marking(Formula(prover.family))
+    try:
+        is_zero = marking.truth(factor <= 0)
+        return factor > 0 if marking.formula.create_solver().is_satisfiable(is_zero) else ONE
+    except UnsupportedError:
+        return ZERO
+
+
+# --- the background
+
+
+def _find_background(prover: Prover, goal: Collection[str], *, may_stop: bool) -> list[Transition]:
+    """Return at least the transitions that a run without goals and faults can fire for ever."""
+    roles = prover.net.roles
+    excluded = {*goal, *roles.fault}
+    found = _select_recurring(prover, [t for t in prover.net.transitions if t.name not in excluded])
+    if loop := _select_recurring(prover, [t for t in found if isinstance(t, Immediate)]):
+        raise UnsupportedError(f"{loop[0].name} may fire for ever without time passing")
+    unreliable = {*roles.fault, *(roles.compute if may_stop else ())}
+    while causes := _find_causes(prover, found, unreliable):
+        found = _select_recurring(prover, [t for t in found if t.name not in causes])
+    return found
+
+
+def _count_cycle(prover: Prover, transitions: Sequence[Transition]) -> tuple[Marking, list[Term]]:
+    """Return firing counts that lower no place, and upper bounds on what they add to the places.
+
+    By Dickson's lemma, every endless run has such a stretch with all its recurring transitions.
+    """
+    family = replace(prover.family, net=replace(prover.net, transitions=tuple(transitions)))
+    firings = Marking(Formula(family, is_coarse=True))
+    for of_totals in (False, True) if family.replicated else (True,):
+        changes = count_changes(firings, of_totals=of_totals, is_upper_bound=True)
+        firings.formula.assume(*(change >= 0 for change in changes.values()))
+    return firings, list(changes.values())
+
+
+def _may_grow(prover: Prover, transitions: Sequence[Transition]) -> bool:
+    firings, changes = _count_cycle(prover, transitions)
+    if len(changes) < len(prover.net.places):
+        return True
+    return firings.formula.create_solver().is_satisfiable(z3.Sum(changes) > 0)
+
+
+def _select_recurring(prover: Prover, transitions: Sequence[Transition]) -> list[Transition]:
+    """Return at least those that can fire for ever in a run of only these transitions."""
+    transitions = _drop_starving(transitions)
+    if not transitions:
+        return []
+    firings, _ = _count_cycle(prover, transitions)
+    recurring = _select_firing(firings, transitions)
+    changed = {place for t in recurring for place in list_effects(t)}
+    guarded = [t for t in recurring if find_places(prover.enabled[t.name]) - changed]
+    if not guarded:
+        return recurring
+    # The places that no recurring transition changes must suit all of these transitions at once.
+    prover.strengthen()
+    formula = firings.formula
+    formula.is_coarse = False
+    base = Marking(formula)
+    formula.assume(*(base.truth(x) for x in prover.invariants if not changed & find_places(x)))
+    for t in guarded:
+        may_fire = Variation(base, changed).truth(prover.may_fire(t))
+        formula.assume_for_some(z3.Implies(firings.get_total(t.name) > 0, may_fire))
+    return _select_firing(firings, recurring)
+
+
+def _drop_starving(transitions: Sequence[Transition]) -> Sequence[Transition]:
+    """Leave out those that take from a place that none refills. Often no solver is then needed."""
+    while True:
+        budget.spend(5 * len(transitions))
+        filled = {a.place for t in transitions for a in t.arcs if a.kind is OUTPUT}
+        fed = [t for t in transitions if _list_moved(t, INPUT) <= filled]
+        if len(fed) == len(transitions):
+            return fed
+        transitions = fed
+
+
+def _list_moved(t: Transition, kind: ArcKind) -> set[str]:
+    """Return the places of the arcs of one kind that move tokens in every firing."""
+    return {a.place for a in t.arcs if a.kind is kind and constant(a.multiplicity)}
+
+
+def _select_firing(firings: Marking, transitions: Sequence[Transition]) -> list[Transition]:
+    """Return the transitions whose count can be positive."""
+    unseen = {t.name: firings.get_total(t.name) > 0 for t in transitions}
+    solver = firings.formula.create_solver()
+    while unseen and solver.is_satisfiable(z3.Or(*unseen.values())):
+        unseen = {name: x for name, x in unseen.items() if not z3.is_true(solver.evaluate(x))}
+    return [t for t in transitions if t.name not in unseen]
+
+
+def _find_causes(
+    prover: Prover, background: Sequence[Transition], unreliable: Collection[str]
+) -> set[str]:
+    """Return the transitions that cannot recur, since they would enable another one for good."""
+    ignored = {*unreliable, *(name for t in background for name in (t.name, *t.resets))}
+    awaited = {
+        _get_sole_input(prover, t, background)
+        for t in prover.net.transitions
+        if t.name not in ignored
+        and (isinstance(t, Immediate) or (t.speed == ONE and not t.transfer))
+    }
+    return {t.name for t in background if awaited & _list_moved(t, OUTPUT)}
+
+
+def _get_sole_input(prover: Prover, t: Transition, rivals: Sequence[Transition]) -> str:
+    """Return the only place that a transition needs if no rival takes from it, and otherwise ""."""
+    budget.spend(len(rivals))
+    match prover.enabled[t.name]:
+        case Binary(BinaryOp.GE, Tokens(place), amount) if not find_places(amount):
+            if not any(
+                a.place == place and a.kind in (INPUT, FLUSH) for u in rivals for a in u.arcs
+            ):
+                return place
+    return ""

@@ -1,0 +1,207 @@
+"""Whether training can continue, decided on markings.
+
+A *goal* is a set of transitions of which one must be able to fire again without a fault: the steps,
+or the updates. :mod:`spn.proofs.progress` proves the same from invariants.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from contextlib import suppress
+from dataclasses import replace
+
+import numpy as np
+
+from spn.core import budget
+from spn.core.distributions.exponential import Exponential
+from spn.core.expr.evaluate import UndefinedError
+from spn.core.expr.nodes import Node, Tokens, places_of
+from spn.core.formatting import join_names
+from spn.core.net import semantics
+from spn.core.net.enabling import clock_count_expression
+from spn.core.net.model import (
+    FLUSH,
+    INPUT,
+    OUTPUT,
+    Arc,
+    Marking,
+    Net,
+    Place,
+    Roles,
+    Timed,
+    Transition,
+)
+from spn.statespace.components import closed, strong_components
+from spn.statespace.space import Bools, Graph, Ints
+
+PROGRESS = ("progress", "survives")
+MAX_NAMED = 3  # transitions in a reason
+
+
+def list_goals(roles: Roles) -> dict[str, frozenset[str]]:
+    """Return the transitions of each declared goal, by the noun for their firing."""
+    goals = {"step": roles.step, "update": (*roles.update, *roles.local_update)}
+    return {
+        noun: frozenset(names).difference(roles.fault) for noun, names in goals.items() if names
+    }
+
+
+def describe_stall(noun: str) -> str:
+    """Say that a goal is out of reach."""
+    return f"no further {noun} is possible"
+
+
+def describe_recurrence(recurring: Iterable[Transition], noun: str) -> str:
+    """Say what can go on without a goal. Timers that abort work are the likely cause."""
+    timed = [t for t in recurring if isinstance(t, Timed)]
+    aborting = [t for t in timed if t.resets or any(a.kind is FLUSH for a in t.arcs)]
+    names = [t.name for t in aborting or timed][:MAX_NAMED]
+    return (
+        f"{join_names(names)} may recur without any {noun}, depending on the delays; "
+        "declare failures and timeouts with `role fault`"
+    )
+
+
+def add_stops(net: Net, workers: int) -> Net:
+    """Return the net with faults that stop up to this many workers while they compute.
+
+    The new names contain spaces, so they differ from all names in a model file.
+    """
+    spare = Place(name="may stop", initial=workers)
+    places = [*net.places, spare]
+    transitions = list(net.transitions)
+    stops = []
+    for i, t in enumerate(net.transitions):
+        if not isinstance(t, Timed) or t.name not in net.roles.compute:
+            continue
+        stopped = Place(name=f"stopped in {t.name}")
+        is_working = clock_count_expression(t, net) > Tokens(stopped.name)
+        places.append(stopped)
+        transitions[i] = replace(t, guard=is_working)
+        stops.append(
+            Timed(
+                name=f"stop in {t.name}",
+                arcs=(Arc(kind=INPUT, place=spare.name), Arc(kind=OUTPUT, place=stopped.name)),
+                guard=is_working,
+                distribution=Exponential(rate=1.0),
+            )
+        )
+    roles = replace(net.roles, fault=(*net.roles.fault, *(t.name for t in stops)))
+    return replace(net, places=tuple(places), transitions=(*transitions, *stops), roles=roles)
+
+
+# --- on the graph
+
+
+def _select_arcs(net: Net, graph: Graph, names: Collection[str]) -> Bools:
+    return np.isin(graph.transition, [i for i, t in enumerate(net.transitions) if t.name in names])
+
+
+def _find_components(graph: Graph, arcs: Bools) -> tuple[int, Ints]:
+    budget.spend(100 + len(arcs) // 20)
+    indptr = np.searchsorted(graph.source[arcs], np.arange(len(graph.vanishing) + 1))
+    return strong_components(indptr, graph.target[arcs])
+
+
+def find_stalls(net: Net, graph: Graph) -> dict[str, Bools]:
+    """Return, for each goal, the states of the components without it that only a fault can leave.
+
+    If a state cannot reach the goal, it reaches one of these, which shows who waits for whom.
+    """
+    arcs = ~_select_arcs(net, graph, net.roles.fault)
+    count, label = _find_components(graph, arcs)
+    is_terminal = closed(count, label, graph.source[arcs], graph.target[arcs])
+    stalls = {}
+    for noun, goal in list_goals(net.roles).items():
+        is_stalled = np.array(is_terminal)
+        is_stalled[label[graph.source[_select_arcs(net, graph, goal)]]] = False
+        stalls[noun] = is_stalled[label]
+    return stalls
+
+
+def find_fair_cycle(net: Net, graph: Graph, goal: Collection[str]) -> list[Transition]:
+    """Return transitions that some delays might repeat for ever without a goal or a fault.
+
+    Delays cannot exclude a choice between immediate transitions, and cannot keep a clock running
+    for ever. `graph` is the untimed graph of `net`.
+    """
+    allowed = ~_select_arcs(net, graph, net.roles.fault)
+    inside = allowed & ~_select_arcs(net, graph, goal)
+    while True:
+        count, label = _find_components(graph, inside)
+        component = label[graph.source]
+        inside &= component == label[graph.target]
+        escapes = np.zeros(len(label), dtype=bool)
+        escapes[graph.source[allowed & ~inside]] = True
+        avoidable = inside & (escapes & graph.vanishing)[graph.source]
+        if not avoidable.any():
+            break
+        inside &= ~avoidable
+    is_fair = np.bincount(component[inside], minlength=count) > 0
+    tangible = np.bincount(label[~graph.vanishing], minlength=count)
+    for i, t in enumerate(net.transitions):
+        if isinstance(t, Timed) and t.name not in net.roles.fault and is_fair.any():
+            budget.spend(3 * len(net.transitions) + len(inside) // 100)
+            must_expire = np.bincount(component[graph.transition == i], minlength=count) == tangible
+            ends_clock = np.array([_may_end_clock(u, t) for u in net.transitions])
+            must_expire[component[inside & ends_clock[graph.transition]]] = False
+            is_fair &= ~must_expire
+    return [net.transitions[i] for i in np.unique(graph.transition[inside & is_fair[component]])]
+
+
+def _may_end_clock(fired: Transition, t: Timed) -> bool:
+    """Return whether a firing can end a clock of a transition that stays enabled."""
+    if fired is t or t.name in fired.resets:
+        return True
+    if t.servers == 1:
+        return False
+    taken = {a.place for a in fired.arcs if a.kind in (INPUT, FLUSH)}
+    return any(a.place in taken or places_of(a.multiplicity) for a in t.arcs if a.kind is INPUT)
+
+
+# --- without the graph
+
+
+def find_lost_goal(rules: semantics.Rules, marking: Marking) -> str:
+    """Name a goal that is certainly out of reach of a marking, or return "".
+
+    A transition is taken to fire as soon as some other one can change each place that blocks it.
+    """
+    roles = rules.net.roles
+    goals = list_goals(roles)
+    waiting = [t for t in rules.transitions if t.transition.name not in roles.fault]
+    filled = set[int]()
+    drained = set[int]()
+
+    def stays_zero(node: Node | None) -> bool:
+        if node is None:
+            return False
+        places = {rules.places[name] for name in places_of(node)}
+        with suppress(UndefinedError):
+            is_fixed = places.isdisjoint(filled) and places.isdisjoint(drained)
+            return is_fixed and semantics.value(rules, node, marking) == 0
+        return False
+
+    def is_blocked(t: semantics.TransitionRules) -> bool:
+        for a in (*t.inputs, *t.tests):
+            if a.constant and marking[a.place] < a.constant and a.place not in filled:
+                return True
+        for a in t.inhibitors:
+            if a.constant and marking[a.place] >= a.constant and a.place not in drained:
+                return True
+        return stays_zero(t.transition.guard)
+
+    while goals:
+        budget.spend(10 + 2 * len(waiting))
+        blocked = []
+        for t in waiting:
+            if is_blocked(t):
+                blocked.append(t)
+                continue
+            filled.update(a.place for a in t.outputs)
+            drained.update(t.flushes, (a.place for a in t.inputs))
+            goals = {noun: goal for noun, goal in goals.items() if t.transition.name not in goal}
+        if len(blocked) == len(waiting):
+            break
+        waiting = blocked
+    return next(iter(goals), "")
