@@ -358,6 +358,8 @@ class SymbolicEvaluator(Lowering):
                 x,
             ):
                 return x
+            case (BinaryOp.IDIV, Symbol() as count, int(1)):
+                return count
             case (BinaryOp.DIV | BinaryOp.MOD, Symbol(first), Symbol(second)) if first == second:
                 return 1 if op is BinaryOp.DIV else 0
         return super().apply(op, span, frame, *operands)

@@ -55,7 +55,7 @@ class Formula:
         self.is_coarse = is_coarse
         self.family = family
         self.count = Translator().number(family.count)
-        self._witnesses = [EACH, ACTOR, PEER] if family.replicated and not is_coarse else [EACH]
+        self.witnesses = [EACH, ACTOR, PEER] if family.replicated and not is_coarse else [EACH]
         self._facts: list[Term] = []
         # Names affect the search, and Z3's own fresh names depend on what ran before.
         self._names = map("v{}".format, itertools.count())
@@ -72,15 +72,15 @@ class Formula:
 
     def assume_for_some(self, fact: Term) -> None:
         """State that a fact holds for at least one replica."""
-        self._witnesses.append(self.declare(REPLICA))
-        self.assume(evaluate_at(fact, self._witnesses[-1]))
+        self.witnesses.append(self.declare(REPLICA))
+        self.assume(evaluate_at(fact, self.witnesses[-1]))
 
     def create_solver(self) -> Solver:
         """Return a solver with the facts so far. Translating an aggregate adds further facts."""
         solver = Solver((*self.family.domain, *self.family.case))
-        budget.spend(len(self._facts) * (20 + len(self._witnesses)))
+        budget.spend(len(self._facts) * (20 + len(self.witnesses)))
         facts = z3.And(z3.Implies(self.count == 1, EACH == ACTOR), *self._facts)
-        solver.add(*(evaluate_at(facts, witness) for witness in self._witnesses))
+        solver.add(*(evaluate_at(facts, witness) for witness in self.witnesses))
         return solver
 
 

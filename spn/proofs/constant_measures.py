@@ -22,7 +22,7 @@ from spn.core.net.enabling import whenever_enabled
 from spn.proofs import Z3_LOCK
 from spn.proofs.replicas import has_many_replicas
 from spn.structural.incidence import incidence
-from spn.structural.marked_graph import list_empty_places
+from spn.structural.marked_graph import evaluate_at_firings
 from spn.structural.proof import is_conserved, prove
 from spn.structural.symmetry.tokens import is_large, reduce_replicas
 
@@ -104,8 +104,8 @@ def _constant_value(model: Model, expression: Node, transition: str) -> Fraction
     form = linear_form(expression)
     if form is None:
         return None
-    if form[0].keys() <= list_empty_places(net, transition):
-        return form[1]
+    if (tokens := evaluate_at_firings(net, form[0], transition)) is not None:
+        return form[1] + tokens
     for p in _find_zero_claims(model, expression, transition):
         (claim,) = p.conditions
         if _prove_folded(model, p) or prove(net, claim) or _prove_unfolded(model, p):

@@ -15,8 +15,8 @@ from itertools import combinations, islice
 import z3
 
 from spn.core import budget
-from spn.core.expr.nodes import ONE, Binary, BinaryOp, Node, Tokens, as_node, equal, walk
-from spn.core.expr.symbols import ZERO, UnsupportedError, conjoin, find_places
+from spn.core.expr.nodes import ONE, Binary, BinaryOp, Node, Number, Tokens, as_node, equal, walk
+from spn.core.expr.symbols import ZERO, UnsupportedError, add_all, conjoin, find_places, simplify
 from spn.core.model import Model, Property
 from spn.core.net.enabling import folded_enabling_condition
 from spn.core.net.folding import Aggregate
@@ -42,6 +42,7 @@ from spn.proofs.flows import (
     is_replicated,
     list_effects,
 )
+from spn.proofs.guesses import drop_premises, find_trap, guess_phases
 from spn.proofs.smt import Solver, Term, list_preconditions, list_values, read_integer
 from spn.structural.marked_graph import is_live_marked_graph, precedence_graph
 
@@ -50,6 +51,7 @@ _STATE_EQUATION = "the state equation in integers"
 MARKED_GRAPH = "the net is a marked graph in which every circuit holds a token"
 MAX_GUESSED = 80  # places of a parametric net for which invariants are guessed
 MAX_PAIRS = 150  # guesses that two places exclude each other
+MAX_TRAPS = 8  # rounds in which traps are added
 CONDITION_WORK = 200_000
 MAX_CORE = 12  # invariants of a proof among which redundant ones are sought
 
@@ -197,13 +199,19 @@ class Prover:
             if (proof := self._deduce(condition, with_totals=with_totals)) is not None:
                 return proof
         self.strengthen()
-        rounds = [[], [condition]]
+        rounds = [[], [condition, *drop_premises(condition)]]
         if not is_quick:
             rounds.append([condition, *self._guess_exclusions()])
         for guesses in rounds:
             self._add_inductive(guesses)
             if (proof := self._deduce(condition)) is not None:
                 return proof
+        if self._add_traps(condition):
+            return self._deduce(condition)
+        for congruence in self._find_congruences():
+            with suppress(UnsupportedError):
+                if (proof := self._deduce(condition, congruence)) is not None:
+                    return proof
         return self._deduce(condition, with_firings=True)
 
     def _follows_from_state_equation(self, condition: Node, *, with_totals: bool) -> bool:
@@ -252,13 +260,13 @@ class Prover:
         return fact
 
     def _deduce(
-        self, condition: Node, *, with_totals: bool = True, with_firings: bool = False
+        self, condition: Node, *lemmas: Node, with_totals: bool = True, with_firings: bool = False
     ) -> list[str] | None:
         formula = Formula(self.family)
         marking = Marking(formula)
         facts = {
             describe_invariant(x): self._state(x, marking) if with_totals else marking.truth(x)
-            for x in self.invariants
+            for x in (*self.invariants, *lemmas)
         }
         if with_firings:
             facts[_STATE_EQUATION] = relate_by_firings(
@@ -315,7 +323,51 @@ class Prover:
         guesses = [*blocked, *equations, *(x for e in equations for x in self._weaken(e))]
         # Without replicas, every guess is about a sum that these effects leave unchanged.
         self._add_inductive(guesses, harmless=() if self.family.replicated else effects)
+        self._add_inductive(list(guess_phases(self.net)))
         self._is_strengthened = True
+
+    def _add_traps(self, condition: Node) -> bool:
+        """Exclude violations in which a marked trap is empty. Return whether none is left.
+
+        See Esparza et al. 2014, doi:10.1007/978-3-319-08867-9_40.
+        """
+        for _ in range(MAX_TRAPS if self._may_guess else 0):
+            marking = self.create_marking(Formula(self.family))
+            totals = {p.name: marking.get_total(p.name) for p in self.net.places}
+            violated = marking.truth(~condition)
+            solver = marking.formula.create_solver()
+            if not solver.is_satisfiable(violated):
+                return True
+            own = [p for p in totals if p in self.family.replicated]
+            empty = [p for p in totals if not read_integer(solver, totals[p])]
+            trap = map(Tokens, find_trap(self.net, empty))
+            sums = [add_all(aggregate(self.family, BinaryOp.ADD, p) for p in trap)]
+            for replica in marking.formula.witnesses:
+                counts = {p: evaluate_at(marking.get(p), replica) for p in own}
+                empty = [p for p in own if not read_integer(solver, counts[p])]
+                sums.append(add_all(map(Tokens, find_trap(self.net, empty))))
+            known = len(self.invariants)
+            self._add_inductive([total >= 1 for total in sums if total != ZERO])
+            if len(self.invariants) == known:
+                break
+        return False
+
+    def _find_congruences(self) -> Iterator[Node]:
+        """Yield ``#p mod n == 0`` for the places whose tokens come and go in lots of n.
+
+        These are nonlinear, so they are kept apart from the other invariants.
+        """
+        case = (*self.family.domain, *self.family.case)
+        for p in self.net.places if self._may_guess else ():
+            tokens = Tokens(p.name)
+            changes = [row[tokens] for row in self._effects.values() if tokens in row]
+            if any(isinstance(x, Number) or find_places(x) for x in changes):
+                continue
+            for lot in map(simplify, changes):
+                is_multiple = conjoin(equal(x % lot, 0) for x in (*changes, as_node(p.initial)))
+                with suppress(UnsupportedError):
+                    if not Solver((*case, (lot < 1) | ~is_multiple)).is_satisfiable():
+                        yield equal(tokens % lot, 0)
 
     def _weaken(self, equation: Binary) -> Iterator[Node]:
         if not isinstance(equation.right, Peer):

@@ -8,7 +8,8 @@ None of this needs the reachable markings.
 from __future__ import annotations
 
 import heapq
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
+from fractions import Fraction
 
 import numpy as np
 
@@ -152,27 +153,31 @@ def empty_circuit(graph: Precedence) -> list[str]:
     return [*path][path[t] :][::-1] if t else []
 
 
-def list_empty_places(net: Net, transition: str) -> set[str]:
-    """Return places of a marked graph that are empty whenever a transition fires.
+def evaluate_at_firings(
+    net: Net, weights: Mapping[str, Fraction], transition: str
+) -> Fraction | None:
+    """Return a weighted sum of tokens whenever a transition fires, if circuits determine it.
 
-    They lie on a circuit with a single token, which is then in the transition's input.
+    The sum follows from how often the transitions that change it have fired. That is known for those
+    which share a circuit with a single token with the given one, because they take turns with it.
     """
     if (graph := precedence_graph(net)) is None:
-        return set()
+        return None
     reverse: Precedence = {t: [] for t in graph}
     for t, out in graph.items():
         for u, k in out:
             reverse[u].append((t, k))
-    # The distance 2 excludes the transition's own inputs.
-    distances = {
-        ArcKind.OUTPUT: dict(_token_distances(graph, transition)) | {transition: 0},
-        ArcKind.INPUT: dict(_token_distances(reverse, transition)) | {transition: 2},
-    }
-    tokens = {p.name: p.initial for p in net.places}  # on the best circuit through both
+    ahead = dict(_token_distances(graph, transition))
+    behind = dict(_token_distances(reverse, transition))
+    signs = {ArcKind.INPUT: -1, ArcKind.OUTPUT: 1}
+    total = Fraction(sum(weights.get(p.name, 0) * p.initial for p in net.places))
     for other in net.transitions:
-        for arc in other.arcs:
-            tokens[arc.place] += distances[arc.kind][other.name]
-    return {place for place, total in tokens.items() if total == 1}
+        change = sum(signs[a.kind] * weights.get(a.place, 0) for a in other.arcs)
+        if change and other.name != transition:
+            if ahead[other.name] + behind[other.name] != 1:
+                return None
+            total += change * ahead[other.name]
+    return total
 
 
 def describe_circuit(circuit: list[str]) -> str:

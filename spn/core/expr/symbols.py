@@ -87,6 +87,11 @@ def conjoin(terms: Iterable[Node]) -> Node:
     return balanced_tree(BinaryOp.AND, list(terms) or [ONE])
 
 
+def disjoin(terms: Iterable[Node]) -> Node:
+    """Return the disjunction of any number of conditions."""
+    return balanced_tree(BinaryOp.OR, list(terms) or [ZERO])
+
+
 def expand(node: Node) -> Polynomial:
     """Multiply out an expression. A divisor x becomes the factor 1 / x."""
     terms: Polynomial = defaultdict(Fraction)

@@ -223,8 +223,15 @@ class MaxPlusEstimation(Estimation):
         counters[Counter.CLOCK_TIME] = firings * facts.mean_delays
         yield from check_moments(facts, counters, running=np.ones(len(firings)))
         yield from check_tails(facts, counters, sample.exposure)
-        measures = frozenset(self.functions)
+        measures = frozenset(x for x in self.functions if not self._is_ratio_of_rates(sample, x))
         yield Problem(Severity.MINOR, "", measures, self._runs.bias)
+
+    def _is_ratio_of_rates(self, sample: Outcome, name: str) -> bool:
+        """Return whether the cycle time cancels out of a measure, which is then exact."""
+        if not all(isinstance(reward, FiringRate) for reward in self.facts.terms[name]):
+            return False
+        rates = sample.averages()
+        return self.functions[name](2 * rates) == self.functions[name](rates)
 
     def _describe_method(self) -> str:
         return "max-plus recursion"

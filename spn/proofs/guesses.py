@@ -1,0 +1,89 @@
+"""Candidates for invariants that are no equations. The prover checks each by induction."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+
+from spn.core import budget
+from spn.core.expr.evaluate import fold
+from spn.core.expr.nodes import (
+    Binary,
+    BinaryOp,
+    Node,
+    Number,
+    Tokens,
+    Unary,
+    UnaryOp,
+    as_node,
+    equal,
+    map_expression,
+)
+from spn.core.expr.symbols import conjoin, disjoin, find_places
+from spn.core.net.model import FLUSH, INPUT, OUTPUT, ArcKind, Net
+from spn.proofs.flows import list_effects
+
+MAX_PHASES = 100  # markings of a group of counters
+
+
+def find_trap(net: Net, places: Iterable[str]) -> list[str]:
+    """Return the largest trap among some places: whatever takes from it leaves a token in it."""
+    trap = set(places)
+    size = 0
+    while size != len(trap):
+        size = len(trap)
+        budget.spend(5 * len(net.transitions))
+        for t in net.transitions:
+            taken = {a.place for a in t.arcs if a.kind in (INPUT, FLUSH)}
+            fixed = [a for a in t.arcs if not find_places(a.multiplicity)]
+            given = {a.place for a in fixed if a.kind is OUTPUT}
+            kept = {a.place for a in fixed if a.kind is ArcKind.TEST} - taken
+            if trap.isdisjoint(given | kept):
+                trap -= taken
+    return [p.name for p in net.places if p.name in trap]
+
+
+def drop_premises(condition: Node) -> Iterator[Node]:
+    """Yield "a implies c" and "b implies c" for the condition "a and b imply c"."""
+    match condition:
+        case Binary(BinaryOp.OR, Unary(UnaryOp.NOT, Binary(BinaryOp.AND, first, second)), claim):
+            for premise in (first, second):
+                yield ~premise | claim
+                yield from drop_premises(~premise | claim)
+
+
+def guess_phases(net: Net) -> Iterator[Node]:
+    """Yield the few markings that counters can take together, such as version numbers modulo n.
+
+    Counters form a group if the same transitions change them, by amounts that depend only on them.
+    """
+    effects = [list_effects(t) for t in net.transitions]
+    groups = defaultdict[tuple[int, ...], dict[str, Node]](dict)
+    for p in net.places:
+        budget.spend(len(effects) // 10)
+        writers = tuple(k for k, row in enumerate(effects) if p.name in row)
+        if any(find_places(effects[k][p.name]) for k in writers):
+            groups[writers][p.name] = as_node(p.initial)
+    for writers, initial in groups.items():
+        if phases := _list_phases(initial, [effects[k] for k in writers]):
+            yield disjoin(conjoin(equal(Tokens(p), n) for p, n in x.items()) for x in phases)
+
+
+def _list_phases(
+    initial: dict[str, Node], effects: Sequence[Mapping[str, Node]]
+) -> list[dict[str, Node]]:
+    """Return the markings that some effects reach; none if they are many or not numbers."""
+    phases = [initial]
+    for phase in phases:  # grows during the loop
+        if len(phases) > MAX_PHASES or not all(isinstance(n, Number) for n in phase.values()):
+            return []
+        for row in effects:
+            budget.spend(50 * len(phase))
+            after = {p: _evaluate(Tokens(p) + row[p], phase) for p in phase}
+            if after not in phases:
+                phases.append(after)
+    return phases
+
+
+def _evaluate(node: Node, marking: Mapping[str, Node]) -> Node:
+    return fold(map_expression(node, lambda x: marking.get(x.place, x)))
