@@ -272,7 +272,7 @@ class SymbolicEvaluator(Lowering):
     def attempt(self, node: ast.Expr, frame: Frame) -> Value:
         """Evaluate a constant that the net may never need."""
         errors = len(self.report.errors)
-        self._may_split = False
+        may_split, self._may_split = self._may_split, False
         try:
             return self.evaluate(node, frame)
         except (
@@ -285,7 +285,7 @@ class SymbolicEvaluator(Lowering):
             del self.report.errors[errors:]
             return Unknown(f"{node.span.text} has no closed form")
         finally:
-            self._may_split = True
+            self._may_split = may_split
 
     def _decide(self, value: Value, text: str) -> Value:
         """Return the number on which the structure depends; split the case if there are several."""
@@ -358,6 +358,8 @@ class SymbolicEvaluator(Lowering):
                 x,
             ):
                 return x
+            case (BinaryOp.MOD, Binary(op=BinaryOp.IDIV), int(1)):
+                return 0
             case (BinaryOp.IDIV, Symbol() as count, int(1)):
                 return count
             case (BinaryOp.DIV | BinaryOp.MOD, Symbol(first), Symbol(second)) if first == second:
@@ -405,7 +407,7 @@ class SymbolicBuilder(Builder):
         value = self.evaluator.compute(node, self.frame, "a number of tokens")
         if not isinstance(value, Operators):
             return self._integer(node, "a number of tokens", least=least)
-        return self.evaluator.assume_count(_require_known(as_node(value)), least)
+        return self.evaluator.assume_count(require_known(as_node(value)), least)
 
     def _add_measure(self, m: ast.Measure, name: str) -> None:
         self.evaluator.measures[name] = as_node(self.evaluator.attempt(m.body, self.frame))
@@ -417,10 +419,10 @@ class SymbolicBuilder(Builder):
                 continue
             # `resets` restores an initial marking, which may be 0.
             is_restored = any(a.kind is FLUSH and a.place == arc.place for a in arcs)
-            if not find_places(_require_known(arc.multiplicity)) and not is_restored:
+            if not find_places(require_known(arc.multiplicity)) and not is_restored:
                 self.evaluator.assume_count(arc.multiplicity, least=1)
         guard = (
-            _require_known(self._clause(wiring, "when", name)) if "when" in wiring.clauses else None
+            require_known(self._clause(wiring, "when", name)) if "when" in wiring.clauses else None
         )
         common: dict[str, Any] = {
             "name": name,
@@ -502,7 +504,8 @@ def _list_used_names(s: ast.Param) -> Iterator[str]:
                 yield node.function.text
 
 
-def _require_known(node: Node) -> Node:
+def require_known(node: Node) -> Node:
+    """Return an expression, or raise UnsupportedError if a part has no symbolic form."""
     for part in walk_all(node):
         if isinstance(part, Unknown):
             raise UnsupportedError(part.reason)
