@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator
 from itertools import groupby
 from typing import Any, ClassVar
 
-from spn.core.table import Table, format_latex, format_markdown, format_table
+from spn.core.table import Table, format_markdown, format_table
 
 
 class NotebookDisplay:
@@ -62,9 +62,20 @@ class Tabular(NotebookDisplay, ABC):
         """Return the sentences and tables of the result as Markdown."""
         return "\n\n".join(b if isinstance(b, str) else format_markdown(b) for b in self.blocks())
 
-    def to_latex(self) -> str:
-        """Return the sentences and tables of the result as a fragment of LaTeX."""
-        return "\n\n".join(map(format_latex, self.blocks()))
+    def to_latex(self, command: str = "") -> str:
+        r"""Return a LaTeX file that compiles alone, and that a paper can ``\input``.
+
+        The captions give the parameter values, the version of spn and `command`, which for a
+        sweep or a comparison defaults to the Python call.
+        """
+        from spn.core.latex import format_document
+
+        parameters, call = self._describe_origin()
+        return format_document(self.blocks(), parameters, command or call)
+
+    def _describe_origin(self) -> tuple[str, str]:
+        """Return a sentence with the parameter values, and the Python call; empty if unknown."""
+        return "", ""
 
     def to_pandas(self) -> Any:
         """Return :meth:`to_records` as a ``pandas.DataFrame``. Requires ``spn[pandas]``."""

@@ -367,6 +367,11 @@ class Result(Tabular):
             ),
         )
 
+    def _describe_origin(self) -> tuple[str, str]:
+        parameters = self.provenance.parameters if self.provenance else {}
+        values = ", ".join(f"{name} = {number(value)}" for name, value in parameters.items())
+        return (f"Parameters in base units: {values}." if values else ""), ""
+
     def blocks(self, verbose: bool = False) -> Iterator[str | Table]:
         """Yield the measures, properties and caveats; if `verbose`, also solver statistics."""
         yield from self.measure_blocks()

@@ -11,7 +11,16 @@ from typing import Any, overload
 from spn.core.display import Tabular, make_data_frame
 from spn.core.errors import SpnError
 from spn.core.expr.units import name_base_unit
-from spn.core.formatting import duration, label_note, label_with_unit, number, with_unit
+from spn.core.formatting import (
+    duration,
+    join_names,
+    label_note,
+    label_with_unit,
+    number,
+    quantity,
+    with_unit,
+)
+from spn.core.model import Parameter
 from spn.core.result import Estimate, Result, describe_accuracy, value_to_json
 from spn.core.table import Align, Column, Table, width
 
@@ -36,12 +45,15 @@ class Row:
         Why it failed.
     guarantees : mapping of str to str
         What a comparison proved about the model, by the headings of its printed table.
+    parameters : tuple of Parameter
+        All parameters of the model at this point.
     """
 
     coordinates: Coordinates
     result: Result | None = None
     error: SpnError | None = None
     guarantees: Mapping[str, str] = field(default_factory=dict)
+    parameters: tuple[Parameter, ...] = ()
 
     def keys(self) -> list[str]:
         """Return the names of the coordinates and measures."""
@@ -105,6 +117,8 @@ class ResultTable(Tabular):
         Whether Ctrl-C ended the experiment.
     seconds : float
         Wall-clock duration.
+    call : str
+        The Python call of a sweep or a comparison.
 
     Examples
     --------
@@ -124,6 +138,7 @@ class ResultTable(Tabular):
     complete: bool = True
     interrupted: bool = False
     seconds: float = 0.0
+    call: str = ""
 
     @property
     def coordinates(self) -> list[str]:
@@ -307,6 +322,24 @@ class ResultTable(Tabular):
         estimates = [e for row in self.rows for e in row.measures.values()]
         if estimates:
             yield f"{describe_accuracy(estimates, self.seed)}; {duration(self.seconds)}"
+
+    def _describe_origin(self) -> tuple[str, str]:
+        variants: dict[tuple[str, str], set[Parameter]] = {}  # by model and name
+        for row in self.rows:
+            for p in row.parameters if MODEL in row.coordinates else ():
+                if p.name not in row.coordinates:
+                    variants.setdefault((row.coordinates[MODEL], p.name), set()).add(p)
+        owners: dict[str, list[str]] = {}
+        for (model, name), (p, *others) in variants.items():
+            # A value that changes with a coordinate is given by its formula.
+            value = p.text if others else p.word or quantity(p.value, p.dimension)
+            owners.setdefault(f"{name} = {value}", []).append(model)
+        groups: dict[str, list[str]] = {}
+        for setting, models in sorted(owners.items(), key=lambda item: -len(item[1])):
+            scope = "" if {*models} == {*self[MODEL]} else f"in {join_names(models)}, "
+            groups.setdefault(scope, []).append(setting)
+        values = "; ".join(scope + ", ".join(settings) for scope, settings in groups.items())
+        return (f"Parameters: {values}." if values else ""), self.call
 
     def to_pandas(self) -> Any:
         """Return a ``pandas.DataFrame`` with one row per point. Requires ``spn[pandas]``.

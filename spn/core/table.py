@@ -8,23 +8,6 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 _MARKDOWN = str.maketrans({c: "\\" + c for c in "|*<"})
-_MATH = {
-    "≤": r"\le",
-    "≥": r"\ge",
-    "±": r"\pm",
-    "×": r"\times",
-    "*": r"\cdot",
-    "−": "-",
-    "µ": r"\mu",
-    "∞": r"\infty",
-    "≈": r"\approx",
-    "~": r"\sim",
-    "^": r"\wedge",
-    "\\": r"\backslash",
-}
-_LATEX = str.maketrans(
-    {c: "\\" + c for c in "&%$#_{}"} | {c: f"${_MATH.get(c, c)}$" for c in (*_MATH, *"<>|")}
-)
 
 
 class Align(StrEnum):
@@ -133,27 +116,3 @@ def format_markdown(grid: Table) -> str:
     rows = [[c.name for c in grid.columns], rules, *grid.rows]
     lines = [f"| {' | '.join(cell.translate(_MARKDOWN) for cell in row)} |" for row in rows]
     return "\n".join([f"**{grid.title}**\n", *lines] if grid.title else lines)
-
-
-def format_latex(block: str | Table) -> str:
-    """Render a sentence or a table as LaTeX that needs no package."""
-    if isinstance(block, str):
-        return block.replace(" - ", " − ").translate(_LATEX)
-    grid = drop_empty_columns(block)
-    alignment = "".join("l" if c.align is Align.LEFT else "r" for c in grid.columns)
-    head, *body = (
-        " & ".join(map(format_latex, row)) + r" \\"
-        for row in ([c.name for c in grid.columns], *grid.rows)
-    )
-    lines = [
-        rf"\begin{{tabular}}{{{alignment}}}",
-        r"\hline",
-        head,
-        r"\hline",
-        *body,
-        r"\hline",
-        r"\end{tabular}",
-    ]
-    return "\n".join(
-        [rf"\textbf{{{format_latex(grid.title)}}}", "", *lines] if grid.title else lines
-    )

@@ -18,7 +18,7 @@ from spn.experiments import derived
 from spn.experiments.crossover import add_crossovers, scan_values
 from spn.experiments.ranking import add_best, select_best
 from spn.experiments.runner import Context, Point, describe_unused, run
-from spn.experiments.sweep import Grid, Models, grid_points, name_models
+from spn.experiments.sweep import Grid, Models, format_call, grid_points, name_models
 from spn.experiments.uncertainty import add_input_uncertainty
 from spn.io.loading import Setting
 from spn.simulation.options import require
@@ -89,6 +89,8 @@ def run_comparison(
     """Do the work of :func:`spn.compare`. `conclude` adds what is specific to a field."""
     started = time.perf_counter()
     models = name_models(models)
+    given = {"measure": measure, "params": params, **options}
+    describe_call = partial(format_call, "compare", models, grid, method, given)
     grid = convert_mapping(grid)
     params = convert_mapping(params)
     if options.get("prices") is not None:
@@ -139,7 +141,9 @@ def run_comparison(
         except (KeyboardInterrupt, RunInterruptedError):
             table = replace(table, complete=False, interrupted=True)
     table = table.annotate(*(f"Note that {caveat}." for caveat in caveats))
-    table = replace(table, appendix=(*table.appendix, *describe_layers(loaded)))
+    table = replace(
+        table, appendix=(*table.appendix, *describe_layers(loaded)), call=describe_call(table)
+    )
     return replace(table, notes=(*unused, *table.notes), seconds=time.perf_counter() - started)
 
 

@@ -447,10 +447,12 @@ def _build_rows(
                 own[i][p.name] = value = p.word or (int if p.kind == "count" else float)(p.value)
                 evaluated.setdefault(p.name, {})[points[i].coordinates[p.name]] = value
                 dimensions[p.name] = p.dimension
-    for i in sorted(outcomes):
+    for i, outcome in sorted(outcomes.items()):
         # A model that failed to load, or lacks the parameter, takes the value from another one.
         shared = {n: evaluated.get(n, {}).get(v, v) for n, v in points[i].coordinates.items()}
-        rows.append(Row(shared | own[i], outcomes[i].result, outcomes[i].error))
+        rows.append(
+            Row(shared | own[i], outcome.result, outcome.error, parameters=outcome.parameters)
+        )
     smallest = {
         n: min((abs(x) for x in v.values() if x and not isinstance(x, str)), default=0)
         for n, v in evaluated.items()

@@ -13,6 +13,7 @@ import numpy as np
 
 from spn.core.distributions.base import unwrap_fit
 from spn.core.errors import AnalysisError, ModelError, make_error, suggest
+from spn.core.formatting import shorten
 from spn.core.keywords import convert_mapping, list_names
 from spn.core.model import Model
 from spn.core.result_table import MODEL, ResultTable
@@ -21,6 +22,7 @@ from spn.experiments.uncertainty import add_input_uncertainty
 from spn.io.loading import ModelSource, Setting, overridable_names
 from spn.solvers import Solver
 
+MAX_ARGUMENT = 300  # characters; a parameter can be a long array
 Models = ModelSource | Iterable[ModelSource] | Mapping[str, ModelSource]
 Grid = Mapping[str, Iterable[Setting]]
 
@@ -97,7 +99,35 @@ def sweep(
         if uncertainty is not None:
             table = add_input_uncertainty(table, points, method, session, uncertainty)
     main = measures[0] if measures and len(measures) == 1 else ""
-    return replace(table, measure=main, notes=(*notes, *table.notes))
+    options |= {
+        "measures": measures,
+        "params": params,
+        "properties": properties,
+        "uncertainty": uncertainty,
+    }
+    call = format_call("sweep", models, grid, method, options, table)
+    return replace(table, measure=main, notes=(*notes, *table.notes), call=call)
+
+
+def format_call(
+    function: str,
+    models: Mapping[str, ModelSource],
+    grid: Grid | None,
+    method: str | Solver,
+    options: Mapping[str, Any],
+    table: ResultTable,
+) -> str:
+    """Write the call that reproduces a table. A loaded model appears as a variable of its name."""
+    sources = [name if isinstance(m, Model) else repr(str(m)) for name, m in models.items()]
+    keywords = {"grid": grid, "method": None if method == "auto" else method, **options}
+    if any(estimate.confidence for row in table for estimate in row.measures.values()):
+        keywords["seed"] = table.seed
+    arguments = [
+        f", {name}={shorten(repr(value), MAX_ARGUMENT)}"
+        for name, value in keywords.items()
+        if value is not None and name not in ("progress", "executor")
+    ]
+    return f"spn.{function}([{', '.join(sources)}]{''.join(arguments)})"
 
 
 def name_models(models: Models) -> dict[str, ModelSource]:

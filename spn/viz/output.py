@@ -48,7 +48,7 @@ def save(
     models : sequence of Model or path, optional
         Models whose diagram, parameters and source a report includes.
     command : str, optional
-        The command that reproduces a report.
+        The command that reproduces a report or a LaTeX table.
 
     Raises
     ------
@@ -72,7 +72,7 @@ def save(
         case "md":
             text = result.to_markdown() + "\n"
         case "tex":
-            text = result.to_latex() + "\n"
+            text = result.to_latex(command) + "\n"
         case _:
             text = f"{result}\n"
     write(text.encode(), path)

@@ -56,7 +56,7 @@ def test_ring_against_tree():
     assert f"(tree) if delay ≤ {factor:.4g} × size / bandwidth" in str(table)
 
 
-def test_bound_difference_and_formats(tmp_path):
+def test_bound_difference_and_formats():
     table = compare("async_ps tree", {"workers": [4, 16]})
     row = table.details["bounds"][0]
     assert row["upper bound"] == "min(bandwidth / size, 1 / update, N / cycle)"
@@ -65,9 +65,6 @@ def test_bound_difference_and_formats(tmp_path):
     assert "reverses between workers = 4 and workers = 16" in table.summary[-1]
     assert "| async_ps | yes | unbounded | - | ≥ N - 1 |" in table.to_markdown()
     assert list(table.to_pandas()["max staleness"]) == ["unbounded", "unbounded", "0", "0"]
-    spn.save(table, tmp_path / "table.tex")
-    latex = (tmp_path / "table.tex").read_text()
-    assert latex.isascii() and r"async\_ps & yes & unbounded & - & $\ge$ N $-$ 1 \\" in latex
 
 
 def test_a_tie_is_simulated_in_pairs():

@@ -1,0 +1,176 @@
+"""Results as LaTeX, in a file that compiles alone and can also be included in a paper."""
+
+from __future__ import annotations
+
+import math
+import re
+import unicodedata
+from collections.abc import Iterable, Iterator, Sequence
+
+from spn.core.table import Align, Table, drop_empty_columns
+from spn.core.version import __version__
+
+LINE_WIDTH = 104  # characters; the text in a wider table is wrapped
+MIN_WRAPPED_WIDTH = 16
+EM_PER_CHARACTER = 0.5
+PAGE_LINES = 30  # a longer table is continued in another float
+
+_OPENING = r"""% Compile this file alone, or \input it in a paper.
+% If the paper loads graphicx, a table that is too wide is scaled down.
+\ifdefined\table
+  \def\spnend{}
+\else
+  \documentclass{article}
+  \usepackage[margin=25mm]{geometry}
+  \usepackage{graphicx}
+  \def\spnend{\end{document}}
+  \begin{document}
+\fi"""
+_SIGNS = {
+    "<=": r"\le",
+    ">=": r"\ge",
+    "==": "=",
+    "!=": r"\ne",
+    "->": r"\to",
+    "≤": r"\le",
+    "≥": r"\ge",
+    "≠": r"\ne",
+    "→": r"\to",
+    "±": r"\pm",
+    "×": r"\times",
+    "*": r"\cdot",
+    "−": "-",
+    "µ": r"\mu",
+    "λ": r"\lambda",
+    "∞": r"\infty",
+    "≈": r"\approx",
+    "~": r"\sim",
+    "\\": r"\backslash",
+} | {c: c for c in "<>|"}
+_ESCAPES = (
+    {sign: f"${command}$" for sign, command in _SIGNS.items()}
+    | {c: "\\" + c for c in "&%#_{}"}
+    | {"$": r"\symbol{36}", "^": r"\^{}", "…": r"\dots{}", "–": "--", "—": "---", "--": "-{}-"}
+)
+_SPECIAL = re.compile("|".join([*map(re.escape, _ESCAPES), "[^\0-~]"]))
+
+
+class Typeset(str):
+    """Text that has its own form in LaTeX. See :func:`spn.core.expr.typeset.typeset`."""
+
+    latex: str
+
+
+def format_text(text: str) -> str:
+    """Escape text, and set signs such as ≤ as mathematics."""
+    if isinstance(text, Typeset):
+        return text.latex
+    text = re.sub(r"(?<![^ (])-(?=[\d ])", "−", text)
+    return _SPECIAL.sub(lambda match: _ESCAPES.get(match[0]) or _format_letter(match[0]), text)
+
+
+def _format_letter(letter: str) -> str:
+    """Keep an accented letter, spell a Greek one, and give the code of what pdfLaTeX lacks."""
+    name = unicodedata.name(letter, "")
+    if re.fullmatch(r"LATIN \w+ LETTER . WITH \w+", name) and ord(letter) < 256:
+        return letter
+    if greek := re.fullmatch(r"GREEK SMALL LETTER (?!OMICRON)(\w+)", name):
+        return f"$\\{greek[1].lower()}$"
+    return f"(U+{ord(letter):04X})"
+
+
+def _format_code(code: str) -> str:
+    text = format_text(code).replace("'", r"\textquotesingle{}")
+    breakable = re.sub(r"[/,](?=\w)", r"\g<0>\\allowbreak{}", text)
+    return rf"\texttt{{{breakable}}}"
+
+
+def format_document(blocks: Iterable[str | Table], parameters: str, command: str) -> str:
+    """Render each table as a float, with the sentences next to it as its notes."""
+    tables: list[Table] = []
+    notes: list[list[str]] = [[]]
+    for block in blocks:
+        if isinstance(block, str):
+            notes[-1].append(format_text(block))
+            continue
+        if tables:
+            notes.append([])
+        tables.append(drop_empty_columns(block))
+    origin = f"Computed by spn {__version__}"
+    if command:
+        origin += f" with {_format_code(command)}"
+    parts = [] if tables else [*notes[0], format_text(parameters), f"{origin}."]
+    for table, sentences in zip(tables, notes, strict=False):
+        parts += _format_floats(table, f"{format_text(parameters)} {origin}.", sentences)
+        if parameters:
+            parameters = "Parameters as in the previous table."
+    return "\n\n".join([_OPENING, *parts, r"\spnend"])
+
+
+def _format_floats(table: Table, caption: str, notes: Sequence[str]) -> Iterator[str]:
+    title = format_text(table.title or "Results")
+    widths = _choose_widths(table)
+    columns = ""
+    for k, column in enumerate(table.columns):
+        if k and column.gap == 1:
+            columns += "@{~}"
+        if k in widths:
+            columns += f"p{{{EM_PER_CHARACTER * widths[k]:g}em}}"
+        else:
+            columns += "l" if column.align is Align.LEFT else "r"
+    pages = _split_rows(table, widths)
+    for rows in pages:
+        lines = [
+            r"\begin{table*}[!htbp]",
+            rf"\caption[{{{title}}}]{{{title}. {caption if rows is pages[0] else 'Continued.'}}}",
+            r"\smallskip\centering\small\renewcommand{\arraystretch}{1.15}",
+            r"\providecommand{\resizebox}[3]{#3}",
+            r"\resizebox{\ifdim\width>\linewidth\linewidth\else\width\fi}{!}{%",
+            rf"\begin{{tabular}}{{@{{}}{columns}@{{}}}}",
+            r"\hline",
+            _format_row([column.name for column in table.columns], widths),
+            r"\hline",
+            *(_format_row(row, widths) for row in rows),
+            r"\hline",
+            r"\end{tabular}}",
+        ]
+        if notes and rows is pages[-1]:
+            lines += [r"\par\smallskip\raggedright\footnotesize", *(rf"{x}\par" for x in notes)]
+        yield "\n".join([*lines, r"\end{table*}"])
+
+
+def _choose_widths(table: Table) -> dict[int, int]:
+    """Return the characters per line of the columns to wrap, which are the widest ones of text."""
+    columns = list(zip([column.name for column in table.columns], *table.rows, strict=True))
+    natural = [max(map(len, cells)) for cells in columns]
+    least = {
+        k: max([MIN_WRAPPED_WIDTH, *map(len, " ".join(cells).split())])
+        for k, cells in enumerate(columns)
+        if table.columns[k].align is Align.LEFT
+    }
+    widths = list(natural)
+    for _ in range(sum(natural) + sum(column.gap for column in table.columns) - LINE_WIDTH):
+        if reducible := [k for k in least if widths[k] > least[k]]:
+            widths[max(reducible, key=widths.__getitem__)] -= 1
+    return {k: width for k, width in enumerate(widths) if width < natural[k]}
+
+
+def _split_rows(table: Table, widths: dict[int, int]) -> list[list[Sequence[str]]]:
+    pages: list[list[Sequence[str]]] = [[]]
+    lines = 0
+    for row in table.rows:
+        if lines >= PAGE_LINES:
+            pages.append([])
+            lines = 0
+        pages[-1].append(row)
+        lines += max([1, *(math.ceil(len(row[k]) / width) for k, width in widths.items())])
+    return pages
+
+
+def _format_row(row: Sequence[str], widths: dict[int, int]) -> str:
+    cells = [format_text(cell) for cell in row]
+    for k in widths:
+        cells[k] = rf"\raggedright {cells[k]}"
+    if cells[0].startswith("["):  # It would be an option of the previous line's end.
+        cells[0] = "{}" + cells[0]
+    return " & ".join(cells) + (r" \tabularnewline" if widths else r" \\")

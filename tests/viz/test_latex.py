@@ -1,0 +1,56 @@
+"""Results as LaTeX. pdfLaTeX decides whether they compile and fit the page."""
+
+import pickle
+import shutil
+import subprocess
+from dataclasses import replace
+
+import pytest
+
+import spn
+from spn.core.expr.nodes import call
+from spn.core.expr.symbols import Symbol
+from spn.core.expr.typeset import typeset
+from spn.core.table import Column, Table
+
+LOOP = """param n : count = 1  param twice : count = 2 * n  param work : time = 250 ms
+place p = twice  timed t : p -> p ~ exp(mean = work) servers inf  measure rate = throughput(t)"""
+BOUND = typeset("≤ ", (2 * Symbol("max_lag") + 1) * (Symbol("N") - 1))
+PAPER = r"""\documentclass[%s]{article}\usepackage{graphicx}
+\begin{document}Before.\input{table}\input{table}\typeout{The paper goes on}\end{document}"""
+
+
+@pytest.fixture(scope="module")
+def table():
+    models = {"a": spn.parse(LOOP, name="a"), "b": spn.parse(LOOP, name="b", work=2)}
+    cell = pickle.loads(pickle.dumps(typeset(BOUND, " for all N")))
+    odd = typeset(call("min", Symbol("λ_é") ** (Symbol("k") + 1), spn.tokens("a * b(c)") % 1e-9))
+    claim = "always " + " + ".join(["#worker[i].waiting_for_credit"] * 8) + " <= 3"
+    appendix = (
+        Table(tuple(map(Column, "abcde")), ((cell,) * 5,) * 3, "guarantees"),
+        Table((Column("name"), Column("claim")), (("[x]", claim),) * 40, "properties"),
+        Table((Column("odd"),), ((odd,), ("50 % of $ & {ρ} \\ ~ ^ 队 …",))),
+    )
+    return replace(spn.compare(models, {"n": [1, 2]}, n_jobs=1), appendix=appendix)
+
+
+def test_formulas_and_caption(table):
+    latex = table.to_latex()
+    assert BOUND == "≤ (2 * max_lag + 1) * (N - 1)"
+    assert r"$\le (2 \cdot \mathit{max\_lag} + 1) \cdot (N - 1)$ for all N" in latex
+    caption = next(line for line in latex.splitlines() if line.startswith(r"\caption"))
+    assert r"twice = 2 $\cdot$ n; in a, work = 250 ms; in b, work = 2 s." in caption
+    assert rf"spn {spn.__version__} with \texttt{{spn.compare(" in caption
+    assert r"\texttt{spn compare -{}-seed 1}" in table.to_latex("spn compare --seed 1")
+
+
+@pytest.mark.skipif(not shutil.which("pdflatex"), reason="there is no pdflatex")
+@pytest.mark.parametrize("layout", ["", "onecolumn", "twocolumn"])
+def test_the_file_compiles_alone_and_in_a_paper(table, tmp_path, layout):
+    spn.save(table, tmp_path / "table.tex")
+    (tmp_path / "paper.tex").write_text(PAPER % layout)
+    command = ["pdflatex", "-draftmode", "-interaction=nonstopmode", "paper" if layout else "table"]
+    run = subprocess.run(command, cwd=tmp_path, capture_output=True, errors="replace", check=False)
+    assert run.returncode == 0, run.stdout
+    assert "Overfull" not in run.stdout and "too large" not in run.stdout
+    assert not layout or "The paper goes on" in run.stdout
