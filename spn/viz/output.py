@@ -87,14 +87,13 @@ def _save_figure(
 ) -> None:
     from spn.sgd.prediction.result import Prediction
     from spn.viz.plot import plot
-    from spn.viz.prediction import format_report
 
     if form == "html":
         from spn.viz.html import page
-        from spn.viz.report import build_report
+        from spn.viz.report import build_prediction_report, build_report
 
         if isinstance(result, Prediction):
-            write(format_report(result, command).encode(), path)
+            write(page(build_prediction_report(result, command)).encode(), path)
         else:
             write(page(build_report(result, models, command)).encode(), path)
     else:

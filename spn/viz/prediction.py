@@ -146,30 +146,15 @@ def _breakdown_chart(prediction: Prediction) -> Chart:
     )
 
 
-def format_report(prediction: Prediction, command: str) -> str:
-    """Return an HTML page with the answer, its charts, timelines and the net."""
-    from spn.viz.html import page
-    from spn.viz.report import build_report
-
+def list_sections(prediction: Prediction) -> list[Section]:
+    """Return the section of a report with the timelines, if there are any."""
     text = (
         f"One lane for each of up to {SHOWN_RANKS} ranks. A gap means that the rank waits. Recorded "
         "communication includes waiting for peers. The model puts slow workers last, and counts "
         "accumulated passes as part of the forward pass."
     )
     timelines = list(_timelines(prediction))
-    return page(
-        build_report(
-            prediction,
-            [replace(prediction.focus.load(), warnings=(), parameters=())],
-            command,
-            title="Training plan"
-            if isinstance(prediction, Recommendation)
-            else "Throughput prediction",
-            charts=list_charts(prediction),
-            sections=[Section("Timelines", (Prose(text), *timelines))] if timelines else [],
-            verbose=True,
-        )
-    )
+    return [Section("Timelines", (Prose(text), *timelines))] if timelines else []
 
 
 def _timelines(prediction: Prediction) -> Iterator[Chart]:
