@@ -25,6 +25,7 @@ class Compare(AnalysisCommand):
       common random numbers  horizon=T  warmup=T  replications=N
       ranking                best=max|min  indifference=X
       further columns        properties=true  prices=workers:3.06,servers:0.4
+      trade-off              x=MEASURE (the horizontal axis of plots)
       proofs                 guarantees=true|false
       intervals              confidence=C  uncertainty=N (bootstrap replicates)
       imported files         lossy=true
@@ -32,6 +33,7 @@ class Compare(AnalysisCommand):
 
     Examples:
       spn compare sgd/async_ps.spn sgd/ring.spn --over workers=1..16 -o scaling.svg
+      spn compare sgd/ssp.spn sgd/async_ps.spn --over bound=0..3 -O x=staleness -o trade.svg
       spn compare net.spn --over buffer=8,9 --difference -O 'horizon=10 min'
       spn compare a.spn b.spn --crossing 'bandwidth=1 Gbit/s..100 Gbit/s'
     """
@@ -96,10 +98,8 @@ class Compare(AnalysisCommand):
         models = []
         if any(path.lower().endswith(".html") for path in self.output or ()):
             with budget.suspended():
-                models = [
-                    replace(m, name=n)
-                    for n, m in first_models(grid_points(sources, grid, params)[0]).items()
-                ]
+                points, _ = grid_points(sources, grid, params, is_shared=not table.x)
+                models = [replace(m, name=n) for n, m in first_models(points).items()]
         return self.present(table, models, _to_json(table))
 
 

@@ -192,7 +192,7 @@ OPTION_TYPES: dict[str, tuple[str, Callable[[str], Any]]] = {
     name: (description, parse)
     for names, description, parse in (
         (
-            "algorithm best checkpoint cluster engine estimator lump phases precise_for solver splitting step",
+            "algorithm best checkpoint cluster engine estimator lump phases precise_for solver splitting step x",
             "text",
             str,
         ),

@@ -101,6 +101,8 @@ class ResultTable(Tabular):
         Coordinates and result, or error, of each point.
     measure : str
         The main measure, if any. It is the default for plots and the ``value`` of JSON rows.
+    x : str
+        A second measure, if any, against which plots show the main one.
     units : mapping of str to (str, float)
         Display unit of a coordinate, and its size in base units.
     summary, notes : tuple of str
@@ -129,6 +131,7 @@ class ResultTable(Tabular):
 
     rows: tuple[Row, ...]
     measure: str = ""
+    x: str = ""
     units: Mapping[str, tuple[str, float]] = field(default_factory=dict)
     summary: tuple[str, ...] = ()
     notes: tuple[str, ...] = ()
@@ -198,9 +201,11 @@ class ResultTable(Tabular):
         Numbers are in base units. Raises KeyError if no row has one of the values.
         """
         for name, value in coordinates.items():
-            if value not in (values := list(dict.fromkeys(r.coordinates[name] for r in self.rows))):
+            if name not in self.coordinates:
+                raise KeyError(name)
+            if value not in (values := list(dict.fromkeys(self[name]))):
                 raise KeyError(f"{name} must be one of {values}, got {value!r}")
-        rows = (r for r in self.rows if all(r.coordinates[n] == v for n, v in coordinates.items()))
+        rows = (r for r in self.rows if coordinates.items() <= r.coordinates.items())
         return replace(self, rows=tuple(rows), summary=(), details={}, appendix=())
 
     def along(self, name: str) -> list[tuple[dict[str, Any], list[Row]]]:
@@ -245,7 +250,7 @@ class ResultTable(Tabular):
     def to_table(self) -> Table:
         """Tabulate the rows. Models are placed side by side if they fit."""
         others = [name for name in self.coordinates if name != MODEL]
-        if self.measure and others and MODEL in self.varying:
+        if self.measure and others and MODEL in self.varying and not self.x:
             table = self._side_by_side(others)
             if width(table) <= MAX_WIDTH:
                 return table

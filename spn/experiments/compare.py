@@ -39,6 +39,7 @@ class Analyses:
     prices: Mapping[str, float] | None = None
     properties: bool = False
     uncertainty: int | None = None
+    x: str | None = None
 
     def check(self, points: list[Point], context: Context) -> None:
         """Reject requests that cannot be met, before any point is solved."""
@@ -46,6 +47,8 @@ class Analyses:
         require(self.best in (None, "max", "min"), "best", "max or min", self.best)
         for name, value in (("difference", self.difference), ("properties", self.properties)):
             require(isinstance(value, bool), name, "true or false", value)
+        if self.crossing or self.difference:
+            require(not self.x, "x", "left out for a crossing or a difference", self.x)
         if self.crossing:
             require(n_models > 1, "the number of models", "at least 2 for a crossing", n_models)
         if self.difference or self.best:
@@ -68,7 +71,7 @@ class Analyses:
             else r
             for r in table.rows
         )
-        table = replace(table, measure=measure, rows=tuple(rows))
+        table = replace(table, measure=measure, x=self.x or "", rows=tuple(rows))
         if self.difference and table.varying:
             table = derived.add_differences(table, table.varying[0])
         if over in MACHINE_COUNTS and derived.is_scaling(table, over):
@@ -89,8 +92,9 @@ def run_comparison(
     """Do the work of :func:`spn.compare`. `conclude` adds what is specific to a field."""
     started = time.perf_counter()
     models = name_models(models)
-    given = {"measure": measure, "params": params, **options}
-    describe_call = partial(format_call, "compare", models, grid, method, given)
+    describe_call = partial(
+        format_call, "compare", models, grid, method, dict(options, measure=measure, params=params)
+    )
     grid = convert_mapping(grid)
     params = convert_mapping(params)
     if options.get("prices") is not None:
@@ -106,7 +110,7 @@ def run_comparison(
             name, *ends = analyses.crossing
             require(name not in grid, "the crossing parameter", "absent from the grid", name)
             grid = {name: scan_values(grid_points(models, {name: ends}, params)[0], name), **grid}
-        points, caveats = grid_points(models, grid, params)
+        points, caveats = grid_points(models, grid, params, is_shared=not analyses.x)
         analyses.check(points, context)
         loaded = first_models(points)
         caveats += _describe_differences(loaded, grid)
@@ -115,7 +119,8 @@ def run_comparison(
         points, measure, is_time = _select_measure(points, loaded, measure, analyses)
         if analyses.properties and not any(m.properties for m in first_models(points).values()):
             caveats.append("no model declares a property to check")
-        over = next(iter(grid), "")
+        has_common_grid = all(name in p.coordinates for p in points for name in grid)
+        over = next(iter(grid), "") if has_common_grid else ""
         sign = -1 if analyses.best == "min" or (is_time and not analyses.best) else 1
         derive = partial(analyses.derive, measure=measure, over=over)
         unused = describe_unused(points)
@@ -127,7 +132,7 @@ def run_comparison(
                 table = select_best(table, points, context, sign, analyses.indifference)
             elif analyses.best:
                 table = add_best(table, sign)
-            if MODEL in table.varying:
+            if MODEL in table.varying and has_common_grid:
                 table = table.annotate(*derived.describe_leaders(table, over, sign))
             if over:
                 table = derived.describe_curves(table, over)
@@ -195,16 +200,21 @@ def _select_measure(
     ):
         first = ["examples", *first]  # the stages of a pipeline share one batch in each step
     name = name or next((n for n in first if all(n in own for own in others)), first[0])
-    selected = [Point({}, model, measures=[name]).load() for model in models.values()]
-    dimensions = {model.measures[0].dimension for model in selected if not model.unitless}
-    if len(dimensions) > 1:
-        raise make_error(ModelError, "E0691", f"{name} has different dimensions in the models")
+    names = list(dict.fromkeys([name, analyses.x or name]))
+    dimensions = {}
+    for shown in names:
+        selected = [Point({}, model, measures=[shown]).load() for model in models.values()]
+        dimensions[shown] = {
+            model.measures[0].dimension for model in selected if not model.unitless
+        }
+        if len(dimensions[shown]) > 1:
+            raise make_error(ModelError, "E0691", f"{shown} has different dimensions in the models")
     priced = {
-        label: [n for n in own if n in (analyses.prices or ()) and n != name]
+        label: [n for n in own if n in (analyses.prices or ()) and n not in names]
         for label, own in declared.items()
     }
     points = [
-        replace(p, measures=[name, *priced[p.coordinates[MODEL]]], properties=analyses.properties)
+        replace(p, measures=[*names, *priced[p.coordinates[MODEL]]], properties=analyses.properties)
         for p in points
     ]
-    return points, name, TIME in dimensions
+    return points, name, TIME in dimensions[name]

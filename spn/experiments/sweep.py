@@ -144,11 +144,12 @@ def name_models(models: Models) -> dict[str, ModelSource]:
 
 
 def grid_points(
-    models: Models, grid: Grid, params: Mapping[str, Setting]
+    models: Models, grid: Grid, params: Mapping[str, Setting], *, is_shared: bool = True
 ) -> tuple[list[Point], list[str]]:
     """Return the points of a grid, and notes on models that lack a parameter.
 
     Every model must have the first parameter of the grid, and some model each of the others.
+    Unless the grid `is_shared`, each model is varied only over the parameters that it has.
     """
     if not isinstance(grid, Mapping) or any(
         isinstance(v, str) or not isinstance(v, Iterable) for v in grid.values()
@@ -171,28 +172,21 @@ def grid_points(
     for name in requested:
         if name not in optional and (lacking := [x for x in sources if name not in declared[x]]):
             message = f"there is no parameter {name} in {', '.join(lacking)}"
-            if len(lacking) == len(sources) or name == next(iter(grid), None):
+            if len(lacking) == len(sources) or (is_shared and name == next(iter(grid), None)):
                 raise make_error(
                     ModelError, "E0201", message, help=suggest(name, declared[lacking[0]])
                 )
-            notes.append(f"{message}, so it affects only the other models")
-    combinations = [
-        dict(zip(grid, values, strict=True))
-        for values in product(*(dict.fromkeys(map(_freeze, axis)) for axis in grid.values()))
-    ]
-    points = [
-        Point(
-            {MODEL: label, **values},
-            source,
-            {
-                n: v
-                for n, v in {**params, **values}.items()
-                if n in declared[label] or n in optional
-            },
-        )
-        for label, source in sources.items()
-        for values in combinations
-    ]
+            if is_shared or name in params:
+                notes.append(f"{message}, so it affects only the other models")
+    axes = {name: dict.fromkeys(map(_freeze, axis)) for name, axis in grid.items()}
+    points = []
+    for label, source in sources.items():
+        accepted = {*declared[label], *optional}
+        varied = [name for name in grid if is_shared or name in accepted]
+        for combination in product(*(axes[name] for name in varied)):
+            values = dict(zip(varied, combination, strict=True))
+            own = {n: v for n, v in {**params, **values}.items() if n in accepted}
+            points.append(Point({MODEL: label, **values}, source, own))
     return points, notes
 
 

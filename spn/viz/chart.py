@@ -36,6 +36,8 @@ class Series:
     ----------
     low, high : tuple of float
         Interval bounds per point (NaN for exact values), or empty.
+    labels, left, right : tuple
+        If ``x`` is a measure, the setting of each point and the interval bounds of ``x``.
     kind : str
         "line" (markers and an interval band), "measured" (large markers),
         "curve", "step", "points", "band" (from ``low`` to
@@ -49,6 +51,9 @@ class Series:
     y: tuple[float, ...]
     low: tuple[float, ...] = ()
     high: tuple[float, ...] = ()
+    labels: tuple[str, ...] = ()
+    left: tuple[float, ...] = ()
+    right: tuple[float, ...] = ()
     kind: Kind = "line"
     colour: int | None = None
 
@@ -94,6 +99,14 @@ def table(chart: Chart) -> Table:
             (chart.categories[int(x)], name, number(a, 4), number(b, 4)) for name, x, a, b in spans
         )
         return Table(tuple(map(Column, ("", "activity", "from", "to"))), listed, chart.title)
+    if points := tuple(
+        (s.name, label, number(x, 4), y)
+        for s in chart.series
+        if s.labels
+        for label, x, y in zip(s.labels, s.x, _cells(s), strict=True)
+    ):
+        names = "", "setting", chart.x.title, chart.y.title
+        return Table(tuple(map(Column, names)), points, chart.title)
     series = [s for s in chart.series if s.kind != "ideal"]
     keys = list(dict.fromkeys(x for s in series for x in s.x))
     if not chart.categories:

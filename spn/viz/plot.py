@@ -16,7 +16,7 @@ from spn.core.files import write
 from spn.core.formatting import label_with_unit, number
 from spn.core.keywords import list_names
 from spn.core.result import Estimate
-from spn.core.result_table import ResultTable, Row
+from spn.core.result_table import MODEL, ResultTable, Row
 from spn.viz.chart import Axis, Chart, Series, subsample_indices
 from spn.viz.diagram.draw import chosen_format
 
@@ -112,7 +112,8 @@ def plot(
     path : str or path-like, optional
         An SVG, PNG or PDF file to write.
     x : str, optional
-        The coordinate; by default the first numeric one that varies.
+        The coordinate; by default the first numeric one that varies. A measure, such as
+        ``"staleness"``, gives one curve per model, whose points are labelled with their setting.
     y : str or sequence of str, optional
         The measures, one panel each; by default the main one, or else the first twelve. For a
         trajectory, the places.
@@ -204,10 +205,10 @@ def table_charts(
         if not any(isinstance(r.coordinates.get(n), str) for r in table.rows if r.result)
     ]
     candidates = table.varying or table.coordinates or [""]
-    axis = x or next((name for name in candidates if name in numeric), candidates[-1])
+    axis = x or table.x or next((name for name in candidates if name in numeric), candidates[-1])
     measures = y or ([table.measure] if table.measure else [*table.measures][:MAX_CHARTS])
     for name, columns in (
-        (axis, table.coordinates),
+        (axis, [*table.coordinates, *table.measures]),
         *((name, [*table.measures]) for name in measures),
     ):
         if name not in columns:
@@ -216,7 +217,10 @@ def table_charts(
             )
     if axis not in numeric:
         if measured:
-            raise make_error(AnalysisError, "E0705", "measured points require a numeric x")
+            message = "measured points require a numeric x that is not a measure"
+            raise make_error(AnalysisError, "E0705", message)
+        if axis not in table.coordinates:
+            return tuple(_trade_off_chart(table, axis, name) for name in measures if name != axis)
         return tuple(chart for name in measures for chart in _bar_charts(table, axis, name))
     charts = tuple(
         _line_chart(table, axis, name, () if k else measured) for k, name in enumerate(measures)
@@ -299,6 +303,32 @@ def _line_chart(table: ResultTable, x: str, y: str, measured: Measurements) -> C
         note="Crosses on the axis mark failed points."
         if any(row.error for row in table.rows)
         else "",
+    )
+
+
+def _trade_off_chart(table: ResultTable, x: str, y: str) -> Chart:
+    """Chart one measure against another. A curve follows the last parameter that is varied."""
+    varied = [name for name in table.varying if name != MODEL]
+    solved = [row for row in table if x in row.measures and y in row.measures]
+    curves: dict[str, dict[str, Row]] = {}
+    for row in solved:
+        others = {n: v for n, v in row.coordinates.items() if n == MODEL or n in varied}
+        last = [name for name in others if name != MODEL][-1:]
+        setting = table.label({name: others.pop(name) for name in last})
+        curves.setdefault(table.label(others), {})[setting] = row
+    first = table.measures
+    series = []
+    for name, curve in curves.items():
+        rows = list(curve.values())
+        across = _estimate_series(name, (), rows, x, first[x].unit_factor)
+        line = _estimate_series(name, across.y, rows, y, first[y].unit_factor)
+        series.append(replace(line, labels=tuple(curve), left=across.low, right=across.high))
+    return Chart(
+        title=f"{y} against {x}",
+        x=Axis(title=label_with_unit(x, first[x].unit)),
+        y=Axis(title=label_with_unit(y, first[y].unit)),
+        series=tuple(series),
+        note="Points without a result are left out." if len(solved) < len(table) else "",
     )
 
 

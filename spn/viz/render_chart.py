@@ -12,6 +12,7 @@ import math
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from spn.viz.chart import Axis, Chart, Series
@@ -20,11 +21,14 @@ from spn.viz.fonts import families
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
     from matplotlib.figure import Figure
+    from matplotlib.text import Annotation
+    from matplotlib.transforms import Bbox
 
 COLOURS: Final = ("#0072b2", "#d55e00", "#009e73", "#cc79a7", "#e69f00", "#56b4e9", "#000000")
 MARKERS: Final = ("o", "s", "^", "D", "v", "P", "X")
 HATCHES: Final = ("", "//", "..", "\\\\", "xx", "--", "++")
 MAX_COLUMNS: Final = 3  # charts in a row
+CORNERS: Final = ((5, -4), (-5, 4), (5, 4), (-5, -4), (5, -14), (-5, 14))  # of labels, in points
 GREY: Final = "#999999"
 DASHED: Final = (0, (4, 3))
 _STYLE: Final[dict[str, Any]] = {
@@ -151,7 +155,36 @@ def _draw(axes: Axes, chart: Chart) -> None:
     ):
         (axes.set_xlabel if side == "x" else axes.set_ylabel)(_escape_math(axis.title))
         _configure_axis(axes, axis, side)
+    if any(s.labels for s in chart.series):
+        _label_points(axes, chart)
     _legend(axes, chart)
+
+
+def _label_points(axes: Axes, chart: Chart) -> None:
+    """Put each label at the corner of its point where it covers the least."""
+    axes.margins(0.18, 0.1)
+    axes.autoscale_view()
+    paths = [axes.transData.transform_path(line.get_path()) for line in axes.lines]
+    taken: list[Bbox] = []
+
+    def place(text: Annotation, corner: tuple[int, int]) -> tuple[int, int]:
+        """Move a label, and return how many labels and lines it covers."""
+        dx, dy = corner
+        text.set(
+            position=corner, ha="left" if dx > 0 else "right", va="bottom" if dy > 0 else "top"
+        )
+        box = text.get_window_extent()
+        return box.count_overlaps(taken), sum(p.intersects_bbox(box, filled=False) for p in paths)
+
+    for i, s in enumerate(chart.series):
+        colour = COLOURS[(i if s.colour is None else s.colour) % len(COLOURS)]
+        for k in s.marked():
+            text = axes.annotate(
+                _escape_math(s.labels[k]), (s.x[k], s.y[k]), CORNERS[0], textcoords="offset points"
+            )
+            text.set(color=colour, fontsize=8, gid=f"series-{i}.0.{k}")
+            place(text, min(CORNERS, key=partial(place, text)))
+            taken.append(text.get_window_extent())
 
 
 def _series(axes: Axes, s: Series, i: int) -> None:
@@ -184,7 +217,11 @@ def _series(axes: Axes, s: Series, i: int) -> None:
                 label=name,
             )
         case _:
-            axes.plot(s.x, s.y, color=colour, label=name, zorder=2)
+            style = "-"
+            if s.labels:
+                axes.hlines(s.y, s.left, s.right, color=colour, linewidth=1)
+                style = "-" if s.x[1:] else marker  # large, since it often lies on a curve
+            axes.plot(s.x, s.y, style, color=colour, markersize=11, label=name, zorder=2)
             _markers(axes, s, colour, marker)
 
 
@@ -218,6 +255,7 @@ def _markers(axes: Axes, s: Series, colour: str, marker: str) -> None:
             capsize=2,
             zorder=3,
         )
+    if rest and not s.labels:
         low, high = (
             [end[i] if s.estimated(i) else v for i, v in enumerate(s.y)] for end in (s.low, s.high)
         )

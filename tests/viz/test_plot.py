@@ -144,3 +144,24 @@ def test_intervals_failures_and_measured_points():
         spn.plot(results, y="serve")
     with pytest.raises(TypeError):
         spn.plot(3)
+
+
+def test_one_measure_against_another_for_models_with_different_parameters() -> None:
+    models = {
+        "a": spn.parse(QUEUE),
+        "b": spn.parse(QUEUE.replace("load", "demand")),
+        "c": spn.parse(QUEUE.replace("load", "fixed")),
+    }
+    grid = {"load": [1, 2], "demand": [3, 4]}
+    result = spn.compare(models, grid, x="full", n_jobs=1)
+    plot = spn.plot(result)
+    (chart,) = plot.charts
+    for line, loads in zip(chart.series, ([1, 2], [3, 4], [0.5]), strict=True):
+        assert line.y == pytest.approx([served(x) for x in loads])
+        assert line.x == pytest.approx([1 - served(x) / x for x in loads])
+    labels = ["load = 1", "load = 2", "demand = 3", "demand = 4", ""]
+    assert [text.get_text() for text in plot.figure.axes[0].texts] == labels
+    assert [row[1] for row in table(chart).rows] == labels
+    assert result.select(demand=3)["model"] == ["b"]
+    with pytest.raises(spn.SpnError, match="has no measure ful"):
+        spn.compare(models, grid, x="ful", n_jobs=1)

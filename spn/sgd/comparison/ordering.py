@@ -52,9 +52,10 @@ def add_ordering(table: ResultTable, alternatives: Sequence[Alternative]) -> Res
     )
     if axis is None:
         return table.annotate(dominance=[])
+    remaining = set(table.varying) - {axis}
     curves: dict[str, dict[str, Alternative]] = {}
     for x in alternatives:
-        where = table.label({name: x.coordinates[name] for name in table.varying if name != axis})
+        where = table.label({n: v for n, v in x.coordinates.items() if n in remaining})
         curves.setdefault(table.label({axis: x.coordinates[axis]}), {})[where] = x
     theorems = []
     sentences = []

@@ -64,6 +64,9 @@ def compare(
         The default, None, does so if a model is built on the library of mechanisms.
     properties : bool
         Also check the declared properties at each point.
+    x : str
+        A second measure, such as ``"staleness"``, against which plots show the first. Each model is
+        then varied only over those parameters of the grid that it has.
     prices : mapping of str to float
         Hourly prices of parameters or measures, such as ``{"workers": 3.06}``. Adds ``cost``.
 
