@@ -17,6 +17,7 @@ from spn.core.errors import Diagnostic, ModelError
 from spn.core.expr.dimensions import NUMBER, base_unit
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import ONE, Binary, BinaryOp, Exact, Node, Number, children, constant
+from spn.core.expr.symbols import UnsupportedError
 from spn.core.measure import (
     Delay,
     Expectation,
@@ -65,11 +66,13 @@ from spn.lang.syntax.keywords import TRANSFER_ONLY, quoted
 from spn.lang.syntax.parse import parse
 from spn.lang.template import check_file
 from spn.lang.unused import warn_isolated
+from spn.structural.gradients import STALENESS, Gradients
 from spn.structural.lint import SourceHints, check_dead_nodes, lint_net
 
 MAX_TOKENS = 2**53
 MAX_NODES = 200_000  # per measure, after inlining other measures
 MAX_DEPTH = 150
+QUERIES = (ast.Measure, ast.Expect, ast.Property, ast.Sweep)
 
 
 class Instantiation:
@@ -145,12 +148,13 @@ class Builder:
             is_complete = not self.report.errors
             if partition and partition.has_splits():
                 return self
-            for element in self.expander.elements:
-                self.report.instance = self.frame = self.distributions.frame = element.frame
-                try:
-                    self._add(element)
-                except EvaluationError:
-                    self.report.has_skipped = True
+            elements = self.expander.elements
+            self._add_all(x for x in elements if not isinstance(x.statement, QUERIES))
+            self._derive_staleness()
+            derived = len(self.measures)
+            self._add_all(x for x in elements if isinstance(x.statement, QUERIES))
+            # The first measure is the main one, which must be a declared one.
+            self.measures = self.measures[derived:] + self.measures[:derived]
             if is_complete:
                 self.evaluator.names.verify()
         except ModelTooLargeError:
@@ -159,6 +163,39 @@ class Builder:
         if self.report.has_skipped and not self.report.errors:
             raise RuntimeError("a statement could not be evaluated, but no error was reported")
         return self
+
+    def _add_all(self, elements: Iterable[Element]) -> None:
+        for element in elements:
+            self.report.instance = self.frame = self.distributions.frame = element.frame
+            try:
+                self._add(element)
+            except EvaluationError:
+                self.report.has_skipped = True
+
+    def _derive_staleness(self) -> None:
+        """Add the mean staleness as a measure, if it follows from the roles."""
+        statement = self.scope.derived_measure
+        if statement is None or self.report.errors:
+            return
+        names = self.evaluator.names
+        names.verify()
+        if self.report.errors:
+            return
+        try:
+            body = Gradients(self._net()).derive_mean()
+        except UnsupportedError as error:
+            if (Kind.MEASURE, STALENESS) in self.scope.used:
+                self.report.error(
+                    "E0430",
+                    f"the mean staleness does not follow from the roles, because {error}",
+                    statement.span,
+                    help="define it: measure staleness = …",
+                )
+            return
+        names.declared[Kind.MEASURE, STALENESS] = statement
+        self.evaluator.measures[STALENESS] = body
+        doc = "Mean number of other updates between a read and the update with its gradient."
+        self.measures.append(Measure(name=STALENESS, body=body, doc=doc, span=statement.span))
 
     def _add(self, element: Element) -> None:
         """Build one element."""

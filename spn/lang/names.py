@@ -198,6 +198,7 @@ class Names:
                 reported.add(span)
                 self.report.instance = frame
                 self._report_missing(kind, name, span)
+        self._pending.clear()
         self.report.instance = ""
 
     def _report_missing(self, kind: Kind, name: str, span: Span) -> None:

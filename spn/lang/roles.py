@@ -21,6 +21,8 @@ def check_role(role: ast.Role, scope: Scope, report: Report) -> None:
         help = suggest(word, ROLES) or f"the roles are {', '.join(ROLES)}"
         report.error("E0201", f"there is no role {quoted(word)}", role.name.span, help=help)
         return
+    if _is_none(role):
+        return
     if word == "size":
         _check_size(role, scope, report)
         return
@@ -30,6 +32,10 @@ def check_role(role: ast.Role, scope: Scope, report: Report) -> None:
         if symbol and symbol.immediate and word == "compute":
             message = f"{quoted(target.text)} is immediate, so a worker cannot stop in it"
             report.error("E0207", message, target.span, help="name a timed transition")
+
+
+def _is_none(role: ast.Role) -> bool:
+    return role.targets == (ast.Name("none", role.span),)
 
 
 def _check_size(role: ast.Role, scope: Scope, report: Report) -> None:
@@ -62,8 +68,12 @@ def _get_kind(role: ast.Role, target: ast.Name, scope: Scope) -> Kind:
 def resolve_roles(statements: Sequence[tuple[ast.Role, Frame]], names: Names) -> Roles:
     """Return the full names of the nodes in each role. All nodes must have been declared."""
     size = ""
+    absent = set()
     nodes = defaultdict[str, list[str]](list)
     for role, frame in statements:
+        if _is_none(role):
+            absent.add(role.name.text)
+            continue
         if role.name.text == "size":
             size = role.targets[0].text
             continue
@@ -77,7 +87,8 @@ def resolve_roles(statements: Sequence[tuple[ast.Role, Frame]], names: Names) ->
                     nodes[role.name.text] += names.resolve_all(kind, target, frame)
             except EvaluationError:
                 names.report.has_skipped = True
-    return Roles(size=size, **{word: tuple(dict.fromkeys(x)) for word, x in nodes.items()})
+    unique = {word: tuple(dict.fromkeys(found)) for word, found in nodes.items()}
+    return Roles(size=size, absent=frozenset(absent), **unique)
 
 
 def _list_users(distribution: str, scope: Scope, names: Names) -> Iterator[str]:

@@ -20,6 +20,7 @@ from spn.core.source import Span
 from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import COMBINATORS, FUNCTIONS, MEASURES, quoted
 from spn.lang.syntax.units import is_unit
+from spn.structural.gradients import STALENESS
 
 
 class Kind(StrEnum):
@@ -149,6 +150,7 @@ class Scope:
     file: Module | None = None
     used_components: set[str] = field(default_factory=set)
     libraries: Mapping[str, Module] = field(default_factory=dict)
+    derived_measure: ast.Measure | None = None  # stands for the staleness that roles define
     within: bool = False  # a component
     # the values of the file, for a component
     outer: Mapping[str, Symbol] = field(default_factory=dict)
@@ -455,6 +457,11 @@ def declare(file: ast.File, report: Report, libraries: Mapping[str, Module] | No
     scope.orders = {id(s): number for number, s in enumerate(file.statements)}
     _declare_all(file.statements, scope, Block(), report, home)
     _check_link_names(scope, report)
+    for role in ast.list_roles(file.statements):
+        if role.name.text == "gradient" and STALENESS not in scope.values:
+            name = ast.Name(STALENESS, role.span)
+            scope.values[STALENESS] = Symbol(Kind.MEASURE, name, position=-1)
+            scope.derived_measure = ast.Measure(name=name, unit=None, body=name, span=role.span)
     for component in scope.components.values():
         _declare_component(component, scope, report)
     return scope

@@ -409,6 +409,13 @@ class SymbolicBuilder(Builder):
             return self._integer(node, "a number of tokens", least=least)
         return self.evaluator.assume_count(require_known(as_node(value)), least)
 
+    def _derive_staleness(self) -> None:
+        if statement := self.scope.derived_measure:
+            name = self.evaluator.names.declare(
+                Kind.MEASURE, statement, (), self.source.frame, False
+            )
+            self.evaluator.measures[name] = Unknown(f"{name} has no closed form")
+
     def _add_measure(self, m: ast.Measure, name: str) -> None:
         self.evaluator.measures[name] = as_node(self.evaluator.attempt(m.body, self.frame))
 

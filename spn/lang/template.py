@@ -88,6 +88,8 @@ def _check(home: Module, report: Report, *, is_library: bool) -> Mapping[str, Ty
     components = [c.statement for c in sort_components(home, report)]
     others = [s for s in statements if not isinstance(s, ast.Param | ast.Dist | ast.Component)]
     checker = Composition(home.scope, report)
+    if derived := home.scope.derived_measure:
+        checker.types[derived.name.text] = Type()
     ordered = [*params, *components] if is_library else [*params, *dists, *components, *others]
     valid = {id(s) for s in ordered if checker.statement(s)}
     home.valid = [s for s in statements if id(s) in valid]

@@ -10,7 +10,7 @@ import z3
 
 from spn.core.expr.nodes import ONE, Node, as_node, equal
 from spn.core.expr.symbols import ZERO, Symbol, add_all, expand, find_places, simplify, substitute
-from spn.proofs.abstraction import Formula, Marking, Variation, count_changes, relate_by_firings
+from spn.proofs.abstraction import Formula, Marking, Variation, count_changes
 from spn.proofs.flows import list_effects
 from spn.proofs.prover import Prover
 from spn.proofs.smt import Solver, Term, Translator, minimize
@@ -34,27 +34,6 @@ def observe_value(prover: Prover, value: Node, condition: Node) -> Quantity:
     holds = marking.truth(condition)
     solver = marking.formula.create_solver()
     solver.add(holds)
-    return Quantity(solver, term)
-
-
-def observe_firings(
-    prover: Prover, counted: str, condition: Node, without: str, *, is_own: bool = False
-) -> Quantity:
-    """Return how often a transition can fire in a stretch of a run.
-
-    The stretch begins and ends with such a firing, in a marking that satisfies `condition` for one
-    replica. That replica does not fire the transition `without` in between. If `is_own`, the
-    firings of other replicas do not count.
-    """
-    formula = Formula(prover.family, is_coarse=True)
-    first = prover.create_marking(formula)
-    last = prover.create_marking(formula)
-    firings = Marking(formula)
-    formula.assume(relate_by_firings(first, last, firings))
-    facts = [first.truth(condition), last.truth(condition), firings.get(without) == 0]
-    term = 1 + (firings.get(counted) if is_own else firings.get_total(counted))
-    solver = formula.create_solver()
-    solver.add(*facts)
     return Quantity(solver, term)
 
 

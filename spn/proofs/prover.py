@@ -326,6 +326,11 @@ class Prover:
         self._add_inductive(list(guess_phases(self.net)))
         self._is_strengthened = True
 
+    def add_lemmas(self, guesses: Sequence[Node]) -> None:
+        """Add those guesses to the invariants that can be proved by induction."""
+        self.strengthen()
+        self._add_inductive([guess for guess in guesses if guess not in self.invariants])
+
     def _add_traps(self, condition: Node) -> bool:
         """Exclude violations in which a marked trap is empty. Return whether none is left.
 

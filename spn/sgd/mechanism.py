@@ -16,7 +16,7 @@ from pathlib import Path
 from spn.core import resources
 from spn.core.errors import ModelError, make_error, suggest
 from spn.core.model import FileSetting, Model
-from spn.core.source import Source
+from spn.core.source import Source, Span
 from spn.io.loading import Files, Setting, get_definition, open_source, parse
 from spn.lang.include import resolve_includes
 from spn.lang.syntax import ast
@@ -33,7 +33,7 @@ _SYNONYMS = {
     "zero-3": "fsdp",
     "zero3": "fsdp",
 }
-_STUDIES = (ast.Measure, ast.Property, ast.Expect, ast.Sweep)
+_STUDIES = (ast.Measure, ast.Property, ast.Expect, ast.Sweep, ast.Role)
 _serial_numbers = count()
 
 
@@ -109,6 +109,15 @@ class Mechanism:
         return frozenset(map(Trait, words))
 
     @cached_property
+    def size_parameter(self) -> str:
+        """The parameter that is set to the number of workers, which ``role size`` names."""
+        roles = [s for s in ast.list_roles(self.syntax.statements) if s.name.text == "size"]
+        # The library's nets have `workers` workers, even if proofs are for all numbers of groups.
+        if not roles or any(is_from_library(s.span) for s in self.syntax.statements):
+            return "workers"
+        return roles[0].targets[0].text
+
+    @cached_property
     def _declarations(self) -> dict[str, ast.Param | ast.Dist]:
         return {
             s.name.text: s
@@ -124,7 +133,9 @@ class Mechanism:
     @cached_property
     def own_declarations(self) -> dict[str, str]:
         """The text of those that are declared outside the files of ``library/``, by name."""
-        return {n: s.span.text for n, s in self._declarations.items() if not is_from_library(s)}
+        return {
+            n: s.span.text for n, s in self._declarations.items() if not is_from_library(s.span)
+        }
 
     @cached_property
     def own_names(self) -> frozenset[str]:
@@ -135,7 +146,7 @@ class Mechanism:
     def mentions(self) -> frozenset[str]:
         """The identifiers with which the model adds to the library's nets and values."""
         statements = (s for s in self.syntax.statements if not isinstance(s, _STUDIES))
-        own = tuple(s for s in statements if not is_from_library(s))
+        own = tuple(s for s in statements if not is_from_library(s.span))
         return frozenset(n.text for n in nodes(own) if isinstance(n, ast.Name | ast.Step))
 
     @cached_property
@@ -208,9 +219,9 @@ def _read_defaults(mechanism: Mechanism, /, **params: float) -> dict[str, float]
     return {p.name: float(p.value) for p in mechanism.load(declared).parameters}
 
 
-def is_from_library(statement: ast.Statement) -> bool:
-    """Return whether a statement is in a file of ``library/``, or in a copy of one."""
-    return statement.span.source.text in _read_library()
+def is_from_library(span: Span) -> bool:
+    """Return whether some text is in a file of ``library/``, or in a copy of one."""
+    return span.source.text in _read_library()
 
 
 @cache

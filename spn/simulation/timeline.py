@@ -265,14 +265,14 @@ def record_activities(
 def step_transitions(model: Model, name: str | None) -> tuple[str, ...]:
     """Return the transitions whose firings complete a step.
 
-    ``name`` is a transition or a measure of throughputs, by default the first such measure. Any
-    other name raises AnalysisError E0705.
+    ``name`` is a transition or a measure of throughputs, by default the first such measure, or
+    else the role ``step``. Any other name raises AnalysisError E0705.
     """
     throughputs = {
         m.name: counted for m in model.measures if (counted := _counted_transitions(m, model.net))
     }
     if name is None:
-        return next(iter(throughputs.values()), ())
+        return next(iter(throughputs.values()), model.net.roles.step)
     transitions = [t.name for t in model.net.transitions]
     if name in throughputs:
         return throughputs[name]

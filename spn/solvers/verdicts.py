@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 
 from spn.core import budget
 from spn.core.errors import AnalysisError, ModelError, SemanticsError
-from spn.core.expr.nodes import Node, constant
+from spn.core.expr.nodes import Node, Tokens, constant
 from spn.core.expr.symbols import UnsupportedError, format_formula, substitute
 from spn.core.formatting import join_names
 from spn.core.model import Model, Property
@@ -51,6 +51,8 @@ from spn.statespace.properties import (
     search_feasible,
 )
 from spn.statespace.space import Limits
+from spn.statespace.staleness import EXCESS, LEFT_WAITING, add_age_counter
+from spn.structural.gradients import FRESH, Gradients, Route
 from spn.structural.lp import SETUP_WORK
 from spn.structural.symmetry.tokens import is_large
 
@@ -114,6 +116,7 @@ class ProofSearch(Exploration):
         self._verdicts: dict[int, Verdict] = {}
         self._out_of_work: set[int] = set()
         self._properties: Sequence[Property] = ()
+        self._skip: Sequence[Check] = ()
 
     def decide(
         self, properties: Sequence[Property], *, skip: Sequence[Check] = ()
@@ -128,10 +131,11 @@ class ProofSearch(Exploration):
         self.is_finished = False
         stages = [x for x in STAGES if x.check not in skip]
         self._properties = properties
+        self._skip = skip
         pending = dict(enumerate(properties))
         for i, p in enumerate(properties):
-            if role := self._find_missing_role(p):
-                self._verdicts[i] = Verdict(holds=None, reason=f"there is no `role {role}`")
+            if missing := self.roles.list_missing(p.claim):
+                self._verdicts[i] = Verdict(holds=None, reason=f"there is no `role {missing[0]}`")
                 del pending[i]
         try:
             with Z3_LOCK, budget.limit(None), budget.allow(scale_work(WORK)):
@@ -147,14 +151,12 @@ class ProofSearch(Exploration):
             raise self.failure
         return [self._conclude(i, p) for i, p in enumerate(properties)]
 
-    def _find_missing_role(self, p: Property) -> str:
-        if p.claim in PROGRESS and not self.roles.step:
-            return "step"
-        return "compute" if p.claim == "survives" and not self.roles.compute else ""
-
     def _is_suited(self, stage: Stage, p: Property) -> bool:
-        if p.claim == "survives":
-            return stage.check in (*SMT_CHECKS, *_STOP_CHECKS)
+        if p.claim in _OWN_CHECKS:
+            common = (*SMT_CHECKS, ProofSearch.check_sizes, ProofSearch.unfold)
+            return stage.check in (*common, *_OWN_CHECKS[p.claim])
+        if any(stage.check in checks for checks in _OWN_CHECKS.values()):
+            return False
         if p.claim == "progress" and self.roles.fault:  # These let a fault win every race.
             return stage.check not in (check_schedule, ProofSearch.check_races)
         return True
@@ -314,7 +316,7 @@ class ProofSearch(Exploration):
     def prove_unfolded(self, properties: Pending, *, is_quick: bool = False) -> Findings:
         """Prove properties from invariants of the net as it is, wherever it comes from."""
         for i, p in self._select_provable(properties).items():
-            if p.claim in (*SAFETY, *PROGRESS):
+            if p.claim in (*SAFETY, *PROGRESS, *_OWN_CHECKS):
                 with suppress(UnsupportedError):
                     if proof := _find_proof([self._unfolded_prover], p, is_quick=is_quick):
                         yield i, proof
@@ -322,17 +324,17 @@ class ProofSearch(Exploration):
     def _select_provable(self, properties: Pending) -> Pending:
         """Leave out what the untimed net has settled, since invariants describe only that net."""
         if self.checker and self.is_finished:
-            properties = {i: p for i, p in properties.items() if p.claim == "survives"}
+            properties = {i: p for i, p in properties.items() if p.claim in _OWN_CHECKS}
         return {i: p for i, p in properties.items() if self._verdicts[i].untimed is None}
 
     def check_stops(self, properties: Pending) -> Findings:
         """Decide ``survives`` as the progress of a net in which workers can stop."""
         ((i, p),) = properties.items()
-        if p.claim != "survives" or (stopped := constant(p.conditions[0])) is None:
-            return
-        net = add_stops(self.net, max(0, math.floor(stopped)))
+        net = add_stops(self.net, max(0, _get_count(p)))
         search = ProofSearch(Model(name=self.model.name, net=net), limits=self.limits)
-        (verdict,) = search.decide([Property(name=p.name, claim="progress")], skip=SMT_CHECKS)
+        (verdict,) = search.decide(
+            [Property(name=p.name, claim="progress")], skip=(*SMT_CHECKS, *self._skip)
+        )
         # In that net, the clock of a stopped token runs on, and can expire in place of another.
         computations = (t for t in timed_transitions(net) if t.name in net.roles.compute)
         is_inexact = any(t.servers != 1 and is_bounded(t) for t in computations)
@@ -342,6 +344,56 @@ class ProofSearch(Exploration):
             )
         yield i, verdict
         budget.check()
+
+    def check_routes(self, properties: Pending) -> Findings:
+        """Prove ``max_staleness`` if the routes of the gradients show that all are fresh."""
+        with suppress(UnsupportedError):
+            if Gradients(self.net.folded or self.net).is_fresh:
+                for i, p in properties.items():
+                    if _get_count(p) >= 0:
+                        yield i, Verdict(holds=True, reason=FRESH, untimed=True)
+
+    def check_ages(self, properties: Pending) -> Findings:
+        """Decide ``max_staleness`` on nets that count the age of one worker's gradient."""
+        ((i, p),) = properties.items()
+        try:
+            gradients = Gradients(self.net)
+        except UnsupportedError as error:
+            yield i, Verdict(holds=None, reason=str(error))
+            return
+        verdicts = []
+        for route in gradients.routes:
+            verdicts.append(self._check_age(gradients, route, _get_count(p)))
+            if not verdicts[-1]:
+                break
+        yield i, min(verdicts, key=lambda verdict: (bool(verdict), bool(verdict.untimed)))
+        budget.check()
+
+    def _check_age(self, gradients: Gradients, route: Route, limit: int) -> Verdict:
+        net = add_age_counter(gradients, route, max(0, limit))
+        search = ProofSearch(Model(name=self.model.name, net=net), limits=self.limits)
+
+        def decide(condition: Node) -> Verdict:
+            claim = Property(name="", claim="always", conditions=(condition,))
+            return search.decide([claim], skip=(*SMT_CHECKS, *self._skip))[0]
+
+        verdict = decide(Tokens(EXCESS) <= limit)
+        if verdict.holds is None and verdict.untimed is None:
+            return verdict
+        if verdict and not decide(Tokens(LEFT_WAITING) <= 0).untimed:
+            reason = (
+                f"after {route.end}, a gradient may wait for more than one update; give the role "
+                "gradient to the last place that belongs to its worker"
+            )
+            return Verdict(holds=None, reason=reason)
+        if (
+            verdict.untimed
+            or gradients.is_queue(route)
+            or decide(gradients.count(route) <= 1).untimed
+        ):
+            return verdict
+        reason = f"several gradients can be on their way to {route.end}, and tokens have no age"
+        return Verdict(holds=None, reason=reason)
 
     def check_races(self, properties: Pending) -> Findings:
         """Decide properties on the net without the transitions that lose every race."""
@@ -423,14 +475,24 @@ class ProofSearch(Exploration):
             return Verdict(holds=None)
 
 
+def _get_count(p: Property) -> int:
+    """Return the number in ``survives`` or ``max_staleness``, for a single net."""
+    count = constant((p.folded or p).conditions[0])
+    assert count is not None
+    return math.floor(count)
+
+
 def _find_proof(provers: Sequence[Prover], p: Property, *, is_quick: bool) -> Verdict | None:
     """Return a proof that covers all cases or None, or raise UnsupportedError."""
     from spn.proofs.progress import prove_progress
     from spn.proofs.prover import Prover
+    from spn.proofs.staleness import prove_staleness
 
     if not provers:
         return None
     prove = prove_progress if p.claim in PROGRESS else Prover.prove_property
+    if p.claim == "max_staleness":
+        prove = prove_staleness
     facts: list[str] = []
     for prover in provers:
         used = prove(prover, p, is_quick=is_quick)
@@ -462,8 +524,14 @@ SMT_CHECKS = (
     ProofSearch.prove_thoroughly,
     ProofSearch.prove_unfolded,
 )
-_STOP_CHECKS = (ProofSearch.check_sizes, ProofSearch.unfold, ProofSearch.check_stops)
+TIMED_CHECKS = (search_feasible, check_schedule, ProofSearch.check_races, check_runs)
+# These claims are not about the markings of the net itself, so its graph does not decide them.
+_OWN_CHECKS: dict[str, tuple[Check, ...]] = {
+    "survives": (ProofSearch.check_stops,),
+    "max_staleness": (ProofSearch.check_routes, ProofSearch.check_ages),
+}
 STAGES = (
+    Stage(ProofSearch.check_routes, ProofSearch.is_single),
     Stage(ProofSearch.prove_first, ProofSearch.prefers_folded, is_separate=True),
     Stage(ProofSearch.check_sizes, ProofSearch.is_parametric, share=0.7, is_separate=True),
     Stage(ProofSearch.unfold, ProofSearch.is_single),
@@ -472,6 +540,7 @@ STAGES = (
     Stage(check_structure, is_separate=True),
     Stage(ProofSearch.prove_quickly, share=0.2, is_separate=True),
     Stage(ProofSearch.check_stops, share=0.7, is_separate=True),
+    Stage(ProofSearch.check_ages, share=0.7, is_separate=True),
     Stage(check_siphons),
     Stage(check_graph),
     Stage(search_feasible),

@@ -208,6 +208,8 @@ class Roles:
         The transitions that change the shared parameters, or one worker's copy of them.
     fault : tuple of str
         The transitions that stand for failures and timeouts.
+    absent : frozenset of str
+        The roles that are declared as ``none``.
     """
 
     size: str = ""
@@ -218,9 +220,20 @@ class Roles:
     update: tuple[str, ...] = ()
     local_update: tuple[str, ...] = ()
     fault: tuple[str, ...] = ()
+    absent: frozenset[str] = frozenset()
+
+    def list_missing(self, claim: str) -> list[str]:
+        """Return the empty roles without which a claim has no meaning."""
+        updates = self.update or self.local_update
+        needed = {
+            "progress": {"step": self.step},
+            "survives": {"step": self.step, "compute": self.compute},
+            "max_staleness": {"read": self.read, "gradient": self.gradient, "update": updates},
+        }
+        return [role for role, nodes in needed.get(claim, {}).items() if not nodes]
 
 
-ROLES = tuple(role.name for role in fields(Roles))
+ROLES = tuple(role.name for role in fields(Roles) if role.name != "absent")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, repr=False)

@@ -1,377 +1,358 @@
-"""What can be proved about a training mechanism, as formulas in the number of workers N.
+"""The table of what is proved about training mechanisms.
 
-A step of worker i begins with ``worker[i].start``, and a stopped worker never ends its first timed
-operation. The measure ``staleness`` says what is counted, so the mean and the maximum are about the
-same quantity. docs/reference/mechanisms.md defines the guarantees.
+Each cell reports a property such as ``max_staleness(lag)``. This module only chooses the properties
+to try, and words the verdicts. docs/reference/mechanisms.md defines the columns.
 """
 
 from __future__ import annotations
 
-import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from functools import cache, cached_property
-from pathlib import Path
+from dataclasses import dataclass, replace
+from functools import cache, cached_property, partial
 
 from spn.core import budget
-from spn.core.errors import make_error
-from spn.core.expr.nodes import ONE, Binary, BinaryOp, Node, Number, Tokens, as_node, walk
-from spn.core.expr.symbols import (
-    ZERO,
-    Symbol,
-    UnsupportedError,
-    add_all,
-    collect,
-    expand,
-    find_places,
-    format_formula,
-    simplify,
-    walk_all,
-)
-from spn.core.measure import Average, Throughput
+from spn.core.errors import ModelError, SemanticsError
+from spn.core.expr.nodes import ONE, Binary, BinaryOp, Node, as_node
+from spn.core.expr.symbols import ZERO, Symbol, UnsupportedError, substitute, walk_all
+from spn.core.expr.typeset import typeset
+from spn.core.formatting import join_names
 from spn.core.model import Model, Property
-from spn.core.net.components import list_expressions
-from spn.core.net.folding import Aggregate
-from spn.core.net.model import FLUSH, INPUT, OUTPUT, Arc, ArcKind, timed_transitions
-from spn.core.resources import is_bundled
-from spn.core.source import Span
+from spn.core.result import Verdict
+from spn.core.table import Column, Table
 from spn.proofs import Z3_LOCK
-from spn.proofs.bounds import Quantity, find_upper_bound, may_repeat, observe_firings, observe_value
-from spn.proofs.flows import aggregate, evaluate_initially, is_replicated
-from spn.proofs.prover import Prover, create_provers
+from spn.proofs.progress import guess_survived, needs_every_worker
+from spn.proofs.prover import create_provers, find_property
 from spn.proofs.smt import list_values
-from spn.solvers.prove import NO_DEADLOCK
-from spn.solvers.verdicts import ProofSearch, format_sizes, scale_work
+from spn.proofs.staleness import guess_staleness
+from spn.sgd.mechanism import is_from_library
+from spn.solvers.verdicts import (
+    NO_TIME,
+    SMT_CHECKS,
+    TIMED_CHECKS,
+    Check,
+    ProofSearch,
+    describe_work_limit,
+    scale_work,
+)
+from spn.structural.gradients import Gradients
 
-WORKERS = "workers"
 UNDECIDED = "undecided"
-NOT_DECLARED = "-"
-OUT_OF_WORK = "undecided (work limit)"
-OUT_OF_TIME = "undecided (time limit)"
-WORK = 10_000_000  # per guarantee
+NOT_DECLARED = "not declared"
+NOT_APPLICABLE = "does not apply"
+WORK = 6_000_000  # for one cell in one scope
 MAX_SYMBOLS = 3
-_START = re.compile(r"worker\[[\d*]+\]\.start")
-_INDEX = re.compile(r"\[.*?\]")
+SMALL_SIZES = (2, 3)  # are checked if there is no proof for all sizes
+MAX_TRIED = 8  # the largest limit that is found by trying one number after another
+_TIMED_CLAIMS = ("live", "reversible", "home", "leads")
+LEGEND = (
+    "Guarantees hold for any delays. N is the number of workers; with it change the parameters whose "
+    "defaults depend on it. Other parameters keep their values, unless a formula names them."
+)
 
 
-def derive_guarantees(model: Model) -> dict[str, str]:
-    """Return the guarantees of a mechanism as text, by heading.
+@dataclass(frozen=True)
+class Finding:
+    """The text of a cell, with its assumptions or the reason for a missing verdict."""
 
-    Each is as general as could be proved. One that is limited to the model's own values names them.
-    """
-    search = cache(lambda names: ProofSearch(model, names))
-    scopes = cache(lambda: _list_scopes(model))
-    cells = dict.fromkeys(_DERIVATIONS, UNDECIDED)
-    for heading, derive in _DERIVATIONS.items():
-        try:
-            with Z3_LOCK, budget.limit(None), budget.allow(scale_work(WORK)):
-                for names in scopes():
-                    budget.check()
-                    with suppress(UnsupportedError):
-                        if text := derive(search(names)):
-                            cells[heading] = _qualify(text, model, {*scopes()[0]} - {*names})
-                            break
-        except budget.WorkLimitError:
-            cells[heading] = OUT_OF_WORK
-        except budget.TimeLimitError:
-            cells[heading] = OUT_OF_TIME
-    return cells
+    text: str
+    notes: tuple[str, ...] = ()
+    is_refutation: bool = False
+    condition: Node | None = None  # on the parameters, under which the text is true
 
 
-def _qualify(text: str, model: Model, fixed: set[str]) -> str:
-    values = {p.name: int(p.value) for p in model.parameters if p.name in fixed}
-    if values and text != NOT_DECLARED:
-        text += f" ({format_sizes([values])})"
-    return re.sub(rf"\b{WORKERS}\b", "N", text)
+class _Scope:
+    """Answers questions about a model for all values of the parameters `names`."""
+
+    def __init__(self, model: Model, names: Sequence[str] = (), skip: Sequence[Check] = ()) -> None:
+        self.model = model
+        self.names = names
+        self.search = ProofSearch(model, names)
+        self._skip = (ProofSearch.check_sizes, *skip)
+        self._decide = cache(self._run_search)
+
+    def _run_search(self, claim: str, *counts: Node, is_trial: bool = False) -> Verdict:
+        skip: list[Check] = [*SMT_CHECKS] if is_trial else []
+        if counts:
+            # A limit is shown only if it holds for any delays, so no timed counterexample is needed.
+            skip += (*TIMED_CHECKS, ProofSearch.prove_thoroughly, ProofSearch.prove_unfolded)
+        return self._decide_property(Property(name=claim, claim=claim, conditions=counts), *skip)
+
+    def _decide_property(self, p: Property, *skip: Check) -> Verdict:
+        (verdict,) = self.search.decide([p], skip=[*self._skip, *skip])
+        return verdict
+
+    def _show(self, formula: Node) -> Node:
+        return substitute(formula, {self.model.size_parameter: _get_size_symbol(self.model)})
+
+    def check_claim(self, claim: str) -> Finding:
+        return _describe_verdict(self._decide(claim))
+
+    def check_property(self, p: Property) -> Finding:
+        return _describe_verdict(self._decide_property(find_property(self.model.properties, p)))
+
+    @cached_property
+    def _survival(self) -> tuple[Node | None, Verdict]:
+        """A number of stopped workers that training survives, or None, and the verdict behind it."""
+        provers = self.search.provers
+        if provers and all(map(needs_every_worker, provers)):
+            return ZERO, Verdict(holds=True)
+        progress = self._decide("progress")
+        if not progress.untimed:
+            return None, progress
+        guess = guess_survived(provers, self.names)
+        if guess is not None and self._decide("survives", guess).untimed:
+            return guess, progress
+        if self.names:
+            return None, progress
+        for survived in range(MAX_TRIED + 1):
+            verdict = self._decide("survives", as_node(survived + 1), is_trial=True)
+            if not verdict.untimed:
+                break
+        is_known = survived > 0 or verdict.untimed is False
+        return (as_node(survived) if is_known else None), verdict
+
+    def count_survived(self) -> Finding:
+        if self._decide("progress").untimed is False:
+            return Finding(NOT_APPLICABLE, ("Training can end although no worker stops",), True)
+        survived, verdict = self._survival
+        if survived is None:
+            return _describe_undecided(verdict)
+        if survived == ZERO:
+            return Finding("0")
+        return Finding(typeset("≥ ", self._show(survived)), _list_assumptions(verdict))
+
+    def limit_staleness(self) -> Finding:
+        nets = [self.model.net.folded or self.model.net]
+        if self.names:
+            nets = [prover.net for prover in self.search.provers]
+        cases = [Gradients(net) for net in nets]
+        guess: Node | None = ZERO
+        if not all(gradients.is_fresh for gradients in cases):
+            if all(x.ages_stopped_workers() for x in cases) and self._survival[0] not in (
+                None,
+                ZERO,
+            ):
+                return self._describe_unbounded()
+            guess = guess_staleness(self.search.provers, self.names)
+        for limit in (ZERO,) if guess is None else (guess, ZERO):
+            if (verdict := self._decide("max_staleness", limit)).untimed:
+                return self._describe_limit(limit)
+        for limit in map(as_node, range(1, MAX_TRIED + 1)):
+            if verdict.untimed is None:
+                break
+            if (verdict := self._decide("max_staleness", limit, is_trial=True)).untimed:
+                return self._describe_limit(limit)
+        if verdict.untimed is None:
+            return _describe_undecided(verdict)
+        return Finding(f"> {MAX_TRIED}")
+
+    def _describe_limit(self, limit: Node) -> Finding:
+        return Finding("0" if limit == ZERO else typeset("≤ ", self._show(limit)))
+
+    def _describe_unbounded(self) -> Finding:
+        # Updates go on for as long as a worker hangs, and each of them ages its gradient.
+        survived, _ = self._survival
+        assert survived is not None
+        if list_values(ONE, (*self.search.domain, survived < 1), 1):
+            return Finding("unbounded", condition=self._show(_is_positive(survived)))
+        return Finding("unbounded")
 
 
-def _list_scopes(model: Model) -> list[tuple[str, ...]]:
-    """List the sets of symbols to try: the mechanism's own counts, only the workers, and none."""
-    counts = [p for p in model.parameters if p.kind == "count" and not model.has_edited_net]
-    size = tuple(p.name for p in counts if p.name == WORKERS)
-    own = [p.name for p in counts if p.name != WORKERS and p.span and not _is_from_library(p.span)]
-    general = (*size, *(name for name in own if _counts_tokens(model, name)))
-    return list(dict.fromkeys([general[:MAX_SYMBOLS], size, ()]))
+def _is_positive(count: Node) -> Node:
+    """Return ``N > needed`` for ``N - needed``."""
+    if isinstance(count, Binary) and count.op is BinaryOp.SUB:
+        return count.left > count.right
+    return count > 0
 
 
-def _is_from_library(span: Span) -> bool:
-    return is_bundled(span.source) and Path(span.source.name).parent.name == "library"
+def _get_size_symbol(model: Model) -> Symbol:
+    is_taken = any(p.name == "N" for p in model.parameters)
+    return Symbol(model.size_parameter if is_taken else "N")
+
+
+def _list_assumptions(verdict: Verdict) -> tuple[str, ...]:
+    return tuple(f"Assumes {assumption}" for assumption in verdict.assumptions)
+
+
+def _describe_undecided(verdict: Verdict) -> Finding:
+    reason = verdict.reason if verdict.holds is None else "it may depend on the delays"
+    return Finding(UNDECIDED, (f"Undecided: {reason or 'no proof was found'}",))
+
+
+def _describe_verdict(verdict: Verdict) -> Finding:
+    if verdict.holds is False:
+        return Finding("no", is_refutation=True)
+    if verdict.holds:
+        # Of a liveness property, the untimed net shows only that some delays allow it.
+        is_general = verdict.untimed and not verdict.claim.startswith(_TIMED_CLAIMS)
+        return Finding("yes" if is_general else "with these delays", _list_assumptions(verdict))
+    if verdict.untimed is False:
+        return Finding("not for all delays", is_refutation=True)
+    return _describe_undecided(verdict)
+
+
+Question = Callable[[_Scope], Finding]
+# The heading of each column, with the claim that it reports.
+_COLUMNS: dict[str, tuple[str, Question]] = {
+    "deadlock-free": ("deadlock_free", lambda scope: scope.check_claim("deadlock_free")),
+    "can continue": ("progress", lambda scope: scope.check_claim("progress")),
+    "max staleness": ("max_staleness", _Scope.limit_staleness),
+    "stopped workers survived": ("survives", _Scope.count_survived),
+}
+
+
+def _ask(question: Question, get_scope: Callable[[], _Scope]) -> Finding:
+    try:
+        with Z3_LOCK, budget.limit(None), budget.allow(scale_work(WORK)):
+            budget.check()
+            return question(get_scope())
+    except budget.WorkLimitError:
+        reason = describe_work_limit()
+    except budget.TimeLimitError:
+        reason = NO_TIME
+    except UnsupportedError as error:
+        reason = str(error)
+    except (ModelError, SemanticsError) as error:
+        reason = error.diagnostics[0].message
+    return _describe_undecided(Verdict(holds=None, reason=reason))
+
+
+class _Row:
+    """The guarantees of one model. They are first decided for its own values, which is easiest."""
+
+    def __init__(self, model: Model) -> None:
+        self.model = model
+        self.size = "" if model.has_edited_net else model.size_parameter
+        self.properties = [
+            p for p in model.properties if p.claim not in ("deadlock_free", "progress")
+        ]
+        self._questions = _COLUMNS | {
+            p.name: (p.claim, partial(_Scope.check_property, p=p)) for p in self.properties
+        }
+        self._get_scope = cache(partial(_Scope, model))
+        self._get_size = cache(
+            lambda n: _Scope(model.with_params(**{self.size: n}), skip=SMT_CHECKS)
+        )
+        self._own = {
+            heading: _ask(question, self._get_scope)
+            for heading, (claim, question) in self._questions.items()
+            if not self._describe_missing_roles(claim)
+        }
+
+    def _describe_missing_roles(self, claim: str) -> Finding | None:
+        roles = (self.model.net.folded or self.model.net).roles
+        missing = roles.list_missing(claim)
+        if roles.absent.intersection(missing):
+            return Finding(NOT_APPLICABLE)
+        if missing:
+            noun = "roles" if missing[1:] else "role"
+            return Finding(NOT_DECLARED, (f"Needs the {noun} {join_names(missing)}",))
+        return None
+
+    def complete(self) -> dict[str, Finding]:
+        """Return each cell in the widest scope in which it is decided."""
+        return {
+            heading: self._describe_missing_roles(claim)
+            or self._widen(question, self._own[heading])
+            for heading, (claim, question) in self._questions.items()
+        }
+
+    def _widen(self, question: Question, own: Finding) -> Finding:
+        if not self.size:
+            return own if own.text == UNDECIDED else _add_scope(own, "these values")
+        size = next(int(p.value) for p in self.model.parameters if p.name == self.size)
+        symbol = _get_size_symbol(self.model)
+        findings = {size: own}
+        if not own.is_refutation:
+            general = _ask(question, self._get_widest_scope)
+            if general.text == UNDECIDED:
+                general = _ask(question, lambda: self._get_scope((self.size,)))
+            if isinstance(general.condition, Binary) and general.condition.left == symbol:
+                return _add_scope(general, "all ", general.condition)
+            if general.condition is not None:
+                return _add_scope(general, "all ", symbol, ", if ", general.condition)
+            if general.text != UNDECIDED:
+                return _add_scope(general, "all ", symbol)
+            findings |= {
+                n: _ask(question, partial(self._get_size, n)) for n in SMALL_SIZES if n != size
+            }
+        sizes: dict[Finding, list[str]] = {}
+        for n, finding in sorted(findings.items()):
+            if finding.text != UNDECIDED:
+                sizes.setdefault(finding, []).append(str(n))
+        if not sizes:
+            return own
+        parts = [_add_scope(x, symbol, f" = {', '.join(ns)}") for x, ns in sizes.items()]
+        first, *others = sorted(parts, key=lambda x: not x.is_refutation)
+        text = typeset(first.text, *(typeset("; ", x.text) for x in others))
+        return Finding(text, tuple(dict.fromkeys(note for x in parts for note in x.notes)))
+
+    def _get_widest_scope(self) -> _Scope:
+        if self._symbols == (self.size,):
+            return self._get_scope(self._symbols)
+        return self._get_scope(self._symbols, (ProofSearch.prove_thoroughly,))
+
+    @cached_property
+    def _symbols(self) -> tuple[str, ...]:
+        """The size, and the first of the mechanism's own parameters that count tokens."""
+        counts = (p for p in self.model.parameters if p.kind == "count" and p.name != self.size)
+        own = (p.name for p in counts if p.span and not is_from_library(p.span))
+        return (self.size, *(name for name in own if _counts_tokens(self.model, name)))[
+            :MAX_SYMBOLS
+        ]
+
+
+def _add_scope(finding: Finding, *scope: str | Node) -> Finding:
+    return replace(finding, text=typeset(finding.text, " (", *scope, ")"))
 
 
 def _counts_tokens(model: Model, name: str) -> bool:
     with suppress(UnsupportedError):
         for net in (prover.net for prover in create_provers(model, [name])):
             nodes = [as_node(p.initial) for p in net.places]
-            nodes += (node for t in net.transitions for node in list_expressions(t))
+            nodes += (arc.multiplicity for t in net.transitions for arc in t.arcs)
+            nodes += (t.guard for t in net.transitions if t.guard is not None)
             if any(Symbol(name) in walk_all(node) for node in nodes):
                 return True
     return False
 
 
-def _format_bound(bound: Node) -> str:
-    return "0" if bound == ZERO else f"≤ {format_formula(bound)}"
+@dataclass(frozen=True)
+class Guarantees:
+    """The cells of each model by heading or property, their footnotes, and the printed form."""
+
+    cells: dict[str, dict[str, str]]
+    footnotes: list[str]
+    blocks: list[str | Table]
 
 
-def _decide(search: ProofSearch, p: Property) -> bool | None:
-    """Return a verdict. Counterexamples are sought only for the model's own values."""
-    (verdict,) = search.decide([p], skip=[ProofSearch.check_sizes])
-    if verdict.limit == "time":
-        raise budget.time_limit_error()
-    if verdict.limit == "work" and not search.names:
-        raise make_error(budget.WorkLimitError, "E0602", verdict.reason)
-    return verdict.holds
+def derive_guarantees(models: Mapping[str, Model]) -> Guarantees:
+    """Decide the guarantees and the declared properties of some models, given by their labels."""
+    rows = {label: _Row(model) for label, model in models.items()}
+    marks: dict[str, str] = {}
 
+    def format_cell(finding: Finding) -> str:
+        own = [marks.setdefault(note, f"[{len(marks) + 1}]") for note in finding.notes]
+        return typeset(finding.text, *(f" {mark}" for mark in own))
 
-# --- Each derivation returns "" if it fails.
-
-
-def _derive_deadlock_freedom(search: ProofSearch) -> str:
-    return {True: "yes", False: "no", None: ""}[_decide(search, NO_DEADLOCK)]
-
-
-def _derive_buffers(search: ProofSearch) -> str:
-    claim = next((p for p in search.model.properties if p.name == "buffers"), None)
-    if claim is None:
-        return NOT_DECLARED
-    holds = _decide(search, claim)
-    if not holds:
-        return "" if holds is None else "limit exceeded"
-    parts = [part for x in search.provers for part in walk_all(x.get_condition(claim))]
-    limits = {x.right for x in parts if isinstance(x, Binary) and x.op is BinaryOp.LE}
-    return _format_bound(*limits) if len(limits) == 1 else "within the limit"
-
-
-def _derive_survival(search: ProofSearch) -> str:
-    cases = [_Training(prover) for prover in search.provers]
-    if not cases:
-        return ""
-    if all(case.needs_every_worker() for case in cases):
-        return "0"
-    survived = _count_survived(cases, search, lambda case: case.steps)
-    return "" if survived is None else f"≥ {format_formula(survived)}"
-
-
-def _count_survived(
-    cases: Sequence[_Training], search: ProofSearch, progress: Callable[[_Training], set[str]]
-) -> Node | None:
-    """Return a number of stopped workers despite which some transitions keep firing."""
-    if _may_pause(search.model) or not all(case.must_repeat(progress(case)) for case in cases):
-        return None
-    negative = find_upper_bound([case.observe_stall() for case in cases], search.names)
-    if negative is None:
-        return None
-    survived = simplify(-negative - 1)
-    return None if isinstance(survived, Number) and survived.value < 1 else survived
-
-
-def _may_pause(model: Model) -> bool:
-    """Return whether an enabled transition may have speed 0. The library's speeds are positive."""
-    timed = timed_transitions(model.net.folded or model.net)
-    factors = [*(t.speed for t in timed), *(t.transfer.share for t in timed if t.transfer)]
-    spans = [x.span for factor in factors for x in walk_all(factor) if isinstance(x, Tokens)]
-    return ZERO in factors or not all(span and _is_from_library(span) for span in spans)
-
-
-def _derive_staleness(search: ProofSearch) -> str:
-    if not any(m.name == "staleness" for m in search.model.measures):
-        return NOT_DECLARED
-    cases = [_Training(prover) for prover in search.provers]
-    if not cases:
-        return ""
-    if all(case.is_always_fresh() for case in cases):
-        return "0"
-    with suppress(UnsupportedError):
-        quantities = [case.observe_staleness() for case in cases]
-        if (bound := find_upper_bound(quantities, search.names)) is not None:
-            return _format_bound(bound)
-    if not all(case.ages_while_computing() for case in cases):
-        return ""
-    survived = _count_survived(cases, search, lambda case: case.updates)
-    if survived is None:
-        return ""
-    exceptions = (*search.domain, Symbol(WORKERS) > 1, survived < 1)
-    return (
-        f"unbounded if {format_formula(survived > 0)}"
-        if list_values(ONE, exceptions, 1)
-        else "unbounded"
+    cells = {
+        label: {heading: format_cell(x) for heading, x in row.complete().items()}
+        for label, row in rows.items()
+    }
+    footnotes = [f"{mark} {note}." for note, mark in marks.items()]
+    standard = tuple((label, *(own[x] for x in _COLUMNS)) for label, own in cells.items())
+    blocks: list[str | Table] = [
+        Table(tuple(map(Column, ("model", *_COLUMNS))), standard, "guarantees"),
+        LEGEND,
+        *footnotes,
+    ]
+    declared = tuple(
+        (label, p.name, cells[label][p.name], p.text or p.claim)
+        for label, row in rows.items()
+        for p in row.properties
     )
-
-
-_DERIVATIONS = {
-    "deadlock-free": _derive_deadlock_freedom,
-    "max staleness": _derive_staleness,
-    "buffers": _derive_buffers,
-    "stopped workers survived": _derive_survival,
-}
-
-
-class _Training:
-    """The steps, updates and computations in one case of a mechanism."""
-
-    def __init__(self, prover: Prover) -> None:
-        self.prover = prover
-        self.family = prover.family
-        self.net = prover.net
-        self.enabled = prover.enabled
-        self.steps = {
-            x.transition
-            for x in walk(self.family.measures.get("steps", ZERO))
-            if isinstance(x, Throughput)
-        }
-        self.starts = [name for name in self.enabled if _START.fullmatch(name)]
-
-    @cached_property
-    def computations(self) -> list[str]:
-        """The first timed operation of each worker, or of their representative."""
-        timed = [t.name for t in timed_transitions(self.net)]
-        firsts = [
-            next((name for name in timed if name.startswith(start.removesuffix("start"))), "")
-            for start in self.starts
-        ]
-        if not (firsts and all(firsts)):
-            raise UnsupportedError("there are no instances worker[i]")
-        return firsts
-
-    @cached_property
-    def disturbances(self) -> set[str]:
-        """Transitions such as failures, which can fire from the start and recur without any step."""
-        return {
-            t.name
-            for t in timed_transitions(self.net)
-            if not any(isinstance(x, Aggregate) for x in walk(self.enabled[t.name]))
-            and evaluate_initially(self.family, self.enabled[t.name]) == ONE
-            and may_repeat(self.prover, [t.name], without=self.steps)
-        }
-
-    def _list_users(self, place: str, *kinds: ArcKind) -> list[str]:
-        return [
-            t.name
-            for t in self.net.transitions
-            if any(a.place == place and a.kind in kinds for a in t.arcs)
-        ]
-
-    # --- stopped workers
-
-    def needs_every_worker(self) -> bool:
-        """Try to prove that a single stopped worker can end all steps."""
-        if self.prover.is_live_marked_graph():
-            return True
-        return bool(self.steps) and not may_repeat(
-            self.prover, self.steps, without_one=self.computations[:1]
-        )
-
-    def must_repeat(self, progress: set[str]) -> bool:
-        """Try to prove that an endless run without disturbances keeps firing some transitions."""
-        while causes := {name for goal in progress for name in self._list_causes(goal)} - progress:
-            progress = progress | causes
-        return not may_repeat(self.prover, self.enabled, without=progress | self.disturbances)
-
-    def _list_causes(self, goal: str) -> list[str]:
-        """List the transitions that fill the only place that `goal` needs, if no other empties it."""
-        match self.enabled[goal]:
-            case Binary(BinaryOp.GE, Tokens(place), amount) if not find_places(
-                amount
-            ) and self._list_users(place, INPUT, FLUSH) == [goal]:
-                arc = Arc(kind=OUTPUT, place=place)
-                return [t.name for t in self.net.transitions if arc in t.arcs]
-        return []
-
-    def observe_stall(self) -> Quantity:
-        """Return minus the number of computing workers when everything else waits for them."""
-        self.prover.strengthen()
-        others = [
-            name for name in self.enabled if name not in {*self.computations, *self.disturbances}
-        ]
-        computing = add_all(self.enabled[name] for name in self.computations)
-        return observe_value(
-            self.prover,
-            -aggregate(self.family, BinaryOp.ADD, computing),
-            self.prover.all_disabled(others),
-        )
-
-    # --- staleness
-
-    @cached_property
-    def terms(self) -> list[tuple[Node, str]]:
-        """The terms E(value | transition) of the measure ``staleness``."""
-        found = [
-            x for x in walk(self.family.measures.get("staleness", ZERO)) if isinstance(x, Average)
-        ]
-        if not found or not all(x.given for x in found):
-            raise UnsupportedError("staleness has no term E(gradients | update)")
-        return [(x.value, str(x.given)) for x in found]
-
-    @cached_property
-    def updates(self) -> set[str]:
-        """All copies of the transitions in those terms."""
-        stems = {_INDEX.sub("", given) for _, given in self.terms}
-        return {name for name in self.enabled if _INDEX.sub("", name) in stems}
-
-    def is_always_fresh(self) -> bool:
-        """Try to prove that the measure counts nothing."""
-        monomials = expand(self.family.measures.get("staleness", ZERO))
-        if not all(any(isinstance(x, Average) for x in monomial) for monomial in monomials):
-            return False
-        return all(self._prove_zero(value, given) for value, given in self.terms)
-
-    def _prove_zero(self, value: Node, given: str) -> bool:
-        claim = ~self.enabled[given] | (_get_own_share(value) <= 0)
-        # A long search is worthwhile only if the mechanism claims to be fresh.
-        if any(p.name == "fresh" for p in self.family.properties):
-            return self.prover.prove(claim) is not None
-        return self.prover.implies(claim)
-
-    def observe_staleness(self) -> Quantity:
-        """Return the staleness of a single gradient."""
-        (value, given), *others = self.terms
-        own = _get_own_share(value)
-        if (
-            others
-            or len(self.starts) != 1
-            or any(isinstance(x, Aggregate) for x in walk(own))
-            or not self._is_mean_per_gradient()
-        ):
-            raise UnsupportedError("staleness is not one term about interchangeable workers")
-        self.prover.strengthen()
-        is_workers_own = given in self.family.replicated if self.net.folding else "[1]" in given
-        if is_workers_own and value is own:
-            per_step = observe_firings(
-                self.prover, given, self.enabled[given], self.starts[0], is_own=True
-            )
-            if per_step.solver.is_satisfiable(per_step.term > 1):
-                raise UnsupportedError(f"{given} can fire several times in a step")
-            return observe_value(self.prover, own, self.enabled[given])  # a backlog of updates
-        if not self.prover.implies((own <= 1) & (~self.enabled[self.starts[0]] | (own <= 0))):
-            raise UnsupportedError("a worker can have several gradients under way")
-        is_ageing = ~self.prover.all_disabled([given]) & (own > 0)
-        return observe_firings(self.prover, given, is_ageing, without=self.starts[0])
-
-    def _is_mean_per_gradient(self) -> bool:
-        """Return whether the measure is at most its one term, whose maximum then bounds it."""
-        ((monomial, weight), *others) = expand(self.family.measures["staleness"]).items()
-        factor = collect({tuple(x for x in monomial if not isinstance(x, Average)): weight})
-        return not others and not list_values(ONE, (*self.family.domain, factor > 1), 1)
-
-    def ages_while_computing(self) -> bool:
-        """Try to prove that every update ages the gradient of a worker that is stuck."""
-        computation = self.computations[-1]
-        inputs = find_places(self.enabled[computation])
-        takers = {name for place in inputs for name in self._list_users(place, INPUT, FLUSH)}
-        if takers - self.disturbances != {computation}:
-            return False  # The gradient may be cancelled instead.
-        (value, given), *others = self.terms
-        if others or (given in self.family.replicated and is_replicated(self.family, value)):
-            return False
-        self.prover.strengthen()
-        is_updating = ~self.prover.all_disabled([given])
-        return self.prover.implies(
-            ~(is_updating & self.enabled[computation]) | (_get_own_share(value) > 0)
-        )
-
-
-def _get_own_share(value: Node) -> Node:
-    """Return one worker's term of a sum over all workers, and any other value as it is."""
-    terms = expand(value)
-    sums = [m[0] for m, weight in terms.items() if len(m) == 1 and weight == 1]
-    bodies = [x.body for x in sums if isinstance(x, Aggregate) and x.op is BinaryOp.ADD]
-    return add_all(bodies) if len(bodies) == len(terms) else value
+    if declared:
+        columns = tuple(map(Column, ("model", "property", "holds", "claim")))
+        blocks.append(Table(columns, declared, "declared properties"))
+    return Guarantees(cells, footnotes, blocks)

@@ -23,7 +23,6 @@ from spn.solvers.verdicts import describe_work_limit, scale_work
 
 MAX_ALTERNATIVES = 8  # with more than this, only the last one of each model is examined
 WORK = 30_000_000  # for the theorems and the bounds
-SCOPE = "Guarantees are for arbitrary delays and every valid number of workers N, unless values are given."
 
 
 def compare(
@@ -61,7 +60,8 @@ def compare(
     guarantees : bool or None
         Add what is proved about each training mechanism, a bound on its throughput, and theorems on
         which is faster.
-        The default, None, does so if a model is built on the library of mechanisms.
+        The default, None, does so for models with the role ``step``, or with the measures
+        ``steps`` and ``step_time``.
     properties : bool
         Also check the declared properties at each point.
     x : str
@@ -74,7 +74,7 @@ def compare(
     -------
     ResultTable
         ``summary`` states the conclusions, and ``details`` holds ``saturation``, ``crossings``,
-        ``best``, ``guarantees``, ``bounds`` and ``dominance``.
+        ``best``, ``guarantees`` with their ``footnotes``, ``bounds`` and ``dominance``.
         A rate over ``workers``, ``nodes``, ``gpus``, ``servers`` or ``processors``
         also gets the column ``efficiency``.
 
@@ -101,9 +101,10 @@ def compare(
     )
 
 
-def _is_mechanism(model: Model, wanted: bool | None) -> bool:
-    names = {m.name for m in model.measures}
-    return bool(names & {"staleness", "step_time"}) if wanted else {"steps", "step_time"} <= names
+def _is_mechanism(model: Model) -> bool:
+    """Return whether a model declares a step, or has the measures of one that should."""
+    roles = (model.net.folded or model.net).roles
+    return bool(roles.step) or {"steps", "step_time"} <= {m.name for m in model.measures}
 
 
 def _conclude(table: ResultTable, points: list[Point], wanted: bool | None) -> ResultTable:
@@ -113,7 +114,9 @@ def _conclude(table: ResultTable, points: list[Point], wanted: bool | None) -> R
     try:
         with budget.limit(None):  # turns the deadline into an error here
             names = {
-                name for name, model in first_models(points).items() if _is_mechanism(model, wanted)
+                name
+                for name, model in first_models(points).items()
+                if wanted or _is_mechanism(model)
             }
             alternatives = [
                 Alternative(row.coordinates, point.load(), row.result)
@@ -126,11 +129,6 @@ def _conclude(table: ResultTable, points: list[Point], wanted: bool | None) -> R
                 with budget.allow(scale_work(WORK)):
                     table = add_ordering(table, alternatives)
                     table = _add_bounds(table, shown)
-            elif wanted:
-                table = table.annotate(
-                    "Note that guarantees need a mechanism with the measure staleness or step_time; "
-                    "the option properties checks a model's own properties."
-                )
     except budget.WorkLimitError:
         table = table.annotate(f"In the search for theorems and bounds, {describe_work_limit()}.")
     except budget.TimeLimitError:
@@ -142,8 +140,10 @@ def _select_shown(alternatives: list[Alternative]) -> list[Alternative]:
     """Keep the largest cluster of each configuration."""
     largest: dict[object, Alternative] = {}
     for x in alternatives:
-        key = tuple(value for name, value in x.coordinates.items() if name != "workers")
-        largest[key] = max(largest.get(key, x), x, key=lambda y: y.coordinates.get("workers", 0))
+        size = x.model.size_parameter
+        key = tuple(value for name, value in x.coordinates.items() if name != size)
+        if key not in largest or x.coordinates.get(size, 0) > largest[key].coordinates.get(size, 0):
+            largest[key] = x
     if len(largest) > MAX_ALTERNATIVES:
         largest = {x.coordinates[MODEL]: x for x in largest.values()}
     return list(largest.values())
@@ -152,14 +152,19 @@ def _select_shown(alternatives: list[Alternative]) -> list[Alternative]:
 def _add_guarantees(table: ResultTable, alternatives: Sequence[Alternative]) -> ResultTable:
     from spn.sgd.comparison.guarantees import derive_guarantees
 
-    def label(coordinates: Coordinates) -> str:
-        return table.label({n: value for n, value in coordinates.items() if n != "workers"})
+    sizes = {x.coordinates[MODEL]: x.model.size_parameter for x in alternatives}
 
-    proved = {label(x.coordinates): derive_guarantees(x.model) for x in alternatives}
-    points = (replace(row, guarantees=proved.get(label(row.coordinates), {})) for row in table)
-    table = replace(table, rows=tuple(points))
-    rows = [{MODEL: name, **cells} for name, cells in proved.items()]
-    return replace(table, appendix=(_tabulate(rows, "guarantees"), SCOPE)).annotate(guarantees=rows)
+    def label(coordinates: Coordinates) -> str:
+        size = sizes.get(coordinates[MODEL])
+        return table.label({name: value for name, value in coordinates.items() if name != size})
+
+    proved = derive_guarantees({label(x.coordinates): x.model for x in alternatives})
+    points = (
+        replace(row, guarantees=proved.cells.get(label(row.coordinates), {})) for row in table
+    )
+    table = replace(table, rows=tuple(points), appendix=tuple(proved.blocks))
+    rows = [{MODEL: name, **cells} for name, cells in proved.cells.items()]
+    return table.annotate(guarantees=rows, footnotes=proved.footnotes)
 
 
 def _add_bounds(table: ResultTable, alternatives: Sequence[Alternative]) -> ResultTable:

@@ -121,10 +121,11 @@ class Configuration:
     def point(self) -> Point:
         """Return the experiment that computes the throughput."""
         params = self.params
-        workers = params.pop("workers")  # The coordinate counts devices instead.
+        size = self.model.size_parameter
+        workers = params.pop(size)  # The coordinate counts devices instead.
         return Point(
             {"mechanism": self.mechanism, "workers": self.workers},
-            partial(self.model.loader, workers=workers),
+            partial(self.model.loader, **{size: workers}),
             params,
             transform=partial(keep_throughput, tensor=self.tensor),
             stream={"workers": self.workers},  # A name must not change the result.
@@ -374,7 +375,8 @@ def configure(
         model=model,
         workers=workers * tensor,
         tensor=tensor,
-        values={"workers": workers} | {n: v for n, v in values.items() if n in model.parameters},
+        values={model.size_parameter: workers}
+        | {n: v for n, v in values.items() if n in model.parameters},
         tables=tables,
         recorded_steps=len(job.steps) if job else 0,
         period=max(1, int(period)),
@@ -477,7 +479,7 @@ def _build_graph_model(mechanism: Mechanism) -> Mechanism:
     worker = next((s for s in components if s.name.text == "Worker"), None)
     graph, server = read_bundled("library/graph.spn"), read_bundled("library/server.spn")
     clashes = mechanism.parameters & (graph.parameters - server.parameters)
-    if worker is None or not is_from_library(worker) or clashes:
+    if worker is None or not is_from_library(worker.span) or clashes:
         return mechanism
     file = Path(worker.span.source.name).absolute().with_name("graph.spn")
     model = replace(mechanism, added_imports=(file,))

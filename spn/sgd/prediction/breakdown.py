@@ -192,6 +192,8 @@ def _split_step(
             network, step_time * load.value if load else time_network(local / 100)
         )
     traits = plan.mechanism.traits
+    if INSTANT.keys().isdisjoint(values):  # What the workers of such a model wait for is unknown.
+        return parts, max(parts, key=parts.__getitem__)
     names = {"waiting": "pipeline bubble" if Trait.PIPELINE in traits else "stragglers"}
     if Trait.SERVER in traits:
         names["network"] = "server link"
@@ -231,7 +233,8 @@ def sample_step_times(configuration: Configuration, mean: float, seed: int) -> F
     model = configuration.load()
     if any(p.name in ("period", "steps_per_cycle") and p.value != 1 for p in model.parameters):
         return np.zeros(0)
-    counted = step_transitions(model, "steps")
+    steps = tuple(m for m in model.measures if m.name == "steps")
+    counted = step_transitions(replace(model, measures=steps), None)
     groups = [i for i, t in enumerate(model.net.transitions) if t.name in counted]
     horizon = mean * max(SAMPLED_STEPS / max(1, len(groups)), 250)
     fired, _, ends = record_activities(model, horizon, seed, MAX_SAMPLE_FIRINGS)

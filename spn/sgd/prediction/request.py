@@ -334,7 +334,7 @@ def _warn_replaced(inputs: Inputs, mechanisms: Sequence[Mechanism], workers: int
             measured = configuration.replaced_names
             if inputs.job and "collectives" in configuration.tables:
                 measured |= {"layers", *inputs.job.settings}
-            measured -= {"workers", *inputs.params, *mechanism.presets}
+            measured -= {mechanism.size_parameter, *inputs.params, *mechanism.presets}
             # Shards follow their declaration unless they were traced. That may need known nodes.
             is_traced = inputs.job and "shards" in inputs.job.settings
             if not is_traced or (inputs.per_node == 1 and "per_node" in mechanism.mentions):

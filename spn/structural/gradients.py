@@ -1,0 +1,444 @@
+"""Where the gradients of a training mechanism are, and how stale they get on average.
+
+A gradient is a token. It starts at a transition with the role ``read``, and travels along a *route*
+to a place with the role ``gradient``. The transition that takes it from there either is an update,
+or hands it over to the next update, or discards it. Every other update that fires while it is on
+its route adds 1 to its *staleness*.
+
+The net may be folded, and its counts may be symbols. What does not fit raises UnsupportedError.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterable
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import cached_property
+
+from spn.core.expr.evaluate import fold
+from spn.core.expr.nodes import ONE, BinaryOp, Node, Tokens, as_node
+from spn.core.expr.symbols import ZERO, UnsupportedError, add_all, find_places, simplify
+from spn.core.measure import Average, Throughput
+from spn.core.net.enabling import clock_count_expression
+from spn.core.net.folding import Aggregate, assume_equal_markings
+from spn.core.net.model import FLUSH, INFINITE, INPUT, OUTPUT, ArcKind, Net, Timed, transition_index
+
+STALENESS = "staleness"  # the name of the measure
+FRESH = "each update takes the only gradient of its workers"
+_INDEX = re.compile(r"\[.*?\]")
+Arcs = defaultdict[str, dict[str, Node]]  # multiplicities by transition and place, or the reverse
+
+
+@dataclass(frozen=True)
+class Route:
+    """Places that hold the same tokens in turn. Only `entries` add tokens, and `exits` remove them."""
+
+    end: str
+    places: tuple[str, ...]
+    entries: tuple[str, ...]
+    exits: tuple[str, ...]
+
+
+class Gradients:
+    """The routes of all gradients in a net.
+
+    Attributes
+    ----------
+    routes : list of Route
+        One for each place with the role ``gradient``.
+    takers : set of str
+        The transitions that take a gradient in order to apply it.
+    """
+
+    def __init__(self, net: Net) -> None:
+        self.net = net
+        roles = net.roles
+        if missing := roles.list_missing("max_staleness"):
+            raise UnsupportedError(f"the role {missing[0]} is not declared")
+        if roles.update and roles.local_update:
+            raise UnsupportedError("the model has both the roles update and local_update")
+        self.owners = net.folding.owners if net.folding else {}
+        self._reads = set(roles.read)
+        self._updates = {*roles.update, *roles.local_update}
+        self._initial = {p.name: p.initial for p in net.places}
+        self._timed = {t.name: t for t in net.transitions if isinstance(t, Timed)}
+        self._choices: dict[str, dict[str, str]] = {}
+        self._index_arcs()
+        self.routes = [self._trace(place, self._reads) for place in roles.gradient]
+        self._route_places = {place for route in self.routes for place in route.places}
+        arcs = [arc for place in roles.gradient for arc in self._consumers[place].items()]
+        receivers = {t for t, _ in arcs}.difference(roles.fault)
+        # A transition that flushes late gradients may also pass on those that came in time.
+        self._ends = self._reads | self._updates | {t for t, n in arcs if not find_places(n)}
+        self._feeders = _search(self._updates, self._list_predecessors, self._ends)
+        self.takers = receivers & self._feeders
+        if others := receivers - self.takers:
+            related = _search(self._updates, self._list_influences, self._reads)
+            if unclear := others & related:
+                raise UnsupportedError(f"{min(unclear)} may either apply or discard its gradient")
+        for route in self.routes:
+            self._check(route)
+
+    def _index_arcs(self) -> None:
+        self._inputs: Arcs = defaultdict(dict)
+        self._outputs: Arcs = defaultdict(dict)
+        self._consumers: Arcs = defaultdict(dict)
+        self._producers: Arcs = defaultdict(dict)
+        self._tested = defaultdict[str, list[str]](list)
+        for t in self.net.transitions:
+            inputs = self._inputs[t.name]
+            outputs = self._outputs[t.name]
+            for arc in t.arcs:
+                if arc.kind is INPUT or arc.kind is OUTPUT:
+                    row = inputs if arc.kind is INPUT else outputs
+                    if arc.place in row:
+                        row[arc.place] = fold(row[arc.place] + arc.multiplicity)
+                    else:
+                        row[arc.place] = arc.multiplicity
+                elif arc.kind is ArcKind.TEST:
+                    self._tested[t.name].append(arc.place)
+            inputs.update((a.place, Tokens(a.place)) for a in t.arcs if a.kind is FLUSH)
+            for place, count in inputs.items():
+                self._consumers[place][t.name] = count
+            for place, count in outputs.items():
+                self._producers[place][t.name] = count
+
+    # --- routes
+
+    def _trace(self, end: str, entries: Collection[str]) -> Route:
+        """Follow the tokens of a place back to the transitions `entries`."""
+        places = {end: None}
+        pending = [end]
+        while pending:
+            for t in self._producers[pending.pop()]:
+                if t not in entries and places.keys().isdisjoint(self._inputs[t].keys()):
+                    pending.append(self._choose_input(t, end))
+                    places[pending[-1]] = None
+        producers = {t: None for place in places for t in self._producers[place]}
+        consumers = {t: None for place in places for t in self._consumers[place]}
+        for t in producers:
+            if t not in entries and _add_up(self._inputs[t], places) != _add_up(
+                self._outputs[t], places
+            ):
+                raise UnsupportedError(f"{t} changes the number of gradients on their way to {end}")
+        for place in places:
+            for t in (*self._producers[place], *self._consumers[place]):
+                if self._mixes_replicas(t, place, end):
+                    raise UnsupportedError(f"{t} mixes the gradients of different workers")
+        return Route(
+            end,
+            tuple(places),
+            entries=tuple(t for t in producers if t in entries),
+            exits=tuple(t for t in consumers if t in entries or t not in producers),
+        )
+
+    def _mixes_replicas(self, t: str, place: str, end: str) -> bool:
+        if end in self.owners:
+            return t in self.owners and place not in self.owners
+        return place in self.owners and t not in self.owners
+
+    def _choose_input(self, t: str, end: str) -> str:
+        """Return the input that brings the token, rather than a lock or another worker's token."""
+        if t not in self._choices:
+            if not self._inputs[t]:
+                raise UnsupportedError(f"{t} fills {end}, but does not follow a read")
+            best = min(self._inputs[t], key=self._rank_input)
+            array = [p for p in self._inputs[t] if _INDEX.sub("", p) == _INDEX.sub("", best)]
+            self._choices[t] = {_get_worker(p): p for p in reversed(array)} | {"": best}
+        return self._choices[t].get(_get_worker(end), self._choices[t][""])
+
+    def _rank_input(self, place: str) -> tuple[bool, bool, bool]:
+        return self._initial[place] != 0, place not in self.owners, len(self._producers[place]) > 1
+
+    def _check(self, route: Route) -> None:
+        takers = self.list_takers(route)
+        if not (route.entries and takers):
+            raise UnsupportedError(f"{route.end} does not lie between a read and an update")
+        if any(
+            t in self._producers[p] and t not in self._reads for t in takers for p in route.places
+        ):
+            raise UnsupportedError(f"tokens return to {route.end} without a read")
+        if self.net.roles.local_update:
+            if not {*takers} <= {*self.list_updates(route)}:
+                raise UnsupportedError(
+                    f"{route.end} is not an input of a local update with its index"
+                )
+            if not all(map(self._is_sequential, takers)):
+                raise UnsupportedError("local updates need one transition for each worker")
+        for t in self._list_timed_reads(route):
+            has_rivals = any(
+                len(self._consumers[p]) > 1 or self.owners.get(p) != self.owners.get(t.name)
+                for p in self._inputs[t.name]
+            )
+            if (
+                has_rivals
+                or t.guard is not None
+                or any(a.kind not in (INPUT, OUTPUT) for a in t.arcs)
+            ):
+                raise UnsupportedError(f"{t.name} can be interrupted; make the read immediate")
+
+    def _list_timed_reads(self, route: Route) -> list[Timed]:
+        return [self._timed[t] for t in route.entries if t in self._timed]
+
+    def _is_sequential(self, t: str) -> bool:
+        return t not in self._timed or self._timed[t].servers == 1
+
+    def list_takers(self, route: Route) -> list[str]:
+        """List the transitions that take a gradient from a route in order to apply it."""
+        return [t for t in self._consumers[route.end] if t in self.takers]
+
+    def list_updates(self, route: Route) -> tuple[str, ...]:
+        """List the transitions that change the parameters of the gradients on a route."""
+        return self.net.roles.update or self._local_updates[_get_worker(route.end)]
+
+    @cached_property
+    def _local_updates(self) -> dict[str, tuple[str, ...]]:
+        updates = defaultdict[str, tuple[str, ...]](tuple)
+        for t in self.net.roles.local_update:
+            updates[_get_worker(t)] += (t,)
+        return updates
+
+    def ages_stopped_workers(self) -> bool:
+        """Return whether, short of a fault, every update ages the gradient of a stopped worker."""
+        roles = self.net.roles
+        if not (roles.update and roles.compute and self.discarders.issubset(roles.fault)):
+            return False
+        carriers = {t for route in self.routes for p in route.places for t in self._producers[p]}
+        return carriers.issuperset(roles.compute)
+
+    def is_queue(self, route: Route) -> bool:
+        """Return whether each update takes the oldest gradient of a route, and nothing else does."""
+        updates = self.list_updates(route)
+        if self.net.roles.update and any(t in self.owners for t in updates):
+            return False
+        return (
+            {*updates} == {*route.exits}
+            and all(self._inputs[t].get(route.end) == ONE for t in updates)
+            and all(len(self._producers[p]) == 1 for p in route.places)
+            and all(self._is_sequential(t) for p in route.places for t in self._producers[p])
+            and all(map(self._is_sequential, updates))
+            and (
+                route.end in self.owners
+                or self.owners.keys().isdisjoint((*route.places, *route.entries))
+            )
+        )
+
+    # --- after the route
+
+    def _list_sources(self, t: str) -> set[str]:
+        """Return the places beyond the routes from which a transition may get gradients."""
+        restored = {p for p in self._outputs[t] if self._inputs[t].get(p) == Tokens(p)}
+        return {*self._inputs[t], *self._tested[t]} - self._route_places - restored
+
+    def _list_predecessors(self, t: str) -> list[str]:
+        return [u for place in self._list_sources(t) for u in self._producers[place]]
+
+    def _list_influences(self, t: str) -> list[str]:
+        """List the predecessors of a transition, and those that change its other conditions."""
+        found = self._list_predecessors(t)
+        if t in self._updates or t not in self._ends:
+            transition = self.net.transitions[transition_index(self.net)[t]]
+            places = {a.place for a in transition.arcs if a.kind is ArcKind.INHIBITOR}
+            if transition.guard is not None:
+                places |= find_places(transition.guard)
+            found += (u for p in places for u in (*self._producers[p], *self._consumers[p]))
+        return found
+
+    @cached_property
+    def waiting_places(self) -> list[str]:
+        """The places in which gradients that were handed over wait for the next update."""
+        relays = (self._feeders - self._ends) | self._updates
+        needed = {place for t in relays for place in self._list_sources(t)}
+
+        def follow(t: str) -> list[str]:
+            return [
+                u
+                for p in self._outputs[t]
+                if p in needed
+                for u in self._consumers[p]
+                if u in relays
+            ]
+
+        carriers = _search(self.takers - self._updates, follow, self._ends) - self._updates
+        return sorted({p for t in carriers for p in self._outputs[t]} & needed)
+
+    @cached_property
+    def discarders(self) -> set[str]:
+        """The transitions that may remove a gradient without applying it."""
+        found = set()
+        for route in self.routes:
+            for t in route.exits:
+                removed = _add_up(self._inputs[t], route.places)
+                is_taken = t in self.takers and removed == self._inputs[t].get(route.end)
+                if not is_taken or find_places(removed):
+                    found.add(t)
+        for place in self.waiting_places:
+            consumers = self._consumers[place]
+            if len(consumers) > 1 or any(map(find_places, consumers.values())):
+                found |= consumers.keys() - self._updates
+        return found
+
+    # --- counts
+
+    def _total(self, node: str, value: Node) -> Node:
+        """Add up a value over all replicas of a node."""
+        return Aggregate(BinaryOp.ADD, self.owners[node], value) if node in self.owners else value
+
+    def count(self, route: Route) -> Node:
+        """Return the number of gradients on a route. A timed read holds one from its start."""
+        terms: list[tuple[str, Node]] = [(place, Tokens(place)) for place in route.places]
+        for t in self._list_timed_reads(route):
+            inputs = self._inputs[t.name]
+            clocks = clock_count_expression(t, self.net)
+            if t.servers == INFINITE and [*inputs.values()] == [ONE]:
+                clocks = Tokens(*inputs)
+            terms.append((t.name, clocks * _add_up(self._outputs[t.name], route.places)))
+        if route.end in self.owners:
+            return add_all(value for _, value in terms)
+        return add_all(self._total(node, value) for node, value in terms)
+
+    def count_removed(self, route: Route, t: str) -> Node:
+        """Return the number of gradients that a transition removes from a route."""
+        return _add_up(self._inputs[t], route.places) if t in route.exits else ZERO
+
+    def count_overtaken(self, route: Route, update: str) -> Node:
+        """Return the number of gradients on a route, or on its replicas, that an update ages."""
+        count = self.count(route)
+        if self.net.roles.update and update in self.owners:
+            count = self._total(route.end, count)
+        return count - self.count_removed(route, update)
+
+    def count_left_waiting(self, update: str) -> Node:
+        """Return the number of tokens that an update leaves in `waiting_places`."""
+        waiting = add_all(self._total(p, Tokens(p)) for p in self.waiting_places)
+        return waiting - self._count_consumed(update, self.waiting_places)
+
+    def _count_consumed(self, t: str, places: Iterable[str]) -> Node:
+        counts = {p: self._inputs[t][p] for p in places if p in self._inputs[t]}
+        if t in self.owners:
+            return add_all(counts.values())
+        return add_all(self._total(place, count) for place, count in counts.items())
+
+    def _find_way_back(self, route: Route) -> Route | None:
+        """Return the places that close a route into a cycle, as an idle worker does."""
+        if len(route.entries) > 1 or self._list_timed_reads(route):
+            return None
+        (first,) = route.entries
+        with suppress(UnsupportedError):
+            back = self._trace(self._choose_input(first, route.end), route.exits)
+            is_closed = {*back.entries} == {*route.exits} and back.exits == route.entries
+            if is_closed and self.owners.get(back.end) == self.owners.get(route.end):
+                cycle = (*route.places, *back.places)
+                ends = (first, *route.exits)
+                if all(
+                    _add_up(self._inputs[t], cycle) == _add_up(self._outputs[t], cycle)
+                    for t in ends
+                ):
+                    return back
+        return None
+
+    def _count_initial(self, *routes: Route) -> Node:
+        initial = (self._initial[place] for route in routes for place in route.places)
+        return fold(add_all(as_node(count) for count in initial if count != 0))
+
+    def is_single(self, route: Route) -> bool:
+        """Return whether a route lies on a cycle with one token, and so has at most one gradient."""
+        back = self._find_way_back(route)
+        return back is not None and self._count_initial(route, back) == ONE
+
+    @cached_property
+    def is_fresh(self) -> bool:
+        """Whether the cycles show that each update takes the only gradient of every route."""
+        return all(self.is_queue(route) and self.is_single(route) for route in self.routes)
+
+    # --- the mean
+
+    def derive_mean(self) -> Node:
+        """Return the body of the measure for the mean staleness.
+
+        If an update ages 6 gradients on average and applies 2, their mean staleness is 3.
+        """
+        if self.is_fresh:
+            return ZERO
+        if self.discarders:
+            raise UnsupportedError(f"{min(self.discarders)} discards gradients")
+        if self.net.roles.local_update:
+            means = (
+                self._total(route.end, self._derive_local_mean(route)) for route in self.routes
+            )
+            workers = add_all(self._total(route.end, ONE) for route in self.routes)
+            return add_all(means) / fold(assume_equal_markings(workers))
+        terms = self._list_shared_terms()
+        if len(terms) == 1:
+            ((t, aged, applied),) = terms
+            if not find_places(applied):
+                return fold(Average(aged, t) / applied)
+        rate = add_all(self._total(t, Average(aged, t) * Throughput(t)) for t, aged, _ in terms)
+        rates = []
+        for t, _, applied in terms:
+            mean = Average(applied, t) if find_places(applied) else applied
+            rates.append(self._total(t, mean * Throughput(t)))
+        return rate / add_all(rates)
+
+    def _count_briefly(self, route: Route) -> Node:
+        """Count the gradients by their absence, so that solvers may merge the steps of a route."""
+        back = self._find_way_back(route)
+        if back is None:
+            return self.count(route)
+        return self._count_initial(route, back) - add_all(map(Tokens, back.places))
+
+    def _derive_local_mean(self, route: Route) -> Node:
+        count = self._count_briefly(route)
+        if self.is_queue(route) and len(route.exits) == 1:
+            return Average(simplify(count - 1), *route.exits)
+        aged = []
+        for t in self.list_updates(route):
+            if not (t in route.exits and self.is_single(route)):
+                mean = Average(simplify(count - self.count_removed(route, t)), t)
+                aged.append(mean * Throughput(t))
+        applied = (self.count_removed(route, t) * Throughput(t) for t in route.exits)
+        return add_all(aged) / fold(add_all(applied))
+
+    def _list_shared_terms(self) -> list[tuple[str, Node, Node]]:
+        """List each update with the numbers of gradients that it ages and that it applies."""
+        places = {*self.waiting_places, *self.net.roles.gradient}
+        for t in sorted({t for p in self.waiting_places for t in self._producers[p]}):
+            is_barrier = t not in self.owners and any(p in self.owners for p in self._inputs[t])
+            if is_barrier or _add_up(self._inputs[t], places) != _add_up(self._outputs[t], places):
+                raise UnsupportedError(f"{t} changes the number of gradients")
+        counts = [self._total(route.end, self._count_briefly(route)) for route in self.routes]
+        counts += (self._total(p, Tokens(p)) for p in self.waiting_places)
+        total = add_all(counts)
+        terms: list[tuple[str, Node, Node]] = []
+        for t in self.net.roles.update:
+            applied = self._count_consumed(t, [p for p in self._inputs[t] if p in places])
+            if not find_places(applied):
+                applied = fold(assume_equal_markings(applied))
+            terms.append((t, total - applied, applied))
+        return terms
+
+
+def _search(
+    start: Collection[str], follow: Callable[[str], Iterable[str]], ends: Collection[str]
+) -> set[str]:
+    """Return the transitions that `follow` leads to, without going beyond those in `ends`."""
+    found = set(start)
+    pending = list(start)
+    while pending:
+        new = set(follow(pending.pop())) - found
+        found |= new
+        pending += (t for t in new if t not in ends)
+    return found
+
+
+def _add_up(arcs: dict[str, Node], places: Collection[str]) -> Node:
+    smaller, larger = sorted((arcs, places), key=len)
+    counts = [arcs[place] for place in smaller if place in larger]
+    return counts[0] if len(counts) == 1 else fold(add_all(counts))
+
+
+def _get_worker(name: str) -> str:
+    """Return the last index in a name, which says to which worker a node belongs."""
+    return name[name.rfind("[") : name.rfind("]")]
