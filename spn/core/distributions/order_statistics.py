@@ -181,12 +181,16 @@ def _levels(distribution: Distribution) -> Floats:
 
 
 def integrate(
-    f: Callable[[Floats], Floats], points: Floats, tolerance: float = TOLERANCE, more: float = 0.0
+    f: Callable[[Floats], Floats],
+    points: Floats,
+    tolerance: float = TOLERANCE,
+    more: float = 0.0,
+    nodes: int = NODES,
 ) -> tuple[Floats, Floats]:
     """Integrate each row of ``f`` over the range of ``points``, with error estimates.
 
     ``tolerance`` is relative to the largest integral plus ``more``, the size of any term that the
-    caller will add.
+    caller will add. Each interval gets a rule with ``nodes`` points, and is halved until that suffices.
     """
     low = points[:-1]
     high = points[1:]
@@ -195,8 +199,8 @@ def integrate(
         if not len(low):
             break
         middle = (low + high) / 2
-        whole = _gauss(f, low, high)
-        halves = _gauss(f, low, middle) + _gauss(f, middle, high)
+        whole = _gauss(f, low, high, nodes)
+        halves = _gauss(f, low, middle, nodes) + _gauss(f, middle, high, nodes)
         deviation = np.abs(whole - halves)
         size = more + float(np.max(np.abs(halves).sum(axis=1))) + float(np.max(np.abs(total)))
         enough = np.maximum(tolerance * size / len(points), ROUNDING * np.abs(halves))
@@ -210,11 +214,11 @@ def integrate(
     return np.asarray(total), np.asarray(error)
 
 
-def _gauss(f: Callable[[Floats], Floats], low: Floats, high: Floats) -> Floats:
+def _gauss(f: Callable[[Floats], Floats], low: Floats, high: Floats, nodes: int) -> Floats:
     """One Gauss-Legendre rule on each interval (columns)."""
     budget.check()
-    x, w = np.polynomial.legendre.leggauss(NODES)
+    x, w = np.polynomial.legendre.leggauss(nodes)
     half = (high - low) / 2
     at = (low + high)[:, None] / 2 + half[:, None] * x
-    values = f(at.ravel()).reshape(-1, len(low), NODES)
+    values = f(at.ravel()).reshape(-1, len(low), nodes)
     return np.asarray((values @ w) * half)

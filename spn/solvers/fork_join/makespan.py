@@ -24,6 +24,7 @@ NEGLIGIBLE = 1e-18  # smaller probabilities are dropped
 BATCH_SIZE = 64  # times evaluated together
 FACTORIALS = 16  # Stirling's series is used from here on
 TOLERANCE = 1e-9  # relative error of a mean of known distributions
+NODES = 5  # per interval; the integrand is costly, and the intervals are short
 FAR = 1000  # multiple of the mean up to which the integral is never cut
 LATE = 1e-4  # expected number of arrivals beyond the range of integration
 ROUNDING = 1e-13  # rounding error of a probability
@@ -154,6 +155,6 @@ def mean_queueing_delay(arrivals: Arrivals, points: Floats, size: float) -> tupl
     points = points[: np.count_nonzero((late > LATE) | (points < FAR * size)) + 1]
     together = arrivals.needs[0][1]
     both = np.unique([*(points + alone), *(points + together)])
-    total, error = integrate(waits, both, TOLERANCE, size)
+    total, error = integrate(waits, both, TOLERANCE, size, NODES)
     cut = together * late[len(points) - 1] ** 2 + ROUNDING * both[-1]
     return float(total[0]), float(error[0] + cut)
