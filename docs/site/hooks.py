@@ -147,7 +147,9 @@ def _mechanism_page(path: Path, figure: str) -> Iterator[str]:
     yield f"# {path.stem}\n\n{model.doc}\n{figure}\n"
     if any(m.name == "staleness" for m in model.measures):
         yield "## Guarantees\n\n[Derived](mechanisms.md#guarantees) for N workers:\n"
-        yield from (f"- {name}: {value}" for name, value in derive_guarantees(model).items())
+        proved = derive_guarantees({"": model})
+        yield from (f"- {name}: {value}" for name, value in proved.cells[""].items())
+        yield from (f"\n{note}" for note in proved.footnotes)
     yield f"\n## Definition\n\n```spn\n{path.read_text()}```\n\n## Parameters and assumptions"
     sources = {p.span.source.name: p.span.source.text for p in reversed(model.parameters)}
     for name, text in sources.items():

@@ -5,7 +5,6 @@ from dataclasses import replace
 import pytest
 
 import spn
-from spn.sgd.comparison.guarantees import derive_guarantees
 from tests.models.shipped import FOLDER
 from tests.proofs.exhaustive import explore
 
@@ -16,19 +15,6 @@ SMALL = {
     "ssp": {"bound": 1},
     "streaming_diloco": {"interval": 2},
     "overlap": {"layers": 2},
-}
-# Maximum staleness, and the stopped workers that training survives.
-VARIANTS = ("k_async", "k_batch", "k_batch_sync")  # of async_ps and backup_workers
-FORMULAS = {
-    "all_reduce": ("0", "0"),
-    "async_ps": ("unbounded", "≥ N - 1"),
-    "backup_workers": ("0", "≥ backups"),
-    "gossip": ("0", "≥ N - 2"),
-    "k_async": ("unbounded if N - needed > 0", "≥ N - needed"),
-    "k_batch": ("unbounded", "≥ N - 1"),
-    "k_batch_sync": ("0", "≥ N - 1"),
-    "quorum": ("unbounded if N - minimum > 0", "≥ N - minimum"),
-    "ssp": ("≤ (2 * bound + 1) * (N - 1)", "0"),
 }
 
 
@@ -65,12 +51,6 @@ def test_exploration_agrees(workers):
         assert all(explore(spn.load(f"sgd/{name}.spn", workers=workers, **params)).values()), name
 
 
-@pytest.mark.parametrize("name", [*sorted(FORMULAS.keys() - VARIANTS), *slow(VARIANTS)])
-def test_formulas(name):
-    cells = derive_guarantees(spn.load(f"sgd/{name}.spn"))
-    assert (cells["max staleness"], cells["stopped workers survived"]) == FORMULAS[name]
-
-
 @pytest.mark.parametrize("size", [(1, 1), (2, 0), (2, 3), (3, 1), *slow([(3, 2), (4, 1), (5, 0)])])
 def test_ssp_attains_its_bound_on_staleness(size):
     counter = """place age
@@ -83,27 +63,16 @@ def test_ssp_attains_its_bound_on_staleness(size):
 
 
 @pytest.mark.parametrize(
-    ("name", "survived"),
-    [
-        ("async_ps", 3),
-        ("backup_workers", 1),
-        ("gossip", 2),
-        ("k_async", 2),
-        ("k_batch_sync", 3),
-        ("sync_ps", 0),
-    ],
-)
-def test_stopping_one_more_of_four_workers_ends_training(name, survived):
-    for stopped in (survived, survived + 1):
-        text = f"place never\nfor i in 1..{stopped} {{ join worker[i].forward[1] : never -> }}"
-        assert explore(extend(name, text))["no_deadlock"] == (stopped == survived)
-
-
-@pytest.mark.parametrize(
     ("name", "old", "new", "claim", "workers"),
     [
         ("ad_psgd", "i mod 2 == 1", "true", "no_deadlock", 2),
-        ("all_reduce", ", all_reduce[*].done[i] ->", " ->", "fresh", 1),
+        (
+            "all_reduce",
+            "use InOrder",
+            "join optimize[1] : -> worker[1].idle\nuse InOrder",
+            "fresh",
+            1,
+        ),
         ("async_ps", "needed = 1", "needed = 2", "no_deadlock", 1),
         ("backup_workers", "join worker[i].start : !enough     ->", "", "fresh", 1),
         ("checkpoint", "-> up, starting", "-> ", "no_deadlock", 1),
@@ -158,13 +127,6 @@ def test_a_million_workers_are_not_written_out():
     assert all(spn.solve(model).properties.values())
 
 
-def test_staleness_in_a_ring_is_not_bounded_below_its_mean():
-    measure = (
-        "measure staleness = E(sum(1 - #worker[i].idle for i in 1..workers) - 1 | optimize[1])"
-    )
-    assert derive_guarantees(extend("ad_psgd", measure))["max staleness"] == "unbounded (N = 4)"
-
-
 @pytest.mark.slow
 def test_a_quorum_with_guards_and_priorities():
     model = spn.parse("""import "library/worker.spn"
@@ -182,13 +144,8 @@ def test_a_quorum_with_guards_and_priorities():
       immediate release[i] : member[i], ?releasing -> reduced[i] priority 2
       timed optimize[i] : reduced[i] -> worker[i].idle ~ apply
     }
-    measure staleness = E(1 - #worker[1].idle - #member[1] - #reduced[1] | collective)""")
-    assert derive_guarantees(model) == derive_guarantees(spn.load("sgd/quorum.spn"))
-
-
-def test_a_heartbeat_is_not_training():
-    model = extend("all_reduce", "place p = 1 timed beat : p -> p ~ exp(mean = 1 s)")
-    assert derive_guarantees(model)["stopped workers survived"] == "0"
+    property tolerant : survives(workers - minimum)""")
+    assert spn.prove(model, ["workers", "minimum"])
 
 
 def test_a_prediction_reports_a_deadlock():

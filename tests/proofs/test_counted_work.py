@@ -41,11 +41,11 @@ def test_solve_and_prove_agree_however_slow_the_machine_is(fast_clock):
 def test_only_the_time_limit_reads_the_clock(fast_clock):
     model = spn.load("sgd/ring.spn")
     assert spn.prove(model, "workers")
-    assert list(derive_guarantees(model).values()) == ["yes", "0", "-", "0"]
+    assert all("(all N)" in x for x in derive_guarantees({"": model}).cells[""].values())
     late = spn.prove(model, "workers", max_seconds=100_000)["no_deadlock"]
     assert (late.holds, late.limit) == (None, "time") and "time limit" in late.reason
     with budget.limit(100_000):
-        assert derive_guarantees(model)["deadlock-free"] == "undecided (time limit)"
+        assert "time limit" in derive_guarantees({"": model}).footnotes[0]
 
 
 def test_a_longer_time_limit_grants_more_work(monkeypatch):

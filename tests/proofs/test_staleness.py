@@ -1,0 +1,117 @@
+"""Mean and maximum staleness, as they follow from roles."""
+
+import random
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+import spn
+from tests.oracles.training import Training
+
+OWN = Path(__file__).parents[1] / "data/mechanisms"
+FLAT = """place idle = 5, done
+timed train : idle -> done ~ exp(mean = 1 s)  servers inf
+timed absorb : done -> idle ~ exp(mean = 1 s)  servers 1
+role read : train  role gradient : done  role update : absorb
+"""
+HOGWILD = 'import "library/server.spn" timed t[i in 1..workers] : received[i] -> worker[i].idle ~ updating'
+
+
+def prove_limit(text, limit, for_all=(), **params):
+    model = spn.parse(f"{text}\nproperty p : max_staleness({limit})", base=OWN, **params)
+    return spn.prove(replace(model, properties=model.properties[-1:]), for_all)["p"]
+
+
+# If workers never idle, each update ages all gradients except those that it applies.
+@pytest.mark.parametrize(
+    ("text", "params", "mean"),
+    [
+        (FLAT, {}, 4),
+        (HOGWILD, {"workers": 7}, 6),
+        ('import "sgd/k_async.spn"', {"workers": 5, "needed": 2}, 3 / 2),
+        ('import "sgd/sync_ps.spn"', {"slowest": 2, "layers": 3}, 0),
+        ('import "delayed.spn"', {"lag": 3}, 3),
+    ],
+)
+def test_mean(text, params, mean):
+    model = spn.parse(f"{text}\nmeasure twice = 2 * staleness", base=OWN, **params)
+    result = spn.solve(replace(model, properties=()), seed=1, precision=0.1, n_jobs=1)
+    assert (result["staleness"], result["twice"]) == pytest.approx((mean, 2 * mean))
+
+
+def test_discarded_gradients_need_a_measure_of_their_own():
+    assert "staleness" not in [m.name for m in spn.load(OWN / "drop_stale.spn").measures]
+    with pytest.raises(spn.ModelError, match=r"drop.* discards gradients"):
+        spn.parse('import "drop_stale.spn" measure twice = 2 * staleness', base=OWN)
+
+
+@pytest.mark.parametrize(
+    ("file", "limit", "params"),
+    [("sgd/ssp.spn", 3, {"bound": 1}), ("delayed.spn", 2, {"lag": 2})],
+)
+def test_a_limit_that_is_one_too_low_is_refuted(file, limit, params):
+    assert prove_limit(f'import "{file}"', limit, workers=2, **params)
+    verdict = prove_limit(f'import "{file}"', limit - 1, workers=2, **params)
+    assert verdict.holds is False and verdict.story[-1].endswith(f"= {limit}.")
+
+
+def test_tokens_without_identity_are_not_guessed_about():
+    assert "tokens have no age" in prove_limit(FLAT, 4).reason
+
+
+def generate_mechanism(rng):
+    """Combine a kind of update with restrictions on the workers."""
+    needed = rng.choice(["1", "2", "n"])
+    lag = rng.randrange(3)
+    shared, own, role = rng.choice(
+        [
+            ("", "timed u[i] : g[i] -> back[i] ~ e", "update : u[*]"),
+            ("timed u : g[*] -> back[*] ~ e", "", "update : u"),
+            ("", "timed u[i] : g[i] -> back[i] ~ e", "local_update : u[*]"),
+            (
+                f"place slot = {needed}, full timed u : {needed}*full -> {needed}*slot ~ e",
+                "immediate give[i] : g[i], slot -> full, back[i]",
+                "update : u",
+            ),
+        ]
+    )
+    restrictions = [
+        (f"place ticket = {rng.choice('12n')}", "join r[i] : ticket -> join end[i] : -> ticket"),
+        (
+            "immediate advance : ahead[*] -> credit[*]",
+            f"place ahead[i], credit[i] = {1 + lag} join r[i] : credit[i] -> join end[i] : -> ahead[i]",
+        ),
+        ("", "immediate drop[i] : g[i] -> back[i]"),
+    ]
+    chosen = [x for x, p in zip(restrictions, (0.3, 0.7, 0.15), strict=True) if rng.random() < p]
+    return f"""param n : count = 2 in 2..1000  dist e = exp(mean = 1 s)
+    {shared} {" ".join(x for x, _ in chosen)}
+    for i in 1..n {{
+      place idle[i] = {rng.choice("1112")}, busy[i], g[i] = {rng.choice("00001")}, back[i]
+      immediate r[i] : idle[i] -> busy[i]
+      timed work[i] : busy[i] -> g[i] ~ e
+      immediate end[i] : back[i] -> idle[i]
+      {own} {" ".join(x for _, x in chosen)}
+    }}
+    role read : r[*]  role gradient : g[*]  role {role}"""
+
+
+@pytest.mark.parametrize(
+    "seeds",
+    [
+        range(3),
+        *(pytest.param(range(k, k + 50), marks=pytest.mark.slow) for k in range(3, 200, 50)),
+    ],
+)
+def test_random_mechanisms_agree_with_exploration(seeds):
+    verdicts = []
+    for seed in seeds:
+        rng = random.Random(seed)
+        text = generate_mechanism(rng)
+        n = rng.choice([2, 2, 3])
+        true = Training(spn.parse(text, n=n)).find_max_staleness()
+        limit = max(0, min(true, 12) - rng.randrange(2))
+        verdicts.append(prove_limit(text, limit, n=n).holds)
+        assert verdicts[-1] in (None, true <= limit), seed
+    assert verdicts.count(None) <= len(verdicts) / 2

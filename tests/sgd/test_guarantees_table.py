@@ -1,0 +1,161 @@
+"""Every printed guarantee agrees with exhaustive exploration, and none depends on a name."""
+
+import math
+import re
+from dataclasses import replace
+from functools import cache
+from pathlib import Path
+
+import pytest
+
+import spn
+from spn.lang.syntax.keywords import CONTEXTUAL, TYPES
+from tests.models.shipped import FOLDER
+from tests.oracles.training import Training
+from tests.proofs.exhaustive import explore
+
+OWN = Path(__file__).parents[1] / "data/mechanisms"
+FILES = {
+    path.stem: path for folder in (FOLDER / "sgd", OWN) for path in sorted(folder.glob("*.spn"))
+}
+TEXTS = {name: f'import "{path.as_posix()}"\n' for name, path in FILES.items()}
+TEXTS |= {
+    "deadline with roles": TEXTS["deadline"] + "role fault : expire",
+    "pairs with roles": TEXTS["pairs"]
+    + "role size : nodes role step : next role compute : train[*]",
+    "pipedream with roles": TEXTS["pipedream"]
+    + """role size : workers  role step : stage[1].backward  role compute : stage[*].forward
+    role read : stage[1].begin_forward  role gradient : stage[1].in_backward
+    role local_update : stage[1].backward""",
+    "heartbeat": TEXTS["all_reduce"] + "place p = 1 timed beat : p -> p ~ exp(mean = 1 s)",
+    "overlapped gossip": TEXTS["gossip"] + "param overlap : bool = true",
+}
+SMALL = {
+    "ssp": {"bound": 1},
+    "streaming_diloco": {"interval": 2},
+    "overlap": {"layers": 2},
+    "drop_stale": {"workers": 3},
+    "interleaved": {"workers": 2, "microbatches": 6},
+    **{name: {"microbatches": 3} for name in ("gpipe", "1f1b", "zero_bubble")},
+}
+# The maximum staleness, and the stopped workers that training survives.
+FORMULAS = {
+    "all_reduce": ("0 (all N)", "0 (all N)"),
+    "async_ps": ("unbounded (all N > 1)", "≥ N - 1 (all N)"),
+    "backup_workers": ("0 (all N)", "≥ backups (all N)"),
+    "checkpoint": ("does not apply", "does not apply"),
+    "deadline": ("0 (all N)", "undecided [1]"),
+    "deadline with roles": ("0 (all N)", "≥ N - goal (all N) [1]"),
+    "delayed": ("≤ lag (all N)", "0 (all N)"),
+    "drop_stale": ("≤ 2 (N = 2, 3)", "≥ 1 (N = 2); ≥ 2 (N = 3)"),
+    "fedbuff": ("unbounded (all N, if concurrency > 1)", "≥ concurrency - 1 (all N)"),
+    "gossip": ("0 (all N)", "≥ N - 2 (all N)"),
+    "heartbeat": ("0 (all N)", "0 (all N)"),
+    "hogwild": ("unbounded (all N > 1)", "≥ N - 1 (all N)"),
+    "k_async": ("unbounded (all N > needed)", "≥ N - needed (all N)"),
+    "k_batch": ("unbounded (all N > 1)", "≥ N - 1 (all N)"),
+    "k_batch_sync": ("0 (all N)", "≥ N - 1 (all N)"),
+    "queued": ("undecided [1]", "0 (all N)"),
+    "quorum": ("unbounded (all N > minimum)", "≥ N - minimum (all N) [1]"),
+    "rearranged": ("not declared [1]", "0 (all N)"),
+    "ssp": ("≤ (2 * bound + 1) * (N - 1) (all N)", "0 (all N)"),
+}
+QUICK = ("all_reduce", "checkpoint", "delayed", "hogwild", "pairs with roles", "ssp")
+
+
+def mark_slow(names, quick):
+    return [x if x in quick else pytest.param(x, marks=pytest.mark.slow) for x in names]
+
+
+def load(name):
+    return spn.parse(TEXTS[name], **SMALL.get(name, {}))
+
+
+def compare(model):
+    return spn.compare(model, seed=1, precision=0.1, n_jobs=1, guarantees=True).rows[0].guarantees
+
+
+@cache
+def get_cells(name):
+    return compare(load(name))
+
+
+def evaluate(formula, model):
+    values = {p.name: p.value for p in model.parameters}
+    return eval(formula, {"N": values.get(model.size_parameter)}, values)
+
+
+def read_cell(cell, model):
+    """Return what a cell claims about a model, or None if its scope excludes it."""
+    for claim, scope in re.findall(r"(?:^|; )([^;]+) \(((?:all N|N = |these)[^()]*)\)", cell):
+        condition = re.sub(r"^all (N, if )?", "", scope).replace("these values", "True")
+        if evaluate(re.sub(r"N = (.*)", r"N in [\1]", condition), model):
+            return claim
+    assert re.match(r"undecided|not declared|does not apply|.* \((all )?N[ ,]", cell)
+    return None
+
+
+def read_limit(claim, model):
+    return math.inf if claim == "unbounded" else evaluate(claim.lstrip("≤≥ "), model)
+
+
+@pytest.mark.parametrize("name", mark_slow(TEXTS, QUICK))
+def test_cells_agree_with_exploration(name):
+    cells = get_cells(name)
+    if name in FORMULAS:
+        assert (cells["max staleness"], cells["stopped workers survived"]) == FORMULAS[name]
+    own = load(name)
+    size = own.size_parameter
+    for model in [own.with_params(**{size: n}) for n in (2, 3)] if size else [own]:
+        claims = {heading: read_cell(cell, model) for heading, cell in cells.items()}
+        training = Training(model)
+        assert claims["deadlock-free"] == ("yes" if training.is_deadlock_free else "no")
+        if claim := claims["can continue"]:
+            assert (claim == "yes") == training.can_continue()
+        if claim := claims["max staleness"]:
+            assert read_limit(claim, model) == training.find_max_staleness()
+        if (claim := claims["stopped workers survived"]) == "does not apply":
+            assert not training.can_continue()
+        elif claim:
+            assert read_limit(claim, model) == training.count_survived()
+        for heading, holds in explore(model).items():
+            assert claims.get(heading) in (None, "yes" if holds else "no")
+
+
+@pytest.mark.parametrize("name", mark_slow(TEXTS, ["ssp"]))
+def test_no_maximum_is_below_the_mean(name):
+    # A sample mean cannot exceed a true maximum, so there are no false alarms.
+    model = replace(load(name), properties=())
+    if claim := read_cell(get_cells(name)["max staleness"], model):
+        mean = spn.solve(model, seed=1, precision=0.1, n_jobs=1).measures.get("staleness")
+        assert mean is None or mean.value - (mean.error or 0) <= read_limit(claim, model)
+
+
+def test_a_size_that_fails_comes_first():
+    assert get_cells("pairs with roles")["deadlock-free"] == "no (N = 3); yes (N = 2, 4)"
+    assert get_cells("pairs")["deadlock-free"] == "yes (these values)"
+
+
+@pytest.mark.parametrize(
+    "name",
+    mark_slow(["hogwild", "ssp", "backup_workers", "quorum", "delayed", "1f1b"], ["hogwild"]),
+)
+def test_renaming_changes_no_verdict(name, tmp_path):
+    model = load(name)
+    parts = (*model.parameters, *model.net.places, *model.net.transitions)
+    words = {word for part in parts for word in re.findall(r"[a-z_]+", part.name)}
+    words -= {*CONTEXTUAL, *TYPES}  # These also occur as keywords.
+    pattern = re.compile(rf"(?<!role )\b({'|'.join(words)})\b")
+    files = {tmp_path / x.relative_to(FOLDER): x for x in FOLDER.glob("[ls]*/*.spn")}
+    main = tmp_path / ("" if FILES[name].parent == OWN else "sgd") / FILES[name].name
+    for target, source in (files | {main: FILES[name]}).items():
+        lines = [
+            line if line.startswith(("import", "traits")) else pattern.sub(r"my_\1", line)
+            for line in source.read_text().splitlines()
+        ]
+        target.parent.mkdir(exist_ok=True)
+        target.write_text("\n".join(lines))
+    renamed = spn.load(main, **{f"my_{n}": x for n, x in SMALL.get(name, {}).items()})
+    assert renamed.size_parameter == "my_workers"
+    cells = [cell.replace("my_", "") for cell in compare(renamed).values()]
+    assert cells == list(get_cells(name).values())
