@@ -46,7 +46,7 @@ def test_mistakes(text, message):
 
 def test_a_prediction_sets_the_declared_size():
     model = spn.parse("""param clients : count = 1  param compute : time = 1 s
-    place a = clients  timed t : a -> a ~ exp(mean = compute)  servers inf
+    place a = clients  timed t : a -> a ~ det(compute)  servers inf
     role size : clients  role step : t
     measure steps = E(#a | t) * throughput(t) / clients""")
     result = spn.predict(mechanism=model, workers=6, params={"compute": 2}, seed=1, n_jobs=1)
