@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, fields, replace
 from functools import partial
 from typing import Any
@@ -24,7 +24,7 @@ from spn.io.loading import Setting
 from spn.simulation.options import require
 from spn.solvers import Solver
 
-# A rate can be expected to grow in proportion to these parameters, but not to other counts.
+# A rate can be expected to grow in proportion to the declared size or, without one, to these.
 MACHINE_COUNTS = ("workers", "nodes", "gpus", "servers", "processors")
 
 
@@ -62,7 +62,9 @@ class Analyses:
                     "indifference requires the options best and horizon, without precision",
                 )
 
-    def derive(self, table: ResultTable, measure: str, over: str) -> ResultTable:
+    def derive(
+        self, table: ResultTable, measure: str, over: str, models: Iterable[Model]
+    ) -> ResultTable:
         """Add the requested columns."""
         first = table.measures.get(measure)
         rows = (
@@ -74,7 +76,8 @@ class Analyses:
         table = replace(table, measure=measure, x=self.x or "", rows=tuple(rows))
         if self.difference and table.varying:
             table = derived.add_differences(table, table.varying[0])
-        if over in MACHINE_COUNTS and derived.is_scaling(table, over):
+        sizes = {model.size_parameter for model in models} - {""}
+        if over in (sizes or MACHINE_COUNTS) and derived.is_scaling(table, over):
             table = derived.add_efficiency(table, over)
         return derived.add_cost(table, self.prices) if self.prices else table
 
@@ -122,7 +125,7 @@ def run_comparison(
         has_common_grid = all(name in p.coordinates for p in points for name in grid)
         over = next(iter(grid), "") if has_common_grid else ""
         sign = -1 if analyses.best == "min" or (is_time and not analyses.best) else 1
-        derive = partial(analyses.derive, measure=measure, over=over)
+        derive = partial(analyses.derive, measure=measure, over=over, models=loaded.values())
         unused = describe_unused(points)
         table = derive(run(points, method, context))
         try:

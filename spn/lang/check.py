@@ -121,7 +121,7 @@ class Checker(QueryChecker):
             work = check_distribution(self, distribution, self.works.get(name), where)
             self.works.setdefault(name, work)
             names = (n for n in ast.walk(distribution) if isinstance(n, ast.Name))
-            self.parts[name] = [_work_key(n, self) for n in names if is_distribution(n, self)]
+            self.parts[name] = [_work_key(n, self) for n in names if is_distribution(n, self.scope)]
             if work is not None:
                 fix_dimension(self, name, work, distribution, where)
 

@@ -35,7 +35,7 @@ from spn.lang.distribution_files import check_file, file_arguments, unify_dimens
 from spn.lang.evaluate import Frame
 from spn.lang.infer import Context, Inference, describe_dimension
 from spn.lang.lower import Lowering
-from spn.lang.scope import EvaluationError, Kind, Report
+from spn.lang.scope import EvaluationError, Kind, Report, Scope
 from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import COMBINATORS, quoted
 from spn.lang.syntax.units import suggest_unit
@@ -96,11 +96,11 @@ class Resolver(Protocol):
 # --- before values --------------------------------------------------------------------------------
 
 
-def is_distribution(node: ast.Expr, inference: Inference) -> bool:
+def is_distribution(node: ast.Expr, scope: Scope) -> bool:
     """Return whether an expression denotes a distribution rather than a quantity."""
     if isinstance(node, ast.Conditional):
-        return is_distribution(node.then, inference) or is_distribution(node.otherwise, inference)
-    if isinstance(node, ast.Call) and not inference.scope.function(node):
+        return is_distribution(node.then, scope) or is_distribution(node.otherwise, scope)
+    if isinstance(node, ast.Call) and not scope.function(node):
         return node.function.text in DISTRIBUTIONS or node.function.text not in (
             "abs",
             "floor",
@@ -112,7 +112,7 @@ def is_distribution(node: ast.Expr, inference: Inference) -> bool:
         )
     if not isinstance(node, ast.Name):
         return False
-    symbol = inference.scope.values.get(node.path[0].text if node.path else node.text)
+    symbol = scope.values.get(node.path[0].text if node.path else node.text)
     return symbol is not None and symbol.kind is Kind.DIST
 
 
@@ -129,15 +129,15 @@ def check_distribution(
     ``expected`` is the required dimension, if any. ``rates`` allows the rate of an exponential to
     depend on the marking.
     """
-    if isinstance(node, ast.Conditional) and is_distribution(node, inference):
+    if isinstance(node, ast.Conditional) and is_distribution(node, inference.scope):
         inference.condition(node.test, Context("a choice of distribution", hint=NO_MARKINGS))
         expected = check_distribution(inference, node.then, expected, where) or expected
         return check_distribution(inference, node.otherwise, expected, where)
-    if isinstance(node, ast.Name) and is_distribution(node, inference):
+    if isinstance(node, ast.Name) and is_distribution(node, inference.scope):
         if node.path and not inference.scope.is_element(node):
             return joint.column(inference, node, expected, where)
         return _named_distribution(inference, node, expected, where)
-    if not isinstance(node, ast.Call) or not is_distribution(node, inference):
+    if not isinstance(node, ast.Call) or not is_distribution(node, inference.scope):
         return _check_bare_quantity(inference, node, expected, where)
     name = node.function.text
     if name == joint.TABLE:

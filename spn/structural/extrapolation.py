@@ -14,11 +14,12 @@ from spn.core.net.model import timed_transitions
 
 
 def flag_extrapolation(model: Model, sample_sizes: Iterable[int]) -> Model:
-    """Add W0403 if the parameter ``workers`` is too large for the smallest sample.
+    """Add W0403 if the declared size, or else ``workers``, is too large for the smallest sample.
 
     The sizes of the samples behind the net's distributions are added to `sample_sizes`.
     """
-    workers = next((int(p.value) for p in model.parameters if p.name == "workers"), 0)
+    name = model.size_parameter or "workers"
+    workers = next((int(p.value) for p in model.parameters if p.name == name), 0)
     if not workers:
         return model
     net = model.net.folded or model.net

@@ -3,122 +3,156 @@
 from __future__ import annotations
 
 import math
+import re
 from bisect import bisect_left
-from collections.abc import Iterator
 from contextlib import suppress
-from dataclasses import replace
 from functools import cache
 from itertools import count
 
 from spn.core import budget
 from spn.core.errors import ModelError
-from spn.core.expr.symbols import ZERO, expand
-from spn.core.measure import Throughput
+from spn.core.expr.nodes import Node, call, constant
+from spn.core.expr.symbols import ZERO, Symbol, UnsupportedError, simplify, substitute
+from spn.core.expr.typeset import typeset
+from spn.core.formatting import number
 from spn.core.model import Model, get_folded
+from spn.core.net.model import place_index
 from spn.core.result import Estimate
-from spn.sgd.comparison.resource_limits import CYCLE, find_limits
+from spn.lang.formulas import Formulas, Origins
+from spn.sgd.comparison.limit_formulas import express_limit, split_rate
+from spn.sgd.comparison.resource_limits import TOLERANCE, Limit, find_limits
 
-MAX_NODES = 4096  # up to which a change of the bottleneck is sought
-TOLERANCE = 1e-6
+MAX_SIZE = 4096  # up to which a change of the bottleneck is sought
 
 
-def get_step_weights(model: Model) -> dict[str, float]:
-    """Return ``steps`` as a positive combination of throughputs, or nothing if it is none."""
-    weights = {}
-    for monomial, weight in expand(
-        next((m.body for m in model.measures if m.name == "steps"), ZERO)
-    ).items():
-        match monomial:
-            case (Throughput(transition),) if weight > 0:
-                weights[transition] = float(weight)
-            case _:
-                return {}
-    return weights
+def get_body(model: Model, measure: str) -> Node:
+    """Return the expression of a measure, or 0 if there is none."""
+    return next((m.body for m in model.measures if m.name == measure), ZERO)
+
+
+def get_size(model: Model) -> int:
+    """Return the declared number of workers, or 0."""
+    return next((int(p.value) for p in model.parameters if p.name == model.size_parameter), 0)
+
+
+def find_weights(body: Node) -> dict[str, float]:
+    """Return a measure as a positive combination of throughputs, or nothing if it is none."""
+    weights = {name: float(constant(x) or 0) for name, x in split_rate(body).items()}
+    return weights if all(x > 0 for x in weights.values()) else {}
+
+
+def find_origins(model: Model) -> Origins | None:
+    """Return the source expressions of a model, unless it was built or edited by hand."""
+    if model.instantiate is None or model.has_edited_net:
+        return None
+    return Origins(model.instantiate(), (get_folded(model) or model).net.folding)
 
 
 def describe_bound(model: Model, solved: Estimate) -> dict[str, str]:
-    """Return the cells of a row about the bound on ``steps``, or nothing if there is no bound."""
-    limits = _find_limits(model)
-    workers = _get_values(model).get("workers")
-    if not (limits and workers):
+    """Return the cells of a row about the bound on ``steps``, in the unit of `solved`, or nothing."""
+    limits = _find_limits(model) if get_size(model) else []
+    origins = find_origins(model) if limits else None
+    if origins is None:
         return {}
-    terms = _name_terms(model, limits)
-    formulas = list(dict.fromkeys(terms.values()))
+    formulas = Formulas(origins, [p.name for p in model.parameters if not p.word])
+    bound = min(limit.value for limit in limits)
+    terms, cycles = _express_terms(get_folded(model) or model, limits, formulas)
+    formula = call("min", *terms) if terms[1:] else terms[0]
+    size = model.size_parameter
+    symbol = size if "N" in formulas.values else "N"
+    parts: list[str | Node] = [substitute(formula, {size: Symbol(symbol)})]
+    if len(terms) > len(cycles) and (size in formulas.fixed or not get_folded(model)):
+        parts.append(f" for {symbol} = {get_size(model)}")
+    if solved.unit_factor != 1 and any(_needs_seconds(term, model) for term in terms):
+        parts.append(f" in {solved.base_unit}")
     return {
-        "upper bound": f"min({', '.join(formulas)})" if formulas[1:] else formulas[0],
-        "cycle": f"{1000 * workers / limits[CYCLE]:.5g} ms" if CYCLE in limits else "-",
-        "bound": f"{min(limits.values()):.4g}",
-        "solved": " ".join(replace(solved, unit_factor=1.0).cells()).strip(),
-        "bottleneck changes": _describe_change(model) if CYCLE in limits else "not examined",
+        "upper bound": typeset(*parts),
+        "cycle": "; ".join(cycles) or "-",
+        "bound": number(bound / solved.unit_factor, 4),
+        "solved": " ".join(solved.cells()).strip(),
+        "bottleneck changes": _describe_change(model) if cycles else "not examined",
     }
 
 
-def _get_values(model: Model) -> dict[str, float]:
-    return {p.name: float(p.value) for p in model.parameters}
+def _needs_seconds(rate: Node, model: Model) -> bool:
+    """Return whether a formula holds only in seconds, as 200 does for a literal delay of 5 ms."""
+    first, second = (
+        constant(
+            substitute(rate, {p.name: p.value * unit**p.dimension.time for p in model.parameters})
+        )
+        for unit in (1.0, 2.0)
+    )
+    return bool(first and second and not math.isclose(first, 2 * second))
 
 
-def _find_limits(model: Model) -> dict[str, float]:
+def _find_limits(model: Model) -> list[Limit]:
     model = get_folded(model) or model
     budget.spend(100 * len(model.net.transitions))
-    weights = get_step_weights(model)
-    return find_limits(model.net, weights) if weights else {}
+    weights = find_weights(get_body(model, "steps"))
+    return find_limits(model.net, weights) if weights else []
 
 
-def _list_formulas(model: Model) -> Iterator[tuple[str, float]]:
-    """Yield the usual forms of a resource's limit, with their values."""
-    values = _get_values(model)
-    for size in ("size", "weights"):
-        if values.get(size) and "bandwidth" in values:
-            yield f"bandwidth / {size}", values["bandwidth"] / values[size]
-    if values.get("update"):
-        for text, gradients in (
-            ("1", 1),
-            ("N", values["workers"]),
-            ("needed", values.get("needed", 0)),
-        ):
-            yield f"{text} / update", gradients / values["update"]
+def _express_terms(
+    model: Model, limits: list[Limit], formulas: Formulas
+) -> tuple[list[Node], list[str]]:
+    """Return the distinct formulas of the limits, and the values of the cycle times in them."""
+    terms: list[Node] = []
+    cycles = []
+    cycle = "cycle'" if "cycle" in formulas.values else "cycle"
+
+    def format_time(time: float) -> str:
+        return number(time, 5) if model.unitless else f"{number(1000 * time, 5)} ms"
+
+    for limit in limits:
+        try:
+            if limit.kind == "cycle":
+                terms.append(Symbol(model.size_parameter) / Symbol(cycle))
+                cycles.append(format_time(get_size(model) / limit.value))
+            elif limit.kind == "place":
+                tokens = model.net.places[place_index(model.net)[limit.name]].initial
+                terms.append(
+                    simplify(formulas.tokens(limit.name)) / Symbol(f"{cycle}({limit.name})")
+                )
+                cycles.append(f"{limit.name}: {format_time(tokens / limit.value)}")
+            else:
+                terms.append(express_limit(limit, model.net, formulas, "steps"))
+        except UnsupportedError:
+            if limit.value == min(x.value for x in limits):  # The others can be left out.
+                terms.append(Symbol(f"limit({_name_resource(limit)})"))
+    return list(dict.fromkeys(terms)), cycles
 
 
-def _name_terms(model: Model, limits: dict[str, float]) -> dict[str, str]:
-    """Express the limits in the parameters. Of those that have no such form, keep the tightest."""
-    terms = {}
-    for resource, limit in limits.items():
-        matches = (
-            text
-            for text, value in _list_formulas(model)
-            if math.isclose(value, limit, rel_tol=TOLERANCE)
-        )
-        is_link = any(link.name == resource for link in (model.net.folded or model.net).links)
-        if resource == CYCLE:
-            terms[resource] = "N / cycle"
-        elif fitting := [text for text in matches if text.startswith("bandwidth") == is_link]:
-            terms[resource] = fitting[0]
-        elif limit == min(limits.values()):
-            terms[resource] = f"limit of {resource.partition('.')[0]}"
-    return terms
+def _name_resource(limit: Limit) -> str:
+    return re.split(r"[.\[]", limit.name)[0] or "the cycle"
 
 
 def _describe_change(model: Model) -> str:
-    """Find by bisection from how many workers a resource limits more than the cycle does."""
+    """Find by bisection from which size the bottleneck is that of a large cluster."""
     folding = (model.net.folded or model.net).folding
-    if not folding or folding.high != "workers":
+    if not folding or folding.high != model.size_parameter:
         return "not examined"
-    per_node = int(_get_values(model).get("per_node", 1))
+    own_size = get_size(model)
 
     @cache
-    def find_bottleneck(nodes: int) -> str | None:
-        with suppress(ModelError):
-            limits = _find_limits(model.with_params(workers=nodes * per_node))
-            tightest = min(limits.values(), default=0) * (1 + TOLERANCE)
-            return min((name for name, limit in limits.items() if limit <= tightest), default=None)
-        return None
+    def find_bottlenecks(least: int) -> tuple[int, list[str]]:
+        """Return the next valid size, such as a number of whole nodes, and its tightest limits."""
+        for size in range(least, least + own_size):
+            budget.spend(1000)
+            with suppress(ModelError):
+                limits = _find_limits(model.with_params(**{folding.high: size}))
+                tightest = min((x.value for x in limits), default=0) * (1 + TOLERANCE)
+                return size, [_name_resource(x) for x in limits if x.value <= tightest]
+        return least, []
 
-    if find_bottleneck(MAX_NODES) is None:
+    _, final = find_bottlenecks(MAX_SIZE)
+    if not final:
         return "not examined"
-    if find_bottleneck(MAX_NODES) == CYCLE:
+
+    def has_changed(size: int) -> bool:
+        return final[0] in find_bottlenecks(size)[1]
+
+    if has_changed(1):
         return "-"
-    high = next(2**k for k in count() if find_bottleneck(2**k))
-    nodes = bisect_left(range(high), True, high // 2 + 1, key=lambda n: bool(find_bottleneck(n)))
-    if nodes == 1:
-        return "-"
-    return f"at N = {nodes * per_node}, to {str(find_bottleneck(nodes)).partition('.')[0]}"
+    high = next(2**k for k in count() if has_changed(2**k))
+    size, _ = find_bottlenecks(bisect_left(range(high), True, high // 2 + 1, key=has_changed))
+    return f"at N = {size}, to {final[0]}"

@@ -6,24 +6,28 @@ import math
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from itertools import combinations, pairwise
+from fractions import Fraction
+from itertools import combinations, pairwise, permutations
 
 from spn.core import budget
 from spn.core.distributions.families import Deterministic
 from spn.core.errors import ModelError, NotApplicableError
-from spn.core.expr.nodes import Exact
-from spn.core.model import Model, get_folded
+from spn.core.expr.dimensions import NUMBER, TIME
+from spn.core.expr.nodes import Binary, BinaryOp, Exact, Number
+from spn.core.expr.symbols import Symbol, UnsupportedError, collect, expand, substitute
+from spn.core.expr.typeset import typeset
+from spn.core.model import Model, Parameter, get_folded
 from spn.core.net.model import count_nodes, timed_transitions
 from spn.core.result import Result
 from spn.core.result_table import MODEL, Coordinates, ResultTable
 from spn.experiments.paired import PairedSimulation, linear_combination, significant_difference
 from spn.experiments.runner import Point
-from spn.sgd.comparison.bottlenecks import get_step_weights
+from spn.lang.formulas import Formulas, Origins, find_symbols
+from spn.sgd.comparison.bottlenecks import find_origins, find_weights, get_body, get_size
 from spn.solvers import solve
 from spn.structural.dominance import dominates
 from spn.structural.symmetry.tokens import is_large
 
-MAX_DELAY = 3600  # seconds; the end of the range of `delay`
 MAX_SENTENCES = 8
 PAIRED_STEPS = 1000  # per replication, after a fifth as many for the warm-up
 MAX_PAIRED_WORKERS = 64
@@ -45,11 +49,8 @@ Pairs = dict[str, tuple[Alternative, Alternative]]
 
 def add_ordering(table: ResultTable, alternatives: Sequence[Alternative]) -> ResultTable:
     """Add sentences that order the models, or else the consecutive values of a parameter."""
-    axis = (
-        MODEL
-        if MODEL in table.varying
-        else next((x for x in table.varying if x != "workers"), None)
-    )
+    sizes = {x.model.size_parameter for x in alternatives}
+    axis = next((x for x in table.varying if x not in sizes), None)  # The model comes first.
     if axis is None:
         return table.annotate(dominance=[])
     remaining = set(table.varying) - {axis}
@@ -57,6 +58,7 @@ def add_ordering(table: ResultTable, alternatives: Sequence[Alternative]) -> Res
     for x in alternatives:
         where = table.label({n: v for n, v in x.coordinates.items() if n in remaining})
         curves.setdefault(table.label({axis: x.coordinates[axis]}), {})[where] = x
+    measure = table.measure
     theorems = []
     sentences = []
     differences = []
@@ -64,21 +66,29 @@ def add_ordering(table: ResultTable, alternatives: Sequence[Alternative]) -> Res
         pairs = {
             where: (x, curves[b][where]) for where, x in curves[a].items() if where in curves[b]
         }
-        forward = [where for where, (x, y) in pairs.items() if _is_no_slower(x, y)]
-        backward = [where for where, (x, y) in pairs.items() if _is_no_slower(y, x)]
+        forward = [where for where, (x, y) in pairs.items() if _is_no_slower(x, y, measure)]
+        backward = [where for where, (x, y) in pairs.items() if _is_no_slower(y, x, measure)]
         for faster, slower, points, others in (
             (a, b, forward, backward),
             (b, a, backward, forward),
         ):
             if points and not {*points} < {*others}:
-                theorems.append({"faster": faster, "slower": slower, "at": [*filter(None, points)]})
+                theorems.append(
+                    {
+                        "faster": faster,
+                        "slower": slower,
+                        "measure": measure,
+                        "at": [*filter(None, points)],
+                    }
+                )
                 sentences.append(
-                    f"Theorem: ({faster}) is at least as fast as ({slower}){_describe_scope(points, pairs)}."
+                    f"Theorem for {measure}: ({faster}) is at least as fast as "
+                    f"({slower}){_describe_scope(points, pairs)}."
                 )
         if pairs:
-            sentences += _describe_latency_condition(
-                a, b, *(x.model for x in [*pairs.values()][-1])
-            )
+            x, y = [*pairs.values()][-1]
+            point = {n: v for n, v in x.coordinates.items() if n in remaining}
+            sentences += _describe_thresholds({a: x.model, b: y.model}, table, point)
         is_baseline = (
             axis == MODEL and a == next(iter(curves)) and "difference" not in table.measures
         )
@@ -96,77 +106,115 @@ def _describe_scope(points: list[str], pairs: Pairs) -> str:
     return " at every compared point" if points[1:] else ""
 
 
-def _is_no_slower(first: Alternative, second: Alternative) -> bool:
-    is_training = all(0 < x.value < math.inf for x in [*second.result.measures.values()][:1])
-    return is_training and _dominates(first.model, second.model)
+def _is_no_slower(first: Alternative, second: Alternative, measure: str) -> bool:
+    is_training = 0 < second.result[measure] < math.inf
+    return is_training and _dominates(first.model, second.model, measure)
 
 
-def _dominates(first: Model, second: Model) -> bool:
+def _dominates(first: Model, second: Model, measure: str) -> bool:
+    """Return whether a rate is provably no lower in `first`, or a time per step no longer."""
     one = get_folded(first) or first
     other = get_folded(second) or second
     if one.net.folding != other.net.folding and not (is_large(first.net) or is_large(second.net)):
         one = first
         other = second
     budget.spend(50 * len(one.net.transitions))
-    weights = get_step_weights(one)
-    return bool(weights) and weights == get_step_weights(other) and dominates(one.net, other.net)
+    rates = [get_body(one, measure), get_body(other, measure)]
+    match rates:
+        case [Binary(BinaryOp.DIV, Number(a), x), Binary(BinaryOp.DIV, Number(b), y)] if a and b:
+            rates = [x / a, y / b]
+    weights, others = map(find_weights, rates)
+    counts_no_less = bool(others) and all(weights.get(t, 0) >= w for t, w in others.items())
+    return counts_no_less and dominates(one.net, other.net)
 
 
-def _describe_latency_condition(a: str, b: str, first: Model, second: Model) -> Iterator[str]:
-    """Yield the latency at which one algorithm for collectives overtakes another.
-
-    Unless they are pipelined, the durations of library/costs.spn are linear in the latency. The
-    latencies for which one model dominates then form an interval, and its ends can be checked.
-    """
-    values, others = ({p.name: p.value for p in model.parameters} for model in (first, second))
-    if {name for name, _ in values.items() ^ others.items()} != {"algorithm"} or values.get(
-        "pipelined", True
-    ):
+def _describe_thresholds(
+    models: dict[str, Model], table: ResultTable, where: Coordinates
+) -> Iterator[str]:
+    """Yield the value of a time, such as a latency, at which one of two models overtakes the other."""
+    first, second = models.values()
+    measure = table.measure
+    delays, others = map(_list_constant_delays, (first, second))
+    if delays.keys() != others.keys() or delays == others:
         return
-
-    def vary(delay: Exact) -> dict[str, Model]:
-        return {a: first.with_params(delay=delay), b: second.with_params(delay=delay)}
-
-    def wins(faster: str, slower: str, *delays: Exact) -> bool:
-        return all(_dominates(models[faster], models[slower]) for models in map(vary, delays))
-
-    def format_delay(delay: Exact) -> str:
-        factor = delay * values["bandwidth"] / values["size"]
-        return f"{float(factor):.4g} × size / bandwidth = {float(1000 * delay):.4g} ms"
-
-    with suppress(ModelError):
-        start = _subtract_delays(*vary(0).values())
-        end = _subtract_delays(*vary(MAX_DELAY).values())
-        roots = {
-            MAX_DELAY * gap / (gap - end[name])
-            for name, gap in start.items()
-            if gap * end.get(name, 0) < 0
-        }
-        for below, above in ((a, b), (b, a)):
-            if (
-                roots
-                and wins(below, above, 0, min(roots))
-                and wins(above, below, max(roots), MAX_DELAY)
-            ):
-                converse = (
-                    "otherwise" if len(roots) == 1 else f"if delay ≥ {format_delay(max(roots))}"
-                )
-                yield (
-                    f"Theorem: with {values['workers']} workers, ({below}) is at least as fast as "
-                    f"({above}) if delay ≤ {format_delay(min(roots))}, and at most as fast {converse}."
-                )
+    origins = [x for x in map(find_origins, (first, second)) if x]
+    if len(origins) < 2 or origins[0].constant_delays.keys() != origins[1].constant_delays.keys():
+        return
+    if first.size_parameter:
+        where = {first.size_parameter: get_size(first), **where}
+    for p in first.parameters:
+        if p.dimension == TIME and p in second.parameters:
+            with suppress(UnsupportedError, ModelError):
+                if roots := _find_roots(origins, p.name, measure):
+                    point = table.label({n: v for n, v in where.items() if n != p.name})
+                    scope = f"with {point}, " if point else ""
+                    for claim in _describe_threshold(models, origins, roots, p, measure):
+                        yield typeset(f"Theorem for {measure}: {scope}", claim)
 
 
-def _subtract_delays(*models: Model) -> dict[str, Exact]:
-    first, second = (
-        {
-            t.name: t.distribution.value
-            for t in timed_transitions(m.net.folded or m.net)
-            if isinstance(t.distribution, Deterministic)
-        }
-        for m in models
-    )
-    return {name: first[name] - second[name] for name in first.keys() & second.keys()}
+def _list_constant_delays(model: Model) -> dict[str, Exact]:
+    return {
+        t.name: t.distribution.value
+        for t in timed_transitions((get_folded(model) or model).net)
+        if isinstance(t.distribution, Deterministic)
+    }
+
+
+def _find_roots(origins: list[Origins], name: str, measure: str) -> dict[Fraction, str]:
+    """Return the positive values of a parameter at which a transition is equally fast in both nets.
+
+    The result is empty unless the parameter affects only constant delays, and those linearly. The
+    values for which one net dominates then form an interval, whose ends can be checked.
+    """
+    first, second = (Formulas(x, [name]) for x in origins)
+    slope = (Symbol(name),)
+    roots = {}
+    for transition in origins[0].constant_delays:
+        gap = expand(first.mean(transition) - second.mean(transition))
+        if gap.keys() - {(), slope}:
+            return {}
+        if gap.get((), 0) * gap.get(slope, 0) < 0:
+            roots[-gap[()] / gap[slope]] = transition
+    for x in (first, second) if roots else ():
+        if find_symbols(x.measure(measure)) or not x.affect_only_constant_delays():
+            return {}
+    return roots
+
+
+def _describe_threshold(
+    models: dict[str, Model],
+    origins: list[Origins],
+    roots: dict[Fraction, str],
+    p: Parameter,
+    measure: str,
+) -> Iterator[str]:
+    first, second = models.values()
+    common = [x.name for x in first.parameters if x.dimension != NUMBER and x in second.parameters]
+
+    def wins(faster: str, slower: str, value: Exact) -> bool:
+        one, other = (models[x].with_params(**{p.name: value}) for x in (faster, slower))
+        return _dominates(one, other, measure)
+
+    def format_root(root: Fraction) -> str:
+        value = f"{float(1000 * root):.4g} ms"
+        with suppress(UnsupportedError):
+            one, other = (Formulas(x, common).mean(roots[root]) for x in origins)
+            start, end = (substitute(one - other, {p.name: x}) for x in (0, 1))
+            if len(terms := expand(start / (start - end))) == 1 and () not in terms:
+                return typeset(collect(terms), f" = {value}")
+        return value
+
+    low = min(roots)
+    high = max(roots)
+    beyond = p.high or 2 * high  # The order of the delays does not change again.
+    for a, b in permutations(models):
+        if wins(a, b, p.low or 0) and wins(a, b, low) and wins(b, a, high) and wins(b, a, beyond):
+            converse = "otherwise"
+            if low < high:
+                converse = typeset("if ", Symbol(p.name), " ≥ ", format_root(high))
+            claim = f"({a}) is at least as fast as ({b}) if "
+            condition = typeset(Symbol(p.name), " ≤ ", format_root(low))
+            yield typeset(claim, condition, ", and at most as fast ", converse, ".")
 
 
 def _describe_difference(a: str, b: str, pairs: Pairs, table: ResultTable) -> str:
@@ -195,9 +243,7 @@ def _describe_difference(a: str, b: str, pairs: Pairs, table: ResultTable) -> st
 
 def _simulate_paired(pair: Sequence[Alternative], table: ResultTable) -> list[Result]:
     """Sharpen a tie of independent simulations with common random numbers, if that is cheap."""
-    workers = max(
-        (float(p.value) for x in pair for p in x.model.parameters if p.name == "workers"), default=0
-    )
+    workers = max(get_size(x.model) for x in pair)
     steps = pair[0].result.measures.get("steps")
     is_noisy = any(
         x.result.measures[table.measure].confidence and "pseudo_values" not in x.result.details

@@ -8,6 +8,7 @@ from functools import partial
 from typing import Any
 
 from spn.core import budget
+from spn.core.formatting import label_with_unit
 from spn.core.model import Model
 from spn.core.result_table import MODEL, Coordinates, ResultTable
 from spn.core.table import Column, Table
@@ -75,8 +76,8 @@ def compare(
     ResultTable
         ``summary`` states the conclusions, and ``details`` holds ``saturation``, ``crossings``,
         ``best``, ``guarantees``, ``bounds`` and ``dominance``.
-        A rate over ``workers``, ``nodes``, ``gpus``, ``servers`` or ``processors``
-        also gets the column ``efficiency``.
+        A rate over the declared size or, without one, over ``workers``, ``nodes``, ``gpus``,
+        ``servers`` or ``processors`` also gets the column ``efficiency``.
 
     Raises
     ------
@@ -167,12 +168,15 @@ def _add_bounds(table: ResultTable, alternatives: Sequence[Alternative]) -> Resu
         {MODEL: table.label(x.coordinates), **cells}
         for x in alternatives
         if "steps" in x.result.measures
-        and (cells := describe_bound(x.model, x.result.measures["steps"]))
+        and (
+            cells := describe_bound(
+                x.model, x.result.measures["steps"].in_unit_of(table.measures["steps"])
+            )
+        )
     ]
     if rows:
-        table = replace(
-            table, appendix=(*table.appendix, _tabulate(rows, "upper bounds on steps (1/s)"))
-        )
+        title = f"upper bounds on {label_with_unit('steps', table.measures['steps'].unit)}"
+        table = replace(table, appendix=(*table.appendix, _tabulate(rows, title)))
     return table.annotate(bounds=rows)
 
 
