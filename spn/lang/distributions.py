@@ -14,6 +14,7 @@ from typing import Any, Protocol, TypeVar
 
 from spn.core.distributions import arithmetic
 from spn.core.distributions.base import ZERO, Distribution, Floats
+from spn.core.distributions.capped import cap_distribution
 from spn.core.distributions.factory import build_distribution
 from spn.core.distributions.families import (
     FAMILIES,
@@ -52,6 +53,7 @@ _USAGE = {
     "shift": "a distribution and a value: shift(distribution, by)",
     "scale": "a distribution and a value: scale(distribution, factor)",
     "maximum": "a distribution and a count: maximum(distribution, n)",
+    "min": "a distribution and a constant: min(distribution, cap)",
     "shared": "one distribution",
     "part": "a distribution and two fractions: part(distribution, from, to)",
     "phases": 'a distribution and a table of steps: phases(distribution, "steps.csv")',
@@ -101,11 +103,12 @@ def is_distribution(node: ast.Expr, scope: Scope) -> bool:
     if isinstance(node, ast.Conditional):
         return is_distribution(node.then, scope) or is_distribution(node.otherwise, scope)
     if isinstance(node, ast.Call) and not scope.function(node):
+        if node.function.text == "min":
+            return any(is_distribution(a.value, scope) for a in node.arguments)
         return node.function.text in DISTRIBUTIONS or node.function.text not in (
             "abs",
             "floor",
             "ceil",
-            "min",
             "max",
             "sqrt",
             "ln",
@@ -114,6 +117,10 @@ def is_distribution(node: ast.Expr, scope: Scope) -> bool:
         return False
     symbol = scope.values.get(node.path[0].text if node.path else node.text)
     return symbol is not None and symbol.kind is Kind.DIST
+
+
+def _put_distributions_first(node: ast.Call, scope: Scope) -> tuple[ast.Argument, ...]:
+    return tuple(sorted(node.arguments, key=lambda a: not is_distribution(a.value, scope)))
 
 
 def check_distribution(
@@ -231,6 +238,8 @@ def _check_composite(
 ) -> Dimension | None:
     name = node.function.text
     arguments = node.arguments
+    if name == "min":
+        arguments = _put_distributions_first(node, inference.scope)
     weighted = name in ("mix", "total")
     count = {"shared": 1, "part": 3}.get(name, 2)
     if weighted:
@@ -246,8 +255,9 @@ def _check_composite(
             what = "a probability of mix" if name == "mix" else "a count of total"
             inference.quantity(a.weight, NUMBER, Context(what))
         expected = check_distribution(inference, a.value, expected, inside) or expected
-    if name == "shift":
-        return _work(inference, arguments[1].value, expected, Context("the shift of shift(…)"))
+    if name in ("shift", "min"):
+        what = "the shift of shift(…)" if name == "shift" else "the cap of min(…)"
+        return _work(inference, arguments[1].value, expected, Context(what))
     if name in ("scale", "maximum"):
         what = "the factor of scale(…)" if name == "scale" else "the count of maximum(…)"
         inference.quantity(arguments[1].value, NUMBER, Context(what))
@@ -500,7 +510,7 @@ class Distributions:
             if name not in self.declared:
                 raise EvaluationError
             return self.declared[name]
-        if not isinstance(node, ast.Call) or node.function.text not in DISTRIBUTIONS:
+        if not isinstance(node, ast.Call) or not is_distribution(node, self.frame.scope):
             return self._try_build(
                 node,
                 lambda: build_distribution(FAMILIES["det"], {"value": self._number(node, what)}),
@@ -522,7 +532,7 @@ class Distributions:
                     return replace(d, column=f"use{self._uses[d.row]}")
                 case Column() if d.row in rows:
                     return d.of(d.row, f"use{self._uses[d.row]}")
-                case Mixture():
+                case Mixture() if columns_of(d):
                     return Mixture(parts=tuple((p, rename(part)) for p, part in d.parts))
                 case Scaled() | Shifted():
                     return replace(d, distribution=rename(d.distribution))
@@ -642,6 +652,11 @@ class Distributions:
                 )
             case "scale":
                 return self._scale(node, what)
+            case "min":
+                random, constant = _put_distributions_first(node, self.frame.scope)
+                whole = self._independent(random.value, what)
+                cap = self._number(constant.value, "the cap")
+                return self._try_build(node, lambda: cap_distribution(whole, cap))
             case "maximum":
                 part = self._independent(arguments[0].value, what)
                 n = self._count(arguments[1].value)

@@ -22,6 +22,7 @@ from spn.core.compiled import CompiledNet, compile_net
 from spn.core.compiled.clocks import Tolerance, clockwork, is_positive_constant, list_rounded
 from spn.core.distributions.arithmetic import is_truncated
 from spn.core.distributions.base import Distribution
+from spn.core.distributions.capped import Truncated
 from spn.core.distributions.families import Uniform
 from spn.core.distributions.histogram import atom_values
 from spn.core.distributions.leaves import leaves
@@ -82,6 +83,7 @@ _EXACT_RANGE = (
     "total",
     "maximum",
     "pareto",
+    "truncated",
 )  # families with exact quantiles at 0 and 1
 
 Segment = tuple[Ints, Ints, bool]
@@ -179,7 +181,7 @@ def _find_support(distribution: Distribution) -> list[float | Fraction]:
     """Return the ends of a continuous distribution as the fractions that a model would state."""
     if distribution.family == "normal":  # Its quantile at 0 is rounded if the mean is large.
         return [Fraction(0), math.inf]
-    if isinstance(distribution, Uniform | Triangular):
+    if isinstance(distribution, Uniform | Triangular | Truncated):
         ends = [distribution.low, distribution.high]
     else:  # Sums of ends have rounding errors.
         ends = [float(f"{x:.15g}") for x in distribution.quantile(np.array([0.0, 1.0]))]

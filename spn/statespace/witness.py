@@ -15,6 +15,7 @@ import numpy as np
 
 from spn.core import budget
 from spn.core.distributions.base import Distribution
+from spn.core.distributions.capped import Truncated
 from spn.core.distributions.joint import Column
 from spn.core.distributions.leaves import leaves
 from spn.core.errors import SpnError
@@ -53,6 +54,9 @@ def list_ranges(distribution: Distribution) -> Iterator[tuple[float, float]]:
             continue
         if d.family in FULL_SUPPORT:
             yield shift, math.inf
+        elif isinstance(d, Truncated):
+            for low, _ in list_ranges(d.whole):
+                yield shift + scale * low, shift + scale * d.high
         elif d.family in BOUNDED:
             low, high = (shift + scale * d.quantile(np.array([0.0, 1.0]))).tolist()
             yield low, high

@@ -25,7 +25,8 @@ MARGIN = 2.0**-40  # relative; above the tolerance with which the kernels round 
 MIN_DRAW = 2.0**-80
 TINY = 1e-280  # stands for a positive draw that underflows
 PEAKED = ("gamma", "weibull", "beta")  # families whose density can be infinite at their minimum
-_BOUNDED = ("beta", "total", "maximum")  # families whose density can be infinite at an end above 0
+# Families whose density can be infinite at an end above 0.
+_BOUNDED = ("beta", "total", "maximum", "truncated")
 MAX_TICKS = 2**40  # ticks per second; a finer common tick is not kept exact
 MAX_REFINED_TICKS = 2**30  # optional refinements stop here, so that delays of weeks stay exact
 TIE_TOLERANCE = 2.0**-42  # relative to a delay; 16 times the error of rounding it to ticks

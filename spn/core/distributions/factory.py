@@ -10,7 +10,8 @@ from typing import Any
 
 import numpy as np
 
-from spn.core.distributions.base import Distribution, to_floats
+from spn.core.distributions.base import Distribution, to_floats, unwrap_fit
+from spn.core.distributions.capped import cap_distribution
 from spn.core.distributions.deterministic import Deterministic
 from spn.core.distributions.families import FAMILIES
 from spn.core.distributions.family import (
@@ -37,6 +38,7 @@ def distribution(family: str, *positional: Any, **named: Any) -> Distribution:
     ----------
     family : str
         Name in the model language, such as "exp", "det", "erlang" or "lognormal".
+        "min" takes a distribution and a constant at which to cap it.
     *positional, **named : number or sequence of numbers
         Parameters as in the model language, in base units (seconds or bytes).
 
@@ -56,9 +58,13 @@ def distribution(family: str, *positional: Any, **named: Any) -> Distribution:
     1.0
     >>> spn.distribution("hyperexp", probs=[0.5, 0.5], rates=[1, 2]).mean()
     0.75
+    >>> round(spn.distribution("min", spn.distribution("uniform", 0, 2), 1).mean(), 6)
+    0.75
     """
     if not isinstance(family, str):
         raise TypeError(f"family must be a name, as in distribution('exp', mean=1), got {family!r}")
+    if family == "min":
+        return _build_capped(positional, named)
     definition = FAMILIES.get(family)
     if definition is None:
         near = closest_match(family, FAMILIES)
@@ -73,6 +79,17 @@ def distribution(family: str, *positional: Any, **named: Any) -> Distribution:
         raise make_error(
             ModelError, "E0401", f"{family}: {error}", help=f"write {definition.signatures()}"
         ) from None
+
+
+def _build_capped(positional: tuple[Any, ...], named: dict[str, Any]) -> Distribution:
+    try:
+        match [unwrap_fit(x) for x in positional]:
+            case [Distribution() as whole, cap] | [cap, Distribution() as whole] if not named:
+                return cap_distribution(whole, scalar({"cap": _argument(cap)}, "cap"))
+        raise TypeError("expected a distribution and a number")
+    except (TypeError, ValueError) as error:
+        help = 'write spn.distribution("min", distribution, cap)'
+        raise make_error(ModelError, "E0401", f"min: {error}", help=help) from None
 
 
 def build_distribution(family: Family, parameters: Arguments) -> Distribution:

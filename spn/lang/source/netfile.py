@@ -6,6 +6,7 @@ from functools import singledispatch
 
 from spn.core.distributions.arithmetic import Maximum, Total
 from spn.core.distributions.base import Distribution
+from spn.core.distributions.capped import Capped
 from spn.core.distributions.families import (
     Deterministic,
     Empirical,
@@ -257,6 +258,11 @@ def _(distribution: Empirical) -> str:
 @distribution_text.register
 def _(distribution: Mixture) -> str:
     return f"mix({', '.join(f'{decimal(p)}: {distribution_text(part)}' for p, part in distribution.parts)})"
+
+
+@distribution_text.register
+def _(distribution: Capped) -> str:
+    return f"min({distribution_text(distribution.whole)}, {decimal(distribution.cap)})"
 
 
 @distribution_text.register

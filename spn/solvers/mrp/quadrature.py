@@ -11,6 +11,7 @@ import numpy as np
 from spn.core import budget
 from spn.core.distributions.arithmetic import Combination
 from spn.core.distributions.base import Distribution, Floats
+from spn.core.distributions.capped import Truncated
 from spn.core.distributions.families import (
     Beta,
     Deterministic,
@@ -153,7 +154,15 @@ def tail_decay_rate(distribution: Distribution) -> float:
 
 def _tail(distribution: Distribution) -> float:
     match distribution:
-        case Uniform() | Deterministic() | Empirical() | Triangular() | Beta() | TruncatedNormal():
+        case (
+            Uniform()
+            | Deterministic()
+            | Empirical()
+            | Triangular()
+            | Beta()
+            | TruncatedNormal()
+            | Truncated()
+        ):
             return math.inf
         case Weibull(shape=shape, scale=scale):
             if shape == 1:
