@@ -63,6 +63,7 @@ nav:
       - tutorials/predict.md
       - tutorials/first-net.md
       - tutorials/new-mechanism.md
+      - tutorials/staleness-limit.md
   - How-to guides:
       - how-to/solve.md
       - how-to/compare.md

@@ -42,6 +42,7 @@ DOCUMENTS = [
     *(path for path in sorted((ROOT / "docs").rglob("*.md")) if path.parent.name != "errors"),
 ]
 TOURS = [path for path in DOCUMENTS if path.parent.name == "how-to"]  # overlap with tests/cli
+TOURS.append(ROOT / "docs/tutorials/staleness-limit.md")  # overlaps with tests/models/test_rl.py
 COPIED = ("models", "examples")
 RUN = ("bash", "console", "python", "spn", "spn fragment")
 TIMEOUT = 600

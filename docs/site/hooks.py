@@ -27,6 +27,7 @@ DOCS = ROOT / "docs"
 FOLDERS = {
     "intro": "A first look",
     "sgd": "Distributed training",
+    "rl": "Reinforcement learning on language models",
     "library": "Building blocks",
     "basics": "Textbook nets",
 }
