@@ -137,6 +137,8 @@ def _format_floats(table: Table, caption: str, notes: Sequence[str]) -> Iterator
         if notes and rows is pages[-1]:
             lines += [r"\par\smallskip\raggedright\footnotesize", *(rf"{x}\par" for x in notes)]
         yield "\n".join([*lines, r"\end{table*}"])
+        if pages[2:]:  # LaTeX can hold back only a limited number of floats.
+            yield r"\clearpage"
 
 
 def _choose_widths(table: Table) -> dict[int, int]:
@@ -151,7 +153,7 @@ def _choose_widths(table: Table) -> dict[int, int]:
     widths = list(natural)
     for _ in range(sum(natural) + sum(column.gap for column in table.columns) - LINE_WIDTH):
         if reducible := [k for k in least if widths[k] > least[k]]:
-            widths[max(reducible, key=widths.__getitem__)] -= 1
+            widths[max(reducible, key=lambda k: widths[k] ** 2 / natural[k])] -= 1
     return {k: width for k, width in enumerate(widths) if width < natural[k]}
 
 
