@@ -45,11 +45,11 @@ from spn.core.net.model import (
     timed_transitions,
 )
 from spn.proofs.abstraction import Formula, Marking, Variation, count_changes
-from spn.proofs.bounds import find_upper_bound, may_repeat, observe_value
+from spn.proofs.bounds import Quantity, find_upper_bound, may_repeat, observe_value
 from spn.proofs.flows import aggregate, is_replicated, list_effects
 from spn.proofs.prover import MARKED_GRAPH, Prover
 from spn.proofs.smt import Term
-from spn.statespace.progress import describe_recurrence, list_goals
+from spn.statespace.progress import describe_recurrence, is_timeout, list_goals
 
 
 def prove_progress(prover: Prover, p: Property, *, is_quick: bool = False) -> list[str] | None:
@@ -61,7 +61,7 @@ def prove_progress(prover: Prover, p: Property, *, is_quick: bool = False) -> li
     if facts is None:
         for noun, goal in list_goals(prover.net.roles).items():
             background = _find_background(prover, goal, may_stop=False)
-            if any(isinstance(t, Timed) and t.resets for t in background):
+            if any(map(is_timeout, background)):
                 raise UnsupportedError(describe_recurrence(background, noun))
     return facts
 
@@ -83,7 +83,7 @@ def guess_survived(provers: Sequence[Prover], names: Sequence[str]) -> Node | No
     """
     if not provers or not all(x.net.roles.step and x.net.roles.compute for x in provers):
         return None
-    cases = []
+    cases: list[Quantity] = []
     try:
         for prover in provers:
             prover.strengthen()
@@ -186,7 +186,7 @@ def _list_choice_conditions(prover: Prover) -> list[Node]:
     immediates = immediate_transitions(prover.net)
     eligible = {t.name: _derive_positivity(prover, t.weight) for t in immediates}
     eligible.update(dict.fromkeys(prover.net.roles.fault, ZERO))
-    conditions = []
+    conditions: list[Node] = []
     for t in immediates:
         if eligible[t.name] != ONE:
             has_no_choice = conjoin(

@@ -51,11 +51,16 @@ def describe_stall(noun: str) -> str:
     return f"no further {noun} is possible"
 
 
+def is_timeout(t: Transition) -> bool:
+    """Return whether a transition is timed, and aborts other work."""
+    return isinstance(t, Timed) and bool(t.resets or any(a.kind is FLUSH for a in t.arcs))
+
+
 def describe_recurrence(recurring: Iterable[Transition], noun: str) -> str:
-    """Say what can go on without a goal. Timers that abort work are the likely cause."""
+    """Say what can go on without a goal. Timeouts are the likely cause."""
     timed = [t for t in recurring if isinstance(t, Timed)]
-    aborting = [t for t in timed if t.resets or any(a.kind is FLUSH for a in t.arcs)]
-    names = [t.name for t in aborting or timed][:MAX_NAMED]
+    timeouts = [t for t in timed if is_timeout(t)]
+    names = [t.name for t in timeouts or timed][:MAX_NAMED]
     return (
         f"{join_names(names)} may recur without any {noun}, depending on the delays; "
         "declare failures and timeouts with `role fault`"

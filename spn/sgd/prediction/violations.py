@@ -25,7 +25,7 @@ LIMITS = Limits(states=20_000)
 
 def check_plans(inputs: Inputs, plans: Sequence[Plan]) -> tuple[dict[Plan, Row], list[Caveat]]:
     """Return failed rows for the plans that can deadlock, and warnings about other properties."""
-    rows = {}
+    rows: dict[Plan, Row] = {}
     check = cache(lambda plan: _check_plan(inputs, plan))
     warnings: dict[tuple[str, str], Caveat] = {}
     plans = sorted(filter(_may_fail, plans), key=lambda plan: plan.workers)
