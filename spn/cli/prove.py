@@ -8,7 +8,8 @@ from typing import Annotated
 from spn.cli.codes import Code
 from spn.cli.command import Json, Lossy, MaxSeconds, ModelCommand, ModelFile, Verbose, option
 from spn.cli.inputs import parse_assignments, parse_names, usage_error
-from spn.cli.terminal import print_blocks, print_json, status
+from spn.cli.terminal import print_blocks, print_json, print_note, status
+from spn.core.files import write
 
 
 @dataclass(kw_only=True)
@@ -20,12 +21,16 @@ class Prove(ModelCommand):
     Examples:
       spn prove sgd/ssp.spn --for-all workers,bound
       spn prove sgd/ad_psgd.spn -p bipartite=false --for-all workers
+      spn prove sgd/ssp.spn --for-all workers -o proof.smt2
     """
 
     file: ModelFile
     for_all: Annotated[str | None, option("Cover all values of these count parameters.", "A,B")] = (
         None
     )
+    output: Annotated[
+        str | None, option("Write the proof obligations to a .smt2 file.", "FILE", "-o", "--output")
+    ] = None
     max_seconds: MaxSeconds = None
     json: Json = False
     verbose: Verbose = False
@@ -36,16 +41,21 @@ class Prove(ModelCommand):
 
         if self.json:
             self.reject("with --json", "verbose")
+        if self.output is not None and not self.output.endswith(".smt2"):
+            raise usage_error(f"proof obligations are written to a .smt2 file, not {self.output!r}")
         names = () if self.for_all is None else parse_names(self.for_all)
         for name in parse_assignments(self.parameter).keys() & names:
             raise usage_error(f"{name} is given with both -p and --for-all")
         model = self.load(self.file)
         with status.stage("proving"):
-            proofs = prove(model, names, max_seconds=self.max_seconds)
+            proofs = prove(model, names, smtlib=bool(self.output), max_seconds=self.max_seconds)
         if self.json:
             print_json(proofs.to_dict())
         else:
             print_blocks(proofs.blocks(self.verbose))
+        if self.output:
+            write(proofs.smtlib.encode(), self.output)
+            print_note(f"wrote {self.output}")
         if any(p.holds is False for p in proofs.properties.values()):
             return Code.NEGATIVE
         return Code.OK if proofs else Code.FAILED

@@ -9,6 +9,7 @@ a contradiction is a proof, while a solution may be spurious.
 from __future__ import annotations
 
 import itertools
+import re
 from collections.abc import Collection
 from dataclasses import replace
 from functools import cache
@@ -32,7 +33,7 @@ from spn.core.net.folding import Aggregate
 from spn.core.net.model import FLUSH, Transition, place_index
 from spn.lang.symbolic import ParametricNet
 from spn.proofs.flows import Peer, list_effects
-from spn.proofs.smt import TERM_WORK, Solver, Term, Translator
+from spn.proofs.smt import RECORD, TERM_WORK, Solver, Term, Translator
 
 # Terms are written for the replica EACH. Where a formula is not stated for all replicas, EACH is an
 # arbitrary one. ACTOR is the replica that fires, and PEER the one with which all are compared.
@@ -60,10 +61,12 @@ class Formula:
         # Names affect the search, and Z3's own fresh names depend on what ran before.
         self._names = map("v{}".format, itertools.count())
 
-    def declare(self, sort: Term, *, is_replicated: bool = False) -> Term:
+    def declare(self, sort: Term, label: str = "", *, is_replicated: bool = False) -> Term:
         """Return a new variable, which may have a value for each replica."""
         budget.spend(TERM_WORK)
         name = next(self._names)
+        if RECORD.get():  # Otherwise no search may depend on the names in the model.
+            name = re.sub(r"[^ -~]|[|\\]", "_", f"{label or 'auxiliary'}!{name[1:]}")
         return z3.Function(name, REPLICA, sort)(EACH) if is_replicated else z3.Const(name, sort)
 
     def assume(self, *facts: Term) -> None:
@@ -72,7 +75,7 @@ class Formula:
 
     def assume_for_some(self, fact: Term) -> None:
         """State that a fact holds for at least one replica."""
-        self.witnesses.append(self.declare(REPLICA))
+        self.witnesses.append(self.declare(REPLICA, "witness"))
         self.assume(evaluate_at(fact, self.witnesses[-1]))
 
     def create_solver(self) -> Solver:
@@ -95,7 +98,7 @@ class Marking(Translator):
         self.get_total = cache(self._create_total)
 
     def _create_count(self, name: str) -> Term:
-        count = self.formula.declare(z3.IntSort(), is_replicated=name in self.replicated)
+        count = self.formula.declare(z3.IntSort(), name, is_replicated=name in self.replicated)
         self.formula.assume(count >= 0)
         return count
 
@@ -103,7 +106,7 @@ class Marking(Translator):
         own = self.get(name)
         if name not in self.replicated:
             return own
-        total = self.formula.declare(z3.IntSort())
+        total = self.formula.declare(z3.IntSort(), f"total {name}")
         self.formula.assume(total >= own)
         if not self.formula.is_coarse:
             self.formula.assume(z3.Or(EACH == ACTOR, total >= own + evaluate_at(own, ACTOR)))
@@ -142,7 +145,7 @@ class Marking(Translator):
             return self.formula.declare(z3.BoolSort())
 
     def _hold_for_all(self, condition: Term) -> Term:
-        holds = self.formula.declare(z3.BoolSort())
+        holds = self.formula.declare(z3.BoolSort(), "holds for all")
         self.formula.assume(z3.Implies(holds, condition))
         self.formula.assume_for_some(z3.Implies(condition, holds))
         return holds

@@ -48,7 +48,7 @@ from spn.proofs.abstraction import Formula, Marking, Variation, count_changes
 from spn.proofs.bounds import Quantity, find_upper_bound, may_repeat, observe_value
 from spn.proofs.flows import aggregate, is_replicated, list_effects
 from spn.proofs.prover import MARKED_GRAPH, Prover
-from spn.proofs.smt import Term
+from spn.proofs.smt import Term, explain
 from spn.statespace.progress import describe_recurrence, is_timeout, list_goals
 
 
@@ -198,6 +198,7 @@ def _list_choice_conditions(prover: Prover) -> list[Node]:
     return conditions
 
 
+@explain("A speed, share or weight is always positive.")
 def _derive_positivity(prover: Prover, factor: Node) -> Node:
     """Return a condition under which a speed or weight is positive; ONE if it always is."""
     match factor:
@@ -253,6 +254,7 @@ def _count_cycle(prover: Prover, transitions: Sequence[Transition]) -> tuple[Mar
     return firings, list(changes.values())
 
 
+@explain("What recurs without a step or update cannot accumulate tokens.")
 def _may_grow(prover: Prover, transitions: Sequence[Transition]) -> bool:
     firings, changes = _count_cycle(prover, transitions)
     if len(changes) < len(prover.net.places):
@@ -299,6 +301,7 @@ def _list_moved(t: Transition, kind: ArcKind) -> set[str]:
     return {a.place for a in t.arcs if a.kind is kind and constant(a.multiplicity)}
 
 
+@explain("These transitions cannot recur in a run of only those that are counted above.")
 def _select_firing(firings: Marking, transitions: Sequence[Transition]) -> list[Transition]:
     """Return the transitions whose count can be positive."""
     unseen = {t.name: firings.get_total(t.name) > 0 for t in transitions}

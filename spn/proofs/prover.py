@@ -16,7 +16,15 @@ import z3
 
 from spn.core import budget
 from spn.core.expr.nodes import ONE, Binary, BinaryOp, Node, Number, Tokens, as_node, equal, walk
-from spn.core.expr.symbols import ZERO, UnsupportedError, add_all, conjoin, find_places, simplify
+from spn.core.expr.symbols import (
+    ZERO,
+    UnsupportedError,
+    add_all,
+    conjoin,
+    find_places,
+    format_formula,
+    simplify,
+)
 from spn.core.model import Model, Property
 from spn.core.net.enabling import folded_enabling_condition
 from spn.core.net.folding import Aggregate
@@ -43,7 +51,15 @@ from spn.proofs.flows import (
     list_effects,
 )
 from spn.proofs.guesses import drop_premises, find_trap, guess_phases
-from spn.proofs.smt import Solver, Term, list_preconditions, list_values, read_integer
+from spn.proofs.smt import (
+    RECORD,
+    Solver,
+    Term,
+    explain,
+    list_preconditions,
+    list_values,
+    read_integer,
+)
 from spn.structural.marked_graph import is_live_marked_graph, precedence_graph
 
 _SUMMABLE = (BinaryOp.EQ, BinaryOp.LE, BinaryOp.GE)
@@ -125,7 +141,10 @@ class Prover:
         places = self.net.places
         capacities = [Tokens(p.name) <= p.capacity for p in places if p.capacity is not None]
         flows = find_invariants(self.family, [Tokens(p.name) for p in places], self._effects)
-        return [*flows, *capacities]
+        invariants: list[Node] = [*flows, *capacities]
+        if record := RECORD.get():
+            record.provers.append(self)
+        return invariants
 
     def all_disabled(self, names: Iterable[str]) -> Node:
         """Return the condition that no copy of these transitions is enabled."""
@@ -156,12 +175,15 @@ class Prover:
             p.claim == "deadlock_free"
             and len(self.net.places) > MAX_GUESSED
             and self._is_marked_graph()
+            and not RECORD.get()
         ):
             return None
         return self.prove(self.get_condition(p), is_quick=is_quick)
 
     def is_live_marked_graph(self) -> bool:
         """Return whether all nets are strongly connected marked graphs without an empty circuit."""
+        if RECORD.get():  # Another solver could not check this argument.
+            return False
         # A circuit of the whole net maps to circuits of the folded one.
         return self._is_marked_graph() and is_live_marked_graph(self.net)
 
@@ -174,6 +196,7 @@ class Prover:
             and precedence_graph(self.net) is not None
         )
 
+    @explain("No combination of firings adds tokens without removing others.")
     def _can_grow(self) -> bool:
         firings = Marking(Formula(self.family))
         changes = list(count_changes(firings, of_totals=True, is_upper_bound=True).values())
@@ -185,7 +208,9 @@ class Prover:
     def prove(self, condition: Node, *, is_quick: bool = False) -> list[str] | None:
         """Return the facts from which a condition follows, or None if no proof is found."""
         if self._proofs.get(condition) is None:  # `progress` often comes down to `deadlock_free`.
-            self._proofs[condition] = self._search_proof(condition, is_quick=is_quick)
+            text = format_formula(condition) if RECORD.get() else ""
+            with explain(f"In every reachable marking: {text}"):
+                self._proofs[condition] = self._search_proof(condition, is_quick=is_quick)
         return self._proofs[condition]
 
     def _search_proof(self, condition: Node, *, is_quick: bool) -> list[str] | None:
@@ -272,7 +297,7 @@ class Prover:
             facts[_STATE_EQUATION] = relate_by_firings(
                 InitialMarking(formula), marking, Marking(formula)
             )
-        switches = {text: formula.declare(z3.BoolSort()) for text in facts}
+        switches = {text: formula.declare(z3.BoolSort(), text) for text in facts}
         formula.assume(*(z3.Implies(switches[text], fact) for text, fact in facts.items()))
         violated = marking.truth(~condition)
         solver = formula.create_solver()
@@ -286,6 +311,7 @@ class Prover:
             with (
                 suppress(UnsupportedError, budget.WorkLimitError),
                 budget.allow(budget.remaining_work() / MAX_CORE),
+                explain(None),
             ):
                 if not solver.is_satisfiable(*(switches[other] for other in used if other != text)):
                     used.remove(text)
@@ -326,6 +352,7 @@ class Prover:
         self._add_inductive(list(guess_phases(self.net)))
         self._is_strengthened = True
 
+    @explain(None)
     def _add_traps(self, condition: Node) -> bool:
         """Exclude violations in which a marked trap is empty. Return whether none is left.
 
@@ -366,7 +393,9 @@ class Prover:
             for lot in map(simplify, changes):
                 is_multiple = conjoin(equal(x % lot, 0) for x in (*changes, as_node(p.initial)))
                 with suppress(UnsupportedError):
-                    if not Solver((*case, (lot < 1) | ~is_multiple)).is_satisfiable():
+                    with explain(f"#{p.name} starts at, and changes by, multiples of one number."):
+                        may_differ = Solver((*case, (lot < 1) | ~is_multiple)).is_satisfiable()
+                    if not may_differ:
                         yield equal(tokens % lot, 0)
 
     def _weaken(self, equation: Binary) -> Iterator[Node]:
@@ -398,6 +427,7 @@ class Prover:
         )
         return self.enabled[t.name] & self.all_disabled(rivals)
 
+    @explain(None)
     def _find_changes(self, quantity: Node) -> dict[str, Node]:
         """Return by how much transitions change a shared quantity; nothing unless that is fixed."""
         before = self.create_marking(Formula(self.family))
@@ -418,6 +448,7 @@ class Prover:
                 changes[name] = as_node(value)
         return changes
 
+    @explain(None)  # spn.proofs.obligations checks the outcome instead.
     def _add_inductive(self, guesses: Sequence[Node], harmless: Collection[str] = ()) -> None:
         """Add the largest set of guesses that hold initially, and that together survive any firing.
 

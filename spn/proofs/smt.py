@@ -5,9 +5,12 @@ from __future__ import annotations
 import math
 import operator
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import replace
+from contextlib import contextmanager
+from contextvars import ContextVar
+from dataclasses import dataclass, field, replace
 from fractions import Fraction
 from functools import lru_cache, reduce
+from itertools import chain
 from typing import Any
 
 import z3
@@ -152,6 +155,47 @@ class Translator:
         raise UnsupportedError(f"{format_formula(node)} is not rational arithmetic")
 
 
+@dataclass(frozen=True, eq=False)
+class Obligation:
+    """A query without a solution: some premises, and the denial of what follows from them."""
+
+    meaning: str
+    premises: Sequence[Term]
+    denial: Sequence[Term]
+
+
+@dataclass
+class Record:
+    """The obligations of a proof, and the provers whose invariants they may assume."""
+
+    obligations: list[Obligation] = field(default_factory=list)
+    provers: list[Any] = field(default_factory=list)
+
+
+RECORD: ContextVar[Record | None] = ContextVar("record", default=None)
+_meaning: ContextVar[str | None] = ContextVar("meaning", default="The following is impossible.")
+
+
+@contextmanager
+def record_obligations() -> Iterator[Record]:
+    """Collect the queries of a block that have no solution."""
+    token = RECORD.set(record := Record())
+    try:
+        yield record
+    finally:
+        RECORD.reset(token)
+
+
+@contextmanager
+def explain(meaning: str | None) -> Iterator[None]:
+    """Say what it means if a query of a block has no solution. With None, it is not recorded."""
+    token = _meaning.set(meaning)
+    try:
+        yield
+    finally:
+        _meaning.reset(token)
+
+
 class Solver:
     """A Z3 solver whose work is counted. It assumes some conditions on symbols.
 
@@ -165,10 +209,13 @@ class Solver:
         self._solver = z3.SimpleSolver(ctx=self._context)
         self._solver.set(ctrl_c=False)
         self._resources = 0
+        self._additions: list[Sequence[Term]] = []
         self.add(*map(Translator().truth, conditions))
 
     def add(self, *facts: Term) -> None:
         """Assume facts in all further queries."""
+        if RECORD.get():
+            self._additions.append(facts)
         self._solver.add(*(fact.translate(self._context) for fact in facts))
 
     def is_satisfiable(self, *assumptions: Term) -> bool:
@@ -185,7 +232,16 @@ class Solver:
         budget.spend((self._resources - before) // RESOURCES_PER_WORK)
         if outcome == z3.unknown:
             raise UnsupportedError("the SMT solver gave up")
+        if outcome == z3.unsat and (record := RECORD.get()) and (meaning := _meaning.get()):
+            record.obligations.append(self._create_obligation(meaning, assumptions))
         return bool(outcome == z3.sat)
+
+    def _create_obligation(self, meaning: str, assumptions: Sequence[Term]) -> Obligation:
+        """Take what was stated last as the denial. Plain variables only switch premises on."""
+        if all(map(z3.is_const, assumptions)):
+            *earlier, denial = self._additions
+            return Obligation(meaning, [*chain(*earlier), *assumptions], denial)
+        return Obligation(meaning, [*chain(*self._additions)], assumptions)
 
     def evaluate(self, term: Term) -> Term:
         """Return the value of a term in the last solution."""
@@ -224,6 +280,7 @@ def minimize(solver: Solver, term: Term, least: int, *assumptions: Term) -> int 
 
 @lru_cache(maxsize=1024)
 @budget.uncounted()
+@explain(None)
 def list_values(node: Node, conditions: tuple[Node, ...], limit: int) -> list[int]:
     """Return up to `limit` values of an expression over symbols that satisfy the conditions."""
     term = Translator().number(node)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from typing import Any
 
 from spn.core import budget
@@ -32,11 +32,18 @@ class Proofs(Tabular):
         The outcomes by name.
     for_all, domain : tuple of str
         The parameters that proofs cover, and the conditions under which their values are valid.
+    smtlib : str
+        With ``smtlib=True``, the proof obligations as an SMT-LIB 2 script. Its header says what
+        they take on trust.
+    without_obligations : tuple of str
+        The proved properties that this script does not cover.
     """
 
     properties: Mapping[str, Verdict]
     for_all: tuple[str, ...] = ()
     domain: tuple[str, ...] = ()
+    smtlib: str = ""
+    without_obligations: tuple[str, ...] = ()
 
     def __getitem__(self, name: str) -> Verdict:
         return self.properties[name]
@@ -96,12 +103,18 @@ class Proofs(Tabular):
                 yield f"  All firings: {', '.join(p.firings)}"
         if self.domain and any(self.properties.values()):
             yield f"Proofs cover the valid values: {', '.join(self.domain)}."
+        for name in self.without_obligations:
+            yield f"note: {name} was proved by other means, so it has no SMT obligations"
 
 
 @budget.limited
 @strict_keywords
 def prove(
-    model: ModelSource, for_all: str | Sequence[str] = (), *, max_seconds: float | None = None
+    model: ModelSource,
+    for_all: str | Sequence[str] = (),
+    *,
+    smtlib: bool = False,
+    max_seconds: float | None = None,
 ) -> Proofs:
     """Prove or refute the properties of a model, without solving it.
 
@@ -112,6 +125,9 @@ def prove(
     for_all : str or sequence of str
         Count parameters. A proof covers all their valid values, and parameters whose defaults
         depend on them follow. Other parameters keep their values.
+    smtlib : bool
+        Whether to repeat each proof with the SMT solver alone, and keep its queries in
+        ``Proofs.smtlib``, so that another solver can check them.
     max_seconds : float, optional
         Time limit. What is not decided by then is undecided. Without one, the search ends after a
         fixed amount of work. A limit above 60 s raises that amount in proportion.
@@ -136,11 +152,17 @@ def prove(
     claims = model.properties or (NO_DEADLOCK,)
     search = ProofSearch(model, names)
     verdicts = search.decide(claims)
-    return Proofs(
+    proofs = Proofs(
         properties={p.name: verdict for p, verdict in zip(claims, verdicts, strict=True)},
         for_all=names,
         domain=tuple(map(format_formula, search.domain)),
     )
+    if not smtlib:
+        return proofs
+    from spn.solvers.smtlib import format_script
+
+    script, omitted = format_script(model, names, zip(claims, verdicts, strict=True))
+    return replace(proofs, smtlib=script, without_obligations=tuple(omitted))
 
 
 def _check_names(model: Model, for_all: str | Sequence[str]) -> tuple[str, ...]:

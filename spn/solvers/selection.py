@@ -207,7 +207,7 @@ def add_properties(result: Result | None, model: Model, options: Mapping[str, An
     """Run the second stage of :func:`solve` on the result of :func:`solve_measures`."""
     if result is not None and (not model.properties or result.details.get("interrupted")):
         return result
-    from spn.solvers.verdicts import property_results, solve_properties_only
+    from spn.solvers.verdicts import check_briefly, solve_properties_only
 
     limits = CTMCSolver(
         **{"max_states": AUTO_STATES, **_select_options(options, CHAIN_OPTIONS)}
@@ -215,7 +215,7 @@ def add_properties(result: Result | None, model: Model, options: Mapping[str, An
     return (
         solve_properties_only(model, limits)
         if result is None
-        else replace(result, properties=property_results(model, limits))
+        else replace(result, properties=check_briefly(model, limits))
     )
 
 

@@ -58,6 +58,7 @@ if TYPE_CHECKING:
     from spn.proofs.prover import Prover
 
 WORK = 30_000_000  # for all properties of a model
+BRIEF_WORK = 5_000_000  # the same, if they accompany measures
 UNFOLDING_WORK = 400  # per node
 MAX_UNFOLDED = 10_000  # nodes that unfolding may add in order to check a property
 MAX_STATES = 2_000_000
@@ -116,7 +117,7 @@ class ProofSearch(Exploration):
         self._properties: Sequence[Property] = ()
 
     def decide(
-        self, properties: Sequence[Property], *, skip: Sequence[Check] = ()
+        self, properties: Sequence[Property], *, skip: Sequence[Check] = (), work: float = WORK
     ) -> list[Verdict]:
         """Return the verdict on every property, in order.
 
@@ -134,7 +135,7 @@ class ProofSearch(Exploration):
                 self._verdicts[i] = Verdict(holds=None, reason=f"there is no `role {role}`")
                 del pending[i]
         try:
-            with Z3_LOCK, budget.limit(None), budget.allow(scale_work(WORK)):
+            with Z3_LOCK, budget.limit(None), budget.allow(scale_work(work)):
                 for stage in stages:
                     if pending and stage.applies(self):
                         self._run(stage, pending)
@@ -484,10 +485,20 @@ STAGES = (
 )
 
 
-def property_results(model: Model, limits: Limits) -> dict[str, Verdict]:
+def property_results(model: Model, limits: Limits, work: float = WORK) -> dict[str, Verdict]:
     """Return the verdict on each declared property, by name."""
-    verdicts = ProofSearch(model, limits=limits).decide(model.properties)
+    verdicts = ProofSearch(model, limits=limits).decide(model.properties, work=work)
     return {p.name: verdict for p, verdict in zip(model.properties, verdicts, strict=True)}
+
+
+def check_briefly(model: Model, limits: Limits) -> dict[str, Verdict]:
+    """Return the verdicts that little work gives, so that they do not hold up known measures."""
+    verdicts = property_results(model, limits, BRIEF_WORK)
+    for name, verdict in verdicts.items():
+        if verdict.limit == "work":
+            reason = verdict.reason.replace(describe_work_limit(), "`spn prove` searches longer")
+            verdicts[name] = replace(verdict, reason=reason)
+    return verdicts
 
 
 def solve_properties_only(model: Model, limits: Limits) -> Result:

@@ -1,0 +1,117 @@
+"""The queries on which a proof rests, written in SMT-LIB 2 for another solver to check."""
+
+from __future__ import annotations
+
+import re
+import textwrap
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import groupby
+
+import z3
+
+from spn.core.expr.symbols import UnsupportedError, find_places
+from spn.proofs.abstraction import ACTOR, Formula, InitialMarking, Successor, evaluate_at
+from spn.proofs.flows import describe_invariant
+from spn.proofs.prover import Prover
+from spn.proofs.smt import Obligation, Solver, Term, explain
+
+_NEUTRAL = {"+": "0", "and": "true", "or": "false"}
+GUIDE = """\
+Every (check-sat) must answer unsat, as in `cvc5 --incremental FILE` or `z3 FILE`. A block states \
+premises, and then denies each of their consequences in turn. Variables are named after places, or \
+after transitions if they count firings. A suffix such as !3 tells markings apart.
+
+Taken on trust:
+- The translation of the model into formulas: enabling, firing, the state equation, the valid \
+parameter values and their division into cases.
+- The abstraction of replicas. A replicated place is a function on the sort Replica, with a \
+variable for its total. What holds for all replicas is stated for a few witnesses. `each` is any \
+replica, and `actor` is the one that fires.
+- The rules that combine the obligations, such as induction over the firings of a run.
+- The rule for `progress` and `survives`: time passes, and a running clock expires unless it is \
+disabled or reset. Which transitions can do so, and which cannot recur, is partly read off the arcs.
+"""
+
+
+def recheck_invariants(prover: Prover) -> None:
+    """Prove a prover's invariants by induction, including those that linear algebra has found.
+
+    Raises UnsupportedError if that fails.
+    """
+    invariants = list(dict.fromkeys(prover.invariants))
+    if not invariants:
+        return
+    initial = InitialMarking(Formula(prover.family))
+    claims = [initial.truth(x) for x in invariants]
+    listed = "".join(f"\n  {describe_invariant(x)}" for x in invariants)
+    with explain(f"These invariants hold initially:{listed}"):
+        _confirm(initial.formula.create_solver(), claims)
+    before = prover.create_marking(Formula(prover.family))
+    steps = []
+    for t in prover.net.transitions:
+        after = Successor(before, t)
+        claims = [after.truth(x) for x in invariants if find_places(x) & after.effects.keys()]
+        steps.append((t.name, claims, evaluate_at(before.truth(prover.may_fire(t)), ACTOR)))
+    solver = before.formula.create_solver()
+    for name, claims, fires in steps:
+        with explain(f"{name} preserves the invariants whose places it changes."):
+            _confirm(solver, claims, fires)
+
+
+def _confirm(solver: Solver, claims: Sequence[Term], *assumptions: Term) -> None:
+    if claims and solver.is_satisfiable(*assumptions, z3.Not(z3.And(claims))):
+        raise UnsupportedError("the invariants could not be proved by induction")
+
+
+def format_comment(text: str) -> str:
+    """Format paragraphs as comments."""
+    wrapped = (textwrap.wrap(line, 98, subsequent_indent="  ") for line in text.splitlines())
+    return "\n".join(f"; {line}".rstrip() for lines in wrapped for line in lines or [""])
+
+
+def format_blocks(obligations: Iterable[Obligation]) -> Iterator[str]:
+    """Yield a self-contained script for each sequence of obligations with the same premises."""
+    for _, same in groupby(obligations, lambda x: [term.get_id() for term in x.premises]):
+        group = list(same)
+        premises = group[0].premises
+        lines = ["(push 1)", *_declare([*premises, *(term for x in group for term in x.denial)])]
+        lines += _assert(premises)
+        for x in group:
+            query = [format_comment(x.meaning), "(push 1)", *_assert(x.denial), "(check-sat)"]
+            lines.append(textwrap.indent("\n".join([*query, "(pop 1)"]), "  "))
+        yield "\n".join([*lines, "(pop 1)"])
+
+
+def _declare(terms: Sequence[Term]) -> list[str]:
+    solver = z3.SimpleSolver()
+    solver.add(*terms)
+    return str(solver.sexpr()).partition("(assert")[0].splitlines()
+
+
+def _assert(terms: Iterable[Term]) -> list[str]:
+    """Format each distinct conjunct as an assertion."""
+    lines = []
+    for term in terms:
+        if z3.is_and(term):
+            lines += _assert(term.children())
+        else:
+            lines.append(f"(assert {_pad_operands(term.sexpr())})")
+    return list(dict.fromkeys(lines))
+
+
+def _pad_operands(text: str) -> str:
+    """Rewrite ``(+ x)``, which only Z3 accepts, as ``(+ x 0)``; likewise ``and`` and ``or``."""
+    open_lists: list[list[str]] = [[]]
+    pieces = []
+    for token in re.findall(r"\|[^|]*\||[()]|[^\s()]+|\s+", text):
+        if token == ")":
+            head, *operands = open_lists.pop()
+            if head in _NEUTRAL and len(operands) == 1:
+                pieces.append(f" {_NEUTRAL[head]}")
+        elif not token.isspace():
+            open_lists[-1].append(token)
+        if token == "(":
+            open_lists.append([])
+        has_no_operands = token in _NEUTRAL and pieces[-1:] != ["("]
+        pieces.append(_NEUTRAL[token] if has_no_operands else token)
+    return "".join(pieces)

@@ -1,0 +1,55 @@
+"""An independent SMT solver confirms the obligations that ``spn prove -o`` writes."""
+
+import re
+
+import pytest
+
+import spn
+from tests.models.shipped import FOLDER
+
+cvc5 = pytest.importorskip("cvc5")
+
+PIPELINES = ("gpipe", "1f1b", "interleaved", "zero_bubble")
+CASES = [
+    *((path.stem, {}) for path in sorted((FOLDER / "sgd").glob("*.spn"))),
+    ("async_ps", {"sharing": "tcp", "slow_every": "60 s", "loading": "10 ms"}),
+]
+
+
+def run(script):
+    """Return the set of cvc5's answers."""
+    solver = cvc5.Solver(cvc5.TermManager())
+    solver.setOption("incremental", "true")
+    solver.setOption("rlimit-per", "5000000")
+    parser = cvc5.InputParser(solver)
+    parser.setStringInput(cvc5.InputLanguage.SMT_LIB_2_6, script, "proof.smt2")
+    answers = []
+    while not (command := parser.nextCommand()).isNull():
+        answers += command.invoke(solver, parser.getSymbolManager()).splitlines()
+    return set(answers)
+
+
+def keep_premises(script):
+    """Replace the indented queries of each block by one that denies nothing."""
+    return re.sub(r"(?ms)^  ;.*?^\(pop 1\)", "(check-sat)\n(pop 1)", script)
+
+
+@pytest.mark.parametrize(("name", "params"), CASES, ids=str)
+def test_the_obligations_of_the_library_hold_and_are_not_vacuous(name, params):
+    if name in PIPELINES:
+        params = {"stages": 2, "microbatches": 2}
+    for_all = () if name == "ad_psgd" else "workers"
+    proofs = spn.prove(spn.load(f"sgd/{name}.spn", **params), for_all, smtlib=True)
+    assert proofs and not proofs.without_obligations
+    assert run(proofs.smtlib) == {"unsat"}
+    assert run(keep_premises(proofs.smtlib)) == {"sat"}
+
+
+def test_tampering_is_noticed():
+    script = spn.prove(spn.load("sgd/ssp.spn"), "workers,bound", smtlib=True).smtlib
+    without_invariants = re.sub(r"(?m)^\(assert \|.*\|\)$", "", script)
+    assert "sat" in run(without_invariants)
+    taking_two_tokens = script.replace("(- 1)", "(- 2)")
+    assert "sat" in run(taking_two_tokens)
+    vacuous = script.replace("(<= 0 |param bound|)", "(> |param bound| |param bound|)")
+    assert run(vacuous) == run(keep_premises(vacuous)) == {"unsat"}
