@@ -9,11 +9,12 @@ from itertools import groupby
 
 import z3
 
-from spn.core.expr.symbols import UnsupportedError, find_places
-from spn.proofs.abstraction import ACTOR, Formula, InitialMarking, Successor, evaluate_at
+from spn.core.expr.symbols import UnsupportedError, conjoin, find_places
+from spn.core.net.model import Transition
+from spn.proofs.abstraction import ACTOR, Formula, InitialMarking, Marking, Successor, evaluate_at
 from spn.proofs.flows import describe_invariant
 from spn.proofs.prover import Prover
-from spn.proofs.smt import Obligation, Solver, Term, explain
+from spn.proofs.smt import Obligation, Term, explain
 
 _NEUTRAL = {"+": "0", "and": "true", "or": "false"}
 GUIDE = """\
@@ -42,25 +43,38 @@ def recheck_invariants(prover: Prover) -> None:
     if not invariants:
         return
     initial = InitialMarking(Formula(prover.family))
-    claims = [initial.truth(x) for x in invariants]
+    violated = initial.truth(~conjoin(invariants))
     listed = "".join(f"\n  {describe_invariant(x)}" for x in invariants)
     with explain(f"These invariants hold initially:{listed}"):
-        _confirm(initial.formula.create_solver(), claims)
-    before = prover.create_marking(Formula(prover.family))
-    steps = []
-    for t in prover.net.transitions:
-        after = Successor(before, t)
-        claims = [after.truth(x) for x in invariants if find_places(x) & after.effects.keys()]
-        steps.append((t.name, claims, evaluate_at(before.truth(prover.may_fire(t)), ACTOR)))
-    solver = before.formula.create_solver()
-    for name, claims, fires in steps:
-        with explain(f"{name} preserves the invariants whose places it changes."):
-            _confirm(solver, claims, fires)
-
-
-def _confirm(solver: Solver, claims: Sequence[Term], *assumptions: Term) -> None:
-    if claims and solver.is_satisfiable(*assumptions, z3.Not(z3.And(claims))):
+        may_fail = initial.formula.create_solver().is_satisfiable(violated)
+    # Most firings preserve them even without their sums over the replicas, which slow solvers down.
+    plain = Marking(Formula(prover.family))
+    plain.formula.assume(*map(plain.truth, invariants))
+    doubtful = _select_breaking(prover, plain, prover.net.transitions)
+    if may_fail or _select_breaking(
+        prover, prover.create_marking(Formula(prover.family)), doubtful
+    ):
         raise UnsupportedError("the invariants could not be proved by induction")
+
+
+def _select_breaking(
+    prover: Prover, before: Marking, transitions: Sequence[Transition]
+) -> list[Transition]:
+    """Return the transitions that may break an invariant if they fire in a marking."""
+    steps = []
+    for t in transitions:
+        after = Successor(before, t)
+        claims = [x for x in prover.invariants if find_places(x) & after.effects.keys()]
+        if claims:
+            fires = evaluate_at(before.truth(prover.may_fire(t)), ACTOR)
+            steps.append((t, fires, after.truth(~conjoin(claims))))
+    solver = before.formula.create_solver()
+    breaking = []
+    for t, fires, violated in steps:
+        with explain(f"{t.name} preserves the invariants whose places it changes."):
+            if solver.is_satisfiable(fires, violated):
+                breaking.append(t)
+    return breaking
 
 
 def format_comment(text: str) -> str:

@@ -10,7 +10,7 @@ import math
 import re
 import time
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import AbstractContextManager, suppress
+from contextlib import AbstractContextManager, ExitStack, suppress
 from dataclasses import dataclass, replace
 from functools import cached_property
 from itertools import islice
@@ -58,7 +58,9 @@ if TYPE_CHECKING:
     from spn.proofs.prover import Prover
 
 WORK = 30_000_000  # for all properties of a model
-BRIEF_WORK = 5_000_000  # the same, if they accompany measures
+# If properties accompany measures: for the first proof of each, and for all searches after that.
+BRIEF_PROOF_WORK = 5_000_000
+BRIEF_SEARCH_WORK = 3_000_000
 UNFOLDING_WORK = 400  # per node
 MAX_UNFOLDED = 10_000  # nodes that unfolding may add in order to check a property
 MAX_STATES = 2_000_000
@@ -117,17 +119,18 @@ class ProofSearch(Exploration):
         self._properties: Sequence[Property] = ()
 
     def decide(
-        self, properties: Sequence[Property], *, skip: Sequence[Check] = (), work: float = WORK
+        self, properties: Sequence[Property], *, skip: Sequence[Check] = (), is_brief: bool = False
     ) -> list[Verdict]:
         """Return the verdict on every property, in order.
 
-        The stages whose checks are in `skip` are left out. An error in a marking of
-        the untimed graph is raised if it leaves a property undecided.
+        The stages whose checks are in `skip` are left out. If `is_brief`, they get less work. An
+        error in a marking of the untimed graph is raised if it leaves a property undecided.
         """
         self._verdicts = dict.fromkeys(range(len(properties)), Verdict(holds=None))
         self._out_of_work = set()
         self.is_finished = False
         stages = [x for x in STAGES if x.check not in skip]
+        most = scale_work(BRIEF_PROOF_WORK) if is_brief else math.inf
         self._properties = properties
         pending = dict(enumerate(properties))
         for i, p in enumerate(properties):
@@ -135,10 +138,12 @@ class ProofSearch(Exploration):
                 self._verdicts[i] = Verdict(holds=None, reason=f"there is no `role {role}`")
                 del pending[i]
         try:
-            with Z3_LOCK, budget.limit(None), budget.allow(scale_work(work)):
+            with Z3_LOCK, budget.limit(None), budget.allow(scale_work(WORK)), ExitStack() as stack:
                 for stage in stages:
+                    if is_brief and stage.check is check_siphons:
+                        stack.enter_context(budget.allow(scale_work(BRIEF_SEARCH_WORK)))
                     if pending and stage.applies(self):
-                        self._run(stage, pending)
+                        self._run(stage, pending, most)
         except budget.WorkLimitError:
             self._out_of_work.update(pending)
         except budget.TimeLimitError:
@@ -160,7 +165,7 @@ class ProofSearch(Exploration):
             return stage.check not in (check_schedule, ProofSearch.check_races)
         return True
 
-    def _run(self, stage: Stage, pending: Pending) -> None:
+    def _run(self, stage: Stage, pending: Pending, most: float) -> None:
         """Record the findings of a stage, and remove the properties that it decides."""
         suited = {i: p for i, p in pending.items() if self._is_suited(stage, p)}
         groups = [{i: p} for i, p in suited.items()] if stage.is_separate else [suited]
@@ -171,7 +176,7 @@ class ProofSearch(Exploration):
             budget.check()
             available = max(0, budget.remaining_work() - reserved)
             # The first property also pays for the invariants that all of them use.
-            work = min(stage.max_work, available / min(2, len(groups) - k))
+            work = min(most, stage.max_work, available / min(2, len(groups) - k))
             try:
                 with budget.allow(work):
                     for i, verdict in stage.check(self, group):
@@ -253,7 +258,8 @@ class ProofSearch(Exploration):
         if is_possible:
             self._out_of_work.update(properties)
         for i in properties:
-            yield i, Verdict(holds=None, reason="there are too many replicas to check; try fewer")
+            reason = self._verdicts[i].reason or "there are too many replicas to check; try fewer"
+            yield i, Verdict(holds=None, reason=reason)
 
     @cached_property
     def provers(self) -> list[Prover]:
@@ -307,6 +313,8 @@ class ProofSearch(Exploration):
             except UnsupportedError as error:
                 proof = None
                 obstacle = str(error)
+                if p.claim in PROGRESS and not self.names:  # It may name a timeout.
+                    yield i, Verdict(holds=None, reason=obstacle)
             if proof:
                 yield i, proof
             elif self.names and is_quick:
@@ -472,8 +480,8 @@ STAGES = (
     Stage(check_small_graph),
     Stage(check_structure, is_separate=True),
     Stage(ProofSearch.prove_quickly, share=0.2, is_separate=True),
-    Stage(ProofSearch.check_stops, share=0.7, is_separate=True),
     Stage(check_siphons),
+    Stage(ProofSearch.check_stops, share=0.7, is_separate=True),
     Stage(check_graph),
     Stage(search_feasible),
     Stage(check_schedule),
@@ -485,18 +493,19 @@ STAGES = (
 )
 
 
-def property_results(model: Model, limits: Limits, work: float = WORK) -> dict[str, Verdict]:
+def property_results(model: Model, limits: Limits, *, is_brief: bool = False) -> dict[str, Verdict]:
     """Return the verdict on each declared property, by name."""
-    verdicts = ProofSearch(model, limits=limits).decide(model.properties, work=work)
+    verdicts = ProofSearch(model, limits=limits).decide(model.properties, is_brief=is_brief)
     return {p.name: verdict for p, verdict in zip(model.properties, verdicts, strict=True)}
 
 
 def check_briefly(model: Model, limits: Limits) -> dict[str, Verdict]:
     """Return the verdicts that little work gives, so that they do not hold up known measures."""
-    verdicts = property_results(model, limits, BRIEF_WORK)
+    verdicts = property_results(model, limits, is_brief=True)
     for name, verdict in verdicts.items():
         if verdict.limit == "work":
-            reason = verdict.reason.replace(describe_work_limit(), "`spn prove` searches longer")
+            advice = "the work limit was reached; `spn prove` searches longer"
+            reason = verdict.reason.replace(describe_work_limit(), advice)
             verdicts[name] = replace(verdict, reason=reason)
     return verdicts
 

@@ -403,6 +403,10 @@ class Monitor:
         if self.property.claim in ("always", "invariant"):
             suspects = np.flatnonzero(self._evaluate(markings)[0] == 0).tolist()
             k = next(filter(reason, suspects), 0)
+        elif self.property.claim == "progress" and self.traps:  # A fault can end a stall.
+            budget.spend(len(rows))
+            keys = (row.tobytes() for row in markings.astype(np.int64, copy=False))
+            k = next((k for k, key in enumerate(keys) if key in self.traps), 0)
         elif reason(k := len(rows) - 1):  # A run never leaves a trap.
             k = bisect_left(range(k), True, key=lambda k: bool(reason(k)))
         return k, reason(k), bool(waits[-1])
