@@ -59,7 +59,7 @@ if TYPE_CHECKING:
 
 WORK = 30_000_000  # for all properties of a model
 # If properties accompany measures: for the first proof of each, and for all searches after that.
-BRIEF_PROOF_WORK = 5_000_000
+BRIEF_PROOF_WORK = 3_000_000
 BRIEF_SEARCH_WORK = 3_000_000
 UNFOLDING_WORK = 400  # per node
 MAX_UNFOLDED = 10_000  # nodes that unfolding may add in order to check a property
@@ -202,7 +202,8 @@ class ProofSearch(Exploration):
     def _conclude(self, i: int, p: Property) -> Verdict:
         """Add the claim, the story of a counterexample, and the limit that was reached."""
         verdict = self._verdicts[i]
-        if verdict.holds is None and verdict.limit is None and i in self._out_of_work:
+        lacks_work = i in self._out_of_work or self._is_too_hard(i)
+        if verdict.holds is None and verdict.limit is None and lacks_work:
             reason = "; ".join(filter(None, (verdict.reason, describe_work_limit())))
             verdict = replace(verdict, reason=reason, limit="work")
         elif verdict.marking is not None and not verdict.story and not self.names:
@@ -332,7 +333,18 @@ class ProofSearch(Exploration):
         """Leave out what the untimed net has settled, since invariants describe only that net."""
         if self.checker and self.is_finished:
             properties = {i: p for i, p in properties.items() if p.claim == "survives"}
-        return {i: p for i, p in properties.items() if self._verdicts[i].untimed is None}
+        return {
+            i: p
+            for i, p in properties.items()
+            if self._verdicts[i].untimed is None and not self._is_too_hard(i)
+        }
+
+    def _is_too_hard(self, i: int) -> bool:
+        """Return whether a claim implies deadlock freedom, for which the work did not suffice."""
+        unsettled = (j for j in self._out_of_work if self._verdicts[j].holds is None)
+        return self._properties[i].claim in PROGRESS and any(
+            self._properties[j].claim == "deadlock_free" for j in unsettled
+        )
 
     def check_stops(self, properties: Pending) -> Findings:
         """Decide ``survives`` as the progress of a net in which workers can stop."""
