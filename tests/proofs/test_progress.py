@@ -9,11 +9,12 @@ import pytest
 import z3
 
 import spn
+from spn.core import budget
 from spn.core.net import semantics
 from spn.core.net.model import initial_marking
 from spn.proofs.progress import needs_every_worker
 from spn.solvers.properties import check_schedule
-from spn.solvers.verdicts import ProofSearch
+from spn.solvers.verdicts import SMT_CHECKS, ProofSearch
 from tests.proofs.exhaustive import explore
 from tests.proofs.test_random_nets import generate
 
@@ -88,6 +89,28 @@ def test_slow_periods_do_not_hide_a_deadlock():
     assert "grant[1] waits for unlocked[2]" in str(proofs)
 
 
+def test_a_prediction_reports_a_stall():
+    params = {"bipartite": False, "slow_every": "60 s", "spread": 0.01}
+    params |= {"compute": "100 ms", "size": "1 MB", "bandwidth": "1 Gbit/s"}
+    with pytest.raises(spn.SpnError, match="can_continue of ad-psgd fails"):
+        spn.predict(mechanism="ad-psgd", workers=[2], params=params, seed=1, n_jobs=1)
+
+
+@pytest.mark.slow
+def test_solving_leaves_a_long_search_to_prove():
+    model = spn.parse("""units none
+    for i in 1..19 {
+      place up[i] = 1, down[i]
+      timed fail[i] : up[i] -> down[i] ~ exp(rate = 1)
+      timed repair[i] : down[i] -> up[i] ~ exp(rate = 1)
+    }
+    measure working = E(sum(#up[i] for i in 1..19))
+    property p : reversible""")
+    verdict = spn.solve(model).properties["p"]
+    assert verdict.limit == "work" and "`spn prove`" in verdict.reason
+    assert spn.prove(model)
+
+
 def test_a_stall_is_found_in_an_infinite_graph():
     verdict = decide(
         WORKERS.replace("det(2)", "uniform(1, 2)")
@@ -109,10 +132,11 @@ def test_obligations_are_written_only_for_what_the_solver_proves():
 
 
 def generate_training(seed):
-    """Add roles, a background timer and disturbances to a random net that works with two workers."""
+    """Add roles, a background timer and disturbances to a random net without an early deadlock."""
     rng = random.Random(-seed - 1)
     texts = map(generate, count(1000 * seed))
-    text = next(x for x in texts if explore(spn.parse(x))["alive"]).partition("property")[0]
+    working = (x for x in texts if all(explore(spn.parse(x, n=n))["alive"] for n in (1, 3)))
+    text = next(working).partition("property")[0]
     t0, t1, t2 = (f"t{k}[*]" if f"t{k}[" in text else f"t{k}" for k in range(3))
     if rng.random() < 0.5:
         text = text.replace("exp(rate = 1)", "exp(rate = 1) servers inf", 1)
@@ -182,11 +206,13 @@ def test_verdicts_agree_with_the_definition(seeds):
     for seed in seeds:
         model = spn.parse(text := generate_training(seed))
         search = ProofSearch(model, ["n"])
-        general = search.decide(model.properties, skip=[ProofSearch.check_sizes], is_brief=True)
+        with budget.allow(2_000_000):
+            skip = [ProofSearch.check_sizes, ProofSearch.prove_thoroughly]
+            general = search.decide(model.properties, skip=skip)
         is_fragile = search.provers and all(map(needs_every_worker, search.provers))
         for n in (1, 2, 3):
             sized = model.with_params(n=n)
-            single = list(spn.prove(sized).properties.values())
+            single = ProofSearch(sized).decide(sized.properties, skip=SMT_CHECKS)
             for k, stoppable in enumerate((0, min(1, n - 1))):
                 truth = can_continue(sized.net, stoppable)
                 assert single[k].holds == truth and (truth or not general[k]), text
@@ -194,5 +220,4 @@ def test_verdicts_agree_with_the_definition(seeds):
             assert not (is_fragile and can_continue(sized.net, 1)), text
             if n == 2 and (general[0] or single[0].untimed) and "fault" not in text:
                 assert not stalls_with_fixed_delays(text, seed), text
-    print(outcomes)
     assert outcomes[True, True] and outcomes[False, False], outcomes
