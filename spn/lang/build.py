@@ -510,8 +510,9 @@ class Builder:
     def _net(self) -> Net:
         folding = None
         if partition := self.evaluator.partition:
-            ends = partition.written.low.span.text, partition.written.high.span.text
-            folding = Folding(*ends, partition.classes, self.evaluator.names.owners)
+            low = ", ".join(r.written.low.span.text for r in partition.ranges)
+            high = ", ".join(r.written.high.span.text for r in partition.ranges)
+            folding = Folding(low, high, partition.classes, self.evaluator.names.owners)
         return Net(
             name=self.source.name,
             places=tuple(self.places),

@@ -16,14 +16,21 @@ from typing import Any
 from spn.core import budget
 from spn.core.errors import ModelError, make_error
 from spn.core.model import Model
+from spn.core.net.folding import ReplicaClass
 from spn.core.net.model import Net, count_nodes
 from spn.lang.build import Builder, Instantiation
 from spn.lang.evaluate import MAX_STATEMENTS, Evaluator, ModelTooLargeError
-from spn.lang.replicas import MAX_REPLICAS, NotSymmetricError, Partition
+from spn.lang.replicas import (
+    MAX_REPLICAS,
+    FoldedRange,
+    NotSymmetricError,
+    Partition,
+    Plan,
+    create_label,
+)
 from spn.lang.scope import EvaluationError, Report
 
 SMALL_NET = 2000  # nodes; a user's net up to this size is written out to check all its replicas
-MAX_CANDIDATES = 2  # ranges that are tried for folding
 
 
 def elaborate(source: Instantiation) -> Model:
@@ -67,24 +74,40 @@ def _pause_collection() -> Iterator[None]:
 
 def _fold(source: Instantiation) -> tuple[Builder, Model] | None:
     """Build the folded model, or return None if no range has interchangeable members."""
-    for written in source.template.candidates[:MAX_CANDIDATES]:
+    for plan in source.template.plans:
         with suppress(NotSymmetricError, EvaluationError, ModelTooLargeError):
-            indices = Evaluator(Report()).bounds(written, source.frame)
-            if 0 < len(indices) <= MAX_REPLICAS:
-                return _fold_range(source, Partition(written, indices))
+            return _fold_ranges(source, _create_partition(source, plan))
     return None
 
 
-def _fold_range(source: Instantiation, partition: Partition) -> tuple[Builder, Model] | None:
+def _create_partition(source: Instantiation, plan: Plan) -> Partition:
+    """Start with one class for each range that is not empty."""
+    evaluator = Evaluator(Report())
+    ranges: list[FoldedRange] = []
+    for written in plan.ranges:
+        indices = evaluator.bounds(written, source.frame)
+        if 0 < len(indices) <= MAX_REPLICAS:
+            replicas = ReplicaClass(create_label(len(ranges)), indices)
+            ranges.append(FoldedRange(written, indices, (replicas,)))
+    if not ranges or plan.members:
+        raise NotSymmetricError
+    return Partition(plan, ranges)
+
+
+def _fold_ranges(source: Instantiation, partition: Partition) -> tuple[Builder, Model] | None:
     builder = Builder(source, partition).run()
     while partition.has_splits():
         partition.refine()
         builder = Builder(source, partition).run()
+    owners = set(builder.evaluator.names.owners.values())
+    if any(owners.isdisjoint(r.classes) for r in partition.ranges[1:]):
+        raise NotSymmetricError
     try:
         return builder, builder.model()
     except ModelError as error:
         codes = {d.code for d in error.diagnostics}
-        if "E0431" in codes or (len(partition.indices) > SMALL_NET and "E0430" not in codes):
+        replicas = sum(c.count for c in partition.classes)
+        if "E0431" in codes or (replicas > SMALL_NET and "E0430" not in codes):
             raise
         return None  # The errors of the whole net name a particular replica.
 

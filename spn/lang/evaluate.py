@@ -45,7 +45,14 @@ from spn.lang.arithmetic import (
     to_scalar,
 )
 from spn.lang.infer import is_constant
-from spn.lang.replicas import NotSymmetricError, Partition, Vector, collapse, list_members
+from spn.lang.replicas import (
+    GroupMember,
+    NotSymmetricError,
+    Partition,
+    Vector,
+    collapse,
+    list_members,
+)
 from spn.lang.scope import EvaluationError, Kind, Report, Scope
 from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import quoted
@@ -120,7 +127,7 @@ class Frame:
         if isinstance(value, ReplicaClass):
             if replicas:  # a statement for each pair of replicas
                 raise NotSymmetricError
-            replicas = value
+            replicas = value.group if isinstance(value, GroupMember) else value
         indices = {**self.indices, variable: value}
         return Frame(
             self.scope, self.values, indices, replicas, self.prefix, self.arguments, self.line
@@ -207,7 +214,7 @@ class Evaluator:
     def index(self, node: ast.Expr, frame: Frame) -> int | str:
         """Evaluate the index of a node."""
         value = frame.look_up(node)
-        if type(value) is ReplicaClass:
+        if isinstance(value, ReplicaClass):
             return value.label
         return value if type(value) is int else self.integer(node, frame, "an index")
 
@@ -251,9 +258,7 @@ class Evaluator:
     def members(self, written: ast.Range, frame: Frame) -> Sequence[int | ReplicaClass]:
         """Return the indices of a range, or its classes if it is folded."""
         indices = self.bounds(written, frame)
-        if self.partition and self.partition.covers(written, indices):
-            return self.partition.classes
-        return indices
+        return self.partition.select(written, indices) if self.partition else indices
 
     def count_members(self, replicas: ReplicaClass) -> Value:
         """Return the number of replicas in a class."""

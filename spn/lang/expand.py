@@ -223,8 +223,9 @@ class Expander:
         key = formal.name.text
         if kind is Kind.PARAM:
             partition = self.evaluator.partition
-            if partition and node.span.text in partition.names:
-                partition.names.add(key)
+            for folded in partition.ranges if partition else ():
+                if node.span.text in folded.names:
+                    folded.names.add(key)
             inner.values = {**inner.values, key: self._pass_value(formal, node, caller, inner)}
         elif kind is Kind.DIST:
             is_table = bool(joint.declared_columns(component.works, key))

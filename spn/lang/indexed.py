@@ -20,10 +20,8 @@ from spn.core.expr.nodes import (
     BinaryOp,
     Conditional,
     Node,
-    Number,
     Tokens,
     as_node,
-    call,
     conditional,
     equal,
     walk,
@@ -35,6 +33,7 @@ from spn.core.expr.symbols import (
     conjoin,
     disjoin,
     expand,
+    round_down,
     simplify,
     substitute,
 )
@@ -221,12 +220,7 @@ class IndexedNet(SymbolicEvaluator):
 
     def _read_integer(self, node: ast.Expr, copies: Copies) -> Node:
         """Read a value that is an integer in a valid model, and make it one for all values."""
-        value = self._read(node, copies)
-        for part in walk(value):
-            is_quotient = isinstance(part, Binary) and part.op is BinaryOp.DIV
-            if is_quotient or (isinstance(part, Number) and part.value % 1):
-                return call("floor", value)
-        return value
+        return round_down(self._read(node, copies))
 
     def _marking(self, node: ast.Marking, frame: Frame) -> Node:
         assert isinstance(frame, Copies)

@@ -93,7 +93,8 @@ class Names:
             raise EvaluationError
         self.declared[kind, name] = s
         if frame.replicas:
-            if frame.replicas.label not in index and frame.prefix[:-1] not in self.owners:
+            has_label = any(isinstance(i, str) for i in index)
+            if not has_label and frame.prefix[:-1] not in self.owners:
                 raise NotSymmetricError
             self.owners[name] = frame.replicas
         if index:
@@ -161,12 +162,17 @@ class Names:
     def _match(
         self, kind: Kind, family: Family, pattern: Pattern, span: Span, frame: Frame
     ) -> list[str]:
+        partition = self.evaluator.partition
         for wanted, actual in zip(pattern, next(iter(family.members)), strict=True):
             is_folded = isinstance(actual, str)
             if wanted is None:
                 if is_folded and frame.replicas:  # One replica refers to all others.
                     raise NotSymmetricError
-            elif is_folded != isinstance(wanted, str):
+            elif is_folded != isinstance(wanted, str) or (
+                is_folded
+                and partition
+                and partition.find_range(wanted) is not partition.find_range(actual)
+            ):
                 raise NotSymmetricError
         matches = family.select(pattern)
         if not (matches or family.has_gaps or self.report.errors):
@@ -182,9 +188,11 @@ class Names:
         if not (family and partition) or self.chosen is None:
             return index
         for k, i in enumerate(index):
-            if isinstance(i, int) and (replicas := partition.find_class(i)):
-                folded = (*index[:k], replicas.label, *index[k + 1 :])
-                if folded in family.members and self.chosen.setdefault(replicas, i) == i:
+            if not isinstance(i, int):
+                continue
+            for label, replicas, member in partition.list_representatives(i):
+                folded = (*index[:k], label, *index[k + 1 :])
+                if folded in family.members and self.chosen.setdefault(replicas, member) == member:
                     return folded
         return index
 

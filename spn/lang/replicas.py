@@ -9,7 +9,8 @@ and the expansion is repeated. ``i mod workers + 1`` differs for all members, so
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Any
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
@@ -18,6 +19,7 @@ from spn.core.net.folding import ReplicaClass
 from spn.lang.syntax import ast
 
 MAX_REPLICAS = 2**24
+MAX_CANDIDATES = 2  # ranges that are tried for each purpose
 
 Vector = NDArray[Any]  # one value for each member of a class
 
@@ -26,33 +28,115 @@ class NotSymmetricError(Exception):
     """The members of a range cannot be described by representatives."""
 
 
-class Partition:
-    """The classes of a range, and the differences between members that were found so far.
+class Plan(NamedTuple):
+    """One way to fold a file. Elaboration shows whether it fits.
+
+    Attributes
+    ----------
+    ranges : tuple of Range
+        The ranges to fold, such as ``1..fast`` and ``1..slow``.
+    parts : tuple of Range
+        Ranges that select some replicas of the first, such as ``1..stragglers``.
+    members : Range or None
+        If the first range counts groups, one that counts the members of all groups in turn. Only
+        proofs need this: at a given size, each group becomes a class of members.
+    """
+
+    ranges: tuple[ast.Range, ...]
+    parts: tuple[ast.Range, ...] = ()
+    members: ast.Range | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class GroupMember(ReplicaClass):
+    """The members at one position, from 1, in each group of a class. Their nodes are the group's."""
+
+    group: ReplicaClass
+    position: int
+
+
+@dataclass(eq=False)
+class FoldedRange:
+    """A range and its classes.
 
     ``names`` holds the spellings of the range's end, which a component may receive as an argument.
     """
 
-    def __init__(self, written: ast.Range, indices: range) -> None:
-        self.written = written
-        self.indices = indices
-        self.names = {written.high.span.text}
-        self.classes: tuple[ReplicaClass, ...] = (ReplicaClass("*", indices),)
+    written: ast.Range
+    indices: range
+    classes: tuple[ReplicaClass, ...]
+    names: set[str] = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.names = {self.written.high.span.text}
+
+
+def create_label(number: int) -> str:
+    """Return the labels ``*``, ``*'``, ``*''`` and so on."""
+    return "*" + "'" * number
+
+
+class Partition:
+    """The classes of some ranges, and the differences between members that were found so far."""
+
+    def __init__(self, plan: Plan, ranges: Sequence[FoldedRange], group_size: int = 0) -> None:
+        self.plan = plan
+        self.ranges = ranges
+        self.group_size = group_size
         self._groups: dict[ReplicaClass, Vector] = {}
 
-    def covers(self, written: ast.Range, indices: range) -> bool:
-        """Return whether a range is the folded one."""
-        return indices == self.indices and written.high.span.text in self.names
+    @property
+    def classes(self) -> tuple[ReplicaClass, ...]:
+        """The classes of all ranges."""
+        return tuple(replicas for r in self.ranges for replicas in r.classes)
 
-    def find_class(self, index: int) -> ReplicaClass | None:
-        """Return the class of an index, if it is in the range."""
-        return next((c for c in self.classes if index in c.indices), None)
+    def select(self, written: ast.Range, indices: range) -> Sequence[int | ReplicaClass]:
+        """Return the classes that make up a range, or its indices if it is not folded."""
+        for r in self.ranges:
+            if indices == r.indices and written.high.span.text in r.names:
+                return r.classes
+        whole = self.ranges[0].indices
+        if self.is_part(written) and whole.start <= indices.start <= indices.stop <= whole.stop:
+            for replicas in self.classes:
+                members = list_members(replicas)
+                is_inside = (indices.start <= members) & (members < indices.stop)
+                if is_inside.any() and not is_inside.all():
+                    self.split(replicas, is_inside)
+            return [replicas for replicas in self.classes if replicas.indices[0] in indices]
+        return indices
+
+    def is_part(self, written: ast.Range) -> bool:
+        """Return whether a range is spelled like one of the plan's parts."""
+        return _spell(written) in map(_spell, self.plan.parts)
+
+    def counts_members(self, written: ast.Range) -> bool:
+        """Return whether a range is spelled like that of the members of all groups."""
+        return self.plan.members is not None and _spell(written) == _spell(self.plan.members)
+
+    def get_member(self, group: ReplicaClass, position: int) -> GroupMember:
+        """Return the members at a position in the groups of a class."""
+        label = f"{group}:{position}" if self.group_size > 1 else group.label
+        return GroupMember(label, group.indices, group, position)
+
+    def find_range(self, label: object) -> FoldedRange | None:
+        """Return the range that has a class with this label."""
+        return next((r for r in self.ranges if any(c.label == label for c in r.classes)), None)
+
+    def list_representatives(self, index: int) -> Iterator[tuple[str, ReplicaClass, int]]:
+        """Yield each label that may stand for an index, with its class and the replica in that."""
+        for r in self.ranges:
+            if index in r.indices:
+                replicas = next(c for c in r.classes if index in c.indices)
+                yield replicas.label, replicas, index
+        if 1 <= index <= self.group_size:
+            yield self.get_member(self.classes[0], index).label, self.classes[0], 1
 
     def split(self, replicas: ReplicaClass, values: Vector) -> None:
         """Note that only the members with equal values can stay in one class."""
         _, groups = find_distinct(values)
         if replicas in self._groups:
             _, groups = find_distinct(groups * replicas.count + self._groups[replicas])
-        if groups.max() + 1 == len(self.indices):
+        if any(groups.max() + 1 == len(r.indices) and replicas in r.classes for r in self.ranges):
             raise NotSymmetricError
         self._groups[replicas] = groups
 
@@ -62,13 +146,15 @@ class Partition:
 
     def refine(self) -> None:
         """Apply the splits."""
-        parts = [c.indices for c in self.classes if c not in self._groups]
-        for replicas, groups in self._groups.items():
-            members = list_members(replicas)
-            parts += [_compact(members[groups == k]) for k in range(groups.max() + 1)]
+        for number, r in enumerate(self.ranges):
+            parts = [c.indices for c in r.classes if c not in self._groups]
+            for replicas in self._groups.keys() & r.classes:
+                members = list_members(replicas)
+                groups = self._groups[replicas]
+                parts += [_compact(members[groups == k]) for k in range(groups.max() + 1)]
+            parts.sort(key=lambda indices: indices[0])
+            r.classes = tuple(ReplicaClass(f"{x[0]}{create_label(number)}", x) for x in parts)
         self._groups.clear()
-        parts.sort(key=lambda indices: indices[0])
-        self.classes = tuple(ReplicaClass(f"{indices[0]}*", indices) for indices in parts)
 
 
 def _compact(indices: Vector) -> Sequence[int]:
@@ -110,24 +196,63 @@ def map_members(function: Callable[..., Any], *arguments: Any) -> Any:
     return collapse(np.frompyfunc(function, len(arguments), 1)(*arguments))
 
 
-def list_candidates(statements: Sequence[ast.Statement]) -> list[ast.Range]:
-    """Return the outermost ranges of instances, or else of transitions, once for each spelling."""
-    ranges: dict[tuple[str, str], ast.Range] = {}
-    for kind in (ast.Use, ast.Transition):
-        for r in _find_outermost(statements, kind, None):
-            ranges.setdefault((r.low.span.text, r.high.span.text), r)
-        if ranges:
-            break
-    return list(ranges.values())
+def list_plans(statements: Sequence[ast.Statement]) -> list[Plan]:
+    """Return the ways in which a file may fold, the best first.
+
+    Replicas are sought in the outermost ranges of instances, or else of transitions.
+    """
+    nests = list(_list_nests(statements))
+    candidates = _list_distinct(ranges[0] for s, ranges in nests if isinstance(s, ast.Use))
+    candidates = candidates or _list_distinct(
+        ranges[0] for s, ranges in nests if isinstance(s, ast.Transition)
+    )
+    if not candidates:
+        return []
+    first = candidates[0]
+    # What is looped over together with the replicas, such as their layers, is a part of each.
+    ends = [{r.high.span.text for r in ranges} for _, ranges in nests]
+    inner = {x for nest in ends if first.high.span.text in nest for x in nest}
+    inner.remove(first.high.span.text)
+    outermost = _list_distinct([first, *(ranges[0] for _, ranges in nests)])
+    others = tuple(r for r in outermost[1:] if r.high.span.text not in inner)
+    arrays = tuple(r for r in candidates if r.high.span.text not in inner)
+    plans = [Plan(arrays)] if arrays[1:] else []
+    plans += [Plan((r,)) for r in candidates[:MAX_CANDIDATES]]
+    if others:
+        plans.append(Plan((first,), parts=others))
+    for other in others[:MAX_CANDIDATES]:
+        plans += [Plan((other,), members=first), Plan((first,), members=other)]
+    return plans
 
 
-def _find_outermost(
-    statements: Iterable[ast.Statement], kind: type, loop: ast.Range | None
-) -> Iterator[ast.Range]:
+def list_dimensions(statements: Sequence[ast.Statement]) -> list[ast.Range]:
+    """Return the ranges of the array of instances, or else transitions, with the most of them."""
+    nests = list(_list_nests(statements))
+    instances = [ranges for s, ranges in nests if isinstance(s, ast.Use)]
+    return max(instances or [ranges for _, ranges in nests], key=len, default=[])
+
+
+def _spell(written: ast.Range) -> tuple[str, str]:
+    return written.low.span.text, written.high.span.text
+
+
+def _list_distinct(ranges: Iterable[ast.Range]) -> list[ast.Range]:
+    distinct: dict[tuple[str, str], ast.Range] = {}
+    for written in ranges:
+        distinct.setdefault(_spell(written), written)
+    return list(distinct.values())
+
+
+def _list_nests(
+    statements: Iterable[ast.Statement], loops: Sequence[ast.Range] = ()
+) -> Iterator[tuple[ast.Statement, list[ast.Range]]]:
+    """Yield the repeated instances, transitions and joins, with their ranges from the outermost."""
     for s in statements:
-        if isinstance(s, ast.Use | ast.Transition) and isinstance(s, kind):
-            yield from [r for r in (loop, *s.index) if isinstance(r, ast.Range)][:1]
-        elif isinstance(s, ast.For):
-            yield from _find_outermost(s.body, kind, loop or s.range)
+        if isinstance(s, ast.For):
+            yield from _list_nests(s.body, (*loops, s.range))
         elif isinstance(s, ast.If):
-            yield from _find_outermost(ast.child_statements(s), kind, loop)
+            yield from _list_nests(ast.child_statements(s), loops)
+        elif isinstance(s, ast.Use | ast.Transition | ast.Join):
+            slots = loops if isinstance(s, ast.Join) else (*loops, *s.index)
+            if ranges := [r for r in slots if isinstance(r, ast.Range)]:
+                yield s, ranges

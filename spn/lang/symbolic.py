@@ -2,6 +2,7 @@
 
 Symbols flow into initial markings, multiplicities, guards, properties and the number of replicas.
 Where the structure depends on them, as in ``if workers > 1``, the values are split into cases.
+Where it depends on the index, as in ``if i <= stragglers``, the replicas are split into classes.
 """
 
 from __future__ import annotations
@@ -9,9 +10,10 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
-from functools import reduce
+from fractions import Fraction
+from functools import partial, reduce
 from operator import mul
-from typing import Any
+from typing import Any, NamedTuple
 
 from spn.core import budget
 from spn.core.distributions.families import Exponential
@@ -28,11 +30,28 @@ from spn.core.expr.nodes import (
     Number,
     Operators,
     as_node,
+    constant,
     equal,
+    places_of,
+    rebuild_expression,
+    walk,
 )
-from spn.core.expr.symbols import Symbol, Unknown, UnsupportedError, find_places, simplify, walk_all
+from spn.core.expr.symbols import (
+    ZERO,
+    Symbol,
+    Unknown,
+    UnsupportedError,
+    add_all,
+    collect,
+    expand,
+    find_places,
+    format_formula,
+    round_down,
+    simplify,
+    walk_all,
+)
 from spn.core.model import Property
-from spn.core.net.folding import ReplicaClass
+from spn.core.net.folding import Aggregate, ReplicaClass
 from spn.core.net.model import (
     FLUSH,
     INFINITE,
@@ -48,21 +67,47 @@ from spn.core.source import Span
 from spn.lang.arithmetic import to_scalar
 from spn.lang.build import Builder, Instantiation
 from spn.lang.compose import arguments_of
-from spn.lang.evaluate import Frame, InvalidValueError, ModelTooLargeError, Value
+from spn.lang.evaluate import Evaluator, Frame, InvalidValueError, ModelTooLargeError, Value
 from spn.lang.expand import Expander, Wiring
 from spn.lang.lower import Lowering
 from spn.lang.names import Names
-from spn.lang.replicas import NotSymmetricError, Partition
+from spn.lang.replicas import (
+    FoldedRange,
+    GroupMember,
+    NotSymmetricError,
+    Partition,
+    Plan,
+    create_label,
+    list_dimensions,
+)
 from spn.lang.scope import EvaluationError, Kind, Report
 from spn.lang.syntax import ast
 
 MAX_CASES = 16
+MAX_CLASSES = 4
+FEW_REPLICAS = 6  # A further array of at most this fixed length is written out.
 MAX_STATEMENTS = 20_000
 DIFFERENT_REPLICAS = "the replicas are not interchangeable"
 
 # Lists the values of an expression under some conditions, but no more than a given number.
 ListValues = Callable[[Node, tuple[Node, ...], int], list[int]]
 Factors = list[tuple[ast.Expr, Frame]]
+
+
+class Interval(NamedTuple):
+    """The indices from ``low`` to ``high``."""
+
+    low: Node
+    high: Node
+
+    @property
+    def length(self) -> Node:
+        """Their number."""
+        return simplify(self.high - self.low + 1)
+
+    def is_cut_by(self, cut: Node) -> Node:
+        """Return the condition that some of them are at most `cut`, and some are greater."""
+        return (self.low <= cut) & (cut < self.high)
 
 
 @dataclass(frozen=True, eq=False)
@@ -73,23 +118,55 @@ class ParametricNet:
     ----------
     net : Net
         Its initial markings and capacities may be expressions, and so may its servers. Its delays
-        mean nothing, but a speed, share or weight that is positive here is really positive. If it
-        is folded, it has one class of ``count`` replicas, at least one.
+        mean nothing, but a speed, share or weight that is positive here is really positive.
+    classes : mapping
+        If the net is folded, the indices of each class of replicas. No class is empty.
     domain, case : tuple of Node
         The conditions under which the model is valid, and under which it has this structure.
     """
 
     net: Net
-    count: Node = ONE
+    classes: Mapping[ReplicaClass, Interval] = field(default_factory=dict)
     domain: tuple[Node, ...] = ()
     case: tuple[Node, ...] = ()
     properties: tuple[Property, ...] = ()
     measures: Mapping[str, Node] = field(default_factory=dict)
 
     @property
-    def replicated(self) -> Collection[str]:
-        """The names of the nodes of which each replica has a copy."""
-        return self.net.folding.owners if self.net.folding else ()
+    def replicated(self) -> Mapping[str, ReplicaClass]:
+        """The nodes of which each replica of a class has a copy, and that class."""
+        return self.net.folding.owners if self.net.folding else {}
+
+    def count_copies(self, name: str) -> Node:
+        """Return the number of nodes for which a node stands."""
+        return self.classes[self.replicated[name]].length if name in self.replicated else ONE
+
+    def describe_classes(self) -> str:
+        """Return a text such as "i in 1..k, i' in k + 1..n"."""
+        return ", ".join(
+            f"{replicas.label.replace('*', 'i')} in {'..'.join(map(format_formula, indices))}"
+            for replicas, indices in self.classes.items()
+        )
+
+    def find_classes(self, node: Node) -> list[ReplicaClass]:
+        """Return the classes whose places an expression reads outside aggregates."""
+        owners = set(map(self.replicated.get, places_of(node)))
+        return [replicas for replicas in self.classes if replicas in owners]
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class _Index(Unknown):
+    """The index of a replica. Nothing can be proved from an expression in which it remains."""
+
+    replicas: ReplicaClass
+
+
+@dataclass
+class _CutError(Exception):
+    """Elaboration must be repeated with a new class that begins after the index `cut` of a range."""
+
+    written: ast.Range
+    cut: Node
 
 
 @dataclass
@@ -122,14 +199,12 @@ def build_case(
     list_values: ListValues,
     case: Sequence[Node] = (),
 ) -> SymbolicBuilder:
-    """Expand a file, with the first range folded for which that is possible."""
+    """Expand a file, folded by the first plan that fits."""
     reasons = []
-    for written in (*source.template.candidates, None):
+    create = partial(SymbolicEvaluator, source, symbols, list_values, case)
+    for plan in _list_plans(source, has_symbols=bool(symbols)):
         try:
-            evaluator = SymbolicEvaluator(source, symbols, list_values, case)
-            if written:
-                evaluator.fold_range(written)
-            builder = SymbolicBuilder(source, evaluator).run()
+            builder = _follow_plan(source, plan, create)
             if not builder.report.errors:
                 return builder
             reasons.append(f"for some values, {builder.report.errors[0].message}")
@@ -138,6 +213,44 @@ def build_case(
         except UnsupportedError as error:
             reasons.append(str(error))
     raise UnsupportedError(reasons[0])
+
+
+def _list_plans(source: Instantiation, *, has_symbols: bool) -> list[Plan]:
+    """Add a plan for a few large groups, in which the j-th members of all groups form a replica."""
+    plans = [*source.template.plans, Plan(())]
+    match list_dimensions(source.template.home.valid):
+        case [_, members, *_] if has_symbols:
+            plans.append(Plan((members,)))
+        case [groups, members, *_]:
+            if _measure_range(source, members) > max(_measure_range(source, groups), FEW_REPLICAS):
+                plans.insert(0, Plan((members,)))
+    return plans
+
+
+def _measure_range(source: Instantiation, written: ast.Range) -> int:
+    """Return the length of a range with the model's own values; 0 if it depends on an index."""
+    with suppress(EvaluationError):
+        return len(Evaluator(Report()).bounds(written, source.frame))
+    return 0
+
+
+def _follow_plan(
+    source: Instantiation, plan: Plan, create: Callable[[], SymbolicEvaluator]
+) -> SymbolicBuilder:
+    group_size = 0
+    if plan.members:  # `SymbolicEvaluator.members` checks this guess for all values.
+        groups = _measure_range(source, plan.ranges[0])
+        group_size, rest = divmod(_measure_range(source, plan.members), max(1, groups))
+        if rest:
+            raise NotSymmetricError
+    cuts: list[_CutError] = []
+    while True:
+        evaluator = create()
+        evaluator.fold_ranges(plan, group_size, cuts)
+        try:
+            return SymbolicBuilder(source, evaluator).run()
+        except _CutError as cut:
+            cuts.append(cut)
 
 
 @dataclass
@@ -212,10 +325,11 @@ class SymbolicEvaluator(Lowering):
         self.statements_left = MAX_STATEMENTS
         self.case = tuple(case)
         self.domain: list[Node] = []
-        self.count: Node = ONE
+        self.classes: dict[ReplicaClass, Interval] = {}
         self.frame = Frame(source.frame.scope, dict(source.frame.values))
         self._list_values = list_values
-        self._folded_ends: tuple[Node, ...] = ()
+        self._folded: dict[FoldedRange, Interval] = {}
+        self._indices: dict[ReplicaClass, _Index] = {}
         self._varying = set(symbols)  # the constants that may depend on a symbol
         self._may_split = True
         for s in source.template.home.valid:
@@ -291,6 +405,7 @@ class SymbolicEvaluator(Lowering):
         """Return the number on which the structure depends; split the case if there are several."""
         if not isinstance(value, Operators):
             return value
+        value = self.remove_indices(as_node(value))
         found = self.list_values(value, MAX_CASES + 1)
         if len(found) == 1:
             return found[0]
@@ -302,34 +417,137 @@ class SymbolicEvaluator(Lowering):
             raise _SplitError([value, ~value])
         raise _SplitError([equal(value, x) for x in sorted(found)])
 
-    def fold_range(self, written: ast.Range) -> None:
-        """Let one representative stand for the members of a range."""
-        low = self.integer(written.low, self.frame, "a range")
-        self._folded_ends = self._evaluate_ends(written, self.frame)
-        count = simplify(self._folded_ends[1] - low + 1)
-        if self._decide(count >= 1, written.high.span.text):
-            self.count = count
-            # A property may name the first replica, which exists at every size.
-            self.partition = Partition(written, range(low, low + 1))
+    def _is_possible(self, condition: Node) -> bool:
+        return bool(self._list_values(ONE, (*self.domain, *self.case, condition), 1))
 
-    def _evaluate_ends(self, written: ast.Range, frame: Frame) -> tuple[Node, ...]:
-        return tuple(
-            as_node(self.compute(x, frame, "a range")) for x in (written.low, written.high)
-        )
+    # --- classes of replicas
+
+    def fold_ranges(self, plan: Plan, group_size: int, cuts: Sequence[_CutError]) -> None:
+        """Let one representative stand for the members of each range between its cuts."""
+        for written in plan.ranges:
+            text = written.high.span.text
+            whole = self._evaluate_ends(written, self.frame)
+            length = constant(whole.length)
+            if self._folded and length is not None and length <= FEW_REPLICAS:
+                continue
+            parts = [whole] if self._decide(whole.length >= 1, text) else []
+            for cut in (x.cut for x in cuts if x.written is written):
+                parts = [piece for part in parts for piece in self._cut(part, cut, text)]
+            # A property may name the first replica, which exists at every size.
+            low = constant(whole.low)
+            first = range(int(low or 0), int(low or 0) + 1)
+            classes = {
+                ReplicaClass(create_label(k), first): part
+                for k, part in enumerate(parts, len(self.classes))
+            }
+            named = first if parts and low is not None else range(0)
+            self._folded[FoldedRange(written, named, tuple(classes))] = whole
+            self.classes |= classes
+        self._indices = {c: _Index(DIFFERENT_REPLICAS, c) for c in self.classes}
+        if self.classes:
+            self.partition = Partition(plan, list(self._folded), group_size)
+
+    def _cut(self, part: Interval, cut: Node, text: str) -> list[Interval]:
+        if self._decide(part.is_cut_by(cut), text):
+            return [Interval(part.low, cut), Interval(simplify(cut + 1), part.high)]
+        return [part]
+
+    def _require_uncut(self, replicas: ReplicaClass, cut: Node) -> None:
+        """Have a class split unless all its indices are at most `cut`, or none is."""
+        if self._is_possible(self.classes[replicas].is_cut_by(cut)):
+            if not self._may_split or len(self.classes) >= MAX_CLASSES:
+                raise UnsupportedError(DIFFERENT_REPLICAS)
+            written = next(r.written for r in self._folded if replicas in r.classes)
+            raise _CutError(written, simplify(cut))
+
+    def _evaluate_ends(self, written: ast.Range, frame: Frame) -> Interval:
+        ends = (as_node(self.compute(x, frame, "a range")) for x in (written.low, written.high))
+        return Interval(*map(round_down, ends))
 
     def members(self, written: ast.Range, frame: Frame) -> Sequence[int | ReplicaClass]:
-        """Return the indices of a range, or the class if it is the folded one."""
-        if (
-            self.partition
-            and written.high.span.text in self.partition.names
-            and self._evaluate_ends(written, frame) == self._folded_ends
-        ):
-            return self.partition.classes
+        """Return the indices of a range, or its classes if it is folded."""
+        text = written.high.span.text
+        for folded, whole in self._folded.items():
+            if text in folded.names and self._evaluate_ends(written, frame) == whole:
+                return folded.classes
+        if partition := self.partition:
+            whole = self._folded[partition.ranges[0]]
+            low, high = self._evaluate_ends(written, frame)
+            if partition.counts_members(written) and low == whole.low == ONE:
+                if not self._is_possible(~equal(high, partition.group_size * whole.high)):
+                    positions = range(1, partition.group_size + 1)
+                    return [partition.get_member(c, k) for c in self.classes for k in positions]
+            elif partition.is_part(written):
+                if self._is_possible((low < whole.low) | (high > whole.high)):
+                    raise NotSymmetricError
+                inside = {c: (i >= low) & (i <= high) for c, i in self._indices.items()}
+                return [c for c in self.classes if self._decide(inside[c], text)]
         return self.bounds(written, frame)
 
     def count_members(self, replicas: ReplicaClass) -> Value:
         """Return the number of replicas as an expression."""
-        return self.count
+        return self.classes[replicas].length
+
+    def index(self, node: ast.Expr, frame: Frame) -> int | str:
+        """Evaluate an index. One such as ``(i - 1) div members + 1`` may select the own group."""
+        if frame.replicas and self.partition and (size := self.partition.group_size):
+            index = self.remove_indices(as_node(self.compute(node, frame, "an index")))
+            slope, rest = _separate(index, self._indices[frame.replicas])
+            if slope == 1 and rest == ZERO:
+                return frame.replicas.label
+            position = constant(fold(rest + size)) or 0
+            if slope == size and position in range(1, size + 1):
+                return self.partition.get_member(frame.replicas, int(position)).label
+        return super().index(node, frame)
+
+    def remove_indices(self, node: Node) -> Node:
+        """Evaluate what is the same throughout a class, such as ``i <= stragglers``."""
+        if not any(isinstance(x, _Index) for x in walk_all(node)):
+            return node
+        if isinstance(node, Aggregate):
+            return replace(node, body=self.remove_indices(node.body))
+        node = fold(rebuild_expression(node, self.remove_indices))
+        indices = {x for x in walk(node) if isinstance(x, _Index)}
+        if not isinstance(node, Binary) or len(indices) != 1 or find_places(node):
+            return node
+        (index,) = indices
+        if node.op in COMPARISONS:
+            return self._compare_index(node, index)
+        if node.op in (BinaryOp.IDIV, BinaryOp.MOD):
+            return self._divide_index(node, index)
+        return node
+
+    def _divide_index(self, node: Binary, index: _Index) -> Node:
+        slope, rest = _separate(node.left, index)
+        if (divisor := constant(node.right)) and slope % divisor == 0:
+            value = fold(replace(node, left=rest))  # (4 * g + 1) div 4 is g + 1 div 4.
+            return value if node.op is BinaryOp.MOD else slope // divisor * index + value
+        ends = [slope * i + rest for i in self.classes[index.replicas]]
+        if node.op is BinaryOp.MOD or any(
+            self._is_possible((x < 0) | (x >= MAX_CLASSES * node.right)) for x in ends
+        ):
+            return node
+        # Each of a few groups becomes a class.
+        steps = (node.left >= k * node.right for k in range(1, MAX_CLASSES))
+        return self.remove_indices(add_all(steps))
+
+    def _compare_index(self, node: Binary, index: _Index) -> Node:
+        slope, rest = _separate(node.left - node.right, index)
+        if not slope or any(isinstance(x, Unknown) for x in walk(rest)):
+            return node
+        root = simplify(-rest / slope)
+        is_equation = node.op in (BinaryOp.EQ, BinaryOp.NE)
+        changes_after = (node.op in (BinaryOp.LE, BinaryOp.GT)) == (slope > 0)
+        if is_equation or changes_after:
+            self._require_uncut(index.replicas, round_down(root))
+        if is_equation or not changes_after:
+            self._require_uncut(index.replicas, -round_down(-root) - 1)
+        first = self.classes[index.replicas].low
+        for_first = Binary(node.op, simplify(slope * first), simplify(-rest))
+        values = self.list_values(for_first, 2)
+        return as_node(values[0]) if len(values) == 1 else for_first
+
+    # --- expressions
 
     def decide(self, node: ast.Expr, frame: Frame, what: str) -> Value:
         """Return the value of a constant in this case."""
@@ -337,8 +555,12 @@ class SymbolicEvaluator(Lowering):
 
     def _name(self, node: ast.Name, frame: Frame) -> Value:
         budget.check()
-        if type(frame.look_up(node)) is ReplicaClass:
-            return Unknown(DIFFERENT_REPLICAS)
+        value = frame.look_up(node)
+        if isinstance(value, GroupMember):
+            assert self.partition is not None
+            return (self._indices[value.group] - 1) * self.partition.group_size + value.position
+        if isinstance(value, ReplicaClass):
+            return self._indices[value]
         return super()._name(node, frame)
 
     def _conditional(self, node: ast.Conditional, frame: Frame) -> Value:
@@ -407,10 +629,22 @@ class SymbolicBuilder(Builder):
         value = self.evaluator.compute(node, self.frame, "a number of tokens")
         if not isinstance(value, Operators):
             return self._integer(node, "a number of tokens", least=least)
-        return self.evaluator.assume_count(require_known(as_node(value)), least)
+        value = require_known(self.evaluator.remove_indices(as_node(value)))
+        if isinstance(value, Number) and value.value >= least and value.value % 1 == 0:
+            return int(value.value)
+        return self.evaluator.assume_count(value, least)
 
     def _add_measure(self, m: ast.Measure, name: str) -> None:
         self.evaluator.measures[name] = as_node(self.evaluator.attempt(m.body, self.frame))
+
+    def _combine(self, op: BinaryOp, parts: Factors, what: str) -> Node:
+        return self.evaluator.remove_indices(super()._combine(op, parts, what))
+
+    def _expression(self, node: ast.Expr, what: str) -> Node:
+        condition = super()._expression(node, what)
+        with suppress(UnsupportedError):  # The other properties may still be proved.
+            return self.evaluator.remove_indices(condition)
+        return condition
 
     def _add_transition(self, s: ast.Transition, name: str, wiring: Wiring) -> None:
         arcs = tuple(self._arc(arc, name) for arc in wiring.arcs)
@@ -477,7 +711,7 @@ class SymbolicBuilder(Builder):
         evaluator = self.evaluator
         return ParametricNet(
             net,
-            evaluator.count,
+            evaluator.classes,
             tuple(evaluator.domain),
             evaluator.case,
             self._restrict_properties(net),
@@ -493,6 +727,12 @@ def _select_varying(factors: Factors) -> Factors:
     """Leave out a constant rate or weight, which is positive in every valid model."""
     parts = (part for node, _ in factors for part in ast.walk(node))
     return factors if any(isinstance(part, ast.Marking) for part in parts) else []
+
+
+def _separate(node: Node, index: Node) -> tuple[Fraction, Node]:
+    """Write an expression as slope * index + rest."""
+    terms = expand(node)
+    return terms.pop((index,), Fraction(0)), collect(terms)
 
 
 def _list_used_names(s: ast.Param) -> Iterator[str]:

@@ -14,7 +14,7 @@ from spn.lang.include import Reader, resolve_includes
 from spn.lang.infer import Type
 from spn.lang.libraries import Libraries, transitive_imports
 from spn.lang.overrides import Setting, select_texts, substitute_texts
-from spn.lang.replicas import list_candidates
+from spn.lang.replicas import list_plans
 from spn.lang.scope import Module, Report
 from spn.lang.syntax import ast
 from spn.lang.unused import warn_unused
@@ -57,7 +57,7 @@ class Template:
         self.warnings = [] if self.errors else list(warn_unused(self.file, self.home.scope))
         structure = (s for s in self.file.statements if not isinstance(s, ast.Param))
         self.has_bundled_net = all(is_bundled(s.span.source) for s in structure)
-        self.candidates = list_candidates(self.home.valid)
+        self.plans = list_plans(self.home.valid)
 
     def is_current(self, reader: Reader | None) -> bool:
         """Return whether all imports still have the same text."""

@@ -4,6 +4,8 @@ A replicated place is a function from replicas to token counts, with a variable 
 replicas, the *witnesses*, have names: if a barrier is disabled, one of them lacks a token. What holds
 for all replicas is stated for each witness. Every real marking satisfies the resulting formula, so
 a contradiction is a proof, while a solution may be spurious.
+
+If there are several classes of replicas, a witness is a choice of one replica from each class.
 """
 
 from __future__ import annotations
@@ -29,10 +31,10 @@ from spn.core.expr.nodes import (
     walk,
 )
 from spn.core.expr.symbols import ZERO, UnsupportedError, add_all, collect, expand, find_places
-from spn.core.net.folding import Aggregate
+from spn.core.net.folding import Aggregate, ReplicaClass
 from spn.core.net.model import FLUSH, Transition, place_index
 from spn.lang.symbolic import ParametricNet
-from spn.proofs.flows import Peer, list_effects
+from spn.proofs.flows import MIXED_SUM, Peer, list_effects
 from spn.proofs.smt import RECORD, TERM_WORK, Solver, Term, Translator
 
 # Terms are written for the replica EACH. Where a formula is not stated for all replicas, EACH is an
@@ -55,19 +57,29 @@ class Formula:
     def __init__(self, family: ParametricNet, *, is_coarse: bool = False) -> None:
         self.is_coarse = is_coarse
         self.family = family
-        self.count = Translator().number(family.count)
         self.witnesses = [EACH, ACTOR, PEER] if family.replicated and not is_coarse else [EACH]
         self._facts: list[Term] = []
         # Names affect the search, and Z3's own fresh names depend on what ran before.
         self._names = map("v{}".format, itertools.count())
 
-    def declare(self, sort: Term, label: str = "", *, is_replicated: bool = False) -> Term:
-        """Return a new variable, which may have a value for each replica."""
+    def declare(self, sort: Term, label: str = "", replicas: ReplicaClass | None = None) -> Term:
+        """Return a new variable, which may have a value for each replica of a class."""
         budget.spend(TERM_WORK)
         name = next(self._names)
         if RECORD.get():  # Otherwise no search may depend on the names in the model.
             name = re.sub(r"[^ -~]|[|\\]", "_", f"{label or 'auxiliary'}!{name[1:]}")
-        return z3.Function(name, REPLICA, sort)(EACH) if is_replicated else z3.Const(name, sort)
+        if replicas is None:
+            return z3.Const(name, sort)
+        return z3.Function(name, REPLICA, sort)(self._select(EACH, replicas))
+
+    def _select(self, witness: Term, replicas: ReplicaClass) -> Term:
+        if len(self.family.classes) == 1:
+            return witness
+        return z3.Function(f"class {replicas}", REPLICA, REPLICA)(witness)
+
+    def is_actor(self, replicas: ReplicaClass) -> Term:
+        """Return the condition that EACH and ACTOR are the same replica of a class."""
+        return self._select(EACH, replicas) == self._select(ACTOR, replicas)
 
     def assume(self, *facts: Term) -> None:
         """State facts for all replicas."""
@@ -82,7 +94,11 @@ class Formula:
         """Return a solver with the facts so far. Translating an aggregate adds further facts."""
         solver = Solver((*self.family.domain, *self.family.case))
         budget.spend(len(self._facts) * (20 + len(self.witnesses)))
-        facts = z3.And(z3.Implies(self.count == 1, EACH == ACTOR), *self._facts)
+        singles = (
+            z3.Implies(Translator().number(indices.length) == 1, self.is_actor(replicas))
+            for replicas, indices in self.family.classes.items()
+        )
+        facts = z3.And(*singles, *self._facts)
         solver.add(*(evaluate_at(facts, witness) for witness in self.witnesses))
         return solver
 
@@ -98,7 +114,7 @@ class Marking(Translator):
         self.get_total = cache(self._create_total)
 
     def _create_count(self, name: str) -> Term:
-        count = self.formula.declare(z3.IntSort(), name, is_replicated=name in self.replicated)
+        count = self.formula.declare(z3.IntSort(), name, self.replicated.get(name))
         self.formula.assume(count >= 0)
         return count
 
@@ -109,7 +125,8 @@ class Marking(Translator):
         total = self.formula.declare(z3.IntSort(), f"total {name}")
         self.formula.assume(total >= own)
         if not self.formula.is_coarse:
-            self.formula.assume(z3.Or(EACH == ACTOR, total >= own + evaluate_at(own, ACTOR)))
+            is_actor = self.formula.is_actor(self.replicated[name])
+            self.formula.assume(z3.Or(is_actor, total >= own + evaluate_at(own, ACTOR)))
             self.formula.assume_for_some(z3.Implies(total > 0, own > 0))
         return total
 
@@ -120,7 +137,7 @@ class Marking(Translator):
             case Peer():
                 return evaluate_at(self.number(node.body), PEER)
             case Aggregate(op=BinaryOp.ADD):
-                return self.add_up(node.body)
+                return self.add_up(node.body, node.replicas)
             case Aggregate(op=BinaryOp.AND):
                 return self._hold_for_all(self.truth(node.body))
             case Aggregate(op=BinaryOp.OR):
@@ -150,27 +167,30 @@ class Marking(Translator):
         self.formula.assume_for_some(z3.Implies(condition, holds))
         return holds
 
-    def add_up(self, body: Node) -> Term:
-        """Return the sum of an expression over all replicas."""
+    def add_up(self, body: Node, replicas: ReplicaClass) -> Term:
+        """Return the sum of an expression over all replicas of a class."""
+        family = self.formula.family
+        if set(family.find_classes(body)) - {replicas}:
+            raise UnsupportedError(MIXED_SUM)
         terms = [z3.IntVal(0)]
         for monomial, weight in expand(body).items():
             own = tuple(x for x in monomial if any(p in self.replicated for p in places_of(x)))
             common = self.number(collect({tuple(x for x in monomial if x not in own): weight}))
             match own:
                 case ():
-                    terms.append(common * self.formula.count)
+                    terms.append(common * self.number(family.classes[replicas].length))
                 case (Tokens(place),):
                     terms.append(common * self.get_total(place))
                 case _:
-                    terms.append(self._add_up_nonlinear(collect({monomial: weight})))
+                    terms.append(self._add_up_nonlinear(collect({monomial: weight}), replicas))
         return z3.Sum(terms)
 
-    def _add_up_nonlinear(self, body: Node) -> Term:
+    def _add_up_nonlinear(self, body: Node, replicas: ReplicaClass) -> Term:
         """Use the pigeonhole principle: if one sum exceeds another, then so does one of its terms."""
         own = self.number(body)
         total = self.formula.declare(own.sort())
         for other in (as_node(0), as_node(1), *map(Tokens, sorted(places_of(body)))):
-            excess = total - self.add_up(other)
+            excess = total - self.add_up(other, replicas)
             self.formula.assume_for_some(
                 z3.And(
                     z3.Implies(excess > 0, own > self.number(other)),
@@ -189,7 +209,7 @@ class InitialMarking(Marking):
         return self.number(as_node(net.places[place_index(net)[name]].initial))
 
     def _create_total(self, name: str) -> Term:
-        return self.get(name) * (self.formula.count if name in self.replicated else 1)
+        return self.get(name) * self.number(self.formula.family.count_copies(name))
 
 
 class Variation(Marking):
@@ -227,7 +247,7 @@ class Successor(Marking):
         if self.has_actor:
             change = evaluate_at(change, ACTOR)
             if name in self.replicated:
-                change = z3.If(EACH == ACTOR, change, 0)
+                change = z3.If(self.formula.is_actor(self.replicated[name]), change, 0)
         return self.before.get(name) + change
 
     def _create_total(self, name: str) -> Term:
@@ -236,7 +256,7 @@ class Successor(Marking):
             return total
         if self.has_actor or name not in self.replicated:
             return total + evaluate_at(self.before.number(self.effects[name]), ACTOR)
-        return total + self.before.add_up(self.effects[name])
+        return total + self.before.add_up(self.effects[name], self.replicated[name])
 
 
 def count_changes(
@@ -258,9 +278,9 @@ def count_changes(
     for place, row in effects.items():
         if any(map(find_places, row.values())):
             continue
-        if place in family.replicated:
+        if owner := family.replicated.get(place):
             change = add_all(effect * Tokens(name) for name, effect in row.items())
-            changes[place] = firings.add_up(change) if of_totals else firings.number(change)
+            changes[place] = firings.add_up(change, owner) if of_totals else firings.number(change)
         else:
             terms = [firings.number(x) * firings.get_total(name) for name, x in row.items()]
             changes[place] = z3.Sum(z3.IntVal(0), *terms)

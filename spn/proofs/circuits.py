@@ -124,7 +124,7 @@ class CircuitProver:
                 return [LIVE, CONNECTED]
             case "always" | "invariant" if p.span in self.net.properties:
                 s, copies = self.net.properties[p.span]
-                given = s.given and self.net.resolve(Kind.TRANSITION, s.given, copies)[0]
+                given = self.net.resolve(Kind.TRANSITION, s.given, copies)[0] if s.given else None
                 parts = self.net.split_claim(s.arguments[0], copies)
                 if all(self._prove_claim(*part, given) for part in parts):
                     return [LIVE, CONSERVED]

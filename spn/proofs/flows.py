@@ -40,7 +40,7 @@ from spn.core.expr.symbols import (
     format_formula,
     simplify,
 )
-from spn.core.net.folding import Aggregate
+from spn.core.net.folding import Aggregate, ReplicaClass
 from spn.core.net.model import FLUSH, INPUT, OUTPUT, Transition
 from spn.lang.symbolic import ParametricNet
 from spn.structural.algebra import Row, StepBudget, StepLimitError, kernel, linear_combination
@@ -49,6 +49,7 @@ from spn.structural.algebra import Row, StepBudget, StepLimitError, kernel, line
 Effects = Mapping[str, Mapping[Node, Node]]
 Flow = dict[Node, Node]  # the weight of each quantity
 MAX_TERMS = 100  # of a sum that is written from left to right
+MIXED_SUM = "a term of a sum does not belong to one class of replicas"
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,9 +78,18 @@ def is_replicated(family: ParametricNet, node: Node) -> bool:
 
 def aggregate(family: ParametricNet, op: BinaryOp, node: Node) -> Node:
     """Combine an expression over all replicas, if it differs between them."""
-    if family.net.folding and is_replicated(family, node):
-        return Aggregate(op, family.net.folding.classes[0], node)
-    return node
+    classes = family.find_classes(node)
+    if not classes:
+        return node
+    if op is not BinaryOp.ADD or len(classes) == 1:
+        return Aggregate(op, classes[0], node)  # A witness has a replica of every class.
+    parts: dict[ReplicaClass, Polynomial] = {replicas: {} for replicas in classes}
+    for monomial, weight in expand(node).items():
+        owners = family.find_classes(add_all(monomial))
+        if len(owners) != 1:
+            raise UnsupportedError(MIXED_SUM)
+        parts[owners[0]][monomial] = weight
+    return add_all(Aggregate(op, replicas, collect(part)) for replicas, part in parts.items())
 
 
 def evaluate_initially(family: ParametricNet, node: Node) -> Node:
@@ -108,13 +118,15 @@ def find_invariants(
             if flow not in constant:
                 yield equal(_add_weighted(flow), Peer(_add_weighted(flow)))
     # An effect that differs between the replicas cancels only if it does so in each of them.
-    for_all = [{q: family.count * x if q in own else x for q, x in row.items()} for row in shared]
+    counts = {q: family.classes[family.find_classes(q)[0]].length for q in own}
+    for_all = [{q: counts[q] * x if q in own else x for q, x in row.items()} for row in shared]
     for flow in _find_flows(quantities, [*local, *for_all]):
         each = _add_weighted({q: w for q, w in flow.items() if q in own})
         rest = _add_weighted({q: w for q, w in flow.items() if q not in own})
-        if rest != ZERO:
+        if rest != ZERO or len(family.find_classes(each)) > 1:
             total = rest if each == ZERO else simplify(aggregate(family, BinaryOp.ADD, each) + rest)
-            yield equal(total, evaluate_initially(family, family.count * each + rest))
+            copies = add_all(counts[q] * w * q for q, w in flow.items() if q in own)
+            yield equal(total, evaluate_initially(family, copies + rest))
 
 
 def _add_weighted(flow: Flow) -> Node:

@@ -277,7 +277,7 @@ class Prover:
         if (
             isinstance(invariant, Binary)
             and invariant.op in _SUMMABLE
-            and is_replicated(self.family, invariant)
+            and len(self.family.find_classes(invariant)) == 1
             and not isinstance(invariant.right, Peer)
         ):
             total = aggregate(self.family, BinaryOp.ADD, invariant.left - invariant.right)

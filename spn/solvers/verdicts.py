@@ -55,6 +55,7 @@ from spn.structural.lp import SETUP_WORK
 from spn.structural.symmetry.tokens import is_large
 
 if TYPE_CHECKING:
+    from spn.proofs.circuits import CircuitProver
     from spn.proofs.prover import Prover
 
 WORK = 30_000_000  # for all properties of a model
@@ -236,13 +237,17 @@ class ProofSearch(Exploration):
         """Return whether that net is available with all its replicas."""
         return self._is_unfolded
 
+    def is_large(self) -> bool:
+        """Return whether the verdicts are for one net with many nodes."""
+        return self.is_single() and is_large(self.net)
+
     def prefers_folded(self) -> bool:
         """Return whether a proof for all replicas at once should precede an exploration."""
         return self.is_parametric() or has_many_replicas(self.net)
 
     def is_costly_to_unfold(self) -> bool:
         """Return whether even a long search for such a proof should precede it."""
-        return self.is_single() and self.prefers_folded() and is_large(self.net)
+        return self.is_large() and self.prefers_folded()
 
     # --- stages
 
@@ -292,6 +297,23 @@ class ProofSearch(Exploration):
     def prove_first(self, properties: Pending) -> Findings:
         """Look for a proof that makes it unnecessary to write out the replicas."""
         return self._prove_folded(properties, is_quick=not self.is_costly_to_unfold())
+
+    @cached_property
+    def circuits(self) -> CircuitProver | None:
+        """A prover for all values, if the net is provably a live marked graph for each of them."""
+        from spn.proofs.circuits import CircuitProver
+
+        with suppress(UnsupportedError):
+            return CircuitProver(self.model, self.names)
+        return None
+
+    def prove_from_circuits(self, properties: Pending) -> Findings:
+        """Prove properties of marked graphs whose replicas differ, such as rings and pipelines."""
+        for i, p in properties.items():
+            with suppress(UnsupportedError):
+                if self.circuits and (facts := self.circuits.prove_property(p)):
+                    reason = "follows, for any delays, from circuits"
+                    yield i, Verdict(holds=True, reason=reason, invariants=(*facts,), untimed=True)
 
     def prove_quickly(self, properties: Pending) -> Findings:
         """Look for a simple proof from invariants, unless that was the first stage."""
@@ -457,6 +479,8 @@ def _find_proof(provers: Sequence[Prover], p: Property, *, is_quick: bool) -> Ve
         used = prove(prover, p, is_quick=is_quick)
         if used is None:
             return None
+        if used and len(prover.family.classes) > 1:
+            used = [prover.family.describe_classes(), *used]
         case = " and ".join(map(format_formula, prover.family.case))
         facts += (f"if {case}: {fact}" if case else fact for fact in used)
     reason = "follows, for any delays, from invariants" if facts else "holds in any marking"
@@ -486,9 +510,11 @@ SMT_CHECKS = (
 _STOP_CHECKS = (ProofSearch.check_sizes, ProofSearch.unfold, ProofSearch.check_stops)
 STAGES = (
     Stage(ProofSearch.prove_first, ProofSearch.prefers_folded, is_separate=True),
+    Stage(ProofSearch.prove_from_circuits, ProofSearch.is_parametric, share=0.3, is_separate=True),
     Stage(ProofSearch.check_sizes, ProofSearch.is_parametric, share=0.7, is_separate=True),
     Stage(ProofSearch.unfold, ProofSearch.is_single),
     Stage(check_structure, max_work=SETUP_WORK - 1, is_separate=True),  # no linear programs yet
+    Stage(ProofSearch.prove_from_circuits, ProofSearch.is_large, share=0.3, is_separate=True),
     Stage(check_small_graph),
     Stage(check_structure, is_separate=True),
     Stage(ProofSearch.prove_quickly, share=0.2, is_separate=True),

@@ -23,6 +23,7 @@ from spn.core.expr.nodes import (
     UnaryOp,
     as_node,
     balanced_tree,
+    call,
     rebuild_expression,
     walk,
 )
@@ -90,6 +91,15 @@ def conjoin(terms: Iterable[Node]) -> Node:
 def disjoin(terms: Iterable[Node]) -> Node:
     """Return the disjunction of any number of conditions."""
     return balanced_tree(BinaryOp.OR, list(terms) or [ZERO])
+
+
+def round_down(node: Node) -> Node:
+    """Return the floor of an expression over integers, or itself if it has no fraction."""
+    for part in walk(node):
+        is_quotient = isinstance(part, Binary) and part.op is BinaryOp.DIV
+        if is_quotient or (isinstance(part, Number) and part.value % 1):
+            return fold(call("floor", node))
+    return node
 
 
 def expand(node: Node) -> Polynomial:

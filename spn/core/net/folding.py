@@ -43,9 +43,10 @@ class Folding:
     Attributes
     ----------
     low, high : str
-        The ends of the folded range as they are written, such as "1" and "workers".
+        The ends of the folded range as they are written, such as "1" and "workers". Commas
+        separate those of several ranges.
     classes : tuple of ReplicaClass
-        A partition of that range.
+        A partition of these ranges.
     owners : mapping of str to ReplicaClass
         The class of each place, link, transition and shared draw that has one, by name.
     """
