@@ -41,7 +41,7 @@ from spn.core.net.model import INPUT, OUTPUT, ArcKind
 from spn.core.source import Span
 from spn.lang.build import Instantiation
 from spn.lang.compose import arguments_of, kind_of_formal
-from spn.lang.evaluate import Frame, Value
+from spn.lang.evaluate import Frame, Value, format_index
 from spn.lang.scope import Kind
 from spn.lang.symbolic import ListValues, SymbolicEvaluator, require_known
 from spn.lang.syntax import ast
@@ -75,7 +75,9 @@ class Reference(NamedTuple):
     def extend(self, name: str, indices: Sequence[Node]) -> Reference:
         """Return a part of this instance."""
         prefix = f"{self.array}." if self.array else ""
-        return Reference(prefix + name + "[*]" * len(indices), (*self.indices, *indices))
+        return Reference(
+            prefix + name + format_index("*" * len(indices)), (*self.indices, *indices)
+        )
 
 
 @dataclass(slots=True)

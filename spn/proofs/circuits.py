@@ -35,6 +35,7 @@ from spn.core.expr.symbols import (
     add_all,
     conjoin,
     disjoin,
+    expand,
     find_places,
     substitute,
 )
@@ -219,22 +220,26 @@ class CircuitProver:
             return add_all(Symbol(name) * x for name, x in terms.items())
 
         rises = [rank(edge.consumer) - rank(edge.producer) for edge, _ in edges]
-        terms = {name: self._counts.number(Symbol(name)) for name in coefficients}
+        terms = {Symbol(name): z3.Real(name) for name in coefficients}
         search = Solver()
-        search.add(*(z3.Abs(x) <= MAX_COEFFICIENT for x in terms.values()))
+        search.add(*(z3.And(x >= -MAX_COEFFICIENT, x <= MAX_COEFFICIENT) for x in terms.values()))
         for _ in range(MAX_RANKINGS):
             demands = []
             for (edge, copies), rise in zip(edges, rises, strict=True):
                 # A gross violation rules out more rankings than a slight one.
                 violations = (substitute(rise, coefficients) <= -k for k in (1000, 30, 0))
                 if any(self._is_possible(edge.condition, x) for x in violations):
-                    demands.append(substitute(rise, self._read_example(self._solver, copies)) > 0)
+                    form = expand(substitute(rise, self._read_example(self._solver, copies)))
+                    products = (int(weight) * terms[x] for (x,), weight in form.items())
+                    demands.append(z3.Sum(z3.RealVal(0), *products) >= 1)
             if not demands:
                 return True
-            search.add(*map(self._counts.truth, demands))
+            search.add(*demands)
             if not search.is_satisfiable():
                 break
-            coefficients = {name: as_node(read_integer(search, x)) for name, x in terms.items()}
+            coefficients = {
+                str(x): as_node(search.evaluate(x).as_fraction()) for x in terms.values()
+            }
         return False
 
     @cached_property

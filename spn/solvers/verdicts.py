@@ -115,6 +115,7 @@ class ProofSearch(Exploration):
         self._is_unfolded = False
         self._declared: tuple[Node, ...] = ()
         self._obstacle = "the invariants that were found do not imply it"
+        self._circuit_obstacle = "the circuits that were found do not imply it"
         self._verdicts: dict[int, Verdict] = {}
         self._out_of_work: set[int] = set()
         self._properties: Sequence[Property] = ()
@@ -303,9 +304,11 @@ class ProofSearch(Exploration):
         """A prover for all values, if the net is provably a live marked graph for each of them."""
         from spn.proofs.circuits import CircuitProver
 
-        with suppress(UnsupportedError):
+        try:
             return CircuitProver(self.model, self.names)
-        return None
+        except UnsupportedError as error:
+            self._circuit_obstacle = str(error)
+            return None
 
     def prove_from_circuits(self, properties: Pending) -> Findings:
         """Prove properties of marked graphs whose replicas differ, such as rings and pipelines."""
@@ -314,6 +317,9 @@ class ProofSearch(Exploration):
                 if self.circuits and (facts := self.circuits.prove_property(p)):
                     reason = "follows, for any delays, from circuits"
                     yield i, Verdict(holds=True, reason=reason, invariants=(*facts,), untimed=True)
+                elif self.names and not self.provers:
+                    obstacles = f"{self._obstacle}, and {self._circuit_obstacle}"
+                    yield i, Verdict(holds=None, reason=f"no general proof, because {obstacles}")
 
     def prove_quickly(self, properties: Pending) -> Findings:
         """Look for a simple proof from invariants, unless that was the first stage."""

@@ -99,6 +99,44 @@ def test_measures_of_counted_replicas(mean: list[int]) -> None:
     compare_with_unfolded(model)
 
 
+@pytest.mark.parametrize(
+    "workers",
+    [
+        """use Worker a[i in 1..n - 1](1)  use Worker b[i in n..n + 2](2)
+        immediate meet : a[*].done, b[*].done -> a[*].idle, b[*].idle""",
+        """use Worker a[i in 1..n + 2](1)  immediate meet : a[*].done -> a[*].idle
+        for i in n..n + 2 { join a[i].work : -> speed 1 / 2 }""",
+    ],
+)
+def test_fast_and_slow_workers(workers: str) -> None:
+    model = spn.parse(f"""units none  param n : count = 1001
+        component Worker(most : number) {{
+          place idle = 1, done
+          timed work : idle -> done ~ uniform(0, most)
+        }}
+        {workers}
+        measure cycle = 1 / throughput(meet)""")
+    assert list_classes(model) == [list(range(1, 1001)), [1001, 1002, 1003]]
+    # The longest time has the distribution function min(x, 1)^1000 (x / 2)^3.
+    cycle = spn.solve(model, seed=1, n_jobs=1).measures["cycle"]
+    assert abs(cycle.value - (2 - 1 / 8 / 1004 - 15 / 32)) <= 2.2 * (cycle.error or 0) + 1e-6
+
+
+def test_circuits_fix_an_average_over_firings() -> None:
+    model = spn.parse("""units none  param n : count = 1024
+        for i in 1..n {
+          place idle[i] = 1, done[i], issued[i], reduced[i] = 2
+          timed work[i] : idle[i] -> done[i], issued[i] ~ uniform(1, 2)
+          immediate apply[i] : done[i], reduced[i] -> idle[i]
+        }
+        timed exchange : issued[*] -> reduced[*] ~ det(1) servers 1
+        measure before = E(#issued[1] + #reduced[1] | work[1])
+        measure after = sum(E(#issued[i] + #reduced[i] | apply[i]) for i in 1..n) / n""")
+    measures = spn.solve(model, seed=1, n_jobs=1).measures
+    # issued + reduced - done is always 2.
+    assert [(m.value, m.error) for m in measures.values()] == [(2, 0), (3, 0)]
+
+
 def test_machine_repair_has_product_form() -> None:
     result = spn.solve(spn.parse(MACHINES + "measure idle = E(#crew)"))
     idle = 1 / sum(math.perm(4, k) / 3**k for k in range(5))
