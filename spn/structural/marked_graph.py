@@ -8,6 +8,7 @@ None of this needs the reachable markings.
 from __future__ import annotations
 
 import heapq
+from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from fractions import Fraction
 
@@ -16,7 +17,7 @@ import numpy as np
 from spn.core import budget
 from spn.core.expr.nodes import ONE
 from spn.core.expr.nodes import constant as constant_value
-from spn.core.net.model import ArcKind, Net, Timed, cached_by_net, place_index
+from spn.core.net.model import INPUT, OUTPUT, ArcKind, Net, Timed, cached_by_net, place_index
 from spn.structural.incidence import constant
 
 MAX_SHOWN = 12  # transitions of a circuit
@@ -160,24 +161,53 @@ def evaluate_at_firings(
 
     The sum follows from how often the transitions that change it have fired. That is known for those
     which share a circuit with a single token with the given one, because they take turns with it.
+    The rest of the net need not be a marked graph.
     """
-    if (graph := precedence_graph(net)) is None:
+    edges = list_edges(net)
+    if not weights.keys() <= edges.keys():
         return None
-    reverse: Precedence = {t: [] for t in graph}
-    for t, out in graph.items():
-        for u, k in out:
-            reverse[u].append((t, k))
-    ahead = dict(_token_distances(graph, transition))
-    behind = dict(_token_distances(reverse, transition))
-    signs = {ArcKind.INPUT: -1, ArcKind.OUTPUT: 1}
-    total = Fraction(sum(weights.get(p.name, 0) * p.initial for p in net.places))
-    for other in net.transitions:
-        change = sum(signs[a.kind] * weights.get(a.place, 0) for a in other.arcs)
-        if change and other.name != transition:
-            if ahead[other.name] + behind[other.name] != 1:
-                return None
-            total += change * ahead[other.name]
+    total = Fraction(0)
+    changes = defaultdict[str, Fraction](Fraction)
+    for place, weight in weights.items():
+        producer, consumer, initial = edges[place]
+        total += weight * initial
+        changes[producer] += weight
+        changes[consumer] -= weight
+    graph = _connect_edges(net)
+    for other, change in changes.items():
+        if not change or other == transition:
+            continue
+        if has_path(graph, transition, other, 0) and has_path(graph, other, transition, 1):
+            continue  # It has fired equally often.
+        if not (has_path(graph, other, transition, 0) and has_path(graph, transition, other, 1)):
+            return None
+        total += change  # It has fired once more.
     return total
+
+
+@cached_by_net
+def list_edges(net: Net) -> dict[str, tuple[str, str, int]]:
+    """Return the producer, consumer and tokens of the places that have just two plain arcs."""
+    owners = net.folding.owners if net.folding else {}
+    uses = defaultdict(list)
+    for t in net.transitions:
+        for arc in t.arcs:
+            is_single = arc.multiplicity == ONE and (arc.place in owners or t.name not in owners)
+            uses[arc.place].append((arc.kind if is_single else None, t.name))
+    edges = {}
+    for p in net.places:
+        ends = dict(uses[p.name])
+        if len(uses[p.name]) == 2 and ends.keys() == {INPUT, OUTPUT} and p.capacity is None:
+            edges[p.name] = ends[OUTPUT], ends[INPUT], p.initial
+    return edges
+
+
+@cached_by_net
+def _connect_edges(net: Net) -> Precedence:
+    graph: Precedence = {t.name: [] for t in net.transitions}
+    for producer, consumer, tokens in list_edges(net).values():
+        graph[producer].append((consumer, tokens))
+    return graph
 
 
 def describe_circuit(circuit: list[str]) -> str:

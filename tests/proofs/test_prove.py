@@ -64,12 +64,13 @@ def test_the_smallest_failing_size_is_found(text, smallest):
         "property first : always all(i <= 1000 or #done[i] == 0 for i in 1..n)",
     ],
 )
-def test_a_fault_of_large_sizes_is_never_proved(fault):
+def test_a_fault_of_large_sizes_is_never_proved(fault, monkeypatch):
+    monkeypatch.setattr("spn.solvers.verdicts.SIZES", 0)
     proofs = spn.prove(spn.parse(REPLICAS + fault), "n")
     assert not proofs and "for all" not in str(proofs)
 
 
-def test_a_ring_is_checked_size_by_size():
+def test_a_ring_with_choices_is_checked_size_by_size():
     proof = spn.prove(spn.load("sgd/ad_psgd.spn"), "workers")["no_deadlock"]
     assert proof.holds is None and [x["workers"] for x in proof.checked] == [1, 2, 3, 4, 5, 6]
 

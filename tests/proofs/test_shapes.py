@@ -4,22 +4,22 @@ import pytest
 
 import spn
 
-HEAD = "units none\nparam n : count = 4 in 1..1000000\ndist d = exp(rate = 1)\n"
+HEAD = "units none\nparam n : count = 4 in 1..1000000\ndist delay = exp(rate = 1)\n"
 RING = """for i in 1..n {
   place idle[i] = 1, sent[i], left[i], right[i]
-  timed send[i] : idle[i] -> sent[i], left[i mod n + 1], right[(i + n - 2) mod n + 1] ~ d
-  timed mix[i] : sent[i], left[i], right[i] -> idle[i] ~ d
+  timed send[i] : idle[i] -> sent[i], left[i mod n + 1], right[(i + n - 2) mod n + 1] ~ delay
+  timed mix[i] : sent[i], left[i], right[i] -> idle[i] ~ delay
 }
 role step : mix[*]"""
 CHAIN = """place credit = 3, queue[j in 1..n - 1]
-timed stage[j in 1..n] : -> ~ d servers 1
+timed stage[j in 1..n] : -> ~ delay servers 1
 join stage[1] : credit ->
 join stage[n] : -> credit
 for j in 1..n - 1 { join stage[j] : -> queue[j]  join stage[j + 1] : queue[j] -> }"""
 CLIENT = """component Client(lock : place) {
   place idle = 1, busy
-  timed enter : idle, lock -> busy ~ d
-  timed leave : busy -> idle, lock ~ d
+  timed enter : idle, lock -> busy ~ delay
+  timed leave : busy -> idle, lock ~ delay
 }
 place free = 1
 """
@@ -32,7 +32,7 @@ for i in 1..n { if i > 50 { join a[i].enter : ?2*free -> } }"""
 GROUPS = (
     CLIENT
     + """place lock[g in 1..n] = 1
-timed sync[g in 1..n] : lock[g], ?free -> lock[g] ~ d
+timed sync[g in 1..n] : lock[g], ?free -> lock[g] ~ delay
 use Client a[i in 1..2 * n](lock[(i - 1) div 2 + 1])"""
 )
 ROWS = CLIENT + "use Client a[g in 1..2, j in 1..n](free)"
@@ -42,13 +42,13 @@ HALVES = (
 use Client a[i in 1..2 * n](lock[(i - 1) div n + 1])"""
 )
 TRAP = """place up = n, down
-timed fail : ?up, flush up -> 2*down ~ d
-timed mend : down -> 2*up ~ d"""
+timed fail : ?up, flush up -> 2*down ~ delay
+timed mend : down -> 2*up ~ delay"""
 LOTS = """place a = 2 * n, b
-timed fill : n*a -> n*b ~ d
-timed empty : n*b -> n*a ~ d"""
+timed fill : n*a -> n*b ~ delay
+timed empty : n*b -> n*a ~ delay"""
 COUNTERS = """place x, y = 1
-timed tick : flush x, flush y -> ((#x + 1) mod 4)*x, ((#y + 1) mod 4)*y ~ d"""
+timed tick : flush x, flush y -> ((#x + 1) mod 4)*x, ((#y + 1) mod 4)*y ~ delay"""
 ALL_BUSY = "sum(#a[i].busy for i in 1..n) + sum(#b[i].busy for i in 1..2 * n)"
 PAIR_BUSY = "all(#a[2 * g - 1].busy + #a[2 * g].busy <= 1 for g in 1..n)"
 
@@ -57,7 +57,12 @@ CASES = {
     "empty circuit": (RING, "deadlock_free", "idle[i] = 1", "idle[i] = i != 50"),
     "second consumer": (RING, "live", "role", "if n > 49 { join mix[1] : left[50] -> } role"),
     "no producer": (RING, "live", "i mod n + 1", "if(i == 50, 1, i mod n + 1)"),
-    "speed": (RING, "progress", "idle[i] ~ d", "idle[i] ~ d speed if(i == 50, #idle[i], 1)"),
+    "speed": (
+        RING,
+        "progress",
+        "idle[i] ~ delay",
+        "idle[i] ~ delay speed if(i == 50, #idle[i], 1)",
+    ),
     "fault": (RING, "progress", "role", "if n > 49 { role fault : send[50] } role"),
     "starvation": (RING, "live", "role", "if n > 49 { place z = 1 immediate t : z -> z } role"),
     "buffer": (RING, "always all(#left[i] <= 2 for i in 1..n)", "= 1,", "= 1 + (i == 50),"),
@@ -75,7 +80,12 @@ CASES = {
 }
 
 
-@pytest.mark.parametrize("case", CASES)
+SLOW = ("buffer", "credits", "open chain")
+
+
+@pytest.mark.parametrize(
+    "case", [pytest.param(x, marks=pytest.mark.slow) if x in SLOW else x for x in CASES]
+)
 def test_only_the_sound_variant_is_proved(case, monkeypatch):
     monkeypatch.setattr("spn.solvers.verdicts.SIZES", 0)
     net, claim, old, new = CASES[case]

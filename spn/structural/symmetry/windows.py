@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections import defaultdict
 from dataclasses import replace
 
-from spn.core.expr.nodes import ONE, Tokens, as_node, equal, places_of
+from spn.core.expr.nodes import Tokens, as_node, equal, places_of
 from spn.core.measure import Average, Throughput, atoms
 from spn.core.model import Model
 from spn.core.net.components import list_expressions
@@ -25,7 +25,7 @@ from spn.core.net.model import (
     Place,
     immediate_transitions,
 )
-from spn.structural.marked_graph import Precedence, has_path
+from spn.structural.marked_graph import Precedence, has_path, list_edges
 
 MAX_CREDITS = 16
 
@@ -56,7 +56,7 @@ def _count_credits(advance: Immediate, net: Net) -> int:
     is_plain = advance.guard is None and not advance.resets and len(advance.arcs) == len(sides)
     if advance.name in owners or sides.keys() != expected or not is_plain:
         return 0
-    edges = _list_private_edges(net)
+    edges = {place: edge for place, edge in list_edges(net).items() if place in owners}
     graph: Precedence = defaultdict(list)
     for producer, consumer, tokens in edges.values():
         if producer in owners and consumer in owners:
@@ -70,22 +70,6 @@ def _count_credits(advance: Immediate, net: Net) -> int:
         alternates = has_path(graph, start, finish, 0) and has_path(graph, finish, start, 1)
         counts.add(window if alternates and not completed and window <= MAX_CREDITS else 0)
     return counts.pop() if len(counts) == 1 else 0
-
-
-def _list_private_edges(net: Net) -> dict[str, tuple[str, str, int]]:
-    """Return the producer, consumer and tokens of the replicas' places that have just two arcs."""
-    assert net.folding is not None
-    uses = defaultdict(list)
-    for t in net.transitions:
-        for arc in t.arcs:
-            uses[arc.place].append((arc.kind if arc.multiplicity == ONE else None, t.name))
-    edges = {}
-    for p in net.places:
-        ends = dict(uses[p.name])
-        is_edge = len(uses[p.name]) == 2 and ends.keys() == {INPUT, OUTPUT}
-        if is_edge and p.name in net.folding.owners and p.capacity is None:
-            edges[p.name] = ends[OUTPUT], ends[INPUT], p.initial
-    return edges
 
 
 def _share_credits(advance: Immediate, window: int, net: Net) -> Net:
