@@ -2,7 +2,8 @@
 
 Place invariants are tried first. Then further invariants are guessed, and those that some firing
 can break are removed until the rest are inductive (Flanagan and Leino 2001,
-doi:10.1007/3-540-45251-6_29). The last resort is the integer state equation.
+doi:10.1007/3-540-45251-6_29). Traps and congruences follow. The last resort is the integer state
+equation.
 """
 
 from __future__ import annotations

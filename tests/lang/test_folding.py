@@ -123,7 +123,7 @@ def test_fast_and_slow_workers(workers: str) -> None:
 
 
 def test_circuits_fix_an_average_over_firings() -> None:
-    model = spn.parse("""units none  param n : count = 2048
+    model = spn.parse("""units none  param n : count = 4096
         for i in 1..n {
           place idle[i] = 1, done[i], issued[i], reduced[i] = 2
           timed work[i] : idle[i] -> done[i], issued[i] ~ uniform(1, 2)

@@ -173,7 +173,8 @@ def test_verdicts_agree_with_exploration(generate, seeds):
         model = spn.parse(text := generate(seed))
         truth = {n: explore(model.with_params(n=n)) for n in range(1, 6)}
         for name, proof in spn.prove(model, "n").properties.items():
-            outcomes[proof.verdict] += 1
+            if proof.holds is not None or all(x.get("fires", True) for x in truth.values()):
+                outcomes[proof.verdict] += 1  # Circuits prove nothing in a net that is not live.
             if failing := [n for n in truth if not truth[n][name]]:
                 assert (proof.holds, proof.size) == (False, {"n": failing[0]}), text
             elif proof.holds is False:
