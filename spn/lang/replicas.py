@@ -8,6 +8,7 @@ and the expansion is repeated. ``i mod workers + 1`` differs for all members, so
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
@@ -215,8 +216,11 @@ def list_plans(statements: Sequence[ast.Statement]) -> list[Plan]:
     inner.remove(first.high.span.text)
     outermost = _list_distinct([first, *(ranges[0] for _, ranges in nests)])
     others = tuple(r for r in outermost[1:] if r.high.span.text not in inner)
-    arrays = tuple(r for r in candidates if r.high.span.text not in inner)
-    plans = [Plan(arrays)] if arrays[1:] else []
+    # A range that is also spelled from another start, as in 2..n, is a sequence.
+    spellings = Counter(r.high.span.text for r in candidates)
+    inner.update(end for end, count in spellings.items() if count > 1)
+    arrays = [r for r in candidates[1:] if r.high.span.text not in inner]
+    plans = [Plan((first, *arrays))] if arrays else []
     plans += [Plan((r,)) for r in candidates[:MAX_CANDIDATES]]
     if others:
         plans.append(Plan((first,), parts=others))
@@ -225,11 +229,9 @@ def list_plans(statements: Sequence[ast.Statement]) -> list[Plan]:
     return plans
 
 
-def list_dimensions(statements: Sequence[ast.Statement]) -> list[ast.Range]:
-    """Return the ranges of the array of instances, or else transitions, with the most of them."""
-    nests = list(_list_nests(statements))
-    instances = [ranges for s, ranges in nests if isinstance(s, ast.Use)]
-    return max(instances or [ranges for _, ranges in nests], key=len, default=[])
+def list_ranges(statements: Sequence[ast.Statement]) -> list[ast.Range]:
+    """Return all ranges of instances, transitions and joins, once for each spelling."""
+    return _list_distinct(r for _, ranges in _list_nests(statements) for r in ranges)
 
 
 def _spell(written: ast.Range) -> tuple[str, str]:

@@ -78,7 +78,7 @@ from spn.lang.replicas import (
     Partition,
     Plan,
     create_label,
-    list_dimensions,
+    list_ranges,
 )
 from spn.lang.scope import EvaluationError, Kind, Report
 from spn.lang.syntax import ast
@@ -216,14 +216,17 @@ def build_case(
 
 
 def _list_plans(source: Instantiation, *, has_symbols: bool) -> list[Plan]:
-    """Add a plan for a few large groups, in which the j-th members of all groups form a replica."""
+    """Add plans for a few large groups, in which the j-th members of all groups form a replica."""
     plans = [*source.template.plans, Plan(())]
-    match list_dimensions(source.template.home.valid):
-        case [_, members, *_] if has_symbols:
-            plans.append(Plan((members,)))
-        case [groups, members, *_]:
-            if _measure_range(source, members) > max(_measure_range(source, groups), FEW_REPLICAS):
-                plans.insert(0, Plan((members,)))
+    statements = source.template.home.valid
+    if has_symbols:
+        return list(dict.fromkeys([*plans, *(Plan((r,)) for r in list_ranges(statements))]))
+    for s in statements:
+        match s:
+            case ast.Use(index=(ast.Range() as groups, ast.Range() as members)):
+                shorter = max(_measure_range(source, groups), FEW_REPLICAS)
+                if _measure_range(source, members) > shorter:
+                    return [Plan((members,)), *plans]
     return plans
 
 
@@ -454,11 +457,12 @@ class SymbolicEvaluator(Lowering):
 
     def _require_uncut(self, replicas: ReplicaClass, cut: Node) -> None:
         """Have a class split unless all its indices are at most `cut`, or none is."""
+        cut = simplify(cut)
         if self._is_possible(self.classes[replicas].is_cut_by(cut)):
             if not self._may_split or len(self.classes) >= MAX_CLASSES:
                 raise UnsupportedError(DIFFERENT_REPLICAS)
             written = next(r.written for r in self._folded if replicas in r.classes)
-            raise _CutError(written, simplify(cut))
+            raise _CutError(written, cut)
 
     def _evaluate_ends(self, written: ast.Range, frame: Frame) -> Interval:
         ends = (as_node(self.compute(x, frame, "a range")) for x in (written.low, written.high))
@@ -520,7 +524,7 @@ class SymbolicEvaluator(Lowering):
     def _divide_index(self, node: Binary, index: _Index) -> Node:
         slope, rest = _separate(node.left, index)
         if (divisor := constant(node.right)) and slope % divisor == 0:
-            value = fold(replace(node, left=rest))  # (4 * g + 1) div 4 is g + 1 div 4.
+            value = fold(replace(node, left=rest))  # (4 * g + 5) div 4 is g + (5 div 4).
             return value if node.op is BinaryOp.MOD else slope // divisor * index + value
         ends = [slope * i + rest for i in self.classes[index.replicas]]
         if node.op is BinaryOp.MOD or any(
