@@ -368,7 +368,7 @@ class IndexedNet(SymbolicEvaluator):
                 self.factors.append((as_node(self.attempt(clause.value, copies)), copies))
         for arc in s.arcs:
             if arc.kind not in OPPOSITE or any(self._read(x, copies) != ONE for x in arc.factors):
-                raise UnsupportedError(f"the arc {arc.span.text} does not move a single token")
+                raise UnsupportedError(f"an arc of {arc.place.text} does not move one token")
             place, inner = self.resolve(Kind.PLACE, arc.place, copies)
             self.arcs.append(IndexedArc(arc.kind, place, transition, inner))
             room = Reference(_ROOM + place.array, place.indices)

@@ -97,7 +97,8 @@ def test_only_the_sound_variant_is_proved(case, monkeypatch):
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ["gpipe", "1f1b", "zero_bubble"])
 def test_pipelines_are_proved_for_all_stages(name):
-    assert spn.prove(spn.load(f"sgd/{name}.spn"), "workers")
+    proofs = spn.prove(spn.load(f"sgd/{name}.spn"), "workers")
+    assert proofs["no_deadlock"] and proofs["can_continue"] and proofs["buffers"]
 
 
 @pytest.mark.slow
