@@ -20,10 +20,8 @@ from spn.core.expr.nodes import (
     BinaryOp,
     Conditional,
     Node,
-    Number,
     Tokens,
     as_node,
-    call,
     conditional,
     equal,
     walk,
@@ -35,6 +33,7 @@ from spn.core.expr.symbols import (
     conjoin,
     disjoin,
     expand,
+    round_down,
     simplify,
     substitute,
 )
@@ -42,7 +41,7 @@ from spn.core.net.model import INPUT, OUTPUT, ArcKind
 from spn.core.source import Span
 from spn.lang.build import Instantiation
 from spn.lang.compose import arguments_of, kind_of_formal
-from spn.lang.evaluate import Frame, Value
+from spn.lang.evaluate import Frame, Value, format_index
 from spn.lang.scope import Kind
 from spn.lang.symbolic import ListValues, SymbolicEvaluator, require_known
 from spn.lang.syntax import ast
@@ -76,7 +75,9 @@ class Reference(NamedTuple):
     def extend(self, name: str, indices: Sequence[Node]) -> Reference:
         """Return a part of this instance."""
         prefix = f"{self.array}." if self.array else ""
-        return Reference(prefix + name + "[*]" * len(indices), (*self.indices, *indices))
+        return Reference(
+            prefix + name + format_index("*" * len(indices)), (*self.indices, *indices)
+        )
 
 
 @dataclass(slots=True)
@@ -221,12 +222,7 @@ class IndexedNet(SymbolicEvaluator):
 
     def _read_integer(self, node: ast.Expr, copies: Copies) -> Node:
         """Read a value that is an integer in a valid model, and make it one for all values."""
-        value = self._read(node, copies)
-        for part in walk(value):
-            is_quotient = isinstance(part, Binary) and part.op is BinaryOp.DIV
-            if is_quotient or (isinstance(part, Number) and part.value % 1):
-                return call("floor", value)
-        return value
+        return round_down(self._read(node, copies))
 
     def _marking(self, node: ast.Marking, frame: Frame) -> Node:
         assert isinstance(frame, Copies)
@@ -372,7 +368,7 @@ class IndexedNet(SymbolicEvaluator):
                 self.factors.append((as_node(self.attempt(clause.value, copies)), copies))
         for arc in s.arcs:
             if arc.kind not in OPPOSITE or any(self._read(x, copies) != ONE for x in arc.factors):
-                raise UnsupportedError(f"the arc {arc.span.text} does not move a single token")
+                raise UnsupportedError(f"an arc of {arc.place.text} does not move one token")
             place, inner = self.resolve(Kind.PLACE, arc.place, copies)
             self.arcs.append(IndexedArc(arc.kind, place, transition, inner))
             room = Reference(_ROOM + place.array, place.indices)

@@ -10,7 +10,7 @@ import math
 import re
 import time
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import AbstractContextManager, suppress
+from contextlib import AbstractContextManager, ExitStack, suppress
 from dataclasses import dataclass, replace
 from functools import cached_property
 from itertools import islice
@@ -57,9 +57,13 @@ from spn.structural.lp import SETUP_WORK
 from spn.structural.symmetry.tokens import is_large
 
 if TYPE_CHECKING:
+    from spn.proofs.circuits import CircuitProver
     from spn.proofs.prover import Prover
 
 WORK = 30_000_000  # for all properties of a model
+# If properties accompany measures: for the first proof of each, and for all searches after that.
+BRIEF_PROOF_WORK = 3_000_000
+BRIEF_SEARCH_WORK = 3_000_000
 UNFOLDING_WORK = 400  # per node
 MAX_UNFOLDED = 10_000  # nodes that unfolding may add in order to check a property
 MAX_STATES = 2_000_000
@@ -113,23 +117,25 @@ class ProofSearch(Exploration):
         self._is_unfolded = False
         self._declared: tuple[Node, ...] = ()
         self._obstacle = "the invariants that were found do not imply it"
+        self._circuit_obstacle = "the circuits that were found do not imply it"
         self._verdicts: dict[int, Verdict] = {}
         self._out_of_work: set[int] = set()
         self._properties: Sequence[Property] = ()
         self._skip: Sequence[Check] = ()
 
     def decide(
-        self, properties: Sequence[Property], *, skip: Sequence[Check] = ()
+        self, properties: Sequence[Property], *, skip: Sequence[Check] = (), is_brief: bool = False
     ) -> list[Verdict]:
         """Return the verdict on every property, in order.
 
-        The stages whose checks are in `skip` are left out. An error in a marking of
-        the untimed graph is raised if it leaves a property undecided.
+        The stages whose checks are in `skip` are left out. If `is_brief`, they get less work. An
+        error in a marking of the untimed graph is raised if it leaves a property undecided.
         """
         self._verdicts = dict.fromkeys(range(len(properties)), Verdict(holds=None))
         self._out_of_work = set()
         self.is_finished = False
         stages = [x for x in STAGES if x.check not in skip]
+        most = scale_work(BRIEF_PROOF_WORK) if is_brief else math.inf
         self._properties = properties
         self._skip = skip
         pending = dict(enumerate(properties))
@@ -138,10 +144,12 @@ class ProofSearch(Exploration):
                 self._verdicts[i] = Verdict(holds=None, reason=f"there is no `role {missing[0]}`")
                 del pending[i]
         try:
-            with Z3_LOCK, budget.limit(None), budget.allow(scale_work(WORK)):
+            with Z3_LOCK, budget.limit(None), budget.allow(scale_work(WORK)), ExitStack() as stack:
                 for stage in stages:
+                    if is_brief and stage.check is check_siphons:
+                        stack.enter_context(budget.allow(scale_work(BRIEF_SEARCH_WORK)))
                     if pending and stage.applies(self):
-                        self._run(stage, pending)
+                        self._run(stage, pending, most)
         except budget.WorkLimitError:
             self._out_of_work.update(pending)
         except budget.TimeLimitError:
@@ -161,7 +169,7 @@ class ProofSearch(Exploration):
             return stage.check not in (check_schedule, ProofSearch.check_races)
         return True
 
-    def _run(self, stage: Stage, pending: Pending) -> None:
+    def _run(self, stage: Stage, pending: Pending, most: float) -> None:
         """Record the findings of a stage, and remove the properties that it decides."""
         suited = {i: p for i, p in pending.items() if self._is_suited(stage, p)}
         groups = [{i: p} for i, p in suited.items()] if stage.is_separate else [suited]
@@ -172,7 +180,7 @@ class ProofSearch(Exploration):
             budget.check()
             available = max(0, budget.remaining_work() - reserved)
             # The first property also pays for the invariants that all of them use.
-            work = min(stage.max_work, available / min(2, len(groups) - k))
+            work = min(most, stage.max_work, available / min(2, len(groups) - k))
             try:
                 with budget.allow(work):
                     for i, verdict in stage.check(self, group):
@@ -198,7 +206,8 @@ class ProofSearch(Exploration):
     def _conclude(self, i: int, p: Property) -> Verdict:
         """Add the claim, the story of a counterexample, and the limit that was reached."""
         verdict = self._verdicts[i]
-        if verdict.holds is None and verdict.limit is None and i in self._out_of_work:
+        lacks_work = i in self._out_of_work or self._is_too_hard(i)
+        if verdict.holds is None and verdict.limit is None and lacks_work:
             reason = "; ".join(filter(None, (verdict.reason, describe_work_limit())))
             verdict = replace(verdict, reason=reason, limit="work")
         elif verdict.marking is not None and not verdict.story and not self.names:
@@ -231,13 +240,17 @@ class ProofSearch(Exploration):
         """Return whether that net is available with all its replicas."""
         return self._is_unfolded
 
+    def is_large(self) -> bool:
+        """Return whether the verdicts are for one net with many nodes."""
+        return self.is_single() and is_large(self.net)
+
     def prefers_folded(self) -> bool:
         """Return whether a proof for all replicas at once should precede an exploration."""
         return self.is_parametric() or has_many_replicas(self.net)
 
     def is_costly_to_unfold(self) -> bool:
         """Return whether even a long search for such a proof should precede it."""
-        return self.is_single() and self.prefers_folded() and is_large(self.net)
+        return self.is_large() and self.prefers_folded()
 
     # --- stages
 
@@ -254,7 +267,8 @@ class ProofSearch(Exploration):
         if is_possible:
             self._out_of_work.update(properties)
         for i in properties:
-            yield i, Verdict(holds=None, reason="there are too many replicas to check; try fewer")
+            reason = self._verdicts[i].reason or "there are too many replicas to check; try fewer"
+            yield i, Verdict(holds=None, reason=reason)
 
     @cached_property
     def provers(self) -> list[Prover]:
@@ -287,6 +301,28 @@ class ProofSearch(Exploration):
         """Look for a proof that makes it unnecessary to write out the replicas."""
         return self._prove_folded(properties, is_quick=not self.is_costly_to_unfold())
 
+    @cached_property
+    def circuits(self) -> CircuitProver | None:
+        """A prover for all values, if the net is provably a live marked graph for each of them."""
+        from spn.proofs.circuits import CircuitProver
+
+        try:
+            return CircuitProver(self.model, self.names)
+        except UnsupportedError as error:
+            self._circuit_obstacle = str(error)
+            return None
+
+    def prove_from_circuits(self, properties: Pending) -> Findings:
+        """Prove properties of marked graphs whose replicas differ, such as rings and pipelines."""
+        for i, p in properties.items():
+            with suppress(UnsupportedError):
+                if self.circuits and (facts := self.circuits.prove_property(p)):
+                    reason = "follows, for any delays, from circuits"
+                    yield i, Verdict(holds=True, reason=reason, invariants=(*facts,), untimed=True)
+                elif self.names and not self.provers:
+                    obstacles = f"{self._obstacle}, and {self._circuit_obstacle}"
+                    yield i, Verdict(holds=None, reason=f"no general proof, because {obstacles}")
+
     def prove_quickly(self, properties: Pending) -> Findings:
         """Look for a simple proof from invariants, unless that was the first stage."""
         if not self.net.folded:
@@ -308,6 +344,8 @@ class ProofSearch(Exploration):
             except UnsupportedError as error:
                 proof = None
                 obstacle = str(error)
+                if p.claim in PROGRESS and not self.names:  # It may name a timeout.
+                    yield i, Verdict(holds=None, reason=obstacle)
             if proof:
                 yield i, proof
             elif self.names and is_quick:
@@ -325,7 +363,18 @@ class ProofSearch(Exploration):
         """Leave out what the untimed net has settled, since invariants describe only that net."""
         if self.checker and self.is_finished:
             properties = {i: p for i, p in properties.items() if p.claim in _OWN_CHECKS}
-        return {i: p for i, p in properties.items() if self._verdicts[i].untimed is None}
+        return {
+            i: p
+            for i, p in properties.items()
+            if self._verdicts[i].untimed is None and not self._is_too_hard(i)
+        }
+
+    def _is_too_hard(self, i: int) -> bool:
+        """Return whether a claim implies deadlock freedom, for which the work did not suffice."""
+        unsettled = (j for j in self._out_of_work if self._verdicts[j].holds is None)
+        return self._properties[i].claim in PROGRESS and any(
+            self._properties[j].claim == "deadlock_free" for j in unsettled
+        )
 
     def check_stops(self, properties: Pending) -> Findings:
         """Decide ``survives`` as the progress of a net in which workers can stop."""
@@ -498,6 +547,8 @@ def _find_proof(provers: Sequence[Prover], p: Property, *, is_quick: bool) -> Ve
         used = prove(prover, p, is_quick=is_quick)
         if used is None:
             return None
+        if used and len(prover.family.classes) > 1:
+            used = [prover.family.describe_classes(), *used]
         case = " and ".join(map(format_formula, prover.family.case))
         facts += (f"if {case}: {fact}" if case else fact for fact in used)
     reason = "follows, for any delays, from invariants" if facts else "holds in any marking"
@@ -533,15 +584,17 @@ _OWN_CHECKS: dict[str, tuple[Check, ...]] = {
 STAGES = (
     Stage(ProofSearch.check_routes, ProofSearch.is_single),
     Stage(ProofSearch.prove_first, ProofSearch.prefers_folded, is_separate=True),
+    Stage(ProofSearch.prove_from_circuits, ProofSearch.is_parametric, share=0.3, is_separate=True),
     Stage(ProofSearch.check_sizes, ProofSearch.is_parametric, share=0.7, is_separate=True),
     Stage(ProofSearch.unfold, ProofSearch.is_single),
     Stage(check_structure, max_work=SETUP_WORK - 1, is_separate=True),  # no linear programs yet
+    Stage(ProofSearch.prove_from_circuits, ProofSearch.is_large, share=0.3, is_separate=True),
     Stage(check_small_graph),
     Stage(check_structure, is_separate=True),
     Stage(ProofSearch.prove_quickly, share=0.2, is_separate=True),
+    Stage(check_siphons),
     Stage(ProofSearch.check_stops, share=0.7, is_separate=True),
     Stage(ProofSearch.check_ages, share=0.7, is_separate=True),
-    Stage(check_siphons),
     Stage(check_graph),
     Stage(search_feasible),
     Stage(check_schedule),
@@ -553,10 +606,21 @@ STAGES = (
 )
 
 
-def property_results(model: Model, limits: Limits) -> dict[str, Verdict]:
+def property_results(model: Model, limits: Limits, *, is_brief: bool = False) -> dict[str, Verdict]:
     """Return the verdict on each declared property, by name."""
-    verdicts = ProofSearch(model, limits=limits).decide(model.properties)
+    verdicts = ProofSearch(model, limits=limits).decide(model.properties, is_brief=is_brief)
     return {p.name: verdict for p, verdict in zip(model.properties, verdicts, strict=True)}
+
+
+def check_briefly(model: Model, limits: Limits) -> dict[str, Verdict]:
+    """Return the verdicts that little work gives, so that they do not hold up known measures."""
+    verdicts = property_results(model, limits, is_brief=True)
+    for name, verdict in verdicts.items():
+        if verdict.limit == "work":
+            advice = "the work limit was reached; `spn prove` searches longer"
+            reason = verdict.reason.replace(describe_work_limit(), advice)
+            verdicts[name] = replace(verdict, reason=reason)
+    return verdicts
 
 
 def solve_properties_only(model: Model, limits: Limits) -> Result:
