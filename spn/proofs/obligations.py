@@ -18,7 +18,7 @@ from spn.proofs.smt import Obligation, Term, explain
 
 _NEUTRAL = {"+": "0", "and": "true", "or": "false"}
 GUIDE = """\
-Every (check-sat) must answer unsat, as in `cvc5 --incremental FILE` or `z3 FILE`. A block states \
+Every (check-sat) must answer unsat. Run the solver in its incremental mode. A block states \
 premises, and then denies each of their consequences in turn. Variables are named after places, or \
 after transitions if they count firings. A suffix such as !3 tells markings apart.
 

@@ -49,6 +49,7 @@ def test_properties_as_json(machine: Run) -> None:
         "untimed": True,
         "limit": None,
         "invariants": [],
+        "assumptions": [],
         "story": [],
         "checked": [],
         "size": {},

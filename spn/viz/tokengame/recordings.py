@@ -100,7 +100,8 @@ def counterexample(view: View, name: str) -> Recording:
             notes=[outcome.reason] if outcome.reason and not outcome.limit else [],
         )
     index = transition_index(model.net)
-    steps = ((None, index[t]) for t in outcome.firings)
+    # The stops in a counterexample to `survives` are not transitions of the model.
+    steps = ((None, index[t]) for t in outcome.firings if t in index)
     frames = list(_replay(view, initial_marking(model.net), steps, timed=False))
     return Recording(f"A counterexample to {name}.", frames, f"It fails here: {outcome.reason}.")
 
