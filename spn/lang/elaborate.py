@@ -48,7 +48,7 @@ def elaborate(source: Instantiation) -> Model:
     """
     unfolding = _Unfolding(source)
     with _pause_collection():
-        folded = _fold(source)
+        folded = fold_model(source)
         if folded is None:
             builder, model = unfolding.built
             return replace(model, warnings=builder.warnings(model.net))
@@ -72,7 +72,7 @@ def _pause_collection() -> Iterator[None]:
             gc.enable()
 
 
-def _fold(source: Instantiation) -> tuple[Builder, Model] | None:
+def fold_model(source: Instantiation) -> tuple[Builder, Model] | None:
     """Build the folded model, or return None if no range has interchangeable members."""
     for plan in source.template.plans:
         with suppress(NotSymmetricError, EvaluationError, ModelTooLargeError):
@@ -156,4 +156,8 @@ class _Unfolding:
         return self.built[1].net
 
     def _unfold_part(self, kind: str, k: int) -> Any:
-        return getattr(self.built[1], kind)[k]
+        parts = getattr(self.built[1], kind)
+        if k == len(parts):  # Only a measure that follows from roles can be missing.
+            message = "the mean staleness does not follow from the roles of the single replicas"
+            raise make_error(ModelError, "E0430", message, help="define it: measure staleness = …")
+        return parts[k]

@@ -17,12 +17,13 @@ from spn.core import budget
 from spn.core.expr.nodes import BinaryOp, Conditional, Function, Node, Number, Operators, as_node
 from spn.core.expr.symbols import Symbol, UnsupportedError, substitute, walk_all
 from spn.core.expr.units import UNITS
-from spn.core.net.folding import Folding, ReplicaClass
+from spn.core.net.folding import ReplicaClass
 from spn.core.source import Source, Span
 from spn.lang.arithmetic import Scalar, to_scalar
 from spn.lang.build import Builder, Instantiation
 from spn.lang.compose import arguments_of
 from spn.lang.distributions import is_distribution
+from spn.lang.elaborate import fold_model
 from spn.lang.evaluate import Frame, ModelTooLargeError, Value
 from spn.lang.expand import Expander, Wiring
 from spn.lang.lower import Lowering
@@ -60,18 +61,15 @@ class _RecordingExpander(Expander):
 
 
 class Origins(Builder):
-    """Builds a net again, with the same `folding`, and records where its numbers come from."""
+    """Builds a net again, folded as before if `is_folded`, and records where its numbers come from."""
 
     evaluator: _RecordingEvaluator
     expander: _RecordingExpander
 
-    def __init__(self, source: Instantiation, folding: Folding | None) -> None:
+    def __init__(self, source: Instantiation, *, is_folded: bool) -> None:
         super().__init__(source)
-        partition = None
-        for r in source.template.candidates:
-            if folding and (r.low.span.text, r.high.span.text) == (folding.low, folding.high):
-                partition = Partition(r, self.evaluator.bounds(r, source.frame))
-                partition.classes = folding.classes
+        folded = fold_model(source) if is_folded else None
+        partition = folded[0].evaluator.partition if folded else None
         self.evaluator = self.distributions.evaluator = _RecordingEvaluator(self.report, partition)
         self.expander = _RecordingExpander(self.evaluator, source.homes)
         self.expander.arguments = {}
@@ -88,6 +86,9 @@ class Origins(Builder):
         if isinstance(s.distribution, ast.Call) and s.distribution.function.text == "det":
             self.constant_delays[name] = s.distribution.arguments[0].value
         super()._add_transition(s, name, wiring)
+
+    def _derive_staleness(self) -> None:
+        """Skip the derived measure, which has no source."""
 
     def _add_query(self, s: ast.Statement, name: str) -> None:
         """Skip what is not part of the net."""
@@ -231,15 +232,16 @@ class Formulas(Lowering):
     def count_members(self, replicas: ReplicaClass) -> Value:
         """Return the number of replicas in a class."""
         assert self.partition
-        written = self.partition.written
+        folded = next(r for r in self.partition.ranges if replicas in r.classes)
+        written = folded.written
         low, high = (
             self.evaluate(x, self.origins.source.frame) for x in (written.low, written.high)
         )
         count = as_node(high - low + 1)
-        if len(self.partition.classes) == 1:
+        if len(folded.classes) == 1:
             return count
         self.fixed |= find_symbols(count)
-        return count * replicas.count / len(self.partition.indices)
+        return count * replicas.count / len(folded.indices)
 
     def apply(self, op: BinaryOp | Function, span: Span, frame: Frame, *operands: Value) -> Value:
         """Apply an operator. A product with 0 depends on no symbol."""

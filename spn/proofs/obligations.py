@@ -31,6 +31,8 @@ replica, and `actor` is the one that fires.
 - The rules that combine the obligations, such as induction over the firings of a run.
 - The rule for `progress` and `survives`: time passes, and a running clock expires unless it is \
 disabled or reset. Which transitions can do so, and which cannot recur, is partly read off the arcs.
+- The rule for `max_staleness`: which places hold a gradient, and which transitions apply or discard \
+it, is read off the arcs and the roles.
 """
 
 

@@ -21,7 +21,7 @@ from spn.core.net.model import INPUT, transition_index
 from spn.proofs.abstraction import Formula, Marking, relate_by_firings
 from spn.proofs.bounds import Quantity, find_upper_bound, observe_value
 from spn.proofs.prover import MAX_PAIRS, Prover
-from spn.proofs.smt import Translator
+from spn.proofs.smt import RECORD, Translator, explain
 from spn.structural.gradients import FRESH, Gradients, Route
 
 _COUNTED = "the state equation limits the updates between a read and the use of its gradient"
@@ -31,9 +31,9 @@ def prove_staleness(prover: Prover, p: Property, *, is_quick: bool = False) -> l
     """Return the facts from which ``max_staleness`` follows, or None."""
     (limit,) = prover.get_property(p).conditions
     gradients = Gradients(prover.net)
-    if gradients.is_fresh and limit == ZERO:
+    if gradients.is_fresh and limit == ZERO and not RECORD.get():
         return [FRESH]
-    conditions: list[Node] = [limit >= 0]
+    conditions: list[Node] = [] if limit == ZERO else [limit >= 0]
     if gradients.waiting_places:
         prover.add_lemmas(_guess_waiting_limits(prover, gradients))
         for t in prover.net.roles.update:
@@ -44,7 +44,9 @@ def prove_staleness(prover: Prover, p: Property, *, is_quick: bool = False) -> l
             conditions += _limit_overtaken(prover, gradients, route, limit)
             continue
         age = _observe_age(prover, gradients, route)
-        if age.solver.is_satisfiable(age.term > Translator().number(limit)):
+        with explain(f"The updates that pass a gradient on its way to {route.end} are limited."):
+            may_exceed = age.solver.is_satisfiable(age.term > Translator().number(limit))
+        if may_exceed:
             conditions += _limit_overtaken(prover, gradients, route, ZERO)
         else:
             conditions.append(gradients.count(route) <= 1)

@@ -80,6 +80,8 @@ class Gradients:
                 raise UnsupportedError(f"{min(unclear)} may either apply or discard its gradient")
         for route in self.routes:
             self._check(route)
+        if unused := self._reads - {t for route in self.routes for t in route.entries}:
+            raise UnsupportedError(f"no route was found from {min(unused)} to a gradient place")
 
     def _index_arcs(self) -> None:
         self._inputs: Arcs = defaultdict(dict)
@@ -162,9 +164,7 @@ class Gradients:
             raise UnsupportedError(f"tokens return to {route.end} without a read")
         if self.net.roles.local_update:
             if not {*takers} <= {*self.list_updates(route)}:
-                raise UnsupportedError(
-                    f"{route.end} is not an input of a local update with its index"
-                )
+                raise UnsupportedError(f"{route.end} is not an input of a local update")
             if not all(map(self._is_sequential, takers)):
                 raise UnsupportedError("local updates need one transition for each worker")
         for t in self._list_timed_reads(route):
@@ -191,13 +191,24 @@ class Gradients:
 
     def list_updates(self, route: Route) -> tuple[str, ...]:
         """List the transitions that change the parameters of the gradients on a route."""
-        return self.net.roles.update or self._local_updates[_get_worker(route.end)]
+        return self.net.roles.update or self._local_updates[route.end]
 
     @cached_property
     def _local_updates(self) -> dict[str, tuple[str, ...]]:
-        updates = defaultdict[str, tuple[str, ...]](tuple)
+        """Assign each to the gradient places that it takes from, or else to that with its index."""
+        ends = self.net.roles.gradient
+        updates: dict[str, tuple[str, ...]] = dict.fromkeys(ends, ())
+        by_worker = defaultdict(list)
+        for place in ends:
+            by_worker[_get_worker(place)].append(place)
         for t in self.net.roles.local_update:
-            updates[_get_worker(t)] += (t,)
+            places = [place for place in self._inputs[t] if place in updates]
+            if not places:
+                places = by_worker[_get_worker(t)]
+                if len(places) != 1:
+                    raise UnsupportedError(f"the index of {t} does not identify one gradient place")
+            for place in places:
+                updates[place] += (t,)
         return updates
 
     def ages_stopped_workers(self) -> bool:

@@ -35,6 +35,12 @@ def get_size(model: Model) -> int:
     return next((int(p.value) for p in model.parameters if p.name == model.size_parameter), 0)
 
 
+def get_size_symbol(model: Model) -> Symbol:
+    """Return N, unless that is the name of another parameter."""
+    is_taken = any(p.name == "N" for p in model.parameters)
+    return Symbol(model.size_parameter if is_taken else "N")
+
+
 def find_weights(body: Node) -> dict[str, float]:
     """Return a measure as a positive combination of throughputs, or nothing if it is none."""
     weights = {name: float(constant(x) or 0) for name, x in split_rate(body).items()}
@@ -45,7 +51,7 @@ def find_origins(model: Model) -> Origins | None:
     """Return the source expressions of a model, unless it was built or edited by hand."""
     if model.instantiate is None or model.has_edited_net:
         return None
-    return Origins(model.instantiate(), (get_folded(model) or model).net.folding)
+    return Origins(model.instantiate(), is_folded=get_folded(model) is not None)
 
 
 def describe_bound(model: Model, solved: Estimate) -> dict[str, str]:
@@ -59,10 +65,10 @@ def describe_bound(model: Model, solved: Estimate) -> dict[str, str]:
     terms, cycles = _express_terms(get_folded(model) or model, limits, formulas)
     formula = call("min", *terms) if terms[1:] else terms[0]
     size = model.size_parameter
-    symbol = size if "N" in formulas.values else "N"
-    parts: list[str | Node] = [substitute(formula, {size: Symbol(symbol)})]
+    symbol = get_size_symbol(model)
+    parts: list[str | Node] = [substitute(formula, {size: symbol})]
     if len(terms) > len(cycles) and (size in formulas.fixed or not get_folded(model)):
-        parts.append(f" for {symbol} = {get_size(model)}")
+        parts.append(f" for {symbol.name} = {get_size(model)}")
     if solved.unit_factor != 1 and any(_needs_seconds(term, model) for term in terms):
         parts.append(f" in {solved.base_unit}")
     return {

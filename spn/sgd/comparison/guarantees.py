@@ -18,6 +18,7 @@ from spn.core.expr.symbols import ZERO, Symbol, UnsupportedError, substitute, wa
 from spn.core.expr.typeset import typeset
 from spn.core.formatting import join_names
 from spn.core.model import Model, Property
+from spn.core.net.model import timed_transitions
 from spn.core.result import Verdict
 from spn.core.table import Column, Table
 from spn.proofs import Z3_LOCK
@@ -25,6 +26,7 @@ from spn.proofs.progress import guess_survived, needs_every_worker
 from spn.proofs.prover import create_provers, find_property
 from spn.proofs.smt import list_values
 from spn.proofs.staleness import guess_staleness
+from spn.sgd.comparison.bottlenecks import get_size, get_size_symbol
 from spn.sgd.mechanism import is_from_library
 from spn.solvers.verdicts import (
     NO_TIME,
@@ -83,7 +85,7 @@ class _Scope:
         return verdict
 
     def _show(self, formula: Node) -> Node:
-        return substitute(formula, {self.model.size_parameter: _get_size_symbol(self.model)})
+        return substitute(formula, {self.model.size_parameter: get_size_symbol(self.model)})
 
     def check_claim(self, claim: str) -> Finding:
         return _describe_verdict(self._decide(claim))
@@ -95,7 +97,7 @@ class _Scope:
     def _survival(self) -> tuple[Node | None, Verdict]:
         """A number of stopped workers that training survives, or None, and the verdict behind it."""
         provers = self.search.provers
-        if provers and all(map(needs_every_worker, provers)):
+        if self._needs_every_worker():
             return ZERO, Verdict(holds=True)
         progress = self._decide("progress")
         if not progress.untimed:
@@ -111,6 +113,15 @@ class _Scope:
                 break
         is_known = survived > 0 or verdict.untimed is False
         return (as_node(survived) if is_known else None), verdict
+
+    def _needs_every_worker(self) -> bool:
+        if provers := self.search.provers:
+            return all(map(needs_every_worker, provers))
+        # In a strongly connected marked graph, each transition waits for every other.
+        net = self.model.net.folded or self.model.net
+        if any(t.servers != 1 for t in timed_transitions(net) if t.name in net.roles.compute):
+            return False
+        return bool(self.search.circuits and self.search.circuits.is_strongly_connected)
 
     def count_survived(self) -> Finding:
         if self._decide("progress").untimed is False:
@@ -164,11 +175,6 @@ def _is_positive(count: Node) -> Node:
     if isinstance(count, Binary) and count.op is BinaryOp.SUB:
         return count.left > count.right
     return count > 0
-
-
-def _get_size_symbol(model: Model) -> Symbol:
-    is_taken = any(p.name == "N" for p in model.parameters)
-    return Symbol(model.size_parameter if is_taken else "N")
 
 
 def _list_assumptions(verdict: Verdict) -> tuple[str, ...]:
@@ -261,8 +267,8 @@ class _Row:
     def _widen(self, question: Question, own: Finding) -> Finding:
         if not self.size:
             return own if own.text == UNDECIDED else _add_scope(own, "these values")
-        size = next(int(p.value) for p in self.model.parameters if p.name == self.size)
-        symbol = _get_size_symbol(self.model)
+        size = get_size(self.model)
+        symbol = get_size_symbol(self.model)
         findings = {size: own}
         if not own.is_refutation:
             general = _ask(question, self._get_widest_scope)
