@@ -220,7 +220,7 @@ class CircuitProver:
             return add_all(Symbol(name) * x for name, x in terms.items())
 
         rises = [rank(edge.consumer) - rank(edge.producer) for edge, _ in edges]
-        terms = {Symbol(name): z3.Real(name) for name in coefficients}
+        terms: dict[Node, Term] = {Symbol(name): z3.Real(name) for name in coefficients}
         search = Solver()
         search.add(*(z3.And(x >= -MAX_COEFFICIENT, x <= MAX_COEFFICIENT) for x in terms.values()))
         for _ in range(MAX_RANKINGS):

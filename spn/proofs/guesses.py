@@ -64,8 +64,12 @@ def guess_phases(net: Net) -> Iterator[Node]:
         writers = tuple(k for k, row in enumerate(effects) if p.name in row)
         if any(find_places(effects[k][p.name]) for k in writers):
             groups[writers][p.name] = as_node(p.initial)
-    for writers, initial in groups.items():
-        if phases := _list_phases(initial, [effects[k] for k in writers]):
+    for writers, group in groups.items():
+        rows = [effects[k] for k in writers]
+        initial = {
+            p: n for p, n in group.items() if all(find_places(x[p]) <= {*group} for x in rows)
+        }
+        if initial and (phases := _list_phases(initial, rows)):
             yield disjoin(conjoin(equal(Tokens(p), n) for p, n in x.items()) for x in phases)
 
 

@@ -266,7 +266,9 @@ class _Row:
 
     def _widen(self, question: Question, own: Finding) -> Finding:
         if not self.size:
-            return own if own.text == UNDECIDED else _add_scope(own, "these values")
+            return (
+                own if own.text in (UNDECIDED, NOT_APPLICABLE) else _add_scope(own, "these values")
+            )
         size = get_size(self.model)
         symbol = get_size_symbol(self.model)
         findings = {size: own}

@@ -1,0 +1,32 @@
+"""Users' mechanisms, through the command. The README beside the cases defines their keys."""
+
+import json
+import os
+import re
+from pathlib import Path
+
+import pytest
+
+from spn.cli.main import main
+
+DEFAULT = Path(__file__).parents[3] / "shared/cases/mechanisms"
+FOLDER = Path(os.environ.get("SPN_MECHANISM_CASES", DEFAULT))
+CASES = sorted(file.parent.name for file in FOLDER.glob("*/case.json"))
+
+
+@pytest.mark.skipif(not CASES, reason="needs the cases in $SPN_MECHANISM_CASES")
+@pytest.mark.parametrize("name", CASES)
+def test_case(name, monkeypatch, capsys):
+    monkeypatch.chdir(FOLDER / name)
+    case = json.loads(Path("case.json").read_text())
+    assert main(case["command"]) in case.get("exit", [0])
+    output = capsys.readouterr().out
+    if "forbidden" in case:
+        assert not re.search(case["forbidden"].replace("Theorem:", ""), output)
+    for measure, value in case.get("values", {}).items():
+        solved = json.loads(output)["measures"][measure]["value"]
+        assert solved == pytest.approx(value, rel=case.get("rel", 0.015))
+    for table, columns in case.get("false_cells", {}).items():
+        row = json.loads(output)[table][0]
+        for column, pattern in columns.items():
+            assert not re.search(pattern, row[column].removesuffix(" (all N)"))
