@@ -154,9 +154,9 @@ def test_values_that_would_mean_their_opposite(analysis, options):
         analysis(spn.parse(TEXT), {"mean": [1, 2]}, n_jobs=1, **options)
 
 
-def test_guarantees_that_do_not_apply_are_reported():
+def test_guarantees_without_roles_are_reported():
     table = spn.compare(spn.parse(TEXT), {"mean": [1, 2]}, guarantees=True, n_jobs=1)
-    assert "guarantees need a mechanism" in str(table)
+    assert "Needs the role step" in str(table)
 
 
 def test_input_uncertainty_names_the_models_without_data(tmp_path):

@@ -182,7 +182,8 @@ class Builder:
         if self.report.errors:
             return
         try:
-            body = Gradients(self._net()).derive_mean()
+            # In a folded measure, a sum of averages is a multiple of one replica's average.
+            body = assume_equal_markings(Gradients(self._net()).derive_mean())
         except UnsupportedError as error:
             if (Kind.MEASURE, STALENESS) in self.scope.used:
                 self.report.error(

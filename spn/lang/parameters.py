@@ -34,7 +34,8 @@ def bind_parameter(
     if p.default is not None:
         value = evaluate(p.default, _what(p))
         text = p.default.span.text
-        check_value(value, p, (low, high), report, p.default.span)
+        if override is None:  # Other overrides may have moved the range away from the default.
+            check_value(value, p, (low, high), report, p.default.span)
     elif override is None:
         name = quoted(p.name.text)
         message = f"parameter {name} has no default, so it must be given"

@@ -50,4 +50,10 @@ def test_a_prediction_sets_the_declared_size():
     role size : clients  role step : t
     measure steps = E(#a | t) * throughput(t) / clients""")
     result = spn.predict(mechanism=model, workers=6, params={"compute": 2}, seed=1, n_jobs=1)
-    assert result["steps"] == pytest.approx([3]) and not result.notes
+    # The run is deterministic, and stops at the default precision of 1 %.
+    assert result["steps"] == pytest.approx([3], rel=0.01) and not result.notes
+
+
+def test_a_given_value_replaces_a_default_that_the_size_rules_out():
+    model = spn.parse(NET + "param k : count = 2 in 1..n place b = k", n=1, k=1)
+    assert model.net.places[-1].initial == 1

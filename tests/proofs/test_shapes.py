@@ -80,11 +80,11 @@ CASES = {
 }
 
 
-SLOW = ("buffer", "credits", "open chain")
+FAST = ("empty circuit", "second consumer", "no producer", "long circuit", "arrays", "trap", "lots")
 
 
 @pytest.mark.parametrize(
-    "case", [pytest.param(x, marks=pytest.mark.slow) if x in SLOW else x for x in CASES]
+    "case", [x if x in FAST else pytest.param(x, marks=pytest.mark.slow) for x in CASES]
 )
 def test_only_the_sound_variant_is_proved(case, monkeypatch):
     monkeypatch.setattr("spn.solvers.verdicts.SIZES", 0)

@@ -86,7 +86,7 @@ def test_measures_are_printed_first(
 ) -> None:
     printed = []
 
-    def record(*_: object) -> dict[str, Any]:
+    def record(*_: object, is_brief: bool) -> dict[str, Any]:
         printed.append(capsys.readouterr().out)
         return {}
 
