@@ -74,6 +74,7 @@ class Gradients:
         self._ends = self._reads | self._updates | {t for t, n in arcs if not find_places(n)}
         self._feeders = _search(self._updates, self._list_predecessors, self._ends)
         self.takers = receivers & self._feeders
+        self._check_updates()
         if others := receivers - self.takers:
             related = _search(self._updates, self._list_influences, self._reads)
             if unclear := others & related:
@@ -121,9 +122,7 @@ class Gradients:
         producers = {t: None for place in places for t in self._producers[place]}
         consumers = {t: None for place in places for t in self._consumers[place]}
         for t in producers:
-            if t not in entries and _add_up(self._inputs[t], places) != _add_up(
-                self._outputs[t], places
-            ):
+            if t not in entries and not self._conserves(t, places):
                 raise UnsupportedError(f"{t} changes the number of gradients on their way to {end}")
         for place in places:
             for t in (*self._producers[place], *self._consumers[place]):
@@ -135,6 +134,9 @@ class Gradients:
             entries=tuple(t for t in producers if t in entries),
             exits=tuple(t for t in consumers if t in entries or t not in producers),
         )
+
+    def _conserves(self, t: str, places: Collection[str]) -> bool:
+        return _add_up(self._inputs[t], places) == _add_up(self._outputs[t], places)
 
     def _mixes_replicas(self, t: str, place: str, end: str) -> bool:
         if end in self.owners:
@@ -158,9 +160,8 @@ class Gradients:
         takers = self.list_takers(route)
         if not (route.entries and takers):
             raise UnsupportedError(f"{route.end} does not lie between a read and an update")
-        if any(
-            t in self._producers[p] and t not in self._reads for t in takers for p in route.places
-        ):
+        carriers = {t for place in route.places for t in self._producers[place]} - self._reads
+        if carriers.intersection(takers):
             raise UnsupportedError(f"tokens return to {route.end} without a read")
         if self.net.roles.local_update:
             if not {*takers} <= {*self.list_updates(route)}:
@@ -172,11 +173,8 @@ class Gradients:
                 len(self._consumers[p]) > 1 or self.owners.get(p) != self.owners.get(t.name)
                 for p in self._inputs[t.name]
             )
-            if (
-                has_rivals
-                or t.guard is not None
-                or any(a.kind not in (INPUT, OUTPUT) for a in t.arcs)
-            ):
+            is_plain = t.guard is None and all(a.kind in (INPUT, OUTPUT) for a in t.arcs)
+            if has_rivals or not is_plain:
                 raise UnsupportedError(f"{t.name} can be interrupted; make the read immediate")
 
     def _list_timed_reads(self, route: Route) -> list[Timed]:
@@ -224,17 +222,14 @@ class Gradients:
         updates = self.list_updates(route)
         if self.net.roles.update and any(t in self.owners for t in updates):
             return False
-        return (
-            {*updates} == {*route.exits}
-            and all(self._inputs[t].get(route.end) == ONE for t in updates)
-            and all(len(self._producers[p]) == 1 for p in route.places)
-            and all(self._is_sequential(t) for p in route.places for t in self._producers[p])
-            and all(map(self._is_sequential, updates))
-            and (
-                route.end in self.owners
-                or self.owners.keys().isdisjoint((*route.places, *route.entries))
-            )
-        )
+        is_pooled = any(node in self.owners for node in (*route.places, *route.entries))
+        if (is_pooled and route.end not in self.owners) or {*updates} != {*route.exits}:
+            return False
+        if any(self._inputs[t].get(route.end) != ONE for t in updates):
+            return False
+        carriers = [t for place in route.places for t in self._producers[place]]
+        has_branches = any(len(self._producers[place]) != 1 for place in route.places)
+        return not has_branches and all(map(self._is_sequential, (*carriers, *updates)))
 
     # --- after the route
 
@@ -245,6 +240,19 @@ class Gradients:
 
     def _list_predecessors(self, t: str) -> list[str]:
         return [u for place in self._list_sources(t) for u in self._producers[place]]
+
+    def _check_updates(self) -> None:
+        """Reject levels of servers, of which the first may only add up gradients for the second."""
+        arrays = defaultdict(list)
+        for t in self.net.roles.update:
+            arrays[_INDEX.sub("", t)].append(t)
+        for array, updates in arrays.items():
+            earlier = _search(updates, self._list_predecessors, self._ends) & self._updates
+            if others := earlier.difference(updates):
+                raise UnsupportedError(
+                    f"the update {min(others)} feeds the update {array}; say with `role update` "
+                    "which of them changes the parameters"
+                )
 
     def _list_influences(self, t: str) -> list[str]:
         """List the predecessors of a transition, and those that change its other conditions."""
@@ -264,13 +272,8 @@ class Gradients:
         needed = {place for t in relays for place in self._list_sources(t)}
 
         def follow(t: str) -> list[str]:
-            return [
-                u
-                for p in self._outputs[t]
-                if p in needed
-                for u in self._consumers[p]
-                if u in relays
-            ]
+            places = needed.intersection(self._outputs[t])
+            return [u for place in places for u in self._consumers[place] if u in relays]
 
         carriers = _search(self.takers - self._updates, follow, self._ends) - self._updates
         return sorted({p for t in carriers for p in self._outputs[t]} & needed)
@@ -342,11 +345,7 @@ class Gradients:
             is_closed = {*back.entries} == {*route.exits} and back.exits == route.entries
             if is_closed and self.owners.get(back.end) == self.owners.get(route.end):
                 cycle = (*route.places, *back.places)
-                ends = (first, *route.exits)
-                if all(
-                    _add_up(self._inputs[t], cycle) == _add_up(self._outputs[t], cycle)
-                    for t in ends
-                ):
+                if all(self._conserves(t, cycle) for t in (first, *route.exits)):
                     return back
         return None
 
@@ -417,7 +416,7 @@ class Gradients:
         places = {*self.waiting_places, *self.net.roles.gradient}
         for t in sorted({t for p in self.waiting_places for t in self._producers[p]}):
             is_barrier = t not in self.owners and any(p in self.owners for p in self._inputs[t])
-            if is_barrier or _add_up(self._inputs[t], places) != _add_up(self._outputs[t], places):
+            if is_barrier or not self._conserves(t, places):
                 raise UnsupportedError(f"{t} changes the number of gradients")
         counts = [self._total(route.end, self._count_briefly(route)) for route in self.routes]
         counts += (self._total(p, Tokens(p)) for p in self.waiting_places)

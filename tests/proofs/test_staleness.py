@@ -60,6 +60,16 @@ def test_tokens_without_identity_are_not_guessed_about():
     assert "tokens have no age" in prove_limit(FLAT, 4).reason
 
 
+def test_two_levels_of_servers_need_a_declared_update():
+    text = """import "library/server.spn"
+    place sum_of[g in 1..2]
+    timed add[g in 1..2] : received[2 * g - 1], received[2 * g] -> sum_of[g] ~ updating
+    timed optimize : sum_of[*] -> worker[*].idle ~ updating
+    """
+    assert "feeds the update optimize" in prove_limit(text, 0).reason
+    assert prove_limit(text + "role update : optimize", 0)
+
+
 def generate_mechanism(rng):
     """Combine a kind of update with restrictions on the workers."""
     needed = rng.choice(["1", "2", "n"])
