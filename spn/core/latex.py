@@ -69,6 +69,13 @@ def format_text(text: str) -> str:
     return _SPECIAL.sub(lambda match: _ESCAPES.get(match[0]) or _format_letter(match[0]), text)
 
 
+def pair_text(text: str, latex: str) -> str:
+    """Return text that LaTeX sets as `latex`."""
+    paired = Typeset(text)
+    paired.latex = latex
+    return paired
+
+
 def _format_letter(letter: str) -> str:
     """Keep an accented letter, spell a Greek one, and give the code of what pdfLaTeX lacks."""
     name = unicodedata.name(letter, "")
@@ -109,6 +116,7 @@ def format_document(blocks: Iterable[str | Table], parameters: str, command: str
 
 def _format_floats(table: Table, caption: str, notes: Sequence[str]) -> Iterator[str]:
     title = format_text(table.title or "Results")
+    title = title[0].upper() + title[1:]
     widths = _choose_widths(table)
     columns = ""
     for k, column in enumerate(table.columns):

@@ -162,7 +162,7 @@ def _draw(axes: Axes, chart: Chart) -> None:
 
 def _label_points(axes: Axes, chart: Chart) -> None:
     """Put each label at the corner of its point where it covers the least."""
-    axes.margins(0.18, 0.1)
+    axes.margins(0.3, 0.1)
     axes.autoscale_view()
     paths = [axes.transData.transform_path(line.get_path()) for line in axes.lines]
     taken: list[Bbox] = []
@@ -353,8 +353,11 @@ def _legend(axes: Axes, chart: Chart) -> None:
         if chart.flat and chart.stacked and is_alone:  # The bars leave no room inside.
             axes.figure.legend(loc="outside upper center", ncols=len(names), fontsize=9)
             return
-        legend = axes.legend(loc="best", fontsize=9)
-        legend.set_in_layout(False)  # A long name must not squeeze the axes.
+        if any(s.labels for s in chart.series):  # Inside, its markers would look like points.
+            legend = axes.legend(loc="upper left", bbox_to_anchor=(1, 1), fontsize=9)
+        else:
+            legend = axes.legend(loc="best", fontsize=9)
+            legend.set_in_layout(False)  # A long name must not squeeze the axes.
         for text in legend.get_texts():
             if not chart.categories and text.get_text() in names:
                 text.set_gid(f"legend-{names.index(text.get_text())}")

@@ -86,7 +86,14 @@ def test_ssp_attains_its_bound_on_staleness(size):
             marks=pytest.mark.slow,
         ),
         ("quorum", "deadline     : open, ?minimum*", "deadline : open, ?", "quorum", 2),
-        ("ssp", "bound + 1, ahead", "bound + 1 + (i == 2), ahead", "bounded_lead", 2),
+        pytest.param(
+            "ssp",
+            "bound + 1, ahead",
+            "bound + 1 + (i == 2), ahead",
+            "bounded_lead",
+            2,
+            marks=pytest.mark.slow,
+        ),
         ("streaming_diloco", "interval + lag,", "interval - lag,", "no_deadlock", 1),
     ],
 )

@@ -48,7 +48,10 @@ def test_discarded_gradients_need_a_measure_of_their_own():
 
 @pytest.mark.parametrize(
     ("file", "limit", "params"),
-    [("sgd/ssp.spn", 3, {"bound": 1}), ("delayed.spn", 2, {"lag": 2})],
+    [
+        pytest.param("sgd/ssp.spn", 3, {"bound": 1}, marks=pytest.mark.slow),
+        ("delayed.spn", 2, {"lag": 2}),
+    ],
 )
 def test_a_limit_that_is_one_too_low_is_refuted(file, limit, params):
     assert prove_limit(f'import "{file}"', limit, workers=2, **params)

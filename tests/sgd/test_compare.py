@@ -173,12 +173,14 @@ def test_bound_difference_and_formats():
     assert list(table.to_pandas()["max staleness"])[1:3] == ["unbounded (all N > 1)", "0 (all N)"]
 
 
+@pytest.mark.slow
 def test_a_tie_is_simulated_in_pairs():
     models = dict.fromkeys("ab", spn.load("sgd/async_ps.spn", workers=2))
     table = spn.compare(models, method="simulate", seed=1, n_jobs=1)
     assert "in paired runs" in table.summary[-1]
 
 
+@pytest.mark.slow
 def test_a_pipeline_is_compared_by_examples():
     """Its `steps` count every stage, and would put it ahead in spite of its bubble."""
     table = compare("all_reduce gpipe", size=1, **CONSTANT)

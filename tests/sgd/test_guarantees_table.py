@@ -60,7 +60,7 @@ FORMULAS = {
     "rearranged": ("not declared [1]", "0 (all N)"),
     "ssp": ("≤ (2 * bound + 1) * (N - 1) (all N)", "0 (all N)"),
 }
-QUICK = ("all_reduce", "checkpoint", "delayed", "hogwild", "pairs with roles", "ssp")
+QUICK = ("all_reduce", "checkpoint", "delayed", "hogwild", "pairs with roles")
 
 
 def mark_slow(names, quick):
@@ -122,7 +122,7 @@ def test_cells_agree_with_exploration(name):
             assert claims.get(heading) in (None, "yes" if holds else "no")
 
 
-@pytest.mark.parametrize("name", mark_slow(TEXTS, ["ssp"]))
+@pytest.mark.parametrize("name", mark_slow(TEXTS, ["delayed"]))
 def test_no_maximum_is_below_the_mean(name):
     # A sample mean cannot exceed a true maximum, so there are no false alarms.
     model = replace(load(name), properties=())

@@ -106,7 +106,7 @@ def load_delayed(workers: int, lag: int) -> spn.Model:
     return spn.parse(text, base=base, workers=workers, lag=lag, bandwidth="100 Gbit/s")
 
 
-@pytest.mark.parametrize("precise_for", ["steps", "pending"])
+@pytest.mark.parametrize("precise_for", ["steps", pytest.param("pending", marks=pytest.mark.slow)])
 def test_workers_that_run_ahead(precise_for: str) -> None:
     expected = dict(zip(("steps", "pending"), delayed_all_reduce(512, 2, 10_000), strict=True))
     result = spn.simulate(load_delayed(512, 2), seed=1, precise_for=[precise_for])

@@ -6,7 +6,7 @@ import re
 
 from spn.core.expr.nodes import Atom, Binary, BinaryOp, Node, Tokens, rebuild_expression
 from spn.core.expr.symbols import Symbol, format_formula
-from spn.core.latex import Typeset, format_text
+from spn.core.latex import format_text, pair_text
 
 _OPERATORS = {
     " * ": r" \cdot ",
@@ -29,10 +29,9 @@ def typeset(*parts: str | Node) -> str:
 
     For example, ``typeset("≤ ", 2 * Symbol("N"))`` is ``≤ 2 * N``, and ``$\le 2 \cdot N$`` in LaTeX.
     """
-    cell = Typeset("".join(x if isinstance(x, str) else format_formula(x) for x in parts))
+    text = "".join(x if isinstance(x, str) else format_formula(x) for x in parts)
     latex = "".join(format_text(x) if isinstance(x, str) else _format_math(x) for x in parts)
-    cell.latex = re.sub(r"\$ ?\$", " ", latex)
-    return cell
+    return pair_text(text, re.sub(r"\$ ?\$", " ", latex))
 
 
 def _format_math(node: Node) -> str:

@@ -17,6 +17,7 @@ from spn.core.expr.nodes import ONE, Binary, BinaryOp, Node, as_node
 from spn.core.expr.symbols import ZERO, Symbol, UnsupportedError, substitute, walk_all
 from spn.core.expr.typeset import typeset
 from spn.core.formatting import join_names
+from spn.core.latex import pair_text
 from spn.core.model import Model, Property
 from spn.core.net.model import timed_transitions
 from spn.core.result import Verdict
@@ -46,10 +47,11 @@ WORK = 6_000_000  # for one cell in one scope
 MAX_SYMBOLS = 3
 SMALL_SIZES = (2, 3)  # are checked if there is no proof for all sizes
 MAX_TRIED = 8  # the largest limit that is found by trying one number after another
+_ALL = pair_text("all ", "all~")
 _TIMED_CLAIMS = ("live", "reversible", "home", "leads")
 LEGEND = (
-    "Guarantees hold for any delays. N is the number of workers; with it change the parameters whose "
-    "defaults depend on it. Other parameters keep their values, unless a formula names them."
+    "Guarantees hold for any delays. N is the number of workers, and defaults that depend on it "
+    "change with it. Other parameters keep their values, unless a formula names them."
 )
 
 
@@ -277,11 +279,11 @@ class _Row:
             if general.text == UNDECIDED:
                 general = _ask(question, lambda: self._get_scope((self.size,)))
             if isinstance(general.condition, Binary) and general.condition.left == symbol:
-                return _add_scope(general, "all ", general.condition)
+                return _add_scope(general, _ALL, general.condition)
             if general.condition is not None:
-                return _add_scope(general, "all ", symbol, ", if ", general.condition)
+                return _add_scope(general, _ALL, symbol, ", if ", general.condition)
             if general.text != UNDECIDED:
-                return _add_scope(general, "all ", symbol)
+                return _add_scope(general, _ALL, symbol)
             findings |= {
                 n: _ask(question, partial(self._get_size, n)) for n in SMALL_SIZES if n != size
             }
@@ -335,20 +337,25 @@ class Guarantees:
     blocks: list[str | Table]
 
 
+def _format_mark(number: int) -> str:
+    # In a paper, a number in brackets would read as a citation.
+    return pair_text(f"[{number}]", rf"\textsuperscript{{{number}}}")
+
+
 def derive_guarantees(models: Mapping[str, Model]) -> Guarantees:
     """Decide the guarantees and the declared properties of some models, given by their labels."""
     rows = {label: _Row(model) for label, model in models.items()}
     marks: dict[str, str] = {}
 
     def format_cell(finding: Finding) -> str:
-        own = [marks.setdefault(note, f"[{len(marks) + 1}]") for note in finding.notes]
-        return typeset(finding.text, *(f" {mark}" for mark in own))
+        own = [marks.setdefault(note, _format_mark(len(marks) + 1)) for note in finding.notes]
+        return typeset(finding.text, *(typeset(pair_text(" ", r"\,"), mark) for mark in own))
 
     cells = {
         label: {heading: format_cell(x) for heading, x in row.complete().items()}
         for label, row in rows.items()
     }
-    footnotes = [f"{mark} {note}." for note, mark in marks.items()]
+    footnotes = [typeset(mark, f" {note}.") for note, mark in marks.items()]
     standard = tuple((label, *(own[x] for x in _COLUMNS)) for label, own in cells.items())
     blocks: list[str | Table] = [
         Table(tuple(map(Column, ("model", *_COLUMNS))), standard, "guarantees"),
