@@ -41,7 +41,10 @@ def add_age_counter(gradients: Gradients, route: Route, limit: int) -> Net:
             record_once(t, EXCESS, ((Tokens(route.end) > 0) & (age > limit)) * age)
         for t in {*updates, *route.exits}:
             remains = gradients.count(route) > gradients.count_removed(route, t)
-            new_age = call("min", age + 1, limit + 1) if t in updates else age
+            new_age: Node = age
+            if t in updates:
+                remains = gradients.count_overtaken(route, t) > 0
+                new_age = call("min", age + 1, limit + 1)
             added[t].append(Arc(kind=FLUSH, place=AGE))
             added[t].append(Arc(kind=OUTPUT, place=AGE, multiplicity=remains * new_age))
     return replace(

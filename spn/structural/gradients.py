@@ -18,15 +18,26 @@ from dataclasses import dataclass
 from functools import cached_property
 
 from spn.core.expr.evaluate import fold
-from spn.core.expr.nodes import ONE, BinaryOp, Node, Tokens, as_node
+from spn.core.expr.nodes import ONE, BinaryOp, Node, Tokens, as_node, map_expression
 from spn.core.expr.symbols import ZERO, UnsupportedError, add_all, find_places, simplify
 from spn.core.measure import Average, Throughput
 from spn.core.net.enabling import clock_count_expression
 from spn.core.net.folding import Aggregate, assume_equal_markings
-from spn.core.net.model import FLUSH, INFINITE, INPUT, OUTPUT, ArcKind, Net, Timed, transition_index
+from spn.core.net.model import (
+    FLUSH,
+    INFINITE,
+    INPUT,
+    OUTPUT,
+    ArcKind,
+    Immediate,
+    Net,
+    Timed,
+    transition_index,
+)
 
 STALENESS = "staleness"  # the name of the measure
 FRESH = "each update takes the only gradient of its workers"
+MAX_TERMS = 2000  # in the mean, in which each update transition counts all gradients
 _INDEX = re.compile(r"\[.*?\]")
 Arcs = defaultdict[str, dict[str, Node]]  # multiplicities by transition and place, or the reverse
 
@@ -63,6 +74,7 @@ class Gradients:
         self._reads = set(roles.read)
         self._updates = {*roles.update, *roles.local_update}
         self._initial = {p.name: p.initial for p in net.places}
+        self._limited = {p.name for p in net.places if p.capacity is not None}
         self._timed = {t.name: t for t in net.transitions if isinstance(t, Timed)}
         self._choices: dict[str, dict[str, str]] = {}
         self._index_arcs()
@@ -176,6 +188,8 @@ class Gradients:
             is_plain = t.guard is None and all(a.kind in (INPUT, OUTPUT) for a in t.arcs)
             if has_rivals or not is_plain:
                 raise UnsupportedError(f"{t.name} can be interrupted; make the read immediate")
+            for update in self.list_updates(route):
+                self._has_unstarted_read(route, update)
 
     def _list_timed_reads(self, route: Route) -> list[Timed]:
         return [self._timed[t] for t in route.entries if t in self._timed]
@@ -258,12 +272,16 @@ class Gradients:
         """List the predecessors of a transition, and those that change its other conditions."""
         found = self._list_predecessors(t)
         if t in self._updates or t not in self._ends:
-            transition = self.net.transitions[transition_index(self.net)[t]]
-            places = {a.place for a in transition.arcs if a.kind is ArcKind.INHIBITOR}
-            if transition.guard is not None:
-                places |= find_places(transition.guard)
-            found += (u for p in places for u in (*self._producers[p], *self._consumers[p]))
+            found += self._list_switches(t)
         return found
+
+    def _list_switches(self, t: str) -> list[str]:
+        """List the transitions that change the guard of a transition, or a place that inhibits it."""
+        transition = self.net.transitions[transition_index(self.net)[t]]
+        places = {a.place for a in transition.arcs if a.kind is ArcKind.INHIBITOR}
+        if transition.guard is not None:
+            places |= find_places(transition.guard)
+        return [u for p in places for u in (*self._producers[p], *self._consumers[p])]
 
     @cached_property
     def waiting_places(self) -> list[str]:
@@ -322,7 +340,47 @@ class Gradients:
         count = self.count(route)
         if self.net.roles.update and update in self.owners:
             count = self._total(route.end, count)
-        return count - self.count_removed(route, update)
+        count = count - self.count_removed(route, update)
+        return count - 1 if self._has_unstarted_read(route, update) else count
+
+    def _has_unstarted_read(self, route: Route, update: str) -> bool:
+        """Return whether `count` includes a worker that will start to read only after an update.
+
+        This happens if one firing returns the worker and enables an immediate update, because a
+        clock starts only after all immediate transitions.
+        """
+        reads = [] if update in self._timed else self._list_timed_reads(route)
+        if not reads:
+            return False
+        triggers = self._list_triggers(update)
+        places = [place for t in reads for place in self._inputs[t.name]]
+        feeders = {t for place in places for t in self._producers[place]} - self._updates
+        early = {t for t in feeders if triggers & self._list_triggers(t)}
+        if not early:
+            return False
+        read = reads[0]
+        is_pool = read.servers == INFINITE and len(places) == 1 and read.name not in self.owners
+        counts = {self._outputs[t].get(places[0]) for t in early}
+        counts |= {
+            *self._inputs[read.name].values(),
+            _add_up(self._outputs[read.name], route.places),
+        }
+        if is_pool and early == triggers and counts == {ONE} and self._count_initial(route) == ZERO:
+            return True
+        raise UnsupportedError(
+            f"{read.name} may start at the moment of {update}; make the read immediate"
+        )
+
+    def _list_triggers(self, t: str) -> set[str]:
+        """Return the timed transitions at whose firing time a transition may fire."""
+        if t in self._timed:
+            return {t}
+
+        def list_causes(u: str) -> list[str]:
+            places = (*self._inputs[u], *self._tested[u])
+            return [*(x for p in places for x in self._producers[p]), *self._list_switches(u)]
+
+        return _search([t], list_causes, {*self._timed, *self._updates}) & self._timed.keys()
 
     def count_left_waiting(self, update: str) -> Node:
         """Return the number of tokens that an update leaves in `waiting_places`."""
@@ -381,6 +439,9 @@ class Gradients:
             workers = add_all(self._total(route.end, ONE) for route in self.routes)
             return add_all(means) / fold(assume_equal_markings(workers))
         terms = self._list_shared_terms()
+        if not find_places(terms[0][1]) and len({term[1:] for term in terms}) == 1:
+            _, aged, applied = terms[0]
+            return fold(aged / applied)
         if len(terms) == 1:
             ((t, aged, applied),) = terms
             if not find_places(applied):
@@ -406,7 +467,8 @@ class Gradients:
         aged = []
         for t in self.list_updates(route):
             if not (t in route.exits and self.is_single(route)):
-                mean = Average(simplify(count - self.count_removed(route, t)), t)
+                others = count - 1 if self._has_unstarted_read(route, t) else count
+                mean = Average(simplify(others - self.count_removed(route, t)), t)
                 aged.append(mean * Throughput(t))
         applied = (self.count_removed(route, t) * Throughput(t) for t in route.exits)
         return add_all(aged) / fold(add_all(applied))
@@ -421,13 +483,90 @@ class Gradients:
         counts = [self._total(route.end, self._count_briefly(route)) for route in self.routes]
         counts += (self._total(p, Tokens(p)) for p in self.waiting_places)
         total = add_all(counts)
+        updates = self.net.roles.update
+        counted = find_places(total)
+        if self._timed.keys() >= {*updates} and self._is_never_idle(counted):
+            emptied = map_expression(assume_equal_markings(total), lambda _: ZERO)
+            total = fold(emptied)
+        elif (len(updates) - 1) * len(counted) > MAX_TERMS:
+            raise UnsupportedError(
+                f"its formula is too long with {len(updates)} update transitions"
+            )
+        timed_routes = [route for route in self.routes if self._list_timed_reads(route)]
         terms: list[tuple[str, Node, Node]] = []
-        for t in self.net.roles.update:
+        for t in updates:
             applied = self._count_consumed(t, [p for p in self._inputs[t] if p in places])
             if not find_places(applied):
                 applied = fold(assume_equal_markings(applied))
-            terms.append((t, total - applied, applied))
+            aged = total - applied
+            for route in timed_routes:
+                if self._has_unstarted_read(route, t):
+                    aged = aged - 1
+            terms.append((t, aged, applied))
         return terms
+
+    def _is_never_idle(self, counted: Collection[str]) -> bool:
+        """Return whether each worker has one unapplied gradient whenever time passes.
+
+        `counted` are the places of the ways back and `waiting_places`. A worker must leave the
+        former at once, or as soon as a reply tells it that its gradient has left the latter.
+        """
+        if not self._route_places.isdisjoint(counted):
+            return False
+        by_reply = defaultdict(list)
+        for place in {*counted}.difference(self.waiting_places):
+            consumers = self._consumers[place]
+            if len(consumers) != 1 or not self._fires_at_once(min(consumers), place):
+                return False
+            replies = [p for t in consumers for p in self._inputs[t] if p != place]
+            if len(replies) > 1 or any(p in self.owners for p in replies):
+                return False
+            for reply in replies:
+                by_reply[reply].append(place)
+        matched: list[str] = []
+        for reply, workers in by_reply.items():
+            outputs = {p for w in workers for t in self._producers[w] for p in self._outputs[t]}
+            gradients = outputs.intersection(self.waiting_places)
+            if not self._have_equal_tokens(workers, [reply, *gradients]):
+                return False
+            matched += gradients
+        return sorted(matched) == self.waiting_places
+
+    def _fires_at_once(self, name: str, place: str) -> bool:
+        """Return whether a worker's immediate transition needs only one token from each input."""
+        t = self.net.transitions[transition_index(self.net)[name]]
+        if not isinstance(t, Immediate) or t.guard is not None or t.weight != ONE:
+            return False
+        is_plain = all(a.kind in (INPUT, OUTPUT) and a.place not in self._limited for a in t.arcs)
+        is_own = self.owners.get(name) == self.owners.get(place)
+        return is_plain and is_own and {*self._inputs[name].values()} == {ONE}
+
+    def _have_equal_tokens(self, first: list[str], second: list[str]) -> bool:
+        """Return whether two sets of places start empty, and every firing changes both alike."""
+        for place in (*first, *second):
+            if self._initial[place] != 0:
+                return False
+            for t in (*self._producers[place], *self._consumers[place]):
+                if place in self.owners and self.owners.get(t) != self.owners[place]:
+                    return False
+                changes = (
+                    _add_up(self._outputs[t], x) - _add_up(self._inputs[t], x)
+                    for x in (first, second)
+                )
+                if len(set(map(fold, changes))) > 1:
+                    return False
+        return True
+
+
+def explain_missing_mean(net: Net) -> str:
+    """Say why a net has no derived mean staleness, and what to do."""
+    try:
+        Gradients(net.folded or net).derive_mean()
+    except UnsupportedError as error:
+        return (
+            f"it does not follow from the roles, because {error}; define it: measure staleness = …"
+        )
+    return ""
 
 
 def _search(

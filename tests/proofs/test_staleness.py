@@ -15,6 +15,17 @@ timed train : idle -> done ~ exp(mean = 1 s)  servers inf
 timed absorb : done -> idle ~ exp(mean = 1 s)  servers 1
 role read : train  role gradient : done  role update : absorb
 """
+BUFFERED = """param n : count = 4  param k : count = 1
+place idle = n, trained, buffered
+timed train : idle -> trained ~ exp(mean = 3 s)  servers inf
+timed upload : trained -> buffered, idle ~ exp(mean = 1 s)  servers inf
+immediate aggregate : k*buffered ->
+role read : train  role gradient : buffered  role update : aggregate
+"""
+IN_TURN = """import "library/server.spn"
+place turn[i in 1..workers] = if(i == 1, 1, 0)
+timed t[i in 1..workers] : received[i], turn[i] -> worker[i].idle, turn[i mod workers + 1] ~ updating
+"""
 HOGWILD = 'import "library/server.spn" timed t[i in 1..workers] : received[i] -> worker[i].idle ~ updating'
 
 
@@ -28,6 +39,9 @@ def prove_limit(text, limit, for_all=(), **params):
     ("text", "params", "mean"),
     [
         (FLAT, {}, 4),
+        (BUFFERED, {"n": 1}, 0),
+        (BUFFERED, {"k": 2}, 3 / 2),
+        (IN_TURN, {"workers": 9}, 8),
         (HOGWILD, {"workers": 7}, 6),
         ('import "sgd/k_async.spn"', {"workers": 5, "needed": 2}, 3 / 2),
         ('import "sgd/sync_ps.spn"', {"slowest": 2, "layers": 3}, 0),
@@ -38,6 +52,36 @@ def test_mean(text, params, mean):
     model = spn.parse(f"{text}\nmeasure twice = 2 * staleness", base=OWN, **params)
     result = spn.solve(replace(model, properties=()), seed=1, precision=0.1, n_jobs=1)
     assert (result["staleness"], result["twice"]) == pytest.approx((mean, 2 * mean))
+
+
+@pytest.mark.parametrize("replies", [1, 2])
+def test_mean_of_groups(replies):
+    """With one reply, the two members of a group take turns, so half of the workers are idle."""
+    text = f"""import "library/server.spn"
+    use Server server[g in 1..3]({replies})
+    place waiting[i in 1..workers], permit[g in 1..3] = {replies}
+    for i in 1..workers {{
+      immediate accept[i] : received[i], server[(i + 1) div 2].slot -> waiting[i], server[(i + 1) div 2].filled
+      immediate release[i] : waiting[i], server[(i + 1) div 2].reply -> worker[i].idle
+      if {replies} == 1 {{
+        join worker[i].start : permit[(i + 1) div 2] ->
+        join release[i] : -> permit[(i + 1) div 2]
+      }}
+    }}"""
+    model = spn.parse(text, workers=6)
+    assert spn.simulate(model, seed=1, precision=0.1, n_jobs=1)["staleness"] == pytest.approx(2)
+
+
+def test_a_timed_read_starts_after_an_immediate_update():
+    assert prove_limit(BUFFERED, 0, n=1)
+    assert not prove_limit(BUFFERED, 0, n=2)
+    one_device = BUFFERED.replace("3 s)  servers inf", "3 s)  servers 1")
+    assert "make the read immediate" in prove_limit(one_device, 0).reason
+
+
+def test_a_missing_mean_is_explained():
+    with pytest.raises(spn.ModelError, match=r"drop.* discards gradients"):
+        spn.compare([OWN / "drop_stale.spn", "sgd/async_ps.spn"], x="staleness")
 
 
 def test_discarded_gradients_need_a_measure_of_their_own():
