@@ -17,10 +17,9 @@ from spn.core.formatting import (
     label_note,
     label_with_unit,
     number,
-    quantity,
+    percent,
     with_unit,
 )
-from spn.core.model import Parameter
 from spn.core.result import Estimate, Result, describe_accuracy, value_to_json
 from spn.core.table import Align, Column, Table, width
 
@@ -45,15 +44,15 @@ class Row:
         Why it failed.
     guarantees : mapping of str to str
         What a comparison proved about the model, by the headings of its printed table.
-    parameters : tuple of Parameter
-        All parameters of the model at this point.
+    settings : tuple
+        In a comparison, the name, value and source text of each parameter that may have an effect.
     """
 
     coordinates: Coordinates
     result: Result | None = None
     error: SpnError | None = None
     guarantees: Mapping[str, str] = field(default_factory=dict)
-    parameters: tuple[Parameter, ...] = ()
+    settings: tuple[tuple[str, str, str], ...] = ()
 
     def keys(self) -> list[str]:
         """Return the names of the coordinates and measures."""
@@ -329,22 +328,26 @@ class ResultTable(Tabular):
             yield f"{describe_accuracy(estimates, self.seed)}; {duration(self.seconds)}"
 
     def _describe_origin(self) -> tuple[str, str]:
-        variants: dict[tuple[str, str], set[Parameter]] = {}  # by model and name
+        variants: dict[tuple[str, str], dict[str, str]] = {}  # by model and name
         for row in self.rows:
-            for p in row.parameters if MODEL in row.coordinates else ():
-                if p.name not in row.coordinates:
-                    variants.setdefault((row.coordinates[MODEL], p.name), set()).add(p)
+            for name, value, text in row.settings if MODEL in row.coordinates else ():
+                if name not in row.coordinates:
+                    variants.setdefault((row.coordinates[MODEL], name), {})[value] = text
         owners: dict[str, list[str]] = {}
-        for (model, name), (p, *others) in variants.items():
+        for (model, name), texts in variants.items():
+            first, *others = texts
             # A value that changes with a coordinate is given by its formula.
-            value = p.text if others else p.word or quantity(p.value, p.dimension)
+            value = texts[first] if others else first
             owners.setdefault(f"{name} = {value}", []).append(model)
         groups: dict[str, list[str]] = {}
         for setting, models in sorted(owners.items(), key=lambda item: -len(item[1])):
             scope = "" if {*models} == {*self[MODEL]} else f"in {join_names(models)}, "
             groups.setdefault(scope, []).append(setting)
         values = "; ".join(scope + ", ".join(settings) for scope, settings in groups.items())
-        return (f"Parameters: {values}." if values else ""), self.call
+        sentences = [f"Parameters: {values}."] if values else []
+        levels = {e.confidence for row in self.rows for e in row.measures.values() if e.confidence}
+        sentences += (f"± gives a {percent(x, 5)} confidence interval." for x in sorted(levels))
+        return " ".join(sentences), self.call
 
     def to_pandas(self) -> Any:
         """Return a ``pandas.DataFrame`` with one row per point. Requires ``spn[pandas]``.

@@ -24,7 +24,7 @@ from spn.core.errors import (
     suggest,
 )
 from spn.core.expr.dimensions import NUMBER
-from spn.core.formatting import common_unit
+from spn.core.formatting import common_unit, quantity
 from spn.core.model import (
     FileSetting,
     Model,
@@ -41,6 +41,7 @@ from spn.experiments.journal import Journal
 from spn.experiments.paired import PairedSimulation
 from spn.experiments.pool import LocalPool, can_fork
 from spn.io.loading import ModelSource, Setting, load
+from spn.lang.dependencies import list_effective
 from spn.simulation.control import available_cores
 from spn.simulation.executors import WorkUnit, make_backend, run_units
 from spn.simulation.options import check_types, require
@@ -48,6 +49,7 @@ from spn.simulation.streams import fresh_seed
 from spn.solvers import Simulation, Solver, solve
 from spn.solvers.methods import AUTO
 from spn.solvers.selection import resolve_method
+from spn.structural.gradients import STALENESS, explain_missing_mean
 
 GRACE_SECONDS = 1.5  # for workers to return partial estimates after the deadline
 
@@ -105,7 +107,12 @@ class Point:
         for name in self.measures or ():
             if name not in declared:
                 message = f"{model.name} has no measure {name}"
-                raise make_error(ModelError, "E0201", message, help=suggest(name, declared))
+                help = (
+                    explain_missing_mean(model.net)
+                    if name == STALENESS
+                    else suggest(name, declared)
+                )
+                raise make_error(ModelError, "E0201", message, help=help)
         return replace(model, measures=tuple(declared[n] for n in self.measures or declared))
 
     def with_params(self, values: Mapping[str, Setting]) -> Point:
@@ -282,7 +289,19 @@ class _Outcome:
     result: Result | None = None
     error: SpnError | None = None
     parameters: tuple[Parameter, ...] = ()
+    settings: tuple[tuple[str, str, str], ...] = ()
     fingerprint: str = ""
+
+
+def _list_settings(model: Model, parameters: Iterable[Parameter]) -> Iterator[tuple[str, str, str]]:
+    """Yield the name, value and source text of the settings that may have an effect."""
+    if model.instantiate is None:
+        return
+    names, definitions = list_effective(model.instantiate())
+    for p in parameters:
+        if p.name in names:
+            yield p.name, p.word or quantity(p.value, p.dimension), p.text
+    yield from ((name, text, text) for name, text in definitions.items())
 
 
 def _solve_task(task: _Task) -> _Outcome:
@@ -295,6 +314,8 @@ def _solve_task(task: _Task) -> _Outcome:
                 replace(p, span=None, dimension=NUMBER if model.unitless else p.dimension)
                 for p in model.parameters
             )
+            if MODEL in task.point.coordinates:
+                outcome.settings = tuple(_list_settings(model, outcome.parameters))
             if task.saved_fingerprint is not None:
                 options = {**task.options, "n_jobs": None}
                 outcome.fingerprint = _hash(
@@ -450,9 +471,7 @@ def _build_rows(
     for i, outcome in sorted(outcomes.items()):
         # A model that failed to load, or lacks the parameter, takes the value from another one.
         shared = {n: evaluated.get(n, {}).get(v, v) for n, v in points[i].coordinates.items()}
-        rows.append(
-            Row(shared | own[i], outcome.result, outcome.error, parameters=outcome.parameters)
-        )
+        rows.append(Row(shared | own[i], outcome.result, outcome.error, settings=outcome.settings))
     smallest = {
         n: min((abs(x) for x in v.values() if x and not isinstance(x, str)), default=0)
         for n, v in evaluated.items()

@@ -4,16 +4,17 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import replace
 from fractions import Fraction
-from functools import reduce
+from functools import cached_property, reduce
 from typing import Any, Self
 
 from spn.core import budget
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.families import Deterministic, Exponential
-from spn.core.errors import Diagnostic, ModelError
+from spn.core.errors import Diagnostic, ModelError, Severity
 from spn.core.expr.dimensions import NUMBER, base_unit
 from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import ONE, Binary, BinaryOp, Exact, Node, Number, children, constant
@@ -26,6 +27,7 @@ from spn.core.measure import (
     Passage,
     Quantile,
     Sojourn,
+    Throughput,
     Utilisation,
     atoms,
     expressions_in,
@@ -183,7 +185,7 @@ class Builder:
             return
         try:
             # In a folded measure, a sum of averages is a multiple of one replica's average.
-            body = assume_equal_markings(Gradients(self._net()).derive_mean())
+            body = assume_equal_markings(self._gradients.derive_mean())
         except UnsupportedError as error:
             if (Kind.MEASURE, STALENESS) in self.scope.used:
                 self.report.error(
@@ -579,8 +581,34 @@ class Builder:
             *self.source.template.warnings,
             *lint(net, hints),
             *self.distributions.warnings,
+            *self._warn_discarded_steps(),
         )
         return tuple(deduplicate(found))
+
+    def _warn_discarded_steps(self) -> Iterator[Diagnostic]:
+        """Warn if one file discards gradients that the `steps` of another file has counted."""
+        steps = next((m for m in self.measures if m.name == "steps"), None)
+        if steps is None or steps.span is None:
+            return
+        reads = set(map(Throughput, self.expander.roles.read))
+        if not reads or not reads.issuperset(atoms(steps.body)):
+            return
+        with suppress(UnsupportedError):
+            discarders = self._gradients.discarders
+            for t in self.transitions:
+                if t.name in discarders and t.span and t.span.source is not steps.span.source:
+                    yield Diagnostic(
+                        code="W0311",
+                        message=f"steps includes the gradients that {t.name.partition('[')[0]} discards",
+                        span=t.span,
+                        severity=Severity.WARNING,
+                        help="count the applied ones in this file: measure steps = throughput(…)",
+                    )
+                    return
+
+    @cached_property
+    def _gradients(self) -> Gradients:
+        return Gradients(self._net())
 
     def _position(self, d: Diagnostic) -> tuple[bool, int]:
         """Return a sort key that lists diagnostics in source order, with imports last."""

@@ -37,6 +37,21 @@ def has_effect(source: Instantiation, name: str, with_expectations: bool) -> boo
     return None if search.has_default_value(name) else False
 
 
+def list_effective(source: Instantiation) -> tuple[set[str], dict[str, str]]:
+    """Return the names that may have an effect, and the text of the arrays among them."""
+    search = _start_search(source, False)
+    names = set(filter(search.reaches, search.definitions))
+    arrays = {}
+    for name, s in search.definitions.items():
+        if name in names and isinstance(s, ast.Param) and s.index and not s.derived:
+            if name in source.given:
+                arrays[name] = "as given"
+            elif s.default and (s.replaces or s.span.source is source.template.file.source):
+                indices = ", ".join(x.variable.text for x in s.index if isinstance(x, ast.Range))
+                arrays[f"{name}[{indices}]"] = " ".join(s.default.span.text.split())
+    return names, arrays
+
+
 @lru_cache(maxsize=16)
 def _start_search(source: Instantiation, with_expectations: bool) -> _Search:
     return _Search(source, with_expectations)
@@ -48,13 +63,13 @@ class _Search:
     def __init__(self, source: Instantiation, with_expectations: bool) -> None:
         self._source = source
         self._with_expectations = with_expectations
-        self._definitions: dict[str, ast.Param | ast.Dist] = {}
+        self.definitions: dict[str, ast.Param | ast.Dist] = {}
         self._reached: set[str] = set()
         self._calls: set[Hashable] = set()
         self._pending: deque[tuple[ast.Statement | ast.Expr, Frame]] = deque()
         for s in source.template.home.valid:
-            if isinstance(s, ast.Param | ast.Dist) and s.name.text not in self._definitions:
-                self._definitions[s.name.text] = s
+            if isinstance(s, ast.Param | ast.Dist) and s.name.text not in self.definitions:
+                self.definitions[s.name.text] = s
             else:
                 self._add([s], source.frame)
 
@@ -68,7 +83,7 @@ class _Search:
         return name in self._reached
 
     def has_default_value(self, name: str) -> bool:
-        s = self._definitions.get(name)
+        s = self.definitions.get(name)
         if not isinstance(s, ast.Param) or s.index:
             return False
         frame = self._source.frame
@@ -143,7 +158,7 @@ class _Search:
         if name in self._reached:
             return
         self._reached.add(name)
-        s = self._definitions.get(name)
+        s = self.definitions.get(name)
         if s is None or (isinstance(s, ast.Param) and s.formals):
             return
         frame = self._enter(s.index, self._source.frame)

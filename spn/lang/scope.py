@@ -283,7 +283,7 @@ class Scope:
         ):  # only a redeclaration moves a statement up
             return (
                 "declare it above the import: a redeclaration takes the position of the imported "
-                "declaration that it replaces"
+                "declaration that it replaces. If it needs an imported value, write its expression here"
             )
         return "declare it above"
 

@@ -104,7 +104,7 @@ class Proofs(Tabular):
         if self.domain and any(self.properties.values()):
             yield f"Proofs cover the valid values: {', '.join(self.domain)}."
         for name in self.without_obligations:
-            yield f"note: {name} was proved by other means, so it has no SMT obligations"
+            yield f"note: {name} has no SMT obligations; the script says why"
 
 
 @budget.limited
@@ -151,7 +151,8 @@ def prove(
     names = _check_names(validate_model(model), for_all)
     claims = model.properties or (NO_DEADLOCK,)
     search = ProofSearch(model, names)
-    verdicts = search.decide(claims)
+    with budget.share(0.6 if smtlib else 1):  # The script repeats the proofs that succeeded.
+        verdicts = search.decide(claims)
     proofs = Proofs(
         properties={p.name: verdict for p, verdict in zip(claims, verdicts, strict=True)},
         for_all=names,

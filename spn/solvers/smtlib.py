@@ -32,6 +32,9 @@ def format_script(
         blocks = _list_blocks(model, names, p) if verdict else []
         if not verdict:
             header.append(f"{p.name}: no obligations, since it is {verdict.verdict}.")
+        elif not blocks and not budget.remaining():
+            header.append(f"{p.name}: no obligations, since the time limit was reached.")
+            omitted.append(p.name)
         elif not blocks:
             evidence = "; ".join((verdict.reason, *verdict.invariants))
             header.append(f"{p.name}: no obligations; proved by other means ({evidence}).")

@@ -54,3 +54,10 @@ def test_the_file_compiles_alone_and_in_a_paper(table, tmp_path, layout):
     assert run.returncode == 0, run.stdout
     assert "Overfull" not in run.stdout and "too large" not in run.stdout
     assert not layout or "The paper goes on" in run.stdout
+
+
+def test_the_caption_gives_the_settings_that_have_an_effect():
+    text = 'import "sgd/async_ps.spn" param slowdown[i in 1..workers] : number = i'
+    models = {"a": spn.parse(text, workers=2), "b": spn.parse(text, workers=1)}
+    latex = spn.compare(models, guarantees=False, seed=1, n_jobs=1, precision=0.1).to_latex()
+    assert "slowdown[i] = i" in latex and "slowest" not in latex

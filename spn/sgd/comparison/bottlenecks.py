@@ -23,6 +23,7 @@ from spn.sgd.comparison.limit_formulas import express_limit, split_rate
 from spn.sgd.comparison.resource_limits import TOLERANCE, Limit, find_limits
 
 MAX_SIZE = 4096  # up to which a change of the bottleneck is sought
+CHANGE_WORK = 3_000_000  # for that search, in one model
 
 
 def get_body(model: Model, measure: str) -> Node:
@@ -71,12 +72,16 @@ def describe_bound(model: Model, solved: Estimate) -> dict[str, str]:
         parts.append(f" for {symbol.name} = {get_size(model)}")
     if solved.unit_factor != 1 and any(_needs_seconds(term, model) for term in terms):
         parts.append(f" in {solved.base_unit}")
+    change = "not examined"
+    if cycles:
+        with suppress(budget.WorkLimitError), budget.allow(CHANGE_WORK):
+            change = _describe_change(model)
     return {
         "upper bound": typeset(*parts),
         "cycle": "; ".join(cycles) or "-",
         "bound": number(bound / solved.unit_factor, 4),
         "solved": " ".join(solved.cells()).strip(),
-        "bottleneck changes": _describe_change(model) if cycles else "not examined",
+        "bottleneck changes": change,
     }
 
 

@@ -13,6 +13,7 @@ from functools import cache, cached_property, partial
 
 from spn.core import budget
 from spn.core.errors import ModelError, SemanticsError
+from spn.core.expr.evaluate import fold
 from spn.core.expr.nodes import ONE, Binary, BinaryOp, Node, as_node
 from spn.core.expr.symbols import ZERO, Symbol, UnsupportedError, substitute, walk_all
 from spn.core.expr.typeset import typeset
@@ -247,6 +248,19 @@ class _Row:
             for heading, (claim, question) in self._questions.items()
             if not self._describe_missing_roles(claim)
         }
+        self._adopt_declared_limits()
+
+    def _adopt_declared_limits(self) -> None:
+        """Fill an undecided column with a limit that the file claims, if that was proved."""
+        for heading, (claim, _) in _COLUMNS.items():
+            for p in self.properties:
+                if p.claim != claim or p.name not in self._own:
+                    continue
+                proved = self._own[p.name]
+                if proved.text == "yes" and self._own[heading].text == UNDECIDED:
+                    sign = "≥ " if claim == "survives" else "≤ "
+                    limit = fold((p.folded or p).conditions[0])
+                    self._own[heading] = replace(proved, text=typeset(sign, limit))
 
     def _describe_missing_roles(self, claim: str) -> Finding | None:
         roles = (self.model.net.folded or self.model.net).roles
@@ -344,17 +358,21 @@ def _format_mark(number: int) -> str:
 
 def derive_guarantees(models: Mapping[str, Model]) -> Guarantees:
     """Decide the guarantees and the declared properties of some models, given by their labels."""
-    rows = {label: _Row(model) for label, model in models.items()}
+    # Under a time limit, a hard model must leave time for those after it.
+    rows = {}
+    for k, (label, model) in enumerate(models.items()):
+        with budget.share(1 / (len(models) - k + 1)):
+            rows[label] = _Row(model)
     marks: dict[str, str] = {}
 
     def format_cell(finding: Finding) -> str:
         own = [marks.setdefault(note, _format_mark(len(marks) + 1)) for note in finding.notes]
         return typeset(finding.text, *(typeset(pair_text(" ", r"\,"), mark) for mark in own))
 
-    cells = {
-        label: {heading: format_cell(x) for heading, x in row.complete().items()}
-        for label, row in rows.items()
-    }
+    cells = {}
+    for k, (label, row) in enumerate(rows.items()):
+        with budget.share(1 / (len(rows) - k)):
+            cells[label] = {heading: format_cell(x) for heading, x in row.complete().items()}
     footnotes = [typeset(mark, f" {note}.") for note, mark in marks.items()]
     standard = tuple((label, *(own[x] for x in _COLUMNS)) for label, own in cells.items())
     blocks: list[str | Table] = [

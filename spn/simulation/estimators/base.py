@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
+from contextlib import suppress
 from dataclasses import replace
 from functools import cached_property, partial
 from itertools import islice
@@ -12,6 +13,7 @@ from typing import Any
 
 import numpy as np
 
+from spn.core import budget
 from spn.core.compiled.clocks import find_rounded_races
 from spn.core.errors import AnalysisError, RunInterruptedError, make_error
 from spn.core.expr.nodes import Node, constant, places_of
@@ -66,6 +68,7 @@ from spn.simulation.remote import OBSERVED, Replicator
 from spn.simulation.streams import EngineChoice, Simulator
 
 PRECISION = 0.01  # default relative half-width
+MAX_PROOFS = 32  # that rewards are constant, in one run
 MAX_SKEWNESS = MIN_RARE_EVENTS**-0.5  # of an estimate, by Cochran's rule
 MAX_REPORTED = 2  # convergence problems listed in a result
 MAX_NAMES = 5  # transitions listed in a note
@@ -535,9 +538,13 @@ class Estimation:
         means = dict(zip(self.rewards, sample.averages(), strict=True))
         if p not in self._is_constant and (rate := means.get(FiringRate(p.transition))):
             average = Average(p.value, p.transition)
-            self._is_constant[p] = prove_value_at_firings(
-                self.model, average, round(means[p] / rate)
-            )
+            self._is_constant[p] = False
+            seconds = self.control.max_seconds - self.control.seconds()
+            if len(self._is_constant) <= MAX_PROOFS and seconds > 0:
+                with suppress(budget.TimeLimitError), budget.limit(seconds):
+                    self._is_constant[p] = prove_value_at_firings(
+                        self.model, average, round(means[p] / rate)
+                    )
         return self._is_constant.get(p, False)
 
     def _missing_rewards(self, measure: Measure, constants: Mapping[Reward, float]) -> set[Reward]:
