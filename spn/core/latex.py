@@ -98,7 +98,8 @@ def format_document(blocks: Iterable[str | Table], parameters: str, command: str
     notes: list[list[str]] = [[]]
     for block in blocks:
         if isinstance(block, str):
-            notes[-1].append(format_text(block))
+            is_caveat = block.startswith(("warning", "note"))  # on the values in the first table
+            notes[0 if is_caveat else -1].append(format_text(block))
             continue
         if tables:
             notes.append([])

@@ -368,7 +368,8 @@ class Gradients:
         if is_pool and early == triggers and counts == {ONE} and self._count_initial(route) == ZERO:
             return True
         raise UnsupportedError(
-            f"{read.name} may start at the moment of {update}; make the read immediate"
+            f"{read.name} may start at the moment of {update}; make the read immediate, and give "
+            f"{update} a higher priority if it comes first"
         )
 
     def _list_triggers(self, t: str) -> set[str]:

@@ -164,6 +164,9 @@ def _label_points(axes: Axes, chart: Chart) -> None:
     """Put each label at the corner of its point where it covers the least."""
     axes.margins(0.3, 0.1)
     axes.autoscale_view()
+    if all(x >= 0 for s in chart.series for x in s.x):  # The margin is only for the labels.
+        left, right = axes.get_xlim()
+        axes.set_xticks([x for x in axes.get_xticks() if max(0, left) <= x <= right])
     paths = [axes.transData.transform_path(line.get_path()) for line in axes.lines]
     taken: list[Bbox] = []
 
