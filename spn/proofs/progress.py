@@ -279,6 +279,8 @@ def _select_recurring(prover: Prover, transitions: Sequence[Transition]) -> list
     formula.is_coarse = False
     base = Marking(formula)
     formula.assume(*(base.truth(x) for x in prover.invariants if not changed & find_places(x)))
+    # An immediate transition also depends on those of higher priority.
+    guarded += [t for t in recurring if isinstance(t, Immediate) and t not in guarded]
     for t in guarded:
         may_fire = Variation(base, changed).truth(prover.may_fire(t))
         formula.assume_for_some(z3.Implies(firings.get_total(t.name) > 0, may_fire))
