@@ -89,7 +89,7 @@ class Copies(Frame):
 
     variables: Mapping[str, Node] = field(default_factory=dict)
     condition: Node = ONE
-    instance: Reference = Reference("")  # noqa: RUF009
+    instance: Reference = Reference("")  # noqa: RUF009 (it is immutable)
     nodes: Mapping[tuple[Kind, str], Reference] = field(default_factory=dict)
 
     def bind(self, variable: str, value: Value) -> Copies:

@@ -20,7 +20,7 @@ IMAGE_FORMATS = ("svg", "png", "pdf")
 
 def output_format(path: str | os.PathLike[str], *, plottable: bool = True) -> str:
     """Return the format of an output file, after checking that it can be written."""
-    formats = DOCUMENT_FORMATS + IMAGE_FORMATS * plottable
+    formats = DOCUMENT_FORMATS + IMAGE_FORMATS if plottable else DOCUMENT_FORMATS
     suffix = Path(path).suffix.lower().removeprefix(".")
     if suffix not in formats:
         message = f"cannot write this result as {os.fspath(path)}"

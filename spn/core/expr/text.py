@@ -98,7 +98,7 @@ def to_text(node: Node, leaf: Leaf | None = None) -> str:
 
     ``leaf`` formats measure atoms. Without it, an atom raises TypeError.
     """
-    return _write(node, leaf)[0]
+    return _format_node(node, leaf)[0]
 
 
 def name(text: str) -> str:
@@ -115,10 +115,10 @@ def decimal(value: Exact) -> str:
     places = _decimal_places(value.denominator)
     if places is None or places > 30:
         return f"{value.numerator} / {value.denominator}"
-    return _point(value, places)
+    return _format_digits(value, places)
 
 
-def _point(value: Fraction, places: int) -> str:
+def _format_digits(value: Fraction, places: int) -> str:
     digits = str(abs(value.numerator) * 10**places // value.denominator).rjust(places + 1, "0")
     sign = "-" if value < 0 else ""
     leading = len(digits) - places
@@ -141,11 +141,11 @@ def _decimal_places(denominator: int) -> int | None:
     return max(twos, fives) if denominator == 1 else None
 
 
-def _write(node: Node, leaf: Leaf | None) -> tuple[str, int]:
+def _format_node(node: Node, leaf: Leaf | None) -> tuple[str, int]:
     """Return the text of a node and the precedence of its outermost operator."""
     match node:
         case Number(value=value):
-            return _constant(value)
+            return _format_constant(value)
         case Tokens(place=place):
             return f"#{name(place)}", _ATOM
         case Unary(op=UnaryOp.NEGATE, operand=x):
@@ -153,24 +153,24 @@ def _write(node: Node, leaf: Leaf | None) -> tuple[str, int]:
         case Unary(operand=x):
             return f"not {_format_operand(x, _NOT, leaf)}", _NOT
         case Binary(op=op, left=a, right=b):
-            return _binary(op, a, b, leaf), _PRECEDENCE[op]
+            return _format_binary(op, a, b, leaf), _PRECEDENCE[op]
         case Conditional(test=c, then=a, otherwise=b):
-            return f"if({', '.join(_write(x, leaf)[0] for x in (c, a, b))})", _ATOM
+            return f"if({', '.join(_format_node(x, leaf)[0] for x in (c, a, b))})", _ATOM
         case Call(function=f, arguments=arguments):
-            return f"{f.value}({', '.join(_write(x, leaf)[0] for x in arguments)})", _ATOM
+            return f"{f.value}({', '.join(_format_node(x, leaf)[0] for x in arguments)})", _ATOM
     if leaf is None:
         raise TypeError(f"not a marking expression: {node!r}")
     return leaf(node), _ATOM
 
 
-def _constant(value: Exact) -> tuple[str, int]:
+def _format_constant(value: Exact) -> tuple[str, int]:
     text = decimal(value)
     if "/" in text:
         return text, _PRODUCT
     return text, _NEGATE if text.startswith("-") else _ATOM
 
 
-def _binary(op: BinaryOp, a: Node, b: Node, leaf: Leaf | None) -> str:
+def _format_binary(op: BinaryOp, a: Node, b: Node, leaf: Leaf | None) -> str:
     """Format a binary operation; powers associate to the right, comparisons not at all."""
     level = _PRECEDENCE[op]
     left = level + 1 if op is BinaryOp.POW or level == _COMPARE else level
@@ -179,5 +179,5 @@ def _binary(op: BinaryOp, a: Node, b: Node, leaf: Leaf | None) -> str:
 
 
 def _format_operand(node: Node, binding: int, leaf: Leaf | None) -> str:
-    text, own = _write(node, leaf)
+    text, own = _format_node(node, leaf)
     return text if own >= binding else f"({text})"
