@@ -95,6 +95,7 @@ nav:
       - reference/architecture.md
   - Theory:
       - theory/prediction.md
+      - theory/server-links.md
       - theory/semantics.md
       - theory/structure.md
       - theory/numerics.md

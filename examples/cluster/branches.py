@@ -4,7 +4,6 @@
 branch sent first. Layers sleep in place of a GPU. Needs Linux, root, iproute2 and TensorFlow.
 """
 
-import ctypes
 import io
 import multiprocessing
 import sys
@@ -12,11 +11,10 @@ import tarfile
 import time
 from contextlib import ExitStack
 from pathlib import Path
-from types import SimpleNamespace
 
 import numpy as np
 import tensorflow.compat.v1 as tf
-from cluster import build_network
+from cluster import Link, build_network, enter_namespace
 
 LAYERS = {"slow": (181, 0.12), "wide": (443, 0.04)}  # width and forward seconds in each branch
 DEPTH = 3
@@ -73,8 +71,7 @@ def profile(session, step, file):
 
 def run_task(rank, namespace, folder, barrier, rates):
     """Serve or train in one namespace. The last rank is the server."""
-    with open(f"/run/netns/{namespace}", "rb") as file:
-        ctypes.CDLL(None).setns(file.fileno(), 0)
+    enter_namespace(namespace)
     hosts = [f"10.77.0.{i + 1}:2222" for i in range(WORKERS + 1)]
     config = tf.ConfigProto(inter_op_parallelism_threads=8, intra_op_parallelism_threads=1)
     config.graph_options.rewrite_options.disable_meta_optimizer = True
@@ -109,9 +106,8 @@ def main(folder):
     barrier = context.Barrier(WORKERS)
     rates = context.SimpleQueue()
     with ExitStack() as cleanup:
-        link = SimpleNamespace(mbit=50, congestion="cubic", queue="fifo")
         tasks = []
-        for rank, namespace in enumerate(build_network(WORKERS + 1, link, cleanup)):
+        for rank, namespace in enumerate(build_network(WORKERS + 1, Link(mbit=50), cleanup)):
             tasks.append(
                 context.Process(target=run_task, args=(rank, namespace, folder, barrier, rates))
             )

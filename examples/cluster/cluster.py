@@ -20,6 +20,7 @@ import sys
 import tempfile
 import time
 from contextlib import ExitStack
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import numpy as np
@@ -30,6 +31,17 @@ WARM_UP = 5.0  # seconds
 PATIENCE = 60.0  # seconds without a step
 
 
+@dataclass(frozen=True)
+class Link:
+    """How the link between a node and the switch is shaped."""
+
+    mbit: int
+    congestion: str = "cubic"
+    queue: str = "fifo"
+    queue_ms: int = 400  # depth of the switch's queue
+    burst_kb: int = 8
+
+
 def run(command):
     """Run a command of iproute2, and exit if it fails."""
     process = subprocess.run(command.split(), capture_output=True, text=True, check=False)
@@ -37,7 +49,7 @@ def run(command):
         sys.exit(f"{command}: {process.stderr.strip()}")
 
 
-def build_network(nodes, options, cleanup):
+def build_network(nodes, link, cleanup):
     """Connect namespaces to a switch by links shaped in both directions, and return their names."""
     switch, *names = (f"spn{os.getpid()}-{i}" for i in range(nodes + 1))
     for name in (switch, *names):
@@ -50,17 +62,18 @@ def build_network(nodes, options, cleanup):
         run(f"ip -n {name} address add 10.77.0.{i + 1}/24 dev eth0")
         run(f"ip -n {name} link set eth0 up")
         run(f"ip -n {name} link set lo up")
-        run(f"ip -n {name} route replace 10.77.0.0/24 dev eth0 congctl {options.congestion}")
-        shape_link(name, "eth0", "dst", nodes, options)
-        shape_link(switch, f"port{i}", "src", nodes, options)
+        run(f"ip -n {name} route replace 10.77.0.0/24 dev eth0 congctl {link.congestion}")
+        shape_link(name, "eth0", "dst", nodes, replace(link, queue_ms=Link.queue_ms))
+        shape_link(switch, f"port{i}", "src", nodes, link)
     return names
 
 
-def shape_link(namespace, device, peer_field, nodes, options):
+def shape_link(namespace, device, peer_field, nodes, link):
     """Limit what a device sends, with one queue for all peers or one for each."""
-    tc, rate = f"tc -n {namespace}", f"{options.mbit}mbit"
-    if options.queue == "fifo":
-        run(f"{tc} qdisc add dev {device} root tbf rate {rate} burst 8kb latency 400ms")
+    tc, rate = f"tc -n {namespace}", f"{link.mbit}mbit"
+    if link.queue == "fifo":
+        limits = f"burst {link.burst_kb}kb latency {link.queue_ms}ms"
+        run(f"{tc} qdisc add dev {device} root tbf rate {rate} {limits}")
         return
     run(f"ip -n {namespace} link set {device} gso_max_size 8000")  # as tbf does with its burst
     run(f"{tc} qdisc add dev {device} root handle 1: htb")
@@ -72,15 +85,20 @@ def shape_link(namespace, device, peer_field, nodes, options):
         run(f"{tc} filter add dev {device} parent 1: protocol ip u32 {match} flowid 1:{peer}")
 
 
+def enter_namespace(name):
+    """Move this process into a network namespace."""
+    with open(f"/run/netns/{name}", "rb") as namespace:
+        if ctypes.CDLL(None).setns(namespace.fileno(), 0):
+            sys.exit(f"cannot enter the namespace {name}")
+
+
 def run_rank(rank, namespaces, workers, options, store, reports):
     """Train or serve in one namespace, and report the end of each step."""
     import job
     import torch
     from torch import profiler
 
-    with open(f"/run/netns/{namespaces[rank]}", "rb") as namespace:
-        if ctypes.CDLL(None).setns(namespace.fileno(), 0):
-            sys.exit(f"cannot enter the namespace {namespaces[rank]}")
+    enter_namespace(namespaces[rank])
     os.environ["GLOO_SOCKET_IFNAME"] = "eth0"
     torch.set_num_threads(1)
     if options.mechanism != "plain":
@@ -105,7 +123,8 @@ def measure(workers, options):
     context, ends = multiprocessing.get_context("fork"), [[] for _ in range(workers)]
     with ExitStack() as cleanup:
         store = f"file://{cleanup.enter_context(tempfile.TemporaryDirectory())}/store"
-        namespaces = build_network(workers + (options.mechanism in BOUNDS), options, cleanup)
+        link = Link(options.mbit, options.congestion, options.queue)
+        namespaces = build_network(workers + (options.mechanism in BOUNDS), link, cleanup)
         reports, processes = context.Queue(), []
         for rank in range(len(namespaces)):
             arguments = (rank, namespaces, workers, options, store, reports)
@@ -127,6 +146,14 @@ def measure(workers, options):
 def count_steps(ends, start, seconds):
     """Return each worker's steps per second in a window, with fractions of the steps it cuts."""
     return [np.ptp(np.interp([start, start + seconds], e, range(len(e)))) / seconds for e in ends]
+
+
+def append_row(path, row):
+    """Print a measurement and add it to a CSV file."""
+    with path.open("a", newline="") as file:
+        lines = [row.values()] if file.tell() else [row, row.values()]
+        csv.writer(file, lineterminator="\n").writerows(lines)
+    print(*row.values(), flush=True)
 
 
 def parse_arguments():
@@ -162,10 +189,7 @@ def main():
                 "steps_per_s": round(sum(rates), 3),
                 "fastest_over_slowest": round(max(rates) / min(rates), 2),
             }
-            with options.output.open("a", newline="") as file:
-                lines = [row.values()] if file.tell() else [row, row.values()]
-                csv.writer(file, lineterminator="\n").writerows(lines)
-            print(*row.values(), flush=True)
+            append_row(options.output, row)
 
 
 if __name__ == "__main__":

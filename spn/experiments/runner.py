@@ -77,6 +77,8 @@ class Point:
         Selects the random stream in place of the net, so that several points can share one.
     variant : str
         Tells points apart that share their coordinates, or that repeat a net independently.
+    options : mapping
+        Solver options for this point, unless the experiment sets them.
     """
 
     coordinates: Coordinates
@@ -87,6 +89,7 @@ class Point:
     transform: Callable[[Model], Model] | None = None
     stream: Coordinates | None = None
     variant: str = ""
+    options: Mapping[str, Any] = field(default_factory=dict)
 
     def load(self) -> Model:
         """Build the model, restricted to the requested measures."""
@@ -408,7 +411,7 @@ class _Batch:
 
     def _task(self, i: int, share: float, workers: int) -> _Task:
         context = self.context
-        options = dict(self.context.options)
+        options = {**self.points[i].options, **self.context.options}
         if self.is_random:
             options["seed"] = context.seed
             options["n_jobs"] = max(1, (context.n_jobs or available_cores()) // workers)

@@ -245,8 +245,10 @@ class Builder:
     def _expression(self, node: ast.Expr, what: str) -> Node:
         return self.evaluator.expression(node, self.frame, what)
 
-    def _positive(self, node: ast.Expr, what: str, *, zero: bool = False) -> Exact:
-        value = self._number(node, what)
+    def _positive(
+        self, node: ast.Expr, what: str, *, zero: bool = False, frame: Frame | None = None
+    ) -> Exact:
+        value = self.evaluator.number(node, frame or self.frame, what)
         if value < 0 or (value == 0 and not zero):
             self.report.error(
                 "E0404",
@@ -501,12 +503,16 @@ class Builder:
 
     def _transfer(self, s: ast.Transition, wiring: Wiring, what: str) -> Transfer:
         spans = [x.span for x in s.over] + [c.span for c in s.clauses if c.word in TRANSFER_ONLY]
-        cap = _get_value(wiring, "cap")
+        caps = [
+            self._positive(clause.value, f"the cap of {what}", frame=frame)
+            for clause, frame in wiring.clauses.get("cap", ())
+            if clause.value
+        ]
         latency = _get_value(wiring, "latency")
         return Transfer(
             links=tuple(wiring.links),
             share=self._clause(wiring, "share", what),
-            cap=self._positive(cap, f"the cap of {what}") if cap else None,
+            cap=min(caps, default=None),
             latency=self._positive(latency, f"the latency of {what}", zero=True)
             if latency
             else Fraction(0),

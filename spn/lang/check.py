@@ -269,7 +269,7 @@ class Checker(QueryChecker):
 
     # --- transitions
 
-    def _transition(self, t: ast.Transition) -> None:
+    def _transition(self, t: ast.Transition, *, is_join: bool = False) -> None:
         name = quoted(t.name.text)
         for arc in t.arcs:
             self.scope.use(Kind.PLACE, arc.place, self.report, stars=True)
@@ -286,15 +286,15 @@ class Checker(QueryChecker):
                 Context(f"the distribution of {name}", transfer=bool(t.over)),
                 rates=True,
             )
-        self._clauses(t)
+        self._clauses(t, may_be_transfer=is_join or bool(t.over))
 
-    def _clauses(self, t: ast.Transition) -> None:
+    def _clauses(self, t: ast.Transition, *, may_be_transfer: bool) -> None:
         seen: set[str] = set()
         for clause in t.clauses:
             if clause.word in seen:
                 self.report.error("E0207", f"`{clause.word}` appears twice", clause.span)
             seen.add(clause.word)
-            if clause.word in TRANSFER_ONLY and not t.over:
+            if clause.word in TRANSFER_ONLY and not may_be_transfer:
                 self.report.error(
                     "E0207",
                     f"`{clause.word}` applies only to transfers",

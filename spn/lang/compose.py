@@ -28,7 +28,7 @@ from spn.lang.syntax import ast
 from spn.lang.syntax.keywords import quoted
 
 MAX_INSTANCES = 40  # nesting depth
-JOINABLE = ("when", "resets", "speed")
+JOINABLE = ("when", "resets", "speed", "share", "cap")
 ARTICLES = {
     Kind.DIST: "a distribution",
     Kind.PLACE: "a place",
@@ -352,7 +352,7 @@ class Composition(Checker):
                 help = "write it in the transition itself"
                 message = (
                     f"`{c.word}` cannot be added to a transition: `join` has arcs, `over`, `when`, "
-                    "`speed` and `resets`"
+                    "`speed`, `share`, `cap` and `resets`"
                 )
                 self.report.error("E0236", message, c.span, help=help)
         self._transition(
@@ -363,7 +363,8 @@ class Composition(Checker):
                 over=join.over,
                 clauses=clauses,
                 span=join.span,
-            )
+            ),
+            is_join=True,
         )
 
 

@@ -27,7 +27,7 @@ from spn.lang.replicas import NotSymmetricError
 from spn.lang.roles import resolve_roles
 from spn.lang.scope import Component, EvaluationError, Kind
 from spn.lang.syntax import ast
-from spn.lang.syntax.keywords import quoted
+from spn.lang.syntax.keywords import TRANSFER_ONLY, quoted
 
 PLACE = Kind.PLACE  # Looking up a member of an enumeration is slow in Python 3.11.
 NODES = {Kind.PLACE: "places", Kind.LINK: "links", Kind.TRANSITION: "transitions"}  # of a Member
@@ -344,7 +344,8 @@ class Expander:
 
     def _check_join(self, join: ast.Join, transition: ast.Transition) -> None:
         name = quoted(transition.name.text)
-        if join.over and not transition.over:
+        needs_link = join.over or any(c.word in TRANSFER_ONLY for c in join.clauses)
+        if needs_link and not transition.over:
             self.report.error("E0236", f"{name} is no transfer, so it cannot use a link", join.span)
         elif transition.distribution is None and any(c.word == "speed" for c in join.clauses):
             self.report.error("E0236", f"{name} is immediate, so it has no speed", join.span)

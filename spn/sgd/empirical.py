@@ -13,9 +13,9 @@ COORDINATION_ERROR = 0.07
 # The error that each doubling of the workers adds beyond those observed.
 DOUBLING_ERROR = 0.01
 
-# The error on a saturated link, where unsynchronised workers lock into or out of phase. It was added
-# after the intervals had covered 8 of 12 runs (docs/validation.md, "Accuracy on our recordings").
-CONTENTION_ERROR = 0.12
+# The error on a saturated link, where unsynchronised workers lock into or out of phase. It is the
+# root mean square error on such runs with small and large models (docs/validation.md).
+CONTENTION_ERROR = 0.09
 
 # The error of a mean that rests on one recorded step.
 SINGLE_STEP_ERROR = 0.15

@@ -105,12 +105,14 @@ def list_predictions():
     )
     for name in FAMILIES:
         yield name, [EXAMPLE, f"--mechanism={name}", "--workers=2,4,8", "--bandwidth=1Gbit/s"]
+    inception = ROOT / "examples/papers/traces/inceptionv3-1ps-800mbit.tar.gz"
+    yield "InceptionV3 on a TensorFlow server, 1 to 64 workers", [inception]
     if RESNET.exists():  # third-party
         resnet = [RESNET, "--bandwidth=25Gbit/s"]
         yield "ResNet-50, all-reduce, 1 to 64 workers", resnet
         synchronous = ("all-reduce", "fsdp", "1f1b -p stages=8")
         cases = [(name, workers) for workers in (1024, 16384) for name in synchronous]
-        cases += [(name, 1024) for name in ("async-ps", "gossip", "ssp --precision 0.05")]
+        cases += [(name, 1024) for name in ("async-ps", "gossip", "ssp")]
         for name, workers in cases:
             options = f"--workers {workers} --max-seconds 120 --mechanism {name}".split()
             yield f"ResNet-50, `{name}`, {workers:,} workers", [*resnet, *options]

@@ -161,7 +161,7 @@ def test_running_clocks(statement: str) -> None:
 @pytest.mark.parametrize(
     ("name", "params"),
     [
-        ("async_ps", {"sharing": "tcp", "persistence": 0.5, "delay": 0.01}),
+        ("async_ps", {"sharing": "tcp", "delay": 0.01}),
         ("async_ps", {"slowest": 2}),
         ("sync_ps", {"slowest": 1.5}),
         ("backup_workers", {"bandwidth": 1e10}),

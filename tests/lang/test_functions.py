@@ -51,6 +51,18 @@ def test_a_join_adds_a_link_and_multiplies_the_speed():
     assert spn.solve(spn.parse(text))["period"] == pytest.approx(32)
 
 
+def test_a_join_multiplies_the_share_and_lowers_the_cap():
+    text = """link a(capacity = 15 B/s)  place p[i in 1..3] = 1
+    timed t[i in 1..3] : p[i] -> p[i] ~ 1 B over a  share i  cap 14 B/s
+    join t[2] : -> share 3
+    for i in 3..3 { join t[i] : -> cap i / 3 * 1 B/s }
+    measure rate[i in 1..3] = throughput(t[i])"""
+    result = spn.solve(spn.parse(text))
+    assert [result[f"rate[{i}]"] for i in (1, 2, 3)] == pytest.approx([2, 12, 1])
+    with pytest.raises(spn.ModelError, match="no transfer"):
+        spn.parse("timed t : -> ~ det(1 s)  join t : -> share 2")
+
+
 def test_resetting_an_instance_restores_its_initial_marking():
     text = """component Job { place new = 2, done  timed run : new -> done ~ det(1 s) servers 1 }
     use Job job

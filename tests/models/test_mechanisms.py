@@ -154,7 +154,7 @@ def test_collectives(name, params, expected):
         ({"shards": 2, "shard_size": [1, 3]}, 1 + 2 * 12),
         ({"shards": 2, "colocated": True}, 1 + 2 * 4),
         ({"oversubscription": 4}, 1 + 2 * 32),
-        ({"sharing": "turns"}, 3 * 8 + 1),  # the second pull overlaps the first push
+        ({"sharing": "tcp", "unfairness": 0}, 1 + 2 * 16),  # a barrier empties the queue
         ({"workers": 1, "layers": 2, "compute": 30}, 4 + 30 + 4),
         ({"workers": 1, "layers": 2, "compute": 30, "order": "reverse"}, 8 + 30 + 4),
         ({"workers": 1, "layers": 2, "compute": 30, "order": "random"}, 6 + 30 + 4),
@@ -197,7 +197,6 @@ def test_checkpoints():
         ("gpipe", {"stages": 9}, "range 1..workers, here 1..4"),
         ("gpipe", {"slow_every": 1}, "no parameter"),
         ("all_reduce", {"slow_every": -1}, "outside its range"),
-        ("async_ps", {"quantum": 1}, "sharing = turns"),
     ],
 )
 def test_invalid_configurations(name, params, advice):

@@ -3,7 +3,6 @@
 import pytest
 
 import spn
-from spn.sgd.reading import graphs
 from tests.validation.recordings import branch_series
 
 
@@ -27,10 +26,3 @@ def test_effect_of_the_order_in_a_recorded_job(traced):
     """Sending the slow branch first gains 19 %. docs/validation.md has the errors."""
     slow, wide = (branch_series(traced, sent).score(workers=[1]) for sent in ("slow", "wide"))
     assert slow.value / wide.value == pytest.approx(slow.measured / wide.measured, rel=0.14)
-
-
-def test_merged_tensors_stay_in_their_branch(monkeypatch):
-    files = branch_series("slow", "slow").files()
-    monkeypatch.setattr(graphs, "MAX_TENSORS", 2)
-    graph = spn.read_profile(files).graph
-    assert graph.reads.tolist() == graph.writes.tolist() == [12 * 181**2, 12 * 443**2]

@@ -139,14 +139,17 @@ def test_batch_of_each_worker(batch):
     assert prediction["samples_per_second"][0] == pytest.approx(48 / 2.4, rel=0.002)
 
 
-@pytest.mark.parametrize(("mechanism", "contention"), [("all-reduce", 0), ("async-ps", 0.12)])
+@pytest.mark.parametrize(("mechanism", "contention"), [("all-reduce", 0), ("async-ps", 0.09)])
 def test_width_of_the_interval(mechanism, contention):
     """The errors are those in docs/theory/prediction.md. Eight workers are three doublings."""
     (row,) = predict(mechanism=mechanism, params=CONSTANT | {"layers": 1}, precision=0.01).rows
     exposed, load = 1 - row.result["efficiency"], row.result["link_load"]
     deviation = math.hypot(0.025, 0.07 * exposed, 0.01 * 3, contention * load**2)
     steps = row.measures["steps"]
-    assert math.log(steps.high / steps.low) == pytest.approx(2 * 1.645 * deviation, rel=0.01)
+    assert math.log(steps.value / steps.low) == pytest.approx(1.645 * deviation, rel=0.01)
+    to_capacity = 1.645 * 0.025 - math.log(load) if contention else math.inf
+    upwards = min(1.645 * deviation, to_capacity)
+    assert math.log(steps.high / steps.value) == pytest.approx(upwards, abs=0.002)
 
 
 def test_runs_of_a_mechanism_are_runs_of_its_copy(tmp_path):

@@ -4,6 +4,7 @@ A section whose third-party data is missing keeps its text.
 """
 
 import re
+import runpy
 import sys
 from dataclasses import replace
 from itertools import product
@@ -130,7 +131,10 @@ def branches():
         series = recordings.branch_series(traced, sent)
         # A chain has its layers in the traced order. It is the only model with accumulation.
         order = "first_use" if sent == traced else "reverse"
-        chain = replace(series, options={"params": {"accumulation": 1, "order": order}})
+        chain = replace(
+            series,
+            options={"params": {"accumulation": 1, "order": order, "switch_buffer": "2.5 MB"}},
+        )
         for a, b in zip(series.score(), chain.score(), strict=True):
             rows.append(
                 (traced, sent, a.workers, f"{a.measured:.2f}", f"{a.error:+.0%}", f"{b.error:+.0%}")
@@ -140,8 +144,14 @@ def branches():
     )
 
 
+def architectures():
+    study = runpy.run_path(str(HERE.parents[1] / "examples/papers/reproduce.py"))
+    return study["reproduce"](PAGE.parent / "images/papers.svg")
+
+
 SECTIONS = {
-    f.__name__: f for f in (accuracy, mean_value_analysis, contention, order, traces, branches)
+    f.__name__: f
+    for f in (architectures, accuracy, mean_value_analysis, contention, order, traces, branches)
 }
 SECTIONS["gpu"] = lambda: table(*gpu.tabulate(gpu.score_pairs(), ["mean + ring", "median + ring"]))
 SECTIONS["pipelines"] = lambda: table(*gpu.tabulate(gpu.score_pipelines(), ["formula"]))

@@ -105,7 +105,9 @@ def branch_series(traced, sent):
     tensors = spn.read_profile(series.files()).graph.tensors
     order = sorted(tensors, key=lambda name: (not name.startswith(sent), name))
     position = [order.index(name) + 1 for name in tensors]
-    return replace(series, options={"params": {"position": str(position)}})
+    return replace(
+        series, options={"params": {"position": str(position), "switch_buffer": "2.5 MB"}}
+    )
 
 
 _WIRE = {"bandwidth": "100 Mbit/s"}
@@ -157,6 +159,6 @@ ALL["ZeRO-1 and FSDP, from the plain trace"] = [
 ALL["PyTorch server and DDP, CUBIC, from the plain trace"] = [
     cluster_series(m, "plain", "50 Mbit/s") for m in (*SERVERS, "all-reduce")
 ]
-ALL["PyTorch server, CUBIC, 30 Mbit/s (held out)"] = [
+ALL["PyTorch server, CUBIC, 30 Mbit/s"] = [
     cluster_series(m, "async-ps-30", mbit="30") for m in SERVERS
 ]

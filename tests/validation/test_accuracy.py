@@ -29,10 +29,17 @@ def test_sharded_jobs_and_pipelines():
 
 
 @pytest.mark.slow
-def test_socket_and_tensorflow_servers():
-    group = PARAMETER_SERVER["socket server, 200 Mbit/s"] + PARAMETER_SERVER["TensorFlow server"]
+def test_socket_server():
+    group = PARAMETER_SERVER["socket server, 200 Mbit/s"]
     errors = np.abs(np.concatenate([s.score(n_jobs=1).error for s in group]))
     assert errors.mean() < 0.04 and errors.max() < 0.15
+
+
+@pytest.mark.slow
+def test_two_workers_of_a_small_tensorflow_model():
+    """This run lies between taking turns and lockstep, which one worker cannot tell apart."""
+    (score,) = PARAMETER_SERVER["TensorFlow server"][0].score(n_jobs=1)
+    assert score.low < score.measured < score.high and abs(score.error) < 0.25
 
 
 def test_pytorch_server():

@@ -22,6 +22,7 @@ from spn.sgd.mechanism import Trait, find_mechanism
 from spn.traces.records import Ints, Problem
 
 DEFAULT_BUCKET = 25 * 2**20  # bytes, as in DistributedDataParallel
+MIN_PAUSE = 0.1  # of a step; any Python program spends some time between its operators
 RECORDED_SIZES = {
     "trainable_bytes": "trainable parameters",
     "frozen_bytes": "frozen parameters",
@@ -64,7 +65,7 @@ class Recording:
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
 class OperationGraph:
-    """The n operations of a worker with parallel branches, and its k transfers in each direction.
+    """The n operations of a server's worker, and its k transfers in each direction.
 
     Attributes
     ----------
@@ -77,13 +78,16 @@ class OperationGraph:
     parallelism : float
         Time of all operations, relative to that of a step which waits for no transfer.
     tensors : list of str
-        Names of the parameters, first those on which the longest computation depends.
+        The name of the first parameter of each pull.
     reader, writer : ndarray, shape (k,)
         The operation that waits for each pull, and for which each push waits.
     reads, writes : ndarray, shape (k,)
         Their bytes.
     position : ndarray, shape (k,), or None
         Position of each pull in the order of arrival, if that is fixed.
+    by_use : OperationGraph or None
+        If a pull stands for several tensors that arrived together, the graph in which it stands
+        for tensors that are needed together. Only that one shows the effect of another order.
     """
 
     times: Floats
@@ -96,6 +100,7 @@ class OperationGraph:
     reads: Floats
     writes: Floats
     position: Ints | None
+    by_use: OperationGraph | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
@@ -126,7 +131,9 @@ class Profile:
     schedule : Schedule or None
         The collectives, if there are any.
     graph : OperationGraph or None
-        The parallel branches of a server's worker, if any are recorded.
+        The operations of a server's worker, if their dependencies are recorded.
+    servers : dict
+        The bytes of gradients that each parameter server receives in a step, if recorded.
     overheads : ndarray, shape (collectives,)
         Seconds that each collective took beyond its transfer time.
     recording : Recording
@@ -154,6 +161,7 @@ class Profile:
     link: Level | None = None
     schedule: Schedule | None = None
     graph: OperationGraph | None = None
+    servers: dict[str, float] = field(default_factory=dict)
     overheads: Floats = field(default_factory=lambda: np.zeros(0))
     recording: Recording = field(default_factory=Recording)
     path: str = ""
@@ -172,6 +180,7 @@ class Profile:
             "step_time": self.step_time,
             "size": self.size,
             "weights": self.weights,
+            "servers": self.servers,
         }
 
     def __repr__(self) -> str:
@@ -208,6 +217,12 @@ class Profile:
         """Mean seconds per step, over whole cycles if steps differ periodically."""
         period = self.schedule.period if self.schedule else 1
         return float(np.mean([s.duration for run in self.runs for s in run[len(run) % period :]]))
+
+    @property
+    def unexplained_pause(self) -> float:
+        """Mean seconds per step in which a worker may have waited for a server without a record."""
+        seconds = float(np.mean([np.diff(step.pauses).sum() for step in self.steps]))
+        return seconds if seconds > MIN_PAUSE * self.step_time else 0.0
 
     @property
     def shows_passes(self) -> bool:

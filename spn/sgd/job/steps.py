@@ -33,6 +33,8 @@ MAX_LAG_CHANGE = 0.05  # of a step; see _Worker.windows
 POINT_TO_POINT = (Collective.SEND, Collective.RECV)
 # The host waits for PyTorch's loader processes, or DALI is preparing a batch.
 PREFETCH = r"_MultiProcessingDataLoaderIter.__next__|\[DALI\]\[Executor\] RunCPU"
+_INPUT = r"(?i)data|input|load|batch"
+_IN_PLACE_UPDATE = r"^aten::(_foreach_)?(add|sub|addcdiv)_$"
 _BACKWARD = r"^autograd::engine|Backward\d*$|^backward$"
 
 
@@ -43,7 +45,8 @@ class Transfer:
     ``start`` and ``end`` are wall-clock times. ``issued`` and ``finished`` are on the local clock;
     for a received tensor, ``finished`` is its first use if that is recorded. ``blocked`` is how
     long the worker then had waited for it. ``size`` (bytes), and the size ``group`` and number
-    ``communicator`` of its process group, are -1 if unknown.
+    ``communicator`` of its process group, are -1 if unknown. ``server`` names the receiver of a
+    push, if that recorded it.
     """
 
     name: str
@@ -56,6 +59,7 @@ class Transfer:
     issued: float
     finished: float
     blocked: float
+    server: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
@@ -93,7 +97,7 @@ class Step:
     early_updates : int
         Number of optimizer calls between the first and the last gradient.
     server_update : float
-        Time that a parameter server spent on the update.
+        Time that all parameter servers together spent on the update.
     forward_times : ndarray, shape (passes,)
         Duration of the forward pass of each micro-batch.
     backward : ndarray, shape (passes,)
@@ -106,6 +110,9 @@ class Step:
         Whether passes compute different gradients. Their times are then spread over all tensors.
     blocked : tuple of (float, float)
         Wall-clock intervals in which the worker was blocked.
+    pauses : ndarray, shape (pauses, 2)
+        Intervals on the local clock in which no operation ran, if the step shows neither where its
+        gradients are applied nor where they are sent. The worker may have waited for a server.
     """
 
     worker: int = 0
@@ -133,6 +140,7 @@ class Step:
     has_unequal_passes: bool = False
     transfers: tuple[Transfer, ...] = ()
     blocked: tuple[tuple[float, float], ...] = ()
+    pauses: Floats = field(default_factory=lambda: np.zeros((0, 2)))
 
     @property
     def label(self) -> int:
@@ -153,6 +161,11 @@ class Step:
     def receives(self) -> list[Transfer]:
         """The messages that the worker received."""
         return [t for t in self.transfers if t.pattern is Collective.RECV]
+
+    @property
+    def sends(self) -> list[Transfer]:
+        """The messages that the worker sent."""
+        return [t for t in self.transfers if t.pattern is Collective.SEND]
 
 
 def describe_transfer(
@@ -201,6 +214,26 @@ def count_as_work(step: Step, transfers: Sequence[Transfer]) -> Step:
             for t in step.transfers
             if t not in removed
         ),
+    )
+
+
+def count_pauses_as_blocked(step: Step) -> Step:
+    """Stop the local clock of a step during its pauses."""
+    starts, ends = step.pauses.T
+
+    def shift(times: ArrayLike) -> Floats:
+        paused = np.clip(np.expand_dims(times, -1), starts, ends) - starts
+        return np.asarray(times - paused.sum(axis=-1))
+
+    local = float(shift(step.local))
+    return replace(
+        step,
+        local=local,
+        idle=max(step.loading, step.idle + local - step.local),
+        optimizer=(local, local),
+        backward=shift(step.backward),
+        gradient_times=shift(step.gradient_times),
+        pauses=step.pauses[:0],
     )
 
 
@@ -314,6 +347,7 @@ class _Worker:
         self.between_passes = self._times_between_passes()
         self.blocked, self.waited = self._find_blocking()
         self.starved = self._find_starvation()
+        self.accounted = self._find_accounted_time()
 
     def _union(self, records: Flags | Ints) -> Intervals:
         return union(self.start[records], self.end[records])
@@ -394,7 +428,7 @@ class _Worker:
         kernels = bool((trace.layer[records] == Layer.DEVICE).any())
         if len(records) and not self.on_device:
             waits = self.host & (trace.kind == Kind.WAIT) & (trace.layer == Layer.RANGE)
-            waits &= ~trace.matching("(?i)data|input|load|batch")
+            waits &= ~trace.matching(_INPUT)
             records = np.concatenate([records, np.flatnonzero(waits), self.server_updates])
         by_caller = trace.matching("^gloo:(send|recv)")[records]  # these end when wait() returns
         self._correct_late_ends(records[~by_caller], MIN_BLOCKED_NS if kernels else MAX_RESUME_NS)
@@ -447,7 +481,9 @@ class _Worker:
         # Time between marks belongs to the step, unless the profiler paused there.
         gaps = begins[1:] - ends[:-1]
         adjacent = (np.diff(steps.number[chosen]) == 1) & (np.diff(steps.part[chosen]) == 0)
-        adjacent |= gaps < steps.step[chosen][:-1] / 4
+        # After each of its runs, TensorFlow takes time to collect the records from all tasks.
+        if self.trace.origin.format != "TensorFlow RunMetadata":
+            adjacent |= gaps < steps.step[chosen][:-1] / 4
         ends[:-1] = np.where(adjacent, begins[1:], ends[:-1])
         windows = list(
             zip(steps.number[chosen].tolist(), begins.tolist(), ends.tolist(), strict=True)
@@ -529,7 +565,7 @@ class _Worker:
             optimizer=tuple(local(optimizer).tolist()),
             operators=len(self._within(self.work, begin, end)),
             early_updates=len(self._within(self.optimizer_calls, first_gradient, pass_ends[-1])),
-            server_update=self._union(self._within(self.server_updates, begin, end)).length() * NS,
+            server_update=self._time_servers(begin, end),
             backward=local(self.reach(backward)),
             gradient_times=local(self.reach(self.end[gradients])),
             gradient_sizes=sizes,
@@ -541,7 +577,36 @@ class _Worker:
                 )
             ),
             blocked=tuple(map(tuple, blocked[blocked[:, 0] < blocked[:, 1]].tolist())),
+            pauses=local(self._find_pauses(zero, stop)),
         )
+
+    def _find_accounted_time(self) -> Intervals | None:
+        """Return when the worker computed or read input, if its gradients leave without a record."""
+        trace = self.trace
+        if len(self.transfers) or len(self.updates):
+            return None
+        if not (len(self.backward.start) or trace.matching(":_Send$").any()):
+            return None  # The update may be there under another name, as when XLA has fused it.
+        is_last = self.host & (self.start > self.backward.end.max(initial=NO_TIME))
+        if (is_last & trace.matching(_IN_PLACE_UPDATE)).any():
+            return None  # The update is written by hand.
+        reads_input = (trace.layer == Layer.RANGE) & trace.matching(_INPUT)
+        reads_input |= trace.matching("Iterator")
+        on_host = self._host_work() | (self.host & reads_input)
+        return self._union(np.union1d(self.work, np.flatnonzero(on_host)))
+
+    def _find_pauses(self, zero: int, stop: int) -> Ints:
+        """Return the start and end of each pause in a step, shape (pauses, 2)."""
+        if self.accounted is None:
+            return np.zeros((0, 2), dtype=np.int64)
+        gaps = without(Intervals(np.array([zero]), np.array([stop])), self.accounted)
+        return np.asarray(np.transpose(gaps)[gaps.end - gaps.start > MIN_SILENCE_NS])
+
+    def _time_servers(self, begin: int, end: int) -> float:
+        """Return the seconds that all servers together spent on the update of a step."""
+        updates = self._within(self.server_updates, begin, end)
+        servers = self.trace.thread_node[self.trace.thread[updates]]
+        return sum(self._union(updates[servers == x]).length() for x in np.unique(servers)) * NS
 
     def _find_main_stream(self) -> Ints:
         """Return the work on the device's busiest stream."""
@@ -638,9 +703,11 @@ class _Worker:
 
     def _transfer(self, record: int, zero: int, issued: float, finished: float) -> Transfer:
         transfer = describe_transfer(self.trace, record, zero, issued, finished)
+        if self.remote[record]:
+            server = self.trace.nodes[self.trace.thread_node[self.trace.thread[record]]]
+            transfer = replace(transfer, pattern=Collective.SEND, server=server)
         return replace(
             transfer,
-            pattern=Collective.SEND if self.remote[record] else transfer.pattern,
             start=float(self.start[record] - zero) * NS,
             end=float(self.end[record] - zero) * NS,
             blocked=float(self.waited[record]) * NS,

@@ -11,7 +11,7 @@ import numpy as np
 from spn.core.distributions.base import Floats
 from spn.core.errors import DataError, make_error
 from spn.sgd.empirical import CONTENTION
-from spn.sgd.job.profile import Profile, select_training, select_typical
+from spn.sgd.job.profile import OperationGraph, Profile, select_training, select_typical
 from spn.sgd.job.schedule import Schedule, is_gradient, rebucket
 from spn.sgd.job.steps import NS, Step, Transfer
 from spn.sgd.job.variation import add_to_operation, expected_wait, sample_steps, separate_workers
@@ -67,6 +67,7 @@ def build_workload(
     *,
     length: float = 1.0,
     has_barrier: bool = True,
+    is_reordered: bool = False,
 ) -> Workload:
     """Describe a job's computation for the mechanisms of the library.
 
@@ -82,14 +83,16 @@ def build_workload(
         Recorded steps that one draw stands for, such as the period of local SGD.
     has_barrier : bool, default True
         Whether the workers wait for each other in every step.
+    is_reordered : bool, default False
+        Whether parameters are pulled in another order than the recorded one.
 
     Returns
     -------
     Workload
         Forward operations by layer, then backward operations in reverse.
     """
-    if Trait.SERVER in job.traits and not job.steps[0].gradient_times.size:
-        return _from_messages(job, 2 * max_layers, has_barrier)
+    if Trait.SERVER in job.traits and job.steps[0].transfers and not job.shows_passes:
+        return _from_messages(job, max_layers, has_barrier, is_reordered)
     pipeline = Trait.PIPELINE in job.traits
     stages = job.stages if pipeline else [select_training(job.steps)]
     measured = [_measure_layers(steps, job) for steps in stages]
@@ -317,7 +320,9 @@ def _cut(events: Floats, lengths: Floats, limit: int) -> tuple[Floats, Ints]:
     return np.diff(np.sort(marks[:, cuts], axis=1)), nearest
 
 
-def _from_messages(job: Profile, limit: int, has_barrier: bool) -> Workload:
+def _from_messages(
+    job: Profile, max_layers: int, has_barrier: bool, is_reordered: bool
+) -> Workload:
     """Cut the steps of a server's worker where it uses a received tensor or sends one."""
     messages = [sorted(step.transfers, key=lambda t: (t.pattern, t.name)) for step in job.steps]
     ((names, _),) = Counter(tuple(t.name for t in row) for row in messages).most_common(1)
@@ -331,17 +336,23 @@ def _from_messages(job: Profile, limit: int, has_barrier: bool) -> Workload:
             for row in messages
         ]
     )
+    arrivals = np.array([[t.end for t in row] for row in messages])[:, pulled]
+    settings: dict[str, float | str] = {}
+    if job.graph and job.graph.position is not None and not is_reordered:
+        # A tensor is needed as soon as any that arrives after it is.
+        last_first = np.flatnonzero(pulled)[np.argsort(-arrivals.mean(axis=0))]
+        events[:, last_first] = np.minimum.accumulate(events[:, last_first], axis=1)
+        settings["order"] = "listed"
+    elif len(np.unique(np.argsort(arrivals), axis=0)) > 2:
+        settings["order"] = "random"
     # Time before the first request and after the last reply overlaps nothing. It is moved to where
     # no transfer is in flight either, after the last parameter has arrived.
     lengths = np.array([step.local for step in steps])
     events[:, pulled] -= events[:, pulled].min(axis=1, keepdims=True)
     events[:, ~pulled] += (lengths - events[:, ~pulled].max(axis=1, initial=0.0))[:, None]
-    times, cuts = _cut(events, lengths, limit)
+    times, cuts = _cut(events, lengths, 2 * max_layers)
     times, slowdown = separate_workers(job, times, steps, has_barrier=has_barrier)
     count = times.shape[1]
-    arrivals = {
-        tuple(np.argsort([t.end for t in row if t.pattern is Collective.RECV])) for row in messages
-    }
     reads = np.bincount(np.minimum(cuts, count - 1), sizes * pulled, count)
     writes = np.bincount(np.maximum(cuts - 1, 0), sizes * ~pulled, count)
     # The forward pass ends with the last use of parameters. Empty operations fill the shorter pass.
@@ -358,7 +369,7 @@ def _from_messages(job: Profile, limit: int, has_barrier: bool) -> Workload:
         writes=writes.astype(float) if writes.any() else np.eye(2 * layers)[-1],
         updates=np.array([step.server_update for step in steps]),
         slowdown=slowdown,
-        settings={"order": "random"} if len(arrivals) > 2 else {},
+        settings=settings,
     )
 
 
@@ -463,10 +474,8 @@ def _tabulate_collectives(
     return dict(zip(titles, map(list, zip(*rows, strict=True)), strict=True))
 
 
-def follow_graph(job: Profile) -> Workload:
-    """Describe the parallel branches of a server's worker, for ``models/library/graph.spn``."""
-    graph = job.graph
-    assert graph is not None
+def follow_graph(job: Profile, graph: OperationGraph) -> Workload:
+    """Describe the operations of a server's worker, for ``models/library/graph.spn``."""
     count = graph.times.shape[1]
     return Workload(
         names=[f"operation {k + 1}" for k in range(count)],

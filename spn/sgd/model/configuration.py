@@ -56,6 +56,7 @@ MAX_LAYERS = 32
 MAX_PIPELINE_LAYERS = 128
 MAX_SERVER_LAYERS = 8
 MAX_SERVER_SIZE = 512  # layers times workers, since a server's net has places for each pair
+FEW_WORKERS = 8  # of a server, which always keep their layers
 OVERLAP_PER_LAYER = 0.02  # of a step
 SIMILAR_WORKERS = 1.25  # ratio of step times within which averaging is accurate to about 1 %
 DEFAULT_BANDWIDTH = 1.25e9  # bytes/s, as in the library
@@ -330,7 +331,7 @@ def configure(
 ) -> Configuration:
     """Combine the traced workload, a mechanism and the network; given values take precedence.
 
-    Unless the result has to be `editable`, layers that share a bucket are merged to save time.
+    Unless the result has to be `editable`, layers that make no difference are merged to save time.
     """
     tensor = inputs.tensor
     require(workers % tensor == 0, "workers", f"a multiple of the tensor degree {tensor}", workers)
@@ -342,7 +343,7 @@ def configure(
         inputs = inputs.with_params({"bucket": job.settings["bucket"]})
     workers //= tensor
     inputs = inputs.group_devices()
-    model = _choose_model(inputs, mechanism, workers)
+    model = _choose_model(inputs, mechanism, workers, editable)
     values = _choose_defaults(inputs, model)
     tables: dict[str, Table] = {}
     period = slowest = 1.0
@@ -367,6 +368,7 @@ def configure(
     omissions = tuple(_list_omissions(inputs, values, slowest, model.parameters))
     if Trait.SERVER in model.traits:
         values.pop("shards", None)  # These would be servers.
+        values |= _describe_servers(inputs)
     values |= inputs.params
     if job and inputs.coarse and inputs.settings.layers is None:
         values.pop("position", None)  # It refers to the traced layers.
@@ -411,17 +413,24 @@ def _add_workload(
         tables = _describe_schedule(workload)
         values |= {**workload.settings, "operations": len(workload.names)}
         values.pop("weights", None)  # The recorded collectives include frozen parameters.
-    elif is_variant and job.graph:
-        workload = _follow_graph(job)
-        tables = _describe_graph(job.graph, inputs.params)
+    elif is_variant and (graph := choose_graph(inputs)):
+        workload = _follow_graph(job, graph)
+        tables = _describe_graph(graph, inputs.params)
         values |= workload.settings
     else:
         period = _count_steps_per_exchange(inputs, job, model)
-        layers, bucket = _choose_resolution(inputs, job, model, workers)
+        layers, bucket = _choose_resolution(inputs, job, model, workers, editable)
         if bucket and not (editable or inputs.coarse):
             layers = min(layers, int(1 / bucket) + 2)
         has_barrier = period < 2 and Trait.BARRIER in model.traits
-        build = partial(_build_workload, job, bucket=bucket, length=period, has_barrier=has_barrier)
+        build = partial(
+            _build_workload,
+            job,
+            bucket=bucket,
+            length=period,
+            has_barrier=has_barrier,
+            is_reordered=_is_reordered(inputs),
+        )
         if inputs.settings.layers is not None and not inputs.coarse:
             workload = _merge_to_given(build, inputs.settings.layers)
         else:
@@ -443,7 +452,7 @@ def _merge_to_given(build: Callable[[int], Workload], layers: int) -> Workload:
     return workload
 
 
-def _choose_model(inputs: Inputs, mechanism: Mechanism, workers: int) -> Mechanism:
+def _choose_model(inputs: Inputs, mechanism: Mechanism, workers: int, editable: bool) -> Mechanism:
     """Return the mechanism, or its variant that follows the recorded collectives or branches."""
     job = inputs.job
     if job is None or inputs.coarse:
@@ -452,7 +461,7 @@ def _choose_model(inputs: Inputs, mechanism: Mechanism, workers: int) -> Mechani
         return _build_schedule_model(mechanism, find_mechanism(job.mechanism))
     if not job.graph or Trait.SERVER not in mechanism.traits:
         return mechanism
-    is_small = workers * MAX_SERVER_LAYERS <= MAX_SERVER_SIZE
+    is_small = _choose_resolution(inputs, job, mechanism, workers, editable)[0] == MAX_SERVER_LAYERS
     needs_chain = inputs.params.keys() & {"accumulation", "layers", "loading", "slow_every"}
     if needs_chain or not is_small or inputs.settings.overlap is False:
         return mechanism
@@ -501,6 +510,26 @@ def _describe_sizes(inputs: Inputs, job: Profile) -> dict[str, Setting]:
     if job.frozen:
         sizes["weights"] = given + job.frozen
     return sizes
+
+
+def choose_graph(inputs: Inputs) -> OperationGraph | None:
+    """Return the recorded graph, with its tensors grouped for the order in which they are pulled."""
+    graph = inputs.job.graph if inputs.job else None
+    if graph and graph.by_use and _is_reordered(inputs):
+        return graph.by_use
+    return graph
+
+
+def _is_reordered(inputs: Inputs) -> bool:
+    return "position" in inputs.params or inputs.params.get("order", "listed") != "listed"
+
+
+def _describe_servers(inputs: Inputs) -> dict[str, Setting]:
+    """Return the traced servers and their bytes. Another number of servers gets equal parts."""
+    sizes = tuple(inputs.job.servers.values()) if inputs.job else ()
+    if len(sizes) < 2 or inputs.settings.shards not in (None, len(sizes)):
+        return {}
+    return {"shards": len(sizes), "shard_size": sizes}
 
 
 def _describe_graph(graph: OperationGraph, given: Container[str]) -> dict[str, Table]:
@@ -685,7 +714,7 @@ def _rescale_cycle(
 
 
 def _choose_resolution(
-    inputs: Inputs, job: Profile, mechanism: Mechanism, workers: int
+    inputs: Inputs, job: Profile, mechanism: Mechanism, workers: int, editable: bool
 ) -> tuple[int, float | None]:
     """Return the most layers that a model should have, and the relative size of its buckets."""
     traits = mechanism.traits
@@ -705,14 +734,17 @@ def _choose_resolution(
         return MAX_LAYERS, None
     if Trait.SERVER not in traits and mechanism.mentions.isdisjoint(_LAYER_NAMES):
         return 1, None  # Nothing waits for a single layer.
-    if workers * MAX_SERVER_LAYERS <= MAX_SERVER_SIZE:
+    # Without a barrier, the workers of a server need many steps to settle.
+    is_slow = Trait.SERVER in traits and Trait.BARRIER not in traits and workers > FEW_WORKERS
+    needs_layers = editable or not inputs.params.keys().isdisjoint({"order", "position", "overlap"})
+    if workers * MAX_SERVER_LAYERS <= MAX_SERVER_SIZE and (needs_layers or not is_slow):
         return MAX_SERVER_LAYERS, None
     # Layers let computation and transfers overlap, which saves at most the shorter of the two.
     rate = given.bandwidth or inputs.cluster.list_rates().get("bandwidth", DEFAULT_BANDWIDTH)
-    rate *= inputs.get_count("shards")
+    rate *= given.shards or len(job.servers) or 1
     times = job.steps[0].local, 2 * workers * size / max(rate, 1.0)
     useful = int(min(times) / sum(times) / OVERLAP_PER_LAYER)
-    return max(1, min(useful, MAX_SERVER_SIZE // workers)), None
+    return max(1, min(useful, MAX_SERVER_LAYERS, MAX_SERVER_SIZE // workers)), None
 
 
 def _describe_step(

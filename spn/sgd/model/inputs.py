@@ -17,6 +17,7 @@ from spn.sgd.mechanism import Mechanism, Trait
 from spn.sgd.model.settings import Settings, is_sequence
 from spn.sgd.model.terms import Terms
 from spn.sgd.reading.read import list_paths, read_profile
+from spn.sgd.reading.servers import attribute_pauses
 from spn.simulation.options import require
 from spn.traces.records import Trace
 
@@ -182,12 +183,14 @@ def read_inputs(
     settings: Settings,
     cluster: ClusterSource | None = None,
     job: Profile | None = None,
+    *,
+    has_server: bool = False,
     **options: Any,
 ) -> Inputs:
     """Sort the sources into traces and network benchmarks, and analyse them.
 
     A folder stands for the files in it. ``options`` go to :func:`spn.read_profile`, unless the
-    `job` has already been read.
+    `job` has already been read. `has_server` says whether a parameter server is asked for.
     """
     base = None
     if isinstance(cluster, Cluster):
@@ -200,7 +203,8 @@ def read_inputs(
     links = {path: read_benchmark(path) for path in paths}
     benchmarks = tuple(link for link in links.values() if link)
     traces += [path for path, link in links.items() if link is None]
-    job = job or _read_job(traces, settings.size, options)
+    if job is None and (job := _read_job(traces, settings.size, options)):
+        job = attribute_pauses(job, has_server, settings.size)
     assembled = assemble_cluster(base, job.link if job else None, benchmarks, settings.per_node)
     inputs = Inputs(job=job, cluster=assembled, settings=settings)
     return replace(inputs, slow_link=_find_slow_link(inputs, base or Cluster(), benchmarks))

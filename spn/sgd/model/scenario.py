@@ -16,12 +16,14 @@ from spn.core.result import Result
 from spn.core.result_table import ResultTable
 from spn.experiments.runner import Context, Point, run
 from spn.io.loading import Setting
-from spn.sgd.mechanism import Mechanism
+from spn.sgd.mechanism import Mechanism, Trait
 from spn.sgd.model.configuration import Configuration, configure
 from spn.sgd.model.inputs import Inputs
+from spn.simulation.estimators.base import PRECISION, Estimates
 from spn.solvers import Simulation
 
 MAX_TRIAL_FIRINGS = 1_000_000  # for each of the many variants that a fit tries
+SATURATED_PRECISION = 0.03  # a fifth of the prediction interval on a full server link
 SIMULATION = Simulation()
 
 
@@ -45,6 +47,12 @@ class Plan:
     workers: int
     params: tuple[tuple[str, Setting], ...] = ()
     coarse: bool = False
+
+    @property
+    def is_contended(self) -> bool:
+        """Whether unsynchronised workers use a server's link in both directions."""
+        traits = self.mechanism.traits
+        return Trait.SERVER in traits and Trait.BARRIER not in traits and self.workers > 1
 
     def with_params(self, values: Mapping[str, Setting]) -> Plan:
         """Return a copy with further values."""
@@ -80,7 +88,24 @@ def evaluate(
     `options` go to the simulator, unless the context sets them.
     """
     context = replace(context, options={**options, **context.options})
-    return run([plan.point(inputs) for plan in plans], SIMULATION, context)
+    points = []
+    for plan in plans:
+        point = plan.point(inputs)
+        if plan.is_contended and context.options.get("precision") is None:
+            point = replace(point, options={"until": _is_precise})
+        points.append(point)
+    return run(points, SIMULATION, context)
+
+
+def choose_precision(estimates: Estimates) -> float:
+    """Return the relative error of a simulation that hardly widens the prediction interval."""
+    load = min(1.0, estimates["downlink"].value) if "downlink" in estimates else 0.0
+    return max(PRECISION, SATURATED_PRECISION * load**2)
+
+
+def _is_precise(estimates: Estimates) -> bool:
+    steps = estimates["steps"]
+    return (steps.error or 0.0) <= choose_precision(estimates) * steps.value
 
 
 def try_plans(

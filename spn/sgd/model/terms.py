@@ -114,6 +114,9 @@ def parse_request(
     declared = {name for mechanism in mechanisms for name in mechanism.parameters}
     if not any("batch" in mechanism.mentions for mechanism in mechanisms):
         declared.discard("batch")  # The library's steps do not depend on it.
+    # The library leaves this name to mechanisms that buffer gradients.
+    if "buffer" in params.keys() - declared and "switch_buffer" not in params:
+        params["switch_buffer"] = params.pop("buffer")
     for (first, second), help in _ALTERNATIVES.items():
         if first in params and second in params and first not in declared:
             raise make_error(

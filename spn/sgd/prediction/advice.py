@@ -29,7 +29,7 @@ MIN_GAIN = 0.02
 MAX_CHANGES = {"fault": 3, "setting": 3, "optimisation": 2}
 SMALL_DEVICE = 16e9  # bytes of memory that advice relies on if the device is unknown
 SLOW_RANK = 1.1  # local time relative to the median rank
-MAX_SHARDED_WORKERS = 64  # With several servers, each worker has links of its own to simulate.
+MAX_SHARDED_WORKERS = 64  # Each worker has connections to every server to simulate.
 # The drawback, kind and framework setting of doubling a parameter.
 _DOUBLED: dict[str, tuple[str, ChangeKind, str]] = {
     "accumulation": ("twice the global batch", "optimisation", "no_sync()"),
@@ -107,6 +107,13 @@ def _try_repairs(
                 f"{join_names(slow)} than on the others. At their speed"
             )
             yield Trial("slowdown", fault(text), result, run("slowdown", tuple(repaired.tolist())))
+    sizes = focus.values.get("shard_size")
+    if isinstance(sizes, tuple) and max(sizes) > (1 + MIN_GAIN) * np.mean(sizes):
+        text = (
+            f"one of the {len(sizes)} servers holds {100 * max(sizes) / sum(sizes):.4g} % of the "
+            "parameters. With equal parts, for which large tensors may have to be partitioned"
+        )
+        yield Trial("shard_size", fault(text), result, run("shard_size", (1.0,) * len(sizes)))
     if parameter_values(result).get("loading"):
         text = "steps wait for the data loader. With enough num_workers to keep up"
         yield Trial("loading", fault(text), result, run("loading", 0))
@@ -141,7 +148,7 @@ def _try_parameters(
 ) -> Iterator[Trial]:
     base = Plan(focus.requested, focus.workers)
     plans = [base.with_params({name: value}) for name, value, _ in candidates]
-    baselines: dict[object, Result | None] = {focus.model: result}
+    baselines: dict[object, Result | None] = {base.configure(inputs).model: result}
     for (name, _, change), plan, after in zip(candidates, plans, simulate(plans), strict=True):
         if not (after and _is_affordable(inputs, base.mechanism, result, base.mechanism, after)):
             continue
@@ -275,4 +282,6 @@ def _list_doublings(
         if name in current:
             doubled = max(1, 2 * round(current[name]))
             text = f"raise {name} to {doubled}"
+            if name == "shards" and "shard_size" in focus.values:
+                text += ", with equal parts"
             yield name, doubled, Change(text, 0, cost, kind, setting.format(doubled))

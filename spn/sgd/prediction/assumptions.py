@@ -15,11 +15,17 @@ from spn.sgd.job.profile import Profile
 from spn.sgd.job.variation import list_loader_waits
 from spn.sgd.job.workload import find_contention, other_communication
 from spn.sgd.mechanism import Mechanism, Trait
-from spn.sgd.model.configuration import NEGLIGIBLE, Configuration, find_own_means, is_traced_bucket
+from spn.sgd.model.configuration import (
+    NEGLIGIBLE,
+    Configuration,
+    choose_graph,
+    find_own_means,
+    is_traced_bucket,
+)
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.scenario import Plan, list_parameters
 from spn.sgd.model.terms import FAILURE_TERMS, TERMS, solve_failures
-from spn.sgd.prediction.result import Assumption, format_quantity, format_time
+from spn.sgd.prediction.result import Assumption, format_bytes, format_quantity, format_time
 
 ONE_LAYER = "the step is one layer; set -p layers=N to overlap it"
 _LISTED = (
@@ -31,7 +37,7 @@ _DIMENSIONS = {"time": TIME, "bytes": DATA}
 # These are listed unless they have the value at which they have no effect.
 _NEUTRAL = {
     "accumulation": 1, "compression": 1, "slowest": 1, "per_node": 1,
-    "unfairness": 0, "interference": 0, "slow_every": 0, "loading": 0,
+    "round_trips": 1, "slow_every": 0, "loading": 0,
 }  # fmt: skip
 
 
@@ -77,14 +83,17 @@ def _list_values(
     """Return the inputs of one plan. `is_sharded` says whether any plan shards its optimizer."""
     job = inputs.job
     mechanism = plan.mechanism
-    configuration = plan.configure(inputs)
+    configuration = plan.configure(inputs, editable=bool(job and job.graph))
     parameters = list_parameters(inputs, [plan])
     means = find_own_means(inputs, mechanism, plan.workers)
     parameters |= {name: replace(parameters[name], value=mean) for name, mean in means.items()}
     inputs = inputs.with_defaults(mechanism.presets).with_params(means)
     origins = _find_origins(inputs, configuration)
+    if job and "shard_size" in configuration.values and "shard_size" not in inputs.params:
+        parts = (f"{name} {format_bytes(size)}" for name, size in job.servers.items())
+        origins["shards"] = "measured", f"servers: {', '.join(parts)}"
     if job and job.frozen and "weights" not in inputs.params:
-        is_recorded = "frozen_bytes" in job.recording.sizes
+        is_recorded = "frozen_bytes" in job.recording.sizes or job.servers
         origins["weights"] = "measured" if is_recorded else "estimated", "with frozen parameters"
     for name in origins.keys() & {"size", "per_node"} if inputs.tensor > 1 else ():
         origins[name] = origins[name][0], "for one device of each tensor-parallel group"
@@ -101,6 +110,11 @@ def _list_values(
             value = inputs.params[name]
             text = str(list(value) if isinstance(value, tuple) else value)
             listed[name] = Assumption(name, text, text, "given")
+    if plan.is_contended and "sharing" in listed and listed["sharing"].value == "tcp":
+        note = "holds all that TCP has in flight"
+        listed.setdefault(
+            "switch_buffer", Assumption("switch_buffer", "deep", "deep", "assumed", note)
+        )
     if _is_one_layer(job, mechanism, parameters):
         _remove_overlap(listed)
     if job:
@@ -292,9 +306,9 @@ def _structural_assumptions(
         yield Assumption(
             "tensor sizes", "equal", "equal", "assumed", "record with record_shapes=True"
         )
-    if job.graph and "edges" in configuration.tables:
-        n = job.graph.times.shape[1]
-        note = f"in parallel branches; the layers are {', '.join(job.graph.tensors)}"
+    if "edges" in configuration.tables and (graph := choose_graph(inputs)):
+        n = graph.times.shape[1]
+        note = f"with their dependencies; the layers begin with {', '.join(graph.tensors)}"
         yield Assumption("operations", n, str(n), "measured", note)
     tensors = len(job.steps[0].gradient_sizes)
     layers = configuration.values.get("layers")

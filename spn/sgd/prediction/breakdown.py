@@ -25,6 +25,7 @@ from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.scenario import (
     MAX_TRIAL_FIRINGS,
     Plan,
+    choose_precision,
     list_throughputs,
     parameter_values,
     try_plans,
@@ -32,7 +33,7 @@ from spn.sgd.model.scenario import (
 from spn.sgd.prediction.advice import MIN_GAIN, Simulate, select_changes, try_changes
 from spn.sgd.prediction.intervals import list_own_times
 from spn.sgd.prediction.result import Breakdown, Prediction
-from spn.simulation.estimators.base import PRECISION, Estimates
+from spn.simulation.estimators.base import Estimates
 from spn.simulation.timeline import record_activities, step_transitions
 
 ADVICE_EFFORT = 16  # firings for a change, relative to a trial or to the longest predicted run
@@ -72,7 +73,7 @@ def explain_prediction(
         zip(results, (row.result for row in prediction.rows if row.result), strict=True)
     )
     last = {plan.mechanism: plan for plan in results}.values()
-    precision = context.options.get("precision") or PRECISION
+    precision = context.options.get("precision")
     until = partial(_is_resolved, [results[plan]["steps"] for plan in last], precision)
     trial_context = replace(context, options={"until": until, **context.options})
     simulate = partial(try_plans, inputs, context=trial_context, max_firings=max_firings)
@@ -97,9 +98,10 @@ def explain_prediction(
     return replace(prediction, changes=changes, notes=notes)
 
 
-def _is_resolved(baselines: Sequence[float], precision: float, estimates: Estimates) -> bool:
+def _is_resolved(baselines: Sequence[float], precision: float | None, estimates: Estimates) -> bool:
     """Return whether a trial is precise enough. A large change needs to be known only to a tenth."""
     steps = estimates["steps"]
+    precision = precision or choose_precision(estimates)
     change = min(abs(steps.value - baseline) for baseline in baselines)
     return (steps.error or 0.0) <= max(precision * steps.value, min(change, steps.value / 2) / 10)
 

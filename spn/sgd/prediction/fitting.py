@@ -34,12 +34,14 @@ class Tuning:
 
     ``ranges`` describes the plausible values of each fitted parameter. ``ambiguity`` says how much
     higher and lower the log throughput of a plan is with them. ``warnings`` is empty if that is little.
+    ``queues`` has the values for other queues at a server that remain possible.
     """
 
     inputs: Inputs
     ranges: dict[str, str] = field(default_factory=dict)
     ambiguity: dict[Plan, Floats] = field(default_factory=dict)
     warnings: tuple[Caveat, ...] = ()
+    queues: Sequence[Mapping[str, Setting]] = ()
 
 
 def find_logged_run(

@@ -79,6 +79,9 @@ def bound_step_time(
         widths = np.hypot(widths, recording_error(job, outcome))
         widths[0] = math.hypot(widths[0], _hidden_host_time(job, outcome))
         shortest, longest = bound_stalls(job, outcome)
+    if outcome.is_contended and outcome.load:  # No pattern does more than fill the link.
+        to_capacity = max(0.0, -math.log(outcome.load))
+        widths[0] = min(widths[0], to_capacity + math.hypot(Z * RUN_ERROR, errors[0]))
     return shortest * math.exp(-widths[0]), longest * math.exp(widths[1])
 
 

@@ -22,6 +22,7 @@ from spn.core.result_table import ResultTable, Row
 from spn.experiments.runner import Context
 from spn.io.loading import Setting
 from spn.sgd.caveat import Caveat, Note
+from spn.sgd.empirical import RUN_ERROR
 from spn.sgd.hardware.cluster import parse_quantity
 from spn.sgd.mechanism import Mechanism, Trait
 from spn.sgd.model.configuration import LINK_LOADS, align_means, find_own_means
@@ -42,6 +43,7 @@ from spn.sgd.prediction.fitting import (
     list_undetermined,
 )
 from spn.sgd.prediction.measured import Run, read_runs
+from spn.sgd.prediction.patterns import settle_pattern, span_patterns, warn_of_patterns
 from spn.sgd.prediction.replay import Replay, configure_traced, replay_job
 from spn.sgd.prediction.result import (
     Prediction,
@@ -252,7 +254,8 @@ def read_request(
     """Read the files and the values, except those that are to be fitted."""
     known = {name: value for name, value in params.items() if not _is_unknown(value)}
     terms, settings = parse_request(known, mechanisms)
-    inputs = read_inputs(traces, settings, cluster, **reading)
+    has_server = any(Trait.SERVER in mechanism.traits for mechanism in mechanisms)
+    inputs = read_inputs(traces, settings, cluster, has_server=has_server, **reading)
     inputs = replace(inputs, given_terms=terms, coarse=detail == "coarse")
     inputs = request.adopt_declared(inputs, mechanisms)
     check_terms(inputs.terms)
@@ -288,7 +291,7 @@ def fit_basis(
     unknown = unknown or list_undetermined(inputs, runs)
     if logged and "compute" not in unknown:
         unknown.append("compute")
-    tuning = fit_runs(inputs, runs, unknown, plans, context)
+    tuning = settle_pattern(fit_runs(inputs, runs, unknown, plans, context), runs, context)
     return Basis(tuning, runs, replay_job(inputs, context), warnings)
 
 
@@ -365,9 +368,20 @@ def predict_plans(
     compared, misfit, warnings = compare_runs(
         inputs, basis.runs if table.complete else (), results, context
     )
+    spans = {}
+    if table.complete:
+        try:
+            with budget.limit(None):  # turns the deadline into an error here
+                spans = span_patterns(tuning, results, context)
+        except budget.TimeLimitError:
+            warnings.append(
+                "no time was left to widen the intervals for the server's unknown queue"
+            )
+    warnings += warn_of_patterns(spans)
     with budget.suspended():  # The finished points must not be lost.
         for plan, result in results.items():
-            rows[plan] = replace(rows[plan], result=add_interval(basis, plan, result, misfit))
+            predicted = add_interval(basis, plan, result, misfit, spans.get(plan, ()))
+            rows[plan] = replace(rows[plan], result=predicted)
         last = list({plan.mechanism: plan for plan in results}.values())
         outcomes = {p.configure(inputs): _summarise_result(inputs, p, results[p]) for p in last}
         assumptions = tuple(list_assumptions(inputs, last, tuning.ranges))
@@ -429,8 +443,13 @@ def _summarise_result(inputs: Inputs, plan: Plan, result: Result) -> intervals.O
     )
 
 
-def add_interval(basis: Basis, plan: Plan, result: Result, misfit: float) -> Result:
-    """Return a simulation's result in the user's terms, with prediction intervals."""
+def add_interval(
+    basis: Basis, plan: Plan, result: Result, misfit: float, possible: Iterable[float] = ()
+) -> Result:
+    """Return a simulation's result in the user's terms, with prediction intervals.
+
+    They include the `possible` seconds per step.
+    """
     inputs = basis.inputs
     misfit = max(misfit, basis.replay.misfit if basis.replay else 0.0)
     observed = max(
@@ -443,6 +462,10 @@ def add_interval(basis: Basis, plan: Plan, result: Result, misfit: float) -> Res
     errors = np.hypot(errors, (simulated.half_width or 0.0) / simulated.value)
     doublings = max(0.0, math.log2(plan.workers / observed))
     shortest, longest = intervals.bound_step_time(inputs.job, outcome, doublings, errors)
+    margin = 1 + intervals.Z * RUN_ERROR
+    for seconds in map(float, possible):
+        shortest = min(shortest, seconds / margin)
+        longest = max(longest, seconds * margin)
     rates = plan.workers / longest, plan.workers / shortest if shortest else math.inf
     estimate = partial(
         Estimate, kind="statistical", confidence=intervals.CONFIDENCE, method="predict"

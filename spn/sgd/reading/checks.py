@@ -15,6 +15,11 @@ from spn.traces.classify import GRADIENT
 from spn.traces.records import INPUT_GRADIENTS, ZERO_DURATION, Flags, Layer, Trace
 from spn.traces.steps import LAUNCH, MAX_LOST_KERNELS
 
+NO_OPTIMIZER = (
+    "no optimizer call was recorded, so gradients are taken to be exchanged in every "
+    "profiler step: if they are accumulated for longer, set -p accumulation=N"
+)
+
 
 def check_one_model(trace: Trace, job: Profile) -> None:
     """Reject a folder in which a later run of another model has left its traces."""
@@ -149,10 +154,7 @@ def check_kernels(trace: Trace, in_steps: Flags) -> None:
 def _check_optimizer(job: Profile) -> Iterator[str]:
     has_gradients = job.steps[0].gradient_times.size > 0
     if has_gradients and not job.steps[0].transfers and not any(s.update for s in job.steps):
-        yield (
-            "no optimizer call was recorded, so gradients are taken to be exchanged in every "
-            "profiler step: if they are accumulated for longer, set -p accumulation=N"
-        )
+        yield NO_OPTIMIZER
     elif has_gradients and job.schedule and not any(s.update for s in job.steps):
         yield (
             "no step runs the optimizer, so its time and any sharding are unknown: record later "

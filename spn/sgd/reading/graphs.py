@@ -1,16 +1,19 @@
 """The operation graph of a parameter server's worker, from the dependencies in TensorFlow traces.
 
-A step has thousands of operations. Those that depend on the same parameters, and on which the same
-gradients depend, wait for the same transfers and delay the same transfers. They are merged.
+A step has hundreds of tensors. Those that are sent one after another are merged into a few groups
+of similar size. It also has thousands of operations. Those that depend on the same parameters, and
+on which the same gradients depend, wait for the same transfers and delay the same transfers. They
+are merged too.
 """
 
 from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
-from functools import reduce
+from dataclasses import dataclass, replace
+from functools import partial, reduce
 from graphlib import CycleError, TopologicalSorter
+from itertools import pairwise
 from operator import and_, or_
 
 import numpy as np
@@ -22,8 +25,8 @@ from spn.sgd.job.steps import NS, Step
 from spn.traces.intervals import union
 from spn.traces.records import Collective, Flags, Ints, Kind, Trace
 
-MAX_TENSORS = 16  # in each direction; neighbours are merged beyond this number
-MIN_SHARE = 0.05  # of the computation, for a branch or a thread to count
+MAX_TENSORS = 8  # in each direction; neighbours are merged beyond this number
+MIN_SHARE = 0.05  # of the computation, for a thread to count
 Signature = tuple[int, int]  # bit sets of the pulls before an operation and the pushes after it
 
 
@@ -49,7 +52,7 @@ class _Dependencies:
 
 
 def read_operation_graph(trace: Trace, steps: Sequence[Step]) -> OperationGraph | None:
-    """Return the graph of one worker's steps, or None if no branches are recorded."""
+    """Return the graph of one worker's steps, or None if no dependencies are recorded."""
     if trace.origin.format != "TensorFlow RunMetadata":
         return None
     computes = (trace.kind == Kind.COMPUTE) & (trace.rank == steps[0].rank)
@@ -58,16 +61,67 @@ def read_operation_graph(trace: Trace, steps: Sequence[Step]) -> OperationGraph 
     marks = np.flatnonzero(np.isin(trace.mark_number, [step.number for step in steps]))
     parts = np.intersect1d(trace.mark_part[marks], trace.part[own])
     graph = _read_dependencies(trace, trace.part == parts[-1], own, steps[-1])
-    works = own & (trace.kind == Kind.COMPUTE) & trace.timed()
     if graph is None:
         return None
-    return _merge_operations(trace, graph, works & np.isin(trace.part, parts), steps)
+    works = own & (trace.kind == Kind.COMPUTE) & trace.timed() & np.isin(trace.part, parts)
+    arrival = defaultdict[str, float](float)
+    issue = defaultdict[str, float](float)
+    for step in steps:
+        for transfer in step.transfers:
+            arrival[transfer.name] += transfer.end
+            issue[transfer.name] += transfer.issued
+    remaining = _time_remaining_work(trace, graph, works)
+    count = min(MAX_TENSORS, len(graph.pulls), len(graph.pushes))
+    # Both are listed from the loss outwards: the last pull and the first push come first.
+    pushes = _group_tensors(sorted(graph.pushes, key=issue.__getitem__), graph.pushes, count)
+    needed = _group_tensors(sorted(graph.pulls, key=remaining.__getitem__), graph.pulls, count)
+    by_use = _merge_operations(trace, graph, works, steps, needed[::-1], pushes)
+    if len(graph.pulls) == count:
+        return replace(by_use, position=_find_positions(needed[::-1], steps))
+    arrived = _group_tensors(
+        sorted(graph.pulls, key=lambda name: -arrival[name]), graph.pulls, count
+    )
+    by_arrival = _merge_operations(trace, graph, works, steps, arrived[::-1], pushes)
+    return replace(by_arrival, position=np.arange(count), by_use=by_use)
+
+
+def _time_remaining_work(trace: Trace, graph: _Dependencies, works: Flags) -> dict[str, float]:
+    """Return the length of the longest chain of operations that waits for each one."""
+    durations = defaultdict[str, float](float)
+    totals = np.bincount(trace.operation[works], trace.duration_ns[works], len(trace.operations))
+    for name, total in zip(trace.operations, totals.tolist(), strict=True):
+        durations[name.partition(":")[0]] += total
+    remaining = defaultdict[str, float](float)
+    for name, inputs in reversed(graph.inputs.items()):
+        for earlier in inputs:
+            remaining[earlier] = max(remaining[earlier], remaining[name] + durations[name])
+    return remaining
+
+
+def _group_tensors(names: list[str], sizes: Mapping[str, int], count: int) -> list[list[str]]:
+    """Merge neighbours into `count` groups of similar size, except for a smaller first one.
+
+    Nothing overlaps the computation of the first group, so merging there costs the most accuracy.
+    """
+    starts = np.arange(len(names))
+    tensors = np.array([sizes[name] for name in names], dtype=float)
+    while len(starts) > count:
+        groups = np.add.reduceat(tensors, starts)
+        merged = groups[:-1] + groups[1:]
+        merged[0] *= 2
+        starts = np.delete(starts, merged.argmin() + 1)
+    return [names[start:end] for start, end in pairwise([*starts, len(names)])]
 
 
 def _merge_operations(
-    trace: Trace, graph: _Dependencies, works: Flags, steps: Sequence[Step]
-) -> OperationGraph | None:
-    pulls, pushes = _merge_transfers(graph)
+    trace: Trace,
+    graph: _Dependencies,
+    works: Flags,
+    steps: Sequence[Step],
+    pulls: list[list[str]],
+    pushes: list[list[str]],
+) -> OperationGraph:
+    """Return the graph for groups of pulls and pushes, which are in their order of sending."""
     signatures = graph.sign(pulls, pushes)
     # A GPU's kernels are named NAME:TYPE after their operation.
     of_name = [signatures.get(name.partition(":")[0], (0, 0)) for name in trace.operations]
@@ -75,42 +129,32 @@ def _merge_operations(
     blocks = {of_name[k] for k in np.unique(trace.operation[works])}
     readers = [_find_first(blocks, 0, k) for k in range(len(pulls))]
     writers = [_find_first(blocks, 1, k) for k in range(len(pushes))]
-    order = sorted(
-        {*blocks, *readers, *writers}, key=lambda s: (s[0].bit_count() - s[1].bit_count(), s)
-    )
+    order = sorted({*blocks, *readers, *writers}, key=partial(_rank_operation, len(pushes)))
     block = np.array([order.index(s) if s in blocks else -1 for s in of_name])[trace.operation]
     measured = [_time_blocks(trace, works & (trace.part == p), block, len(order)) for p in parts]
     times = np.array([seconds for seconds, _ in measured])
     precedes = np.array([[_precedes(a, b) for b in order] for a in order])
-    mean = times.mean(axis=0)
-    # Two operations are in different branches if each needs parameters that the other does not.
-    apart = np.array([[bool(a[0] & ~b[0] and b[0] & ~a[0]) for b in order] for a in order])
-    if mean @ apart @ mean < (MIN_SHARE * mean.sum()) ** 2:
-        return None
-    # The time outside all operations overlaps no transfer, like that between the two passes.
     busy = union(trace.start_ns[works], (trace.start_ns + trace.duration_ns)[works]).length()
-    rest = np.mean([step.local for step in steps]) - busy * NS / len(parts)
-    times[:, np.argmax([s[0].bit_count() + s[1].bit_count() for s in order])] += max(0.0, rest)
+    rest = max(0.0, float(np.mean([step.local for step in steps])) - busy * NS / len(parts))
+    # The time before the first pull overlaps no transfer, like that between the two passes.
+    launch = min(rest, float(np.mean([min(t.issued for t in step.receives) for step in steps])))
+    times[:, np.argmax([s[0].bit_count() + s[1].bit_count() for s in order])] += launch
+    # The other time outside all operations is spent in dispatching each of them.
+    times += (rest - launch) * np.bincount(block[works], minlength=len(order)) / works.sum()
     mean = times.mean(axis=0)
     end = _add_longest_paths(mean, precedes)
-    remaining = _add_longest_paths(mean[::-1], precedes.T[::-1, ::-1])[::-1]
     threads = round(float(np.median([count for _, count in measured])))
-    reader = np.array([order.index(s) for s in readers])
-    writer = np.array([order.index(s) for s in writers])
-    by_use = np.argsort(-remaining[reader], kind="stable")
-    by_completion = np.argsort(-end[writer], kind="stable")
-    pulls = [pulls[k] for k in by_use]
     return OperationGraph(
         times=times,
         edges=np.argwhere(precedes & ~(precedes @ precedes)),
         threads=threads,
         parallelism=min(threads, float(mean.sum() / end.max())),
-        tensors=[group[0].removeprefix("RecvTensor ") for group in pulls],
-        reader=reader[by_use],
-        writer=writer[by_completion],
+        tensors=[group[-1].removeprefix("RecvTensor ") for group in pulls],
+        reader=np.array([order.index(s) for s in readers]),
+        writer=np.array([order.index(s) for s in reversed(writers)]),
         reads=_add_sizes(pulls, graph.pulls),
-        writes=_add_sizes(pushes, graph.pushes)[by_completion],
-        position=_find_positions(pulls, steps),
+        writes=_add_sizes(pushes[::-1], graph.pushes),
+        position=None,
     )
 
 
@@ -132,22 +176,10 @@ def _read_dependencies(
     return _Dependencies(ordered, pulls, pushes) if pulls and pushes else None
 
 
-def _merge_transfers(graph: _Dependencies) -> tuple[list[list[str]], list[list[str]]]:
-    """Group the pulls, and the pushes, that share most of the operations after or before them."""
-    count = min(MAX_TENSORS, len(graph.pulls), len(graph.pushes))
-    groups = [[name] for name in sorted(graph.pulls)], [[name] for name in sorted(graph.pushes)]
-    signatures = set(graph.sign(*groups).values())
-    merged: list[list[list[str]]] = []
-    for side, own in enumerate(groups):
-        if len(own) > count:
-            from scipy.cluster.hierarchy import cut_tree, ward
-
-            related = [[s[side] >> k & 1 for s in signatures] for k in range(len(own))]
-            labels = cut_tree(ward(np.array(related, dtype=float)), [count]).ravel()
-            merged.append([[own[k][0] for k in np.flatnonzero(labels == c)] for c in range(count)])
-        else:
-            merged.append(own)
-    return merged[0], merged[1]
+def _rank_operation(pushes: int, signature: Signature) -> tuple[list[bool], int]:
+    """Return a key for a topological order that completes the gradients in their recorded order."""
+    before, after = signature
+    return [not after >> k & 1 for k in range(pushes)], before
 
 
 def _find_first(blocks: set[Signature], side: int, k: int) -> Signature:

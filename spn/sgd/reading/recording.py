@@ -105,6 +105,7 @@ def _scale_step(step: Step, factor: float, wait_factor: float) -> Step:
         forward_times=factor * step.forward_times,
         backward=factor * step.backward,
         gradient_times=factor * step.gradient_times,
+        pauses=factor * step.pauses,
         transfers=tuple(
             replace(t, issued=factor * t.issued, finished=factor * t.finished)
             for t in step.transfers

@@ -2,19 +2,25 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from dataclasses import replace
 from pathlib import Path
 
 import numpy as np
 
 from spn.core.errors import DataError, make_error
+from spn.core.expr.dimensions import TIME
+from spn.core.formatting import quantity
+from spn.sgd.caveat import Caveat
 from spn.sgd.hardware.network import Level, weighted_rate
 from spn.sgd.job.layout import Layout
 from spn.sgd.job.profile import Profile
-from spn.sgd.job.steps import NS, Step
+from spn.sgd.job.schedule import MAX_SCALAR_BYTES
+from spn.sgd.job.steps import NS, Step, count_pauses_as_blocked
+from spn.sgd.reading.checks import NO_OPTIMIZER
 from spn.sgd.reading.graphs import read_operation_graph
 from spn.traces.intervals import union
-from spn.traces.records import Collective, Kind, Trace
+from spn.traces.records import Kind, Trace
 
 MIN_WAIT = 1e-3  # seconds; shorter pauses separate any two operators of a Python program
 
@@ -28,8 +34,9 @@ def detect_server(job: Profile, trace: Trace, world: int, given_size: float | No
     warnings = []
     server_ranks = 1 if trace.origin.format == "Kineto" else 0
     workers = max(world - server_ranks, len(job.runs))
-    received = float(np.median([sum(max(t.size, 0) for t in s.receives) for s in job.steps]))
-    job = replace(job, layout=Layout(data=workers), size=received or job.size)
+    round_trips = int(np.median([_count_round_trips(step) for step in job.steps]))
+    steps = [_drop_empty_messages(step) for step in job.steps]
+    job = _count_bytes(replace(job, steps=steps, layout=Layout(data=workers)))
     size = job.size or given_size
     if not size:
         message = (
@@ -52,6 +59,8 @@ def detect_server(job: Profile, trace: Trace, world: int, given_size: float | No
             "mechanism and bandwidth are uncertain: give all their traces, or profile one worker alone"
         )
     mechanism, settings = _name_server_mechanism(job.runs)
+    if round_trips > 1:
+        settings["round_trips"] = round_trips
     return replace(
         job,
         steps=_add_server_updates(job, trace, rate, size),
@@ -64,6 +73,75 @@ def detect_server(job: Profile, trace: Trace, world: int, given_size: float | No
             source="transfers from the server",
         ),
         notes=tuple(warnings),
+    )
+
+
+def _count_round_trips(step: Step) -> int:
+    """Count the requests for parameters. A job that enforces their order signals for each part."""
+    pulls = [t for t in step.receives if t.size > MAX_SCALAR_BYTES]
+    if not pulls:
+        return 1
+    first_arrival = min(t.end for t in pulls)
+    last_start = max(t.start for t in pulls)
+    signals = [t for t in step.sends if t.size <= 0 and first_arrival <= t.start <= last_start]
+    return 1 + max(Counter(t.server for t in signals).values(), default=0)
+
+
+def _drop_empty_messages(step: Step) -> Step:
+    """Remove the messages without data, by which TensorFlow signals that an operation is done."""
+    sized = {t.pattern for t in step.transfers if t.size > 0}
+    kept = tuple(t for t in step.transfers if t.size > 0 or t.pattern not in sized)
+    return replace(step, transfers=kept)
+
+
+def _count_bytes(job: Profile) -> Profile:
+    """Add the bytes that a step pulls and pushes, and their placement on the servers."""
+    pulled = float(np.median([sum(max(t.size, 0) for t in s.receives) for s in job.steps]))
+    totals = Counter[str]()
+    for step in job.steps:
+        for push in step.sends:
+            if push.server and push.size > 0:
+                totals[push.server] += push.size
+    servers = {name: totals[name] / len(job.steps) for name in sorted(totals)}
+    pushed = sum(servers.values())
+    if 0 < pushed < pulled:
+        return replace(job, servers=servers, size=pushed, frozen=pulled - pushed)
+    return replace(job, servers=servers, size=pulled or job.size)
+
+
+def attribute_pauses(job: Profile, has_server: bool, given_size: float | None) -> Profile:
+    """Take the pauses of a worker as waits for its server, or else warn that they count as work.
+
+    The profilers record no transfers for PyTorch's RPC and TensorFlow's ParameterServerStrategy.
+    `has_server` says whether the user has asked for a mechanism with a server.
+    """
+    pause = job.unexplained_pause
+    if not pause:
+        return job
+    facts = (
+        f"no operation runs for {quantity(pause, TIME, 3)} of each step, and the trace shows "
+        "neither an update nor transfers"
+    )
+    if not has_server:
+        message = (
+            f"{facts}. That time counts as computation: if the worker waits for a parameter "
+            "server, use spn predict --mechanism async-ps"
+        )
+        return replace(job, notes=(Caveat(message, "W0801", pause / job.step_time), *job.notes))
+    message = (
+        f"{facts}. That time is taken as waiting for the server, without overlap: if some is work, "
+        "give -p compute=TIME, and give the server's own time as -p update=TIME"
+    )
+    link = None
+    if size := job.size or given_size:
+        source = "the pauses of the worker, if it had the server to itself"
+        link = Level(bandwidth=(2 * size + job.frozen) / pause, origin="estimated", source=source)
+    return replace(
+        job,
+        steps=[count_pauses_as_blocked(step) for step in job.steps],
+        mechanism="async-ps",
+        link=link,
+        notes=(message, *(note for note in job.notes if note != NO_OPTIMIZER)),
     )
 
 
@@ -112,7 +190,7 @@ def _add_server_updates(job: Profile, trace: Trace, rate: float, size: float) ->
 
 def _time_after_push(step: Step, rate: float, size: float) -> float:
     """Return how long a worker was blocked between its gradients and new parameters."""
-    pushes, pulls = [t for t in step.transfers if t.pattern is Collective.SEND], step.receives
+    pushes, pulls = step.sends, step.receives
     if not (pushes and pulls and step.blocked):
         return 0.0
     arrival = 0.0

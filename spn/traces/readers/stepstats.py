@@ -33,6 +33,7 @@ _TASK = re.compile(r"/job:(?P<job>[^/]+)(?:/replica:\d+)?/task:(?P<task>\d+)")
 _STREAM = re.compile(r"/stream:\d+$")
 _MAX_INTEGER = 2**61  # nanoseconds, and bytes
 _CLIENT = re.compile(r"_S\d+$|/_\d+$")  # suffix of received tensors in a partition
+_COPY = re.compile(r"_\d+$")  # suffix that makes the name of an operation unique
 # Times and sizes are read as unsigned, so that negative values fail the range checks.
 _SCHEMA = Schema(
     RunMetadata=["StepStats step_stats = 1"],
@@ -287,7 +288,9 @@ def _producer(
     bare = _CLIENT.sub("", name)
     if received:
         return by_name.get(bare)
-    for candidate in (name, f"RecvTensor {bare}", bare):
+    # TensorFlow runs only one of several equal operations, but labels keep the names of the others.
+    merged = _COPY.sub("", bare)
+    for candidate in (name, f"RecvTensor {bare}", bare, merged):
         if (node, candidate) in by_node:
             return by_node[node, candidate]
     return None

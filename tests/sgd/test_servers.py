@@ -1,0 +1,136 @@
+"""Real architectures on parameter servers. examples/papers/README.md describes the recordings."""
+
+from functools import cache
+from pathlib import Path
+
+import numpy as np
+import pytest
+from scipy.sparse import coo_array, csgraph
+
+import spn
+from tests.models.test_mechanisms import check, solve
+from tests.oracles import tcp
+from tests.validation.recordings import DATA
+
+TRACES = Path(__file__).parents[2] / "examples/papers/traces"
+HIDDEN = DATA / "traces/hidden_servers"
+TWO_SERVERS = "mobilenetv2-2ps-30mbit"
+ONE_SERVER = "mobilenetv2-1ps-30mbit"
+
+
+@cache
+def read(job):
+    return spn.read_profile(TRACES / f"{job}.tar.gz")
+
+
+def predict(job, workers, **options):
+    return spn.predict(job, workers=workers, seed=1, n_jobs=1, **{"explain": False} | options)
+
+
+def test_servers_and_bytes_are_those_of_the_model():
+    """Keras counts these bytes. The worker also sends its learning rate."""
+    job = read(TWO_SERVERS)
+    assert list(job.servers.values()) == pytest.approx([4_703_808, 4_242_920], abs=8)
+    assert job.weights == 9_083_176
+    assert all(t.size > 0 for step in job.steps for t in step.transfers)
+
+
+def test_every_push_depends_on_every_trained_pull():
+    trace = spn.read_trace(TRACES / f"{ONE_SERVER}.tar.gz")
+    edges = np.ones(len(trace.dependencies)), tuple(trace.dependencies.T.astype(np.int32))
+    received = trace.matching("^RecvTensor") & (trace.part == 1) & (trace.bytes > 4)
+    is_push = trace.matching("gradients")
+    pushes = np.flatnonzero(received & is_push)
+    graph = coo_array(edges, shape=(len(trace), len(trace))).tocsr()
+    distances = csgraph.dijkstra(graph, indices=pushes)
+    assert len(pushes) == 158 and np.isfinite(distances[:, received & ~is_push]).all()
+
+
+def test_recorded_order_is_kept_and_can_be_improved():
+    job = read("vgg16-1ps-1000mbit")
+    traced, ordered = (predict(job, 1, params=p) for p in ({}, {"order": "first_use"}))
+    values = {a.name: a.value for a in traced.assumptions}
+    assert values["order"] == "listed" and values["layers"] == 8 and traced.replay.ok
+    assert ordered["steps"][0] > traced["steps"][0]
+
+
+@pytest.mark.slow
+def test_round_trips_are_counted():
+    """The job that enforces its order does so for six groups."""
+    assert read("mobilenetv2-1ps-400mbit-first_use").settings["round_trips"] == 6
+    assert "round_trips" not in read(TWO_SERVERS).settings
+
+
+@pytest.mark.slow
+def test_two_traced_servers():
+    """Four workers took 8.9 s per step. One link alone would need 10.1 s."""
+    prediction = predict(read(TWO_SERVERS), 4, explain=True)
+    assert 7.6 < prediction["step_time"][0] < 10 and "shards to 2" not in str(prediction)
+    assert predict(read(TWO_SERVERS), 4, params={"shards": 1})["step_time"][0] > 10
+
+
+@pytest.mark.slow
+def test_uneven_placement_is_reported():
+    """Round-robin placement puts all kernels on one server, so a second one can at most double."""
+    prediction = predict(read("inceptionv3-2ps-1000mbit"), 16, explain=True)
+    (fault,) = (change for change in prediction.changes if change.kind == "fault")
+    assert "holds 99.9" in fault.description and 0.5 < fault.gain < 1.05
+
+
+@pytest.mark.slow
+def test_two_workers_behind_a_given_buffer():
+    """They took 8.3 s per step."""
+    prediction = predict(read(ONE_SERVER), 2, params={"buffer": "1.5MB"})
+    assert 7.3 < prediction["step_time"][0] < 9.6
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("measured", [11.6, 6.4], ids=["turns", "lockstep"])
+def test_a_run_with_two_workers_settles_the_pattern(measured, tmp_path):
+    """Two workers with 2 MB were measured at 97 % of their link, and at 54 % of a slower one."""
+    job = {"compute": "2 ms", "size": "2 MB", "bandwidth": "24 MB/s"}
+    (runs := tmp_path / "runs.csv").write_text(f"workers,steps_per_s\n2,{measured}")
+    before, after = (
+        predict((), 2, mechanism="async-ps", params=job | {"update": 0}, measured=m)
+        for m in (None, runs)
+    )
+    steps = before.rows[0].measures["steps"]
+    assert steps.low < measured < steps.high and "take turns" in str(before)
+    assert after["steps"][0] == pytest.approx(measured, rel=0.12)
+    assert "take turns" not in str(after)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("workers", "window", "buffer"), [(2, 1, 9), (3, 0.05, 9), (5, 0.2, 0.3)])
+def test_tcp_against_an_independent_simulator(workers, window, buffer):
+    """The slack is over four standard errors of the oracle, for a false alarm in 1e-4."""
+    link = {"tcp_window": 100 * window, "switch_buffer": 100 * buffer, "unfairness": 0.3}
+    job = {"workers": workers, "size": 100, "bandwidth": 100, "step": "exp(mean = 0.5 s)"}
+    estimate = solve("async_ps", "steps", sharing="tcp", update=0, **job, **link)
+    check(estimate, tcp.simulate(workers, window, buffer, 0.3, steps=60_000), 0.005)
+
+
+@pytest.mark.parametrize(
+    ("file", "options", "low", "high"),
+    [
+        ("rpc.json.gz", {}, 0.52, 0.7),
+        (
+            "strategy.xplane.pb.gz",
+            {"mark": "EagerExecute", "params": {"size": 3158016}},
+            0.52,
+            0.85,
+        ),
+    ],
+)
+def test_unrecorded_transfers_count_once(file, options, low, high):
+    """Both jobs took 0.61 s per step, of which the transfers need 0.53 s."""
+    prediction = predict(HIDDEN / file, 1, mechanism="async-ps", bandwidth="96Mbit/s", **options)
+    assert low < prediction["step_time"][0] < high and "waiting for the server" in str(prediction)
+    assert "--mechanism async-ps" in str(predict(HIDDEN / file, 1, **options))
+
+
+def test_a_mechanism_keeps_its_own_buffer():
+    text = 'import "sgd/async_ps.spn"  param buffer : count = 1  dist step = det(buffer * 1 s)'
+    job = {"buffer": 2, "size": "1 MB", "bandwidth": "1 MB/s"}
+    prediction = predict((), 1, mechanism=spn.parse(text), params=job)
+    assert prediction["step_time"][0] == pytest.approx(4, rel=0.01)
