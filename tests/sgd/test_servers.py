@@ -30,8 +30,9 @@ def predict(job, workers, **options):
 def test_servers_and_bytes_are_those_of_the_model():
     """Keras counts these bytes. The worker also sends its learning rate."""
     job = read(TWO_SERVERS)
-    assert list(job.servers.values()) == pytest.approx([4_703_808, 4_242_920], abs=8)
-    assert job.weights == 9_083_176
+    pushed = [sum(t.size for t in job.steps[0].sends if t.server == x) for x in job.servers]
+    assert pushed == pytest.approx([4_703_808, 4_242_920], abs=8)
+    assert job.weights == sum(job.servers.values()) == 9_083_176
     assert all(t.size > 0 for step in job.steps for t in step.transfers)
 
 
@@ -55,6 +56,15 @@ def test_recorded_order_is_kept_and_can_be_improved():
 
 
 @pytest.mark.slow
+def test_an_unprofiled_step_time_shortens_the_graph():
+    job = "vgg16-1ps-1000mbit"
+    traced = read(job)
+    faster = spn.read_profile(TRACES / f"{job}.tar.gz", step_time=traced.step_time - 0.1)
+    saved = (traced.graph.times - faster.graph.times).sum(axis=1).mean()
+    assert saved == pytest.approx(0.1, rel=0.05)
+
+
+@pytest.mark.slow
 def test_round_trips_are_counted():
     """The job that enforces its order does so for six groups."""
     assert read("mobilenetv2-1ps-400mbit-first_use").settings["round_trips"] == 6
@@ -74,7 +84,7 @@ def test_uneven_placement_is_reported():
     """Round-robin placement puts all kernels on one server, so a second one can at most double."""
     prediction = predict(read("inceptionv3-2ps-1000mbit"), 16, explain=True)
     (fault,) = (change for change in prediction.changes if change.kind == "fault")
-    assert "holds 99.9" in fault.description and 0.5 < fault.gain < 1.05
+    assert "holds 99." in fault.description and 0.5 < fault.gain < 1.05
 
 
 @pytest.mark.slow

@@ -133,7 +133,7 @@ class Profile:
     graph : OperationGraph or None
         The operations of a server's worker, if their dependencies are recorded.
     servers : dict
-        The bytes of gradients that each parameter server receives in a step, if recorded.
+        The bytes that a step pulls from each parameter server, if recorded.
     overheads : ndarray, shape (collectives,)
         Seconds that each collective took beyond its transfer time.
     recording : Recording

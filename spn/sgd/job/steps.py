@@ -45,8 +45,8 @@ class Transfer:
     ``start`` and ``end`` are wall-clock times. ``issued`` and ``finished`` are on the local clock;
     for a received tensor, ``finished`` is its first use if that is recorded. ``blocked`` is how
     long the worker then had waited for it. ``size`` (bytes), and the size ``group`` and number
-    ``communicator`` of its process group, are -1 if unknown. ``server`` names the receiver of a
-    push, if that recorded it.
+    ``communicator`` of its process group, are -1 if unknown. ``server`` names the other end of a
+    pull or a push, if that was traced too.
     """
 
     name: str
@@ -339,6 +339,7 @@ class _Worker:
         self.collectives = self._union(self.transfers[device[self.transfers]])
         self.contention = self._measure_contention()
         self.remote = servers
+        self.server_of = self._find_servers()
         self.transfer_uses = trace.dependencies[np.isin(trace.dependencies[:, 1], self.transfers)]
         self.backward = self._union(self.host & trace.matching(_BACKWARD))
         # Calls from the hooks of gradients are part of the backward pass.
@@ -602,6 +603,15 @@ class _Worker:
         gaps = without(Intervals(np.array([zero]), np.array([stop])), self.accounted)
         return np.asarray(np.transpose(gaps)[gaps.end - gaps.start > MIN_SILENCE_NS])
 
+    def _find_servers(self) -> dict[int, str]:
+        """Return the server that received each push, or that read the tensor of each pull."""
+        trace = self.trace
+        later, earlier = trace.dependencies.T
+        at_server = dict(trace.dependencies[self.host[later] & self.remote[earlier]].tolist())
+        at_server |= {push: push for push in self.transfers[self.remote[self.transfers]].tolist()}
+        node = trace.node()
+        return {transfer: trace.nodes[node[record]] for transfer, record in at_server.items()}
+
     def _time_servers(self, begin: int, end: int) -> float:
         """Return the seconds that all servers together spent on the update of a step."""
         updates = self._within(self.server_updates, begin, end)
@@ -703,11 +713,10 @@ class _Worker:
 
     def _transfer(self, record: int, zero: int, issued: float, finished: float) -> Transfer:
         transfer = describe_transfer(self.trace, record, zero, issued, finished)
-        if self.remote[record]:
-            server = self.trace.nodes[self.trace.thread_node[self.trace.thread[record]]]
-            transfer = replace(transfer, pattern=Collective.SEND, server=server)
         return replace(
             transfer,
+            pattern=Collective.SEND if self.remote[record] else transfer.pattern,
+            server=self.server_of.get(record, ""),
             start=float(self.start[record] - zero) * NS,
             end=float(self.end[record] - zero) * NS,
             blocked=float(self.waited[record]) * NS,

@@ -110,11 +110,9 @@ def _list_values(
             value = inputs.params[name]
             text = str(list(value) if isinstance(value, tuple) else value)
             listed[name] = Assumption(name, text, text, "given")
-    if plan.is_contended and "sharing" in listed and listed["sharing"].value == "tcp":
+    if _has_default_buffer(plan, listed):
         note = "holds all that TCP has in flight"
-        listed.setdefault(
-            "switch_buffer", Assumption("switch_buffer", "deep", "deep", "assumed", note)
-        )
+        listed["switch_buffer"] = Assumption("switch_buffer", "deep", "deep", "assumed", note)
     if _is_one_layer(job, mechanism, parameters):
         _remove_overlap(listed)
     if job:
@@ -129,6 +127,12 @@ def _list_values(
     if job:
         listed |= {a.name: a for a in _structural_assumptions(inputs, job, configuration)}
     return listed
+
+
+def _has_default_buffer(plan: Plan, listed: Mapping[str, Assumption]) -> bool:
+    uses_tcp = "sharing" in listed and listed["sharing"].value == "tcp"
+    is_stated = "switch_buffer" in {*listed, *plan.mechanism.own_declarations}
+    return plan.is_contended and uses_tcp and not is_stated
 
 
 def _restore_node_values(inputs: Inputs, listed: dict[str, Assumption]) -> None:

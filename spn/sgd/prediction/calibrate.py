@@ -29,6 +29,7 @@ from spn.sgd.prediction.result import format_time
 from spn.sgd.reading.collectives import UNKNOWN_WORLD
 
 MAX_RANK_DIFFERENCE = 0.05  # lasting difference between ranks, relative to the mean of a pass
+MAX_FROZEN = 0.05  # of the gradients; the statistics of batch normalisation are fewer
 # Parameters that a model may lack without a note, since they belong to certain mechanisms.
 _OPTIONAL = (
     "accumulation",
@@ -115,6 +116,14 @@ class Calibration:
         """Yield warnings about unusual jobs that the parameters misrepresent."""
         if job.settings["accumulation"] > 1 and job.schedule and reduces_every_pass(job.schedule):
             yield "models reduce once per step, unlike the traced job: use spn predict"
+        if len(job.servers) > 1 and "shards" not in self.given:
+            yield f"the job has {len(job.servers)} servers, but models get one: use spn predict"
+        if (
+            job.servers
+            and job.frozen > MAX_FROZEN * (job.size or 0)
+            and "weights" not in self.given
+        ):
+            yield f"the job also pulls frozen parameters: give -p weights={job.weights:.0f}B"
         if "loading" in self.parameters:
             yield "steps wait for the data loader, which a model without loading omits"
         elif find_loader(job):

@@ -336,7 +336,7 @@ def _warn_replaced(inputs: Inputs, mechanisms: Sequence[Mechanism], workers: int
                 measured |= {"layers", *inputs.job.settings}
             measured -= {mechanism.size_parameter, *inputs.params, *mechanism.presets}
             # Shards follow their declaration unless they were traced. That may need known nodes.
-            is_traced = inputs.job and "shards" in inputs.job.settings
+            is_traced = inputs.job and ("shards" in inputs.job.settings or "shard_size" in measured)
             if not is_traced or (inputs.per_node == 1 and "per_node" in mechanism.mentions):
                 measured.discard("shards")
             if "step" in inputs.params:

@@ -12,7 +12,7 @@ import numpy as np
 from spn.core.errors import DataError, make_error
 from spn.core.formatting import count
 from spn.sgd.caveat import Caveat
-from spn.sgd.job.profile import RECORDED_SIZES, Profile, Recording
+from spn.sgd.job.profile import RECORDED_SIZES, OperationGraph, Profile, Recording
 from spn.sgd.job.schedule import find_schedule
 from spn.sgd.job.steps import NS, Step
 from spn.traces import Layer, Trace
@@ -86,7 +86,14 @@ def _remove_overhead(job: Profile, step_time: float) -> Profile:
     schedule = job.schedule
     if schedule:
         schedule = replace(find_schedule(steps, job.workers), payloads=schedule.payloads)
-    return replace(job, steps=steps, schedule=schedule, period=step_time)
+    graph = _scale_graph(job.graph, factor)
+    return replace(job, steps=steps, schedule=schedule, graph=graph, period=step_time)
+
+
+def _scale_graph(graph: OperationGraph | None, factor: float) -> OperationGraph | None:
+    if graph is None:
+        return None
+    return replace(graph, times=factor * graph.times, by_use=_scale_graph(graph.by_use, factor))
 
 
 def _scale_step(step: Step, factor: float, wait_factor: float) -> Step:

@@ -16,7 +16,7 @@ from spn.sgd.hardware.network import Level, weighted_rate
 from spn.sgd.job.layout import Layout
 from spn.sgd.job.profile import Profile
 from spn.sgd.job.schedule import MAX_SCALAR_BYTES
-from spn.sgd.job.steps import NS, Step, count_pauses_as_blocked
+from spn.sgd.job.steps import NS, Step, Transfer, count_pauses_as_blocked
 from spn.sgd.reading.checks import NO_OPTIMIZER
 from spn.sgd.reading.graphs import read_operation_graph
 from spn.traces.intervals import union
@@ -97,16 +97,22 @@ def _drop_empty_messages(step: Step) -> Step:
 def _count_bytes(job: Profile) -> Profile:
     """Add the bytes that a step pulls and pushes, and their placement on the servers."""
     pulled = float(np.median([sum(max(t.size, 0) for t in s.receives) for s in job.steps]))
-    totals = Counter[str]()
-    for step in job.steps:
-        for push in step.sends:
-            if push.server and push.size > 0:
-                totals[push.server] += push.size
-    servers = {name: totals[name] / len(job.steps) for name in sorted(totals)}
-    pushed = sum(servers.values())
+    gradients = _add_by_server([step.sends for step in job.steps])
+    servers = _add_by_server([step.receives for step in job.steps]) or gradients
+    pushed = sum(gradients.values())
     if 0 < pushed < pulled:
         return replace(job, servers=servers, size=pushed, frozen=pulled - pushed)
     return replace(job, servers=servers, size=pulled or job.size)
+
+
+def _add_by_server(steps: list[list[Transfer]]) -> dict[str, float]:
+    """Return the mean bytes per step of the transfers with each known server."""
+    totals = Counter[str]()
+    for transfers in steps:
+        for transfer in transfers:
+            if transfer.server and transfer.size > 0:
+                totals[transfer.server] += transfer.size
+    return {name: totals[name] / len(steps) for name in sorted(totals)}
 
 
 def attribute_pauses(job: Profile, has_server: bool, given_size: float | None) -> Profile:

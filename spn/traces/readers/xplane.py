@@ -437,8 +437,8 @@ def _host_kind(name: str) -> Kind:
     """Classify a host event. Operations are named NAME:TYPE or TYPE; others are internal."""
     if name.startswith("end: "):  # XLA notes the completion of an operation.
         return Kind.OTHER
-    if name.startswith("Eager"):  # A call encloses its operations, and their waits for a server.
-        return Kind.OTHER
+    if name.startswith(("EagerExecute", "EagerKernelExecute", "EagerService")):
+        return Kind.OTHER  # A call encloses its operations, and their waits for a server.
     op = name.rpartition(":")[2] if ":" in name and "::" not in name else name
     if re.match(r"_(Host)?(Send|Recv)\b", op) or name.startswith("_Send input"):
         return Kind.MEMORY  # These also join a host to its own devices.
