@@ -149,7 +149,7 @@ def tensorflow_kind(op: str) -> Kind:
         ("Collective", "Horovod", "Nccl")
     ):
         return Kind.COMMUNICATION
-    if re.match(r"(Resource|Sparse)*(Sparse)?Apply|Assign(Add|Sub)", op):
+    if re.match(r"(Resource|Sparse)*(Sparse)?Apply|(Assign|(Resource)?Scatter)(Add|Sub)", op):
         return Kind.UPDATE
     if op.startswith(("MEMCPY", "Memcpy", "MemcpyH", "MemcpyD")):
         return Kind.MEMORY

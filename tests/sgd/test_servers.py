@@ -36,6 +36,7 @@ def test_servers_and_bytes_are_those_of_the_model():
     assert all(t.size > 0 for step in job.steps for t in step.transfers)
 
 
+@pytest.mark.slow
 def test_every_push_depends_on_every_trained_pull():
     trace = spn.read_trace(TRACES / f"{ONE_SERVER}.tar.gz")
     edges = np.ones(len(trace.dependencies)), tuple(trace.dependencies.T.astype(np.int32))
@@ -137,6 +138,27 @@ def test_unrecorded_transfers_count_once(file, options, low, high):
     prediction = predict(HIDDEN / file, 1, mechanism="async-ps", bandwidth="96Mbit/s", **options)
     assert low < prediction["step_time"][0] < high and "waiting for the server" in str(prediction)
     assert "--mechanism async-ps" in str(predict(HIDDEN / file, 1, **options))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("job", "measured"), [("embed-2ps", 3.03), ("finetune-1ps", 2.26)])
+def test_sparse_and_frozen_parameters(job, measured):
+    file = DATA / f"traces/tf1_variants/{job}-300mbit.tar.gz"
+    assert predict(file, 1)["steps"][0] == pytest.approx(measured, rel=0.1)
+    model = spn.load("sgd/async_ps.spn", params=spn.calibrate(file).settings(), workers=1)
+    assert spn.solve(model, seed=1)["steps"] == pytest.approx(measured, rel=0.1)
+
+
+def test_a_calibration_gives_its_servers_to_no_other_shards():
+    settings = spn.calibrate(read(TWO_SERVERS)).settings()
+    for name, shards in (("async_ps", 2), ("fsdp", 4)):
+        model = spn.load(f"sgd/{name}.spn", params=settings, workers=4)
+        assert {p.name: p.value for p in model.parameters}["shards"] == shards
+
+
+def test_unrecorded_transfers_need_their_size():
+    with pytest.raises(spn.DataError, match="-p size="):
+        predict(HIDDEN / "strategy.xplane.pb.gz", 1, mechanism="async-ps", mark="EagerExecute")
 
 
 def test_a_mechanism_keeps_its_own_buffer():

@@ -274,6 +274,8 @@ def measure_steps(trace: Trace, steps: Steps, mark: str | None = None) -> list[S
     has_servers = trace.origin.format != "Kineto" and bool(
         (trace.collective == Collective.RECV).any()
     )
+    # A server that looks up embeddings can be busier than its worker.
+    busy[:, [name.startswith("/job:ps/") for name in trace.nodes]] = 0
     hosts = busy.argmax(axis=1) if has_servers else np.full(len(steps), -1)
     file_per_step = len(np.unique(steps.part)) == len(steps) and trace.origin.format != "Kineto"
     parts = np.full(len(steps), -1) if file_per_step else steps.part

@@ -39,6 +39,7 @@ _OPTIONAL = (
     "bound",
     "local_bandwidth",
     "local_delay",
+    "weights",
 )
 # name: type, unit, its size in base units, meaning
 _PARAMETERS = {
@@ -58,6 +59,8 @@ _PARAMETERS = {
     "update": ("time", "ms", 1e-3, "optimizer step"),
     "loading": ("time", "ms", 1e-3, "the data loader prepares a batch"),
     "size": ("bytes", "B", 1, "all gradients"),
+    "weights": ("bytes", "B", 1, "all parameters that a worker pulls"),
+    "shards": ("count", "", 1, "servers with equal parts"),
     "bandwidth": ("bytes/s", "B/s", 1, "payload rate of a link"),
     "delay": ("time", "us", 1e-6, "latency of a message"),
     "local_bandwidth": ("bytes/s", "B/s", 1, "within a node; used with -p per_node=N"),
@@ -116,14 +119,13 @@ class Calibration:
         """Yield warnings about unusual jobs that the parameters misrepresent."""
         if job.settings["accumulation"] > 1 and job.schedule and reduces_every_pass(job.schedule):
             yield "models reduce once per step, unlike the traced job: use spn predict"
-        if len(job.servers) > 1 and "shards" not in self.given:
-            yield f"the job has {len(job.servers)} servers, but models get one: use spn predict"
-        if (
-            job.servers
-            and job.frozen > MAX_FROZEN * (job.size or 0)
-            and "weights" not in self.given
-        ):
-            yield f"the job also pulls frozen parameters: give -p weights={job.weights:.0f}B"
+        if "shards" in self.parameters:
+            yield (
+                f"the {len(job.servers)} servers count as {self.parameters['shards']:g} with equal "
+                "parts, and as one in a model without shards: spn predict keeps their placement"
+            )
+        if "weights" in self.parameters:
+            yield "workers also pull frozen parameters, which a model without weights omits"
         if "loading" in self.parameters:
             yield "steps wait for the data loader, which a model without loading omits"
         elif find_loader(job):
@@ -272,10 +274,15 @@ def _summarise_job(
     parameters["spread"] = distributions["step"].cv()
     parameters |= {name: values[name] for name in ("update", "loading") if name in values}
     parameters |= {name: value for name, value in job.settings.items() if name in _PARAMETERS}
+    parameters.pop("shards", None)  # These are not servers.
+    if len(job.servers) > 1:
+        parameters["shards"] = round(sum(job.servers.values()) / max(job.servers.values()))
     if not job.shows_passes:
         del parameters["accumulation"]
     if job.size:
         parameters["size"] = job.size
+        if job.servers and job.frozen > MAX_FROZEN * job.size:
+            parameters["weights"] = job.size + job.frozen
     parameters[RECORDED_STEPS] = configuration.recorded_steps
     return parameters, distributions
 
@@ -350,6 +357,8 @@ def _add_fallbacks(values: dict[str, FileSetting]) -> None:
             values[name].constants = {mean: str(values[mean])}
     for name in values.keys() & _OPTIONAL:
         values[name].needs = name
+    if "shards" in values:
+        values["shards"].needs = "shard_size"  # Sharded data parallelism uses the name too.
     if "compression" in values and "size" in values:
         sent = FileSetting(f"({values['size']}) * ({values['compression']})")
         values["size"].needs, values["size"].fallback = "compression", sent

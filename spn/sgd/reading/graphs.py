@@ -56,6 +56,8 @@ def read_operation_graph(trace: Trace, steps: Sequence[Step]) -> OperationGraph 
     if trace.origin.format != "TensorFlow RunMetadata":
         return None
     computes = (trace.kind == Kind.COMPUTE) & (trace.rank == steps[0].rank)
+    servers = [trace.nodes.index(t.server) for t in steps[0].transfers if t.server]
+    computes &= ~np.isin(trace.node(), servers)
     node = np.bincount(trace.node()[computes], trace.duration_ns[computes], 1).argmax()
     own = trace.node() == node
     marks = np.flatnonzero(np.isin(trace.mark_number, [step.number for step in steps]))

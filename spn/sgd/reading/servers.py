@@ -134,14 +134,16 @@ def attribute_pauses(job: Profile, has_server: bool, given_size: float | None) -
             "server, use spn predict --mechanism async-ps"
         )
         return replace(job, notes=(Caveat(message, "W0801", pause / job.step_time), *job.notes))
+    size = job.size or given_size
+    if not size:
+        message = "the worker waits for a server, but the trace does not record the bytes it sends"
+        raise make_error(DataError, "E0840", message, help="give them, as in -p size=100MB")
     message = (
-        f"{facts}. That time is taken as waiting for the server, without overlap: if some is work, "
-        "give -p compute=TIME, and give the server's own time as -p update=TIME"
+        f"{facts}. All of that time is taken as waiting for the server's link: if some is work, give "
+        "the true --bandwidth together with -p compute=TIME or the server's -p update=TIME"
     )
-    link = None
-    if size := job.size or given_size:
-        source = "the pauses of the worker, if it had the server to itself"
-        link = Level(bandwidth=(2 * size + job.frozen) / pause, origin="estimated", source=source)
+    source = "the pauses of the worker, if it had the server to itself"
+    link = Level(bandwidth=(2 * size + job.frozen) / pause, origin="estimated", source=source)
     return replace(
         job,
         steps=[count_pauses_as_blocked(step) for step in job.steps],
