@@ -109,6 +109,9 @@ def test_a_run_with_two_workers_settles_the_pattern(measured, tmp_path):
     assert steps.low < measured < steps.high and "take turns" in str(before)
     assert after["steps"][0] == pytest.approx(measured, rel=0.12)
     assert "take turns" not in str(after)
+    runs.write_text(f"workers,steps_per_s,bandwidth\n2,{measured / 2},12MB/s")
+    elsewhere = predict((), 2, mechanism="async-ps", params=job | {"update": 0}, measured=runs)
+    assert "take turns" in str(elsewhere)
 
 
 @pytest.mark.slow

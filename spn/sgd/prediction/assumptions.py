@@ -89,9 +89,9 @@ def _list_values(
     parameters |= {name: replace(parameters[name], value=mean) for name, mean in means.items()}
     inputs = inputs.with_defaults(mechanism.presets).with_params(means)
     origins = _find_origins(inputs, configuration)
-    if job and "shard_size" in configuration.values and "shard_size" not in inputs.params:
+    if job and job.servers and "shard_size" in configuration.values:
         parts = (f"{name} {format_bytes(size)}" for name, size in job.servers.items())
-        origins["shards"] = "measured", f"servers: {', '.join(parts)}"
+        origins["shards"] = "measured", f"traced servers: {', '.join(parts)}"
     if job and job.frozen and "weights" not in inputs.params:
         is_recorded = "frozen_bytes" in job.recording.sizes or job.servers
         origins["weights"] = "measured" if is_recorded else "estimated", "with frozen parameters"

@@ -121,11 +121,11 @@ class Calibration:
             yield "models reduce once per step, unlike the traced job: use spn predict"
         if "shards" in self.parameters:
             yield (
-                f"the {len(job.servers)} servers count as {self.parameters['shards']:g} with equal "
-                "parts, and as one in a model without shards: spn predict keeps their placement"
+                f"the job has {len(job.servers)} servers, which only models that import "
+                "library/server.spn get, and without their placement: spn predict keeps it"
             )
         if "weights" in self.parameters:
-            yield "workers also pull frozen parameters, which a model without weights omits"
+            yield "workers also pull frozen parameters, so models need the parameter weights"
         if "loading" in self.parameters:
             yield "steps wait for the data loader, which a model without loading omits"
         elif find_loader(job):

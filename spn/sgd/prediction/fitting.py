@@ -180,7 +180,7 @@ def compare_runs(
         worst = abs(np.expm1(misfit)).max()
         message = f"the model is off by up to {worst:.0%} on the measured runs"
         warnings.append(Caveat(f"{message}: fit a parameter with -p NAME=fit", effect=worst))
-    runs = [replace(run, is_comparable=_is_comparable(inputs, run)) for run in runs]
+    runs = [replace(run, is_comparable=has_same_values(inputs, run)) for run in runs]
     if others := [run for run in runs if not run.is_comparable]:
         example = ", ".join(f"{name} = {value}" for name, value in others[0].params)
         warnings.append(
@@ -194,7 +194,7 @@ def compare_runs(
     )
 
 
-def _is_comparable(inputs: Inputs, run: Run) -> bool:
+def has_same_values(inputs: Inputs, run: Run) -> bool:
     """Return whether a run has the parameter values of the prediction, however written."""
     cases = (inputs, inputs.with_params(dict(run.params))) if run.params else ()
     models = [

@@ -22,7 +22,7 @@ from spn.sgd.caveat import Caveat
 from spn.sgd.empirical import CONTENTION_ERROR
 from spn.sgd.model.inputs import Inputs
 from spn.sgd.model.scenario import Plan, list_throughputs, try_plans
-from spn.sgd.prediction.fitting import MAX_AMBIGUITY, Tuning
+from spn.sgd.prediction.fitting import MAX_AMBIGUITY, Tuning, has_same_values
 from spn.sgd.prediction.measured import Run
 from spn.sgd.prediction.result import format_time
 
@@ -52,7 +52,10 @@ def settle_pattern(tuning: Tuning, runs: Sequence[Run], context: Context) -> Tun
     """Keep the queues that agree with the smallest run, and leave the default only if it does not."""
     inputs = tuning.inputs
     extremes = _list_extremes(inputs)
-    candidates = [run for run in runs if _has_unknown_queue(inputs, run.plan)]
+    # The pattern can change with the rate of the link, so a run on another one does not settle it.
+    candidates = [
+        run for run in runs if _has_unknown_queue(inputs, run.plan) and has_same_values(inputs, run)
+    ]
     if not candidates:
         return replace(tuning, queues=extremes)
     run = min(candidates, key=lambda run: run.workers)

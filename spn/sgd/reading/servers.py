@@ -139,7 +139,7 @@ def attribute_pauses(job: Profile, has_server: bool, given_size: float | None) -
         message = "the worker waits for a server, but the trace does not record the bytes it sends"
         raise make_error(DataError, "E0840", message, help="give them, as in -p size=100MB")
     message = (
-        f"{facts}. All of that time is taken as waiting for the server's link: if some is work, give "
+        f"{facts}. That time is read as waiting for the server's link: if some is work, give "
         "the true --bandwidth together with -p compute=TIME or the server's -p update=TIME"
     )
     source = "the pauses of the worker, if it had the server to itself"
