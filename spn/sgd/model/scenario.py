@@ -100,7 +100,7 @@ def evaluate(
 def choose_precision(estimates: Estimates) -> float:
     """Return the relative error of a simulation that hardly widens the prediction interval."""
     load = min(1.0, estimates["downlink"].value) if "downlink" in estimates else 0.0
-    return max(PRECISION, SATURATED_PRECISION * load**2)
+    return PRECISION + (SATURATED_PRECISION - PRECISION) * load
 
 
 def _is_precise(estimates: Estimates) -> bool:

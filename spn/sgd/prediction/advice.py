@@ -85,6 +85,9 @@ def try_changes(
         candidates = list(_list_doublings(inputs, focus, values))
         if not parts or parts["network"] >= least:
             candidates += _list_network_changes(inputs, values)
+        if "downlink" in result.measures and result["downlink"] > 1 - MIN_GAIN:
+            # Neither slack nor smaller gradients relieve a link that is full of parameters.
+            candidates = [c for c in candidates if c[0] not in ("bound", "compression")]
         yield from _try_parameters(inputs, focus, candidates, result, simulate)
     yield from _try_mechanisms(inputs, focus, known, simulate)
 

@@ -119,7 +119,10 @@ def break_down(
     for plan in cases:
         # A server's workers interact within a step only through transfers.
         has_server = Trait.SERVER in plan.mechanism.traits
-        instant.append(replace(plan.with_params(INSTANT | {"loading": 0}), coarse=has_server))
+        changes: dict[str, Setting] = {**INSTANT, "loading": 0}
+        if "tcp_window" in plan.mechanism.parameters:
+            changes["sharing"] = "ideal"  # An instant link has no queue to simulate.
+        instant.append(replace(plan.with_params(changes), coarse=has_server))
     # The model has spread such slow steps over all others, so it lacks their percentiles.
     if percentiles and inputs.job and _has_shared_variation(inputs.job):
         percentiles = False

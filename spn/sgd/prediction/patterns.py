@@ -27,7 +27,8 @@ from spn.sgd.prediction.measured import Run
 from spn.sgd.prediction.result import format_time
 
 MAX_WORKERS = 8  # More do not keep to one pattern.
-MIN_LOAD = 0.3  # of the link; below it, transfers rarely meet
+MIN_LOAD = 0.4  # of the link; even in lockstep it carries half of its capacity
+MAX_LOAD = 0.95  # Three or more workers that fill the link do so behind any queue.
 MAX_FIRINGS = 200_000
 _QUEUE_PARAMETERS = frozenset({"tcp_in_flight", "round_trips"})
 
@@ -46,6 +47,10 @@ def _has_unknown_queue(inputs: Inputs, plan: Plan) -> bool:
         return False
     stated = {*inputs.params, *dict(plan.params), *mechanism.own_declarations, *mechanism.presets}
     return _QUEUE_PARAMETERS.issubset(mechanism.parameters - stated)
+
+
+def _is_sensitive(plan: Plan, load: float) -> bool:
+    return load > MIN_LOAD and (load < MAX_LOAD or plan.workers == 2)
 
 
 def settle_pattern(tuning: Tuning, runs: Sequence[Run], context: Context) -> Tuning:
@@ -77,7 +82,7 @@ def span_patterns(
     plans = [
         plan
         for plan, result in results.items()
-        if _has_unknown_queue(tuning.inputs, plan) and result["downlink"] > MIN_LOAD
+        if _has_unknown_queue(tuning.inputs, plan) and _is_sensitive(plan, result["downlink"])
     ]
     trials = [plan.with_params(values) for plan in plans for values in tuning.queues]
     if not trials:
