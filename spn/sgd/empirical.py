@@ -13,8 +13,8 @@ COORDINATION_ERROR = 0.07
 # The error that each doubling of the workers adds beyond those observed.
 DOUBLING_ERROR = 0.01
 
-# The error on a saturated link, where unsynchronised workers lock into or out of phase. It is the
-# root mean square error on such runs with small and large models (docs/validation.md).
+# The error on a saturated link, where unsynchronised workers lock into or out of phase. It was chosen
+# with the errors of the server jobs in docs/validation.md in view, except those of ResNet50.
 CONTENTION_ERROR = 0.09
 
 # The error of a mean that rests on one recorded step.

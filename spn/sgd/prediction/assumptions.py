@@ -89,7 +89,7 @@ def _list_values(
     parameters |= {name: replace(parameters[name], value=mean) for name, mean in means.items()}
     inputs = inputs.with_defaults(mechanism.presets).with_params(means)
     origins = _find_origins(inputs, configuration)
-    if job and job.servers and "shard_size" in configuration.values:
+    if job and job.servers and "shard_size" in configuration.values and not inputs.settings.shards:
         parts = (f"{name} {format_bytes(size)}" for name, size in job.servers.items())
         origins["shards"] = "measured", f"traced servers: {', '.join(parts)}"
     if job and job.frozen and "weights" not in inputs.params:

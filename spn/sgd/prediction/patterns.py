@@ -26,9 +26,9 @@ from spn.sgd.prediction.fitting import MAX_AMBIGUITY, Tuning, has_same_values
 from spn.sgd.prediction.measured import Run
 from spn.sgd.prediction.result import format_time
 
-MAX_WORKERS = 8  # More do not keep to one pattern.
+MAX_WORKERS = 8  # saves time; for more, CONTENTION_ERROR alone allows for the pattern
 MIN_LOAD = 0.4  # of the link; even in lockstep it carries half of its capacity
-MAX_LOAD = 0.95  # Three or more workers that fill the link do so behind any queue.
+MAX_LOAD = 0.95  # above it, the queue changed three or more workers by under 3 % in our models
 MAX_FIRINGS = 200_000
 _QUEUE_PARAMETERS = frozenset({"tcp_in_flight", "round_trips"})
 

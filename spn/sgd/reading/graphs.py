@@ -66,6 +66,7 @@ def read_operation_graph(trace: Trace, steps: Sequence[Step]) -> OperationGraph 
     if graph is None:
         return None
     works = own & (trace.kind == Kind.COMPUTE) & trace.timed() & np.isin(trace.part, parts)
+    # Sums over the steps order the tensors as their mean times do.
     arrival = defaultdict[str, float](float)
     issue = defaultdict[str, float](float)
     for step in steps:
@@ -74,7 +75,7 @@ def read_operation_graph(trace: Trace, steps: Sequence[Step]) -> OperationGraph 
             issue[transfer.name] += transfer.issued
     remaining = _time_remaining_work(trace, graph, works)
     count = min(MAX_TENSORS, len(graph.pulls), len(graph.pushes))
-    # Both are listed from the loss outwards: the last pull and the first push come first.
+    # The last pull and the first push delay a step most, so they come first and get small groups.
     pushes = _group_tensors(sorted(graph.pushes, key=issue.__getitem__), graph.pushes, count)
     needed = _group_tensors(sorted(graph.pulls, key=remaining.__getitem__), graph.pulls, count)
     by_use = _merge_operations(trace, graph, works, steps, needed[::-1], pushes)
