@@ -133,9 +133,14 @@ def _gallery(extra: dict[str, str]) -> Iterator[str]:
             yield f"### {path.stem}\n\n{_leading_comment(path.read_text(encoding='utf-8'))}\n"
             if folder != "library":
                 image = f"images/models/{folder}-{path.stem}.svg"
-                extra[image] = spn.draw(spn.load(path)).svg()
+                model = spn.load(path)
+                extra[image] = spn.draw(model).svg()
                 figure = f"\n![{path.stem} as a Petri net](../{image})\n"
                 if folder == "sgd":
+                    if "data_parallel" in model.traits:
+                        chart = image.replace(".svg", "-gantt.svg")
+                        extra[chart] = spn.draw(model, gantt=True).svg()
+                        figure += f"\n![The first steps of four workers](../{chart})\n"
                     page = f"mechanism-{path.stem}.md"
                     extra[f"reference/{page}"] = "\n".join(_mechanism_page(path, figure))
                     figure += f"\n[Parameters and guarantees]({page}) ·"

@@ -10,10 +10,12 @@ from typing import Annotated, Literal
 
 from spn.cli.codes import Code
 from spn.cli.command import Lossy, Method, ModelCommand, ModelFile, Precision, Seed, flag, option
+from spn.cli.inputs import model_file
 from spn.cli.terminal import echo, print_note, status
 from spn.core.files import write
 
 OVERLAY_ACCURACY = {"precision": 0.05, "absolute": 0.005}  # enough for a colour scale
+MAX_EXPANDED = 16  # workers; with more, the overview is drawn without building the net
 Theme = Annotated[Literal["light", "dark", "auto"], option("Colours; auto follows the viewer.")]
 
 
@@ -21,7 +23,12 @@ Theme = Annotated[Literal["light", "dark", "auto"], option("Colours; auto follow
 class Draw(ModelCommand):
     """Draw a net as SVG, PNG, PDF, TikZ, DOT or Mermaid.
 
+    The default is an overview, in which components and steps in series are closed into boxes.
+
     Examples:
+      spn draw sgd/ssp.spn -o ssp.pdf
+      spn draw sgd/ssp.spn --open server --values
+      spn draw sgd/ssp.spn --gantt -o steps.pdf
       spn draw net.spn -o net.pdf --results
       spn draw net.spn -o - --format dot
     """
@@ -36,7 +43,22 @@ class Draw(ModelCommand):
         option("Overrides the file suffix."),
     ] = None
     theme: Theme = "light"
-    unfold: Annotated[bool, flag("--unfold", "Draw every replica.")] = False
+    open: Annotated[
+        list[str] | None,
+        option("Show the inside of an instance or component, or of all. Repeatable.", "NAME"),
+    ] = None
+    with_values: Annotated[bool, flag("--values", "Label with values instead of expressions.")] = (
+        False
+    )
+    unfold: Annotated[bool, flag("--unfold", "Draw every node of every replica.")] = False
+    gantt: Annotated[
+        bool | None,
+        option("Draw only a Gantt chart of four workers, or none. A pipeline has both by default."),
+    ] = None
+    straggler: Annotated[
+        float | None,
+        option("Slowdown of the chart's last worker (default: 4 if all are alike).", "FACTOR"),
+    ] = None
     results: Annotated[
         bool, flag("--results", "Show mean tokens, utilisations and throughputs.")
     ] = False
@@ -46,6 +68,7 @@ class Draw(ModelCommand):
     lossy: Lossy = False
 
     def run(self) -> int:
+        from spn.io.loading import load_unexpanded
         from spn.viz.diagram.draw import chosen_format, draw
         from spn.viz.diagram.raster import missing_characters
 
@@ -56,15 +79,30 @@ class Draw(ModelCommand):
             defaults = OVERLAY_ACCURACY if self.method in ("auto", "simulate") else {}
             solver = partial(solve, **defaults | self.values("method", "seed", "precision"))
         else:
-            self.reject("without --results", "method", "seed", "precision")
+            self.reject("without --results", "method", "precision")
+            if not self.gantt:
+                self.reject("without --results or --gantt", "seed")
+        model = None
+        if not (self.with_values or self.unfold or self.results or self.lossy):
+            file = model_file(self.file)
+            model = load_unexpanded(file, self.overrides(file), MAX_EXPANDED + 1)
         with status.stage("drawing"):
             drawing = draw(
-                self.load(self.file), theme=self.theme, unfold=self.unfold, results=solver
+                model or self.load(self.file),
+                theme=self.theme,
+                open=[name.strip() for names in self.open or () for name in names.split(",")],
+                values=self.with_values,
+                unfold=self.unfold,
+                results=solver,
+                gantt=self.gantt,
+                straggler=self.straggler,
+                seed=self.seed if self.gantt else None,
             )
         if self.output == "-":
             sys.stdout.buffer.write(drawing.render(self.format or "svg"))
             return Code.OK
-        path = self.output or f"{Path(self.file).stem}.{self.format or 'svg'}"
+        stem = Path(self.file).stem + ("_gantt" if self.gantt else "")
+        path = self.output or f"{stem}.{self.format or 'svg'}"
         form = chosen_format(path, self.format)
         write(drawing.render(form), path)
         if form in ("png", "pdf") and (missing := missing_characters(drawing.scene)):

@@ -38,6 +38,7 @@ from spn.core.model import (
     Override,
     check_overrides,
 )
+from spn.core.net.model import Net, Roles
 from spn.core.source import Source
 from spn.io import TARGETS, Format, as_bytes, format_of, target_of
 from spn.io.choice import Choice
@@ -49,7 +50,7 @@ from spn.lang.elaborate import elaborate
 from spn.lang.include import Reader, resolve_includes
 from spn.lang.overrides import Setting, names
 from spn.lang.parameters import Given
-from spn.lang.syntax.ast import File, Param, Text
+from spn.lang.syntax.ast import File, Param, Text, list_roles, list_traits
 from spn.lang.syntax.parse import parse as parse_text
 from spn.structural.extrapolation import flag_extrapolation
 
@@ -158,6 +159,34 @@ def load(
         settings,
     )
     return _check_lossy(model, lossy)
+
+
+def load_unexpanded(path: Path, params: Mapping[str, Setting], min_size: int) -> Model | None:
+    """Check a model file and its parameters, but leave its net empty.
+
+    This is enough for an overview, and takes no longer for more workers. The result is None unless
+    the file is in the model language, and the parameter in its ``role size`` is at least `min_size`.
+    """
+    if not path.is_file() or format_of(_read_bytes(path), path.name):
+        return None
+    file = parse_text(_read(path))
+    settings = _apply_fallbacks(file, path.parent, params)
+    files = Files(path.parent, overrides=settings)
+    instance = Instantiation(file, path.stem, settings, files, files)
+    resolved = instance.template.file
+    sizes = [r.targets[0].text for r in list_roles(resolved.statements) if r.name.text == "size"]
+    is_large = any(p.name in sizes and p.value >= min_size for p in instance.parameters)
+    if instance.errors or not is_large:
+        return None
+    return Model(
+        name=path.stem,
+        net=Net(roles=Roles(size=sizes[0])),
+        parameters=tuple(instance.parameters),
+        traits=list_traits(resolved),
+        doc=resolved.doc,
+        variant=partial(_variant, file, path.stem, path.parent, settings),
+        instantiate=partial(copy, instance),
+    )
 
 
 def load_if_path(model: T | str | os.PathLike[str]) -> T | Model:

@@ -566,7 +566,6 @@ class Builder:
             transitions=tuple(self.transitions),
             replicas=() if folding or self.report.errors else tuple(self.expander.list_replicas()),
             instances=tuple(self.expander.instances),
-            index_names=self.expander.list_index_names(),
             folding=folding,
             roles=self.expander.roles,
         )

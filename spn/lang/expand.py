@@ -6,7 +6,6 @@ expressions are evaluated. The syntax tree is not copied.
 
 from __future__ import annotations
 
-import re
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, fields, is_dataclass
@@ -108,18 +107,6 @@ class Expander:
             if (key := id(family.declaration)) not in is_shifted:
                 is_shifted[key] = _has_computed_index(family.declaration)
             yield Replicas(name=family.name, members=tuple(members), shifted=is_shifted[key])
-
-    def list_index_names(self) -> dict[str, tuple[str, ...]]:
-        """Return how the declaration of each array spells its indices."""
-        arrays = {
-            re.sub(r"\[.*?\]", "", family.name): family.declaration.index
-            for (kind, _), family in self.names.families.items()
-            if kind in NODES or kind is Kind.INSTANCE
-        }
-        return {
-            name: tuple(x.variable.text if isinstance(x, ast.Range) else x.span.text for x in slots)
-            for name, slots in arrays.items()
-        }
 
     # --- declarations
 

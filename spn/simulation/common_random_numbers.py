@@ -11,7 +11,7 @@ A. M. Law, Simulation Modeling and Analysis, 5th ed., 2015, section 11.2.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import cached_property
 from hashlib import blake2b
 from typing import Any
@@ -62,8 +62,14 @@ def choice_words(key: Key, name: str) -> Words:
     return a, b, c, d | 1
 
 
-def synchronised_trajectory(compiled: CompiledNet, key: Key) -> CompiledTrajectory:
-    """Create an event-queue trajectory with separate random streams for each transition."""
+def synchronised_trajectory(
+    compiled: CompiledNet, key: Key, aliases: Mapping[str, str] | None = None
+) -> CompiledTrajectory:
+    """Create an event-queue trajectory with separate random streams for each transition.
+
+    `aliases` renames shared draws, so that those of different nets can use the same stream.
+    """
+    aliases = aliases or {}
     names = [t.name for t in compiled.net.transitions]
     sources: dict[str, tuple[Callable[[int], Floats], int]] = {}
 
@@ -75,7 +81,7 @@ def synchronised_trajectory(compiled: CompiledNet, key: Key) -> CompiledTrajecto
         return np.array(distribution.quantile(source(size)), dtype=np.float64)
 
     streams = ["", *(f"{use} {name}" for use in ("part", "choice") for name in names)]
-    streams += [f"row {name}" for name in compiled.clockwork.joint]
+    streams += [f"row {aliases.get(name, name)}" for name in compiled.clockwork.joint]
     engine = CompiledTrajectory(compiled, np.random.default_rng(0))
     engine.kernel.set_streams([choice_words(key, name) for name in streams])
     engine.kernel.use_tapes(draw_block)

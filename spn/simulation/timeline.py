@@ -16,7 +16,8 @@ import json
 import math
 import os
 from bisect import bisect_right, insort
-from collections.abc import Iterable
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import IO, Any, NamedTuple
 
@@ -26,11 +27,13 @@ from numpy.typing import NDArray
 
 from spn.core.compiled import CompiledNet
 from spn.core.errors import AnalysisError, DataError, closest_match, make_error
-from spn.core.expr.nodes import constant
+from spn.core.expr.nodes import constant, places_of
 from spn.core.keywords import strict_keywords
 from spn.core.measure import FiringRate, Measure, measure_rewards
 from spn.core.model import Model, validate_model
-from spn.core.net.model import Net, Timed
+from spn.core.net.model import Net, Timed, Transition, transition_index
+from spn.core.net.semantics import fire, rules, running_clocks
+from spn.simulation.common_random_numbers import synchronised_trajectory
 from spn.simulation.control import Control, SimulationStoppedError
 from spn.simulation.engines.compiled import CompiledTrajectory
 from spn.simulation.engines.protocol import StopReason
@@ -260,6 +263,71 @@ def record_activities(
     timed = np.array([isinstance(t, Timed) for t in model.net.transitions])[log["transition"]]
     starts = np.where(timed, np.append(0.0, log["time"])[log["origin"] * timed], log["time"])
     return log["transition"], starts, log["time"]
+
+
+class Clock(NamedTuple):
+    """A period in seconds in which a timed transition works, until it fires or is disabled."""
+
+    transition: str
+    start: float
+    end: float
+    is_cancelled: bool = False
+
+
+def record_clocks(net: Net, seed: int, firings: int, aliases: Mapping[str, str]) -> Iterator[Clock]:
+    """Simulate with common random numbers, and yield the clocks that last for some time.
+
+    Clocks that still run after `firings` end there. `aliases` renames shared draws.
+    """
+    control = Control(n_jobs=1, max_seconds=math.inf, max_firings=firings)
+    engine = synchronised_trajectory(Simulator(net, (), seed, control).compiled, (seed, 0), aliases)
+    engine.take_log()
+    engine.run(0, 0.0)  # The log starts in the first tangible marking.
+    marking = engine.marking
+    engine.run(firings, math.inf)
+    semantics = rules(net)
+    timed = [t for t, transition in enumerate(net.transitions) if isinstance(transition, Timed)]
+    running: dict[int, list[float]] = {t: [] for t in timed}  # the start times
+    times = [0.0]  # of the firings
+    readers = defaultdict[str, set[int]](set)  # the timed transitions that depend on a place
+    for t in timed:
+        for place in _list_read_places(net.transitions[t]):
+            readers[place].add(t)
+    affected = set(timed)
+
+    def stop(t: int, kept: int, *, is_cancelled: bool = True) -> Iterator[Clock]:
+        while len(running[t]) > kept:
+            if (start := running[t].pop()) < times[-1]:
+                yield Clock(net.transitions[t].name, start, times[-1], is_cancelled)
+
+    for time, fired, origin in engine.take_log()[["time", "transition", "origin"]].tolist():
+        if time > times[-1]:  # Only the marking at the end of an instant decides on the clocks.
+            for t in sorted(affected):
+                wanted = running_clocks(semantics, t, marking)
+                yield from stop(t, wanted)
+                running[t] += [times[-1]] * (wanted - len(running[t]))
+            affected.clear()
+        times.append(time)
+        transition = net.transitions[fired]
+        if running.get(fired):
+            running[fired].sort(key=times[origin].__eq__)
+            yield from stop(fired, len(running[fired]) - 1, is_cancelled=False)
+            affected.add(fired)
+        for name in transition.resets:
+            affected.add(transition_index(net)[name])
+            yield from stop(transition_index(net)[name], 0)
+        affected.update(*(readers[arc.place] for arc in transition.arcs))
+        marking = fire(semantics, fired, marking)
+    for t in timed:
+        yield from stop(t, 0, is_cancelled=False)
+
+
+def _list_read_places(t: Transition) -> Iterator[str]:
+    if t.guard is not None:
+        yield from places_of(t.guard)
+    for arc in t.arcs:
+        yield arc.place
+        yield from places_of(arc.multiplicity)
 
 
 def step_transitions(model: Model, name: str | None) -> tuple[str, ...]:

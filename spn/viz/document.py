@@ -36,10 +36,11 @@ class Folded:
 
 @dataclass(frozen=True, slots=True)
 class Net:
-    """A net diagram with a caption."""
+    """A net diagram with a caption, and optionally a Gantt chart below it."""
 
     drawing: Drawing
     caption: str = ""
+    gantt: Drawing | None = None
 
 
 Block = Prose | Verbatim | Folded | Net | Table | Chart

@@ -20,7 +20,8 @@ import jinja2
 from spn.core.errors import AnalysisError
 from spn.core.table import Align, Table, align_decimals, drop_empty_columns
 from spn.viz.chart import Chart, table, tooltips
-from spn.viz.document import Block, Document, Net
+from spn.viz.diagram.draw import Drawing
+from spn.viz.document import Block, Document
 from spn.viz.render_chart import render_charts
 
 _HERE: Final = Path(__file__).parent
@@ -77,10 +78,10 @@ class _Figures:
         svg = re.sub(r'id="((?:series|targets|legend)-\d+)[.\d]*"', r'class="\1"', svg)
         return re.sub(r'( id="|href="#|url\(#)', rf"\1c{next(self._numbers)}-", svg)
 
-    def draw_net(self, net: Net) -> tuple[str, str]:
+    def draw_net(self, drawing: Drawing) -> tuple[str, str]:
         """Return (SVG, error message). A failed layout must not prevent the report."""
         try:
-            return net.drawing.svg(prefix=f"n{next(self._numbers)}-"), ""
+            return drawing.svg(prefix=f"n{next(self._numbers)}-"), ""
         except AnalysisError as error:
             return "", error.diagnostics[0].message
 

@@ -34,8 +34,8 @@ def test_mermaid_has_every_node_and_arc() -> None:
 
 
 def test_frames_nest_in_mermaid() -> None:
-    text = spn.draw(cluster()).render("mermaid").decode()
-    assert text.count("subgraph ") == len(re.findall(r"^ +end$", text, re.MULTILINE)) >= 4
+    text = spn.draw(cluster(), open="all").render("mermaid").decode()
+    assert text.count("subgraph ") == len(re.findall(r"^ +end$", text, re.MULTILINE)) == 3
 
 
 def test_tikz_balances_its_braces_and_escapes_texts() -> None:
@@ -47,7 +47,9 @@ def test_tikz_balances_its_braces_and_escapes_texts() -> None:
 
 @pytest.mark.skipif(not shutil.which("pdflatex"), reason="there is no LaTeX")
 def test_latex_takes_the_picture(tmp_path: Path) -> None:
-    spn.draw(strange(), tmp_path / "net.tex")
+    drawings = [spn.draw(strange()), spn.draw("sgd/k_batch.spn")]
+    drawings.append(spn.draw("sgd/backup_workers.spn", gantt=True))
+    (tmp_path / "net.tex").write_bytes(b"".join(d.render("tikz") for d in drawings))
     preamble = r"\documentclass{article}\usepackage[T1]{fontenc}\usepackage{tikz}"
     (tmp_path / "paper.tex").write_text(preamble + r"\begin{document}\input{net}\end{document}")
     command = ["pdflatex", "-interaction=nonstopmode", "-halt-on-error", "paper.tex"]

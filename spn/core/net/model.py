@@ -252,8 +252,6 @@ class Net(Unfoldable):
         Each transition holds its own arcs.
     replicas, instances : tuple
         The arrays and component instances of the source model. Ignored in comparisons.
-    index_names : mapping
-        The index variables of each array, as in ``{"worker": ("i",), "worker.forward": ("k",)}``.
     roles : Roles
         The nodes that the ``role`` statements name. Ignored in comparisons.
     folding : Folding or None
@@ -271,9 +269,6 @@ class Net(Unfoldable):
     transitions: tuple[Transition, ...] = ()
     replicas: tuple[Replicas, ...] = field(default=(), compare=False, repr=False)
     instances: tuple[Instance, ...] = field(default=(), compare=False, repr=False)
-    index_names: Mapping[str, tuple[str, ...]] = field(
-        default_factory=dict, compare=False, repr=False
-    )
     roles: Roles = field(default=Roles(), compare=False, repr=False)
     folding: Folding | None = field(default=None, compare=False, repr=False)
     span: Span | None = field(default=None, compare=False, repr=False)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from fractions import Fraction
 from typing import TypeVar, dataclass_transform
 
@@ -534,6 +534,38 @@ def children(node: Expr) -> tuple[Expr, ...]:
             return (condition,) if bound is None else (condition, bound)
         case _:
             return ()
+
+
+def map_children(node: Expr, function: Callable[[Expr], Expr]) -> Expr:
+    """Replace the direct subexpressions of a constant, a distribution or a marking expression."""
+
+    def map_name(name: Name) -> Name:
+        steps = (replace(step, indices=tuple(map(function, step.indices))) for step in name.path)
+        return replace(name, path=tuple(steps))
+
+    match node:
+        case Name():
+            node = map_name(node)
+        case Marking(place=place):
+            node = replace(node, place=map_name(place))
+        case Unary(operand=operand):
+            node = replace(node, operand=function(operand))
+        case Binary(left=left, right=right):
+            node = replace(node, left=function(left), right=function(right))
+        case Conditional(test=test, then=then, otherwise=otherwise):
+            node = Conditional(function(test), function(then), function(otherwise), node.span)
+        case ListOf(items=items):
+            node = replace(node, items=tuple(map(function, items)))
+        case Call(arguments=arguments):
+            mapped = (
+                replace(a, value=function(a.value), weight=a.weight and function(a.weight))
+                for a in arguments
+            )
+            node = replace(node, arguments=tuple(mapped))
+        case Reduction(body=body, ranges=ranges):
+            bounds = (replace(r, low=function(r.low), high=function(r.high)) for r in ranges)
+            node = replace(node, body=function(body), ranges=tuple(bounds))
+    return node
 
 
 def is_condition(node: Expr) -> bool:

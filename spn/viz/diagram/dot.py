@@ -20,8 +20,9 @@ import graphviz
 
 from spn.core.net.model import ArcKind
 from spn.viz.diagram.fold import columns
+from spn.viz.diagram.labels import wrap_text
 from spn.viz.diagram.metrics import LINE, width
-from spn.viz.diagram.model import Diagram, Frame, FrameKind, Line, Look, Node
+from spn.viz.diagram.model import Diagram, Frame, FrameKind, Line, Look, Node, drop_arrangement
 from spn.viz.theme import LIGHT, Theme
 
 MAX_DOTS: Final = 5
@@ -34,7 +35,10 @@ HEIGHT: Final = 36  # of a transition
 # widths of immediate and timed transitions
 BAR = 4
 BOX = 11
+SMALL: Final = 24  # height of a place or bar in an overview
+BOX_LENGTH: Final = 16  # characters in a line of a name inside a box
 GAP: Final = 2
+BOLD: Final = 1.8  # width of added lines, which keeps them distinct in greyscale
 FLOW: Final = 3.0  # extra line width at maximum throughput
 # Node counts above which layout effort is reduced and components are packed.
 LARGE = 300
@@ -55,7 +59,7 @@ Frames = tuple[Frame, ...]
 
 def to_graphviz(diagram: Diagram, theme: Theme = LIGHT, *, blank: bool = False) -> graphviz.Digraph:
     """Build the Graphviz graph; ``blank`` replaces text by empty cells of the same size."""
-    return _GraphBuilder(diagram, theme, blank).build()
+    return _GraphBuilder(drop_arrangement(diagram), theme, blank).build()
 
 
 def to_dot(diagram: Diagram, theme: Theme = LIGHT, *, blank: bool = False) -> str:
@@ -87,7 +91,7 @@ def frame_title(frame: Frame) -> list[str]:
                 f"{'links' if ', ' in frame.title else 'link'} {frame.title}, {note}", FRAME_LENGTH
             )
             return [line.replace("\xa0", " ") for line in lines]
-    return [f"{frame.title}  {frame.note}"]
+    return [frame.title]
 
 
 def clusters(diagram: Diagram, inside: Frames = ()) -> Iterator[Frames]:
@@ -116,12 +120,28 @@ def place_fill(node: Node) -> str:
 
 def flow_width(line: Line) -> float:
     """Return an arc's line width, which reflects its throughput if results are shown."""
-    return 1.0 if line.flow is None else 0.5 + FLOW * line.flow
+    if line.flow is not None:
+        return 0.5 + FLOW * line.flow
+    return BOLD if line.is_added else 1.0
 
 
-def box_width(look: Look) -> int:
-    """Return the width of a transition: a thin bar if it is immediate, else a box."""
-    return BAR if look is Look.IMMEDIATE else BOX
+def choose_ink(item: Node | Line) -> str:
+    """Return the colour role of an outline."""
+    return "added" if item.is_added else "ink"
+
+
+def measure_shape(node: Node, *, is_arranged: bool = False) -> tuple[float, float]:
+    """Return the width and height of a node. In an overview, a box contains its name."""
+    high = SMALL if is_arranged else HEIGHT
+    if node.look is Look.PLACE:
+        return high, high
+    if node.look is Look.IMMEDIATE:
+        return (BAR + 2 if is_arranged else BAR), high
+    if not is_arranged:
+        return (2 * BOX if node.is_closed else BOX), high
+    name = size(wrap_text(node.label, BOX_LENGTH), NAME)
+    caption = size(node.caption, NOTE)
+    return max(name[0], caption[0]) + 8, max(high, name[1] + caption[1]) + 6
 
 
 class _GraphBuilder:
@@ -145,6 +165,9 @@ class _GraphBuilder:
         has_labels = any(line.label for line in self.diagram.lines)
         if self.blank and len(self.diagram.nodes) > MANY and not has_labels:
             graph.graph_attr.update(pack="20", packmode="array")
+        if self.diagram.footnotes and not self.blank:
+            texts = [graphviz.escape(footnote.text) for footnote in self.diagram.footnotes]
+            graph.graph_attr.update(label=r"\n".join(texts), fontsize="8", fontname="Helvetica")
         self._add_nodes(graph, ())
         for n, line in enumerate(self.diagram.lines):
             self._add_arc(graph, line, n)
@@ -200,7 +223,7 @@ class _GraphBuilder:
         )
 
     def _place(self, node: Node) -> dict[str, str]:
-        ink = self.theme.colour("ink")
+        ink = self.theme.colour(choose_ink(node))
         note = self.theme.colour("note")
         veil = self.theme.colour("paper") + "a0"
         above = self._label([node.label], NAME, ink, veil)
@@ -209,18 +232,20 @@ class _GraphBuilder:
             if node.notes
             else _spacer(1, size([""], NAME)[1])
         )
-        marks = _spacer(2 * RADIUS, 2 * RADIUS) if self.blank else _marks(node.tokens, ink)
+        marks = _spacer(2 * RADIUS, 2 * RADIUS) if self.blank else _marks(node, ink)
         attributes = {"shape": "circle", "fixedsize": "shape", "width": f"{2 * RADIUS / 72:g}"}
         if not self.blank:
-            attributes.update(style="filled", fillcolor=self.theme.colour(place_fill(node)))
+            attributes.update(
+                style="filled", color=ink, fillcolor=self.theme.colour(place_fill(node))
+            )
         return {**attributes, "label": f"<{_rows(above, marks, below)}>"}
 
     def _transition(self, node: Node) -> dict[str, str]:
-        ink, note, paper = (self.theme.colour(role) for role in ("ink", "note", "paper"))
+        ink, note, paper = (self.theme.colour(role) for role in (choose_ink(node), "note", "paper"))
         fill = self.theme.colour(
             "ink" if node.look in (Look.IMMEDIATE, Look.DETERMINISTIC) else node.look.value
         )
-        shape = f'PORT="t" FIXEDSIZE="TRUE" WIDTH="{box_width(node.look)}" HEIGHT="{HEIGHT}"'
+        shape = f'PORT="t" FIXEDSIZE="TRUE" WIDTH="{measure_shape(node)[0]}" HEIGHT="{HEIGHT}"'
         cell = f'<TD {shape} BORDER="{0 if self.blank else 1}" COLOR="{ink}" BGCOLOR="{fill}"></TD>'
         rows = [
             self._label([node.label], NAME, ink, paper),
@@ -233,21 +258,25 @@ class _GraphBuilder:
 
     def _add_arc(self, graph: graphviz.Digraph, line: Line, n: int) -> None:
         """Add an arc, reversed if it points left so that Graphviz preserves the column order."""
-        place = self._id(line.place)
-        transition = f"{self._id(line.transition)}:t"
-        tail, head = (transition, place) if line.kind is ArcKind.OUTPUT else (place, transition)
+        tail, head = (
+            self._id(end) + ("" if self.diagram.nodes[end].look is Look.PLACE else ":t")
+            for end in line.ends
+        )
         arrow = "none" if self.blank else _ARROWS.get(line.kind)
         attributes = {"arrowhead": arrow}
         if backwards(line, self.column):
             tail, head = head, tail
             attributes = {"dir": "back", "arrowtail": arrow}
         if self.blank:
-            label = f"<{_rows(_spacer(*size([line.label], ARC)))}>"
+            label = f"<{_rows(_spacer(*size(line.label.splitlines(), ARC)))}>"
             attributes["id"] = str(n)
         else:
-            label = graphviz.escape(line.label)
+            label = graphviz.nohtml(graphviz.escape(line.label).replace("\n", r"\n"))
             attributes["style"] = "dashed" if line.kind is ArcKind.TEST else None
-            attributes["penwidth"] = None if line.flow is None else f"{flow_width(line):.2f}"
+            if line.is_added:
+                attributes["color"] = self.theme.colour("added")
+            if flow_width(line) != 1:
+                attributes["penwidth"] = f"{flow_width(line):.2f}"
         graph.edge(tail, head, label if line.label else None, **attributes)
 
 
@@ -268,8 +297,10 @@ def _escape(text: str) -> str:
     return escape(text, quote=True) or " "
 
 
-def _marks(tokens: int, ink: str) -> str:
-    inside = str(tokens) if tokens > MAX_DOTS else _dots(tokens, ink)
+def _marks(node: Node, ink: str) -> str:
+    inside = str(node.tokens) if node.tokens > MAX_DOTS else _dots(node.tokens, ink)
+    if node.marking:
+        inside = f'<FONT POINT-SIZE="{NOTE - 1:g}">{escape(node.marking)}</FONT>'
     return f'<TD FIXEDSIZE="TRUE" WIDTH="36" HEIGHT="36">{inside}</TD>'
 
 

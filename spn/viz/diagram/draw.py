@@ -3,20 +3,25 @@
 from __future__ import annotations
 
 import os
-from dataclasses import dataclass
+from collections.abc import Collection
+from contextlib import suppress
+from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Literal, cast
 
-from spn.core.errors import ModelError, closest_match, make_error
+from spn.core.errors import AnalysisError, ModelError, closest_match, make_error
 from spn.core.files import write
 from spn.core.keywords import strict_keywords
 from spn.core.model import Model
 from spn.core.net.model import Net, count_nodes
 from spn.io.loading import ModelSource, load_if_path
+from spn.lang.source.outline import Outline
 from spn.viz.diagram.dot import to_graphviz
 from spn.viz.diagram.labels import UNITLESS, WITH_UNITS
 from spn.viz.diagram.model import Diagram, diagram
+from spn.viz.diagram.overview import Overview
+from spn.viz.diagram.written import describe_overview
 from spn.viz.theme import theme_named
 
 if TYPE_CHECKING:
@@ -25,11 +30,17 @@ if TYPE_CHECKING:
     from spn.statespace.states import States
     from spn.viz.diagram.overlay import Solver
     from spn.viz.diagram.scene import Scene
+    from spn.viz.diagram.schedule import Schedule
     from spn.viz.diagram.stategraph import StateGraph
 
 Format = Literal["svg", "png", "pdf", "dot", "tikz", "mermaid"]
 FORMATS: Final = ("svg", "png", "pdf", "dot", "tikz", "mermaid")
-MAX_WRITTEN_OUT = 2000  # nodes; a larger net is drawn from one representative of its replicas
+MAX_WRITTEN_OUT = 2000  # nodes; the drawing of a larger net does not list all their names
+SEARCHES: Final = 3  # for the grid of an overview
+# Costs in the units of the grid: of an overlap, and of the squared points beyond the page.
+OVERLAP: Final = 100.0
+OVERHANG: Final = 0.0008
+STRETCHES: Final = (1.0, 1.4, 2.0)  # of the gaps, tried until no labels overlap
 _ALIASES: Final = {"gv": "dot", "tex": "tikz", "mmd": "mermaid"}
 
 
@@ -42,13 +53,16 @@ class Drawing:
     Attributes
     ----------
     diagram : Diagram or StateGraph
-        The nodes and arcs, without positions.
+        The nodes and arcs, without positions. There are none in a Gantt chart.
     theme : {"light", "dark", "auto"}
         The colours, as for :func:`spn.draw`.
+    schedule : Schedule or None
+        The bars of the Gantt chart below the diagram.
     """
 
     diagram: Diagram | StateGraph
     theme: str = "light"
+    schedule: Schedule | None = None
 
     @cached_property
     def scene(self) -> Scene:
@@ -57,11 +71,18 @@ class Drawing:
             from spn.viz.diagram.stategraph import states_scene
 
             return states_scene(self.diagram)
-        from spn.viz.diagram.layout import compute_layout
-        from spn.viz.diagram.placement import place_labels
-        from spn.viz.diagram.scene import scene
+        if self.schedule is None:
+            return _lay_out(self.diagram)
+        from spn.viz.diagram.gantt import append_gantt
+        from spn.viz.diagram.scene import Scene
 
-        return place_labels(scene(self.diagram, compute_layout(self.diagram)))
+        empty = Scene(0, 0, self.diagram.title, f"A Gantt chart. {self.schedule.caption}", ())
+        return append_gantt(_lay_out(self.diagram) if self.diagram.nodes else empty, self.schedule)
+
+    def _require_graph(self) -> None:
+        if self.schedule and isinstance(self.diagram, Diagram) and not self.diagram.nodes:
+            message = "a Gantt chart cannot be written as DOT or Mermaid"
+            raise make_error(ModelError, "E0913", message, help="formats: svg, png, pdf, tikz")
 
     @property
     def dot(self) -> str:
@@ -70,6 +91,7 @@ class Drawing:
 
     def to_graphviz(self) -> graphviz.Digraph:
         """Return the diagram as a new ``graphviz.Digraph`` that the caller may modify."""
+        self._require_graph()
         if not isinstance(self.diagram, Diagram):
             from spn.viz.diagram.stategraph import states_graphviz
 
@@ -79,6 +101,7 @@ class Drawing:
     @property
     def mermaid(self) -> str:
         """The text of a Mermaid flowchart."""
+        self._require_graph()
         if not isinstance(self.diagram, Diagram):
             from spn.viz.diagram.stategraph import states_mermaid
 
@@ -91,8 +114,8 @@ class Drawing:
         """Render reproducible SVG, with ``prefix`` prepended to all IDs.
 
         Groups of class ``place`` and ``transition`` carry ``data-name``; those of class ``arc``
-        carry ``data-place`` and ``data-transition`` and run in the direction of token flow. Folded
-        replicas list all names in ``data-members``. IDs come from
+        carry ``data-place`` and ``data-transition`` and run in the direction of token flow. Arrays
+        and boxes list all names in ``data-members``. IDs come from
         :func:`spn.viz.diagram.scene.identity`.
         """
         from spn.viz.diagram.svg import to_svg
@@ -125,17 +148,53 @@ class Drawing:
         return self.svg()
 
 
+def _lay_out(diagram: Diagram) -> Scene:
+    from spn.viz.diagram.grid import arrange
+    from spn.viz.diagram.layout import compute_layout
+    from spn.viz.diagram.pinned import PAGE_WIDTH, count_contacts, pin_layout
+    from spn.viz.diagram.placement import clashes, place_labels
+    from spn.viz.diagram.scene import scene
+
+    if not diagram.cycle:
+        return place_labels(scene(diagram, compute_layout(diagram)))
+    best: tuple[float, Scene] | None = None
+    for grid in sorted((arrange(diagram, seed) for seed in range(SEARCHES)), key=lambda g: g.cost):
+        for stretch in STRETCHES:
+            if best and best[0] <= grid.cost:
+                break
+            layout = pin_layout(diagram, grid, stretch)
+            attempt = place_labels(scene(diagram, layout))
+            overlaps = len(clashes(attempt)) + count_contacts(layout)
+            overhang = max(0, attempt.width - PAGE_WIDTH)
+            cost = grid.cost + OVERLAP * overlaps + OVERHANG * overhang**2
+            if best is None or cost < best[0]:
+                best = cost, attempt
+            if not overlaps:
+                break
+    assert best
+    return best[1]
+
+
 @strict_keywords
-def draw(
+def draw(  # noqa: PLR0913 (one keyword for each option of the command)
     subject: ModelSource | Net | States,
     path: str | os.PathLike[str] | None = None,
     *,
     form: str | None = None,
     theme: str = "light",
+    open: str | Collection[str] = (),  # noqa: A002 (as in --open)
+    values: bool = False,
     unfold: bool = False,
     results: Solver | None = None,
+    gantt: bool | None = None,
+    straggler: float | None = None,
+    seed: int | None = None,
 ) -> Drawing:
-    """Draw a net or a reachability graph.
+    """Draw a net, a Gantt chart or a reachability graph.
+
+    A model file is drawn as an overview, labelled with its own expressions. Each array appears
+    once, and components and steps in series are closed into boxes. A small flat net is drawn in
+    full, and so is a net that has no file.
 
     Parameters
     ----------
@@ -147,11 +206,23 @@ def draw(
         Output format; by default inferred from the suffix, including ``.tex`` and ``.mmd``.
     theme : {"light", "dark", "auto"}, optional
         "auto" is light, except that SVG follows the viewer's preference.
+    open : str or collection of str, optional
+        Instances or components whose nodes are all shown, or "all".
+    values : bool, optional
+        Label with the values of the expressions.
     unfold : bool, optional
-        Draw every replica. By default each array is drawn once, with the range of its index.
+        Draw every node of every replica, with values.
     results : callable, optional
         A function such as :func:`spn.solve`, used to overlay mean tokens, utilisation and
         throughput.
+    gantt : bool, optional
+        If true, draw a Gantt chart of a few steps of four workers instead of the net. By default, a
+        model with the trait ``pipeline`` has a chart of one step below its net.
+    straggler : float, optional
+        In a Gantt chart, the last worker computes this many times as long. The default is 4 if all
+        workers are equally fast, and 1 otherwise and for pipelines.
+    seed : int, default 1
+        Selects the step times of a Gantt chart, which are the same for all mechanisms.
 
     Returns
     -------
@@ -161,7 +232,7 @@ def draw(
     Raises
     ------
     ModelError
-        If the format or theme is unknown.
+        If the format, the theme or a name in `open` is unknown, or the options contradict.
     DataError
         If the file cannot be written.
     AnalysisError
@@ -176,37 +247,57 @@ def draw(
     theme_named(theme)
     if isinstance(subject, str | os.PathLike):
         subject = load_if_path(subject)
-    content = _diagram(subject, fold=not unfold, needs_all=results is not None)
-    if results is not None and isinstance(content, Diagram) and isinstance(subject, Net | Model):
-        from spn.viz.diagram.overlay import with_results
+    if isinstance(subject, Net):
+        subject = Model(name=subject.name, net=subject)
+    opened = [open] if isinstance(open, str) else list(open)
+    if gantt:
+        _reject("in a Gantt chart", open=opened, values=values, unfold=unfold, results=results)
+    else:
+        _reject("without gantt", straggler=straggler is not None, seed=seed is not None)
+    if not isinstance(subject, Model):
+        _reject("in a reachability graph", open=opened, gantt=gantt)
+        drawing = Drawing(_describe_states(subject), theme)
+    elif gantt:
+        from spn.viz.diagram.schedule import record_schedule
 
-        content = with_results(
-            content,
-            subject if isinstance(subject, Model) else Model(name=subject.name, net=subject),
-            results,
-        )
-    drawing = Drawing(content, theme)
+        schedule = record_schedule(subject, 1 if seed is None else seed, straggler)
+        drawing = Drawing(Diagram(subject.name, subject.doc, (), ()), theme, schedule)
+    else:
+        drawing = Drawing(_describe_model(subject, opened, values, unfold, results), theme)
+        if gantt is None and "pipeline" in subject.traits and not (unfold or results):
+            with suppress(AnalysisError):  # The net is still worth seeing.
+                drawing = replace(drawing, schedule=draw(subject, gantt=True).schedule)
     if path is not None:
         write(drawing.render(chosen_format(path, form)), path)
     return drawing
 
 
-def _diagram(subject: Net | Model | States, *, fold: bool, needs_all: bool) -> Diagram | StateGraph:
-    if isinstance(subject, Net):
-        subject = Model(name=subject.name, net=subject)
-    if isinstance(subject, Model):
-        net = subject.net
-        if fold and not needs_all and sum(count_nodes(net)) > MAX_WRITTEN_OUT:
-            folded = net.folded
-            if folded and folded.folding and len(folded.folding.classes) == 1:
-                net = folded
-        units = UNITLESS if subject.unitless else WITH_UNITS
-        content = diagram(net, units, subject.name, subject.doc, fold=fold)
-        if fold and not needs_all and "pipeline" in subject.traits:
-            from spn.viz.diagram.schedule import show_one_stage
+def _reject(where: str, **options: object) -> None:
+    for name, value in options.items():
+        if value:
+            raise make_error(ModelError, "E0914", f"{name} has no effect {where}")
 
-            return show_one_stage(content, net)
+
+def _describe_model(
+    model: Model, opened: Collection[str], values: bool, unfold: bool, results: Solver | None
+) -> Diagram:
+    net = model.net
+    if unfold or model.instantiate is None or model.has_edited_net:
+        _reject("when every node is drawn", open=set(opened) - {"all"})
+        content = diagram(net, UNITLESS if model.unitless else WITH_UNITS, model.name, model.doc)
+    else:
+        if not results and sum(count_nodes(net)) > MAX_WRITTEN_OUT:
+            net = net.folded or (net if values else Net())
+        overview = Overview(Outline(model.instantiate(), values=values), opened)
+        content = replace(describe_overview(overview, net), title=model.name)
+    if results is None:
         return content
+    from spn.viz.diagram.overlay import with_results
+
+    return with_results(content, model, results)
+
+
+def _describe_states(subject: object) -> StateGraph:
     from spn.statespace.states import States
 
     if not isinstance(subject, States):

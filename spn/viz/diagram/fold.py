@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
-from spn.core.net.model import ArcKind
 from spn.viz.diagram.model import Diagram
 
 MAX_WIDTH: Final = 4  # aspect ratio above which another fold is added
@@ -35,11 +34,7 @@ def _successors(diagram: Diagram) -> dict[int, list[int]]:
     """Return each node's successors, listing sources first and marked places next."""
     successors: dict[int, list[int]] = {n: [] for n in range(len(diagram.nodes))}
     for line in diagram.lines:
-        tail, head = (
-            (line.transition, line.place)
-            if line.kind is ArcKind.OUTPUT
-            else (line.place, line.transition)
-        )
+        tail, head = line.ends
         successors[tail].append(head)
     reached = {head for ends in successors.values() for head in ends}
     return dict(

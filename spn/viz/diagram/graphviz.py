@@ -20,14 +20,14 @@ MAX_IN_PROCESS: Final = 200
 _CHILD_SCRIPT: Final = """\
 import sys, pygraphviz
 graph = pygraphviz.AGraph(string=sys.stdin.buffer.read().decode())
-sys.stdout.buffer.write(graph.draw(format=sys.argv[1], prog="dot"))
+sys.stdout.buffer.write(graph.draw(format=sys.argv[1], prog=sys.argv[2]))
 """
 _LOCK: Final = threading.Lock()  # Graphviz has global state
 _FAILED: Final = "Graphviz failed to lay out the diagram"
 
 
-def render(source: str, output: str) -> bytes:
-    """Lay out a graph with the ``dot`` algorithm.
+def render(source: str, output: str, engine: str = "dot") -> bytes:
+    """Lay out a graph.
 
     Parameters
     ----------
@@ -35,6 +35,8 @@ def render(source: str, output: str) -> bytes:
         DOT source with one statement per line.
     output : str
         Graphviz output format, such as ``"json"``.
+    engine : str
+        ``"dot"`` for a layered layout, or ``"nop2"`` to keep all given positions.
 
     Raises
     ------
@@ -45,13 +47,13 @@ def render(source: str, output: str) -> bytes:
         import pygraphviz
     except ImportError as error:
         # graphviz.pipe runs the same command, but has no timeout.
-        return _run([_find_dot(error), f"-T{output}"], source)
+        return _run([_find_dot(error), f"-T{output}", f"-K{engine}"], source)
     if source.count("\n") > MAX_IN_PROCESS:
         # -P prevents imports from the working directory.
-        return _run([sys.executable, "-P", "-c", _CHILD_SCRIPT, output], source)
+        return _run([sys.executable, "-P", "-c", _CHILD_SCRIPT, output, engine], source)
     try:
         with _LOCK, _discard_messages():
-            return bytes(pygraphviz.AGraph(string=source).draw(format=output, prog="dot"))
+            return bytes(pygraphviz.AGraph(string=source).draw(format=output, prog=engine))
     # pygraphviz raises TypeError when rendering produces no output.
     except (ValueError, TypeError, OSError) as error:
         raise make_error(AnalysisError, "E0912", _FAILED, notes=[str(error)]) from None

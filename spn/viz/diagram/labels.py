@@ -7,6 +7,7 @@ import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 from fractions import Fraction
+from textwrap import wrap
 
 from spn.core.distributions.base import Distribution
 from spn.core.distributions.families import Deterministic, Erlang, Exponential, Uniform
@@ -33,6 +34,16 @@ WITH_UNITS = Units()
 UNITLESS = Units(NUMBER, NUMBER, NUMBER, NUMBER)
 
 
+def wrap_text(text: str, length: int) -> list[str]:
+    """Break a text into lines of about `length` characters, keeping units and indices whole."""
+    if len(text) <= 1.15 * length:
+        return [text] if text else []
+    tied = re.sub(r"(?<=\d) (?=[^\W\d])|(?<=\ball) |(?<=\w) (?==)|(?<==) ", "\xa0", text)
+    tied = re.sub(r"(?<=\w)\[(\[.*?\]|[^][])*\]", lambda index: index[0].replace(" ", "\xa0"), tied)
+    lines = wrap(tied, length, break_long_words=False, break_on_hyphens=False)
+    return [line.replace("\xa0", " ") for line in lines]
+
+
 def place_lines(place: Place) -> tuple[str, ...]:
     """Return the annotation of a place: its capacity and order, if it has them."""
     lines = () if place.capacity is None else (f"at most {place.capacity}",)
@@ -52,7 +63,7 @@ def transition_lines(
     Links in ``framed`` are already labelled by a frame, so their names and redundant caps are
     omitted.
     """
-    timing = _timed_lines(transition, units, framed) if isinstance(transition, Timed) else ()
+    timing = timed_lines(transition, units, framed) if isinstance(transition, Timed) else ()
     return timing + _common_lines(transition)
 
 
@@ -61,7 +72,8 @@ def _expression_text(node: Node) -> str:
     return re.sub(r"\d+\.\d{5,}", lambda match: number(float(match[0]), 3), to_text(node))
 
 
-def _timed_lines(t: Timed, units: Units, framed: Mapping[str, Link] | None) -> tuple[str, ...]:
+def timed_lines(t: Timed, units: Units, framed: Mapping[str, Link] | None) -> tuple[str, ...]:
+    """Describe the delay of a timed transition, and then its other timing attributes."""
     transfer = () if t.transfer is None else _transfer_lines(t.transfer, units, framed or {})
     return (
         _work(t, units, framed is not None),

@@ -10,7 +10,7 @@ import json
 import math
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from itertools import pairwise
 from typing import Final
 
@@ -18,7 +18,18 @@ import numpy as np
 
 from spn.core.errors import AnalysisError, make_error
 from spn.core.net.model import ArcKind
-from spn.viz.diagram.dot import GAP, HEIGHT, NAME, NOTE, Frames, backwards, clusters, size, to_dot
+from spn.viz.diagram.dot import (
+    GAP,
+    HEIGHT,
+    NAME,
+    NOTE,
+    Frames,
+    backwards,
+    clusters,
+    measure_shape,
+    size,
+    to_dot,
+)
 from spn.viz.diagram.fold import columns
 from spn.viz.diagram.graphviz import render
 from spn.viz.diagram.model import Diagram, Line, Look, Node
@@ -55,6 +66,29 @@ class Box:
         """The height in points."""
         return self.bottom - self.top
 
+    @property
+    def centre(self) -> Point:
+        """The point in the middle."""
+        return (self.left + self.right) / 2, (self.top + self.bottom) / 2
+
+    def move(self, x: float, y: float) -> Box:
+        """Return a translated copy."""
+        return Box(self.left + x, self.top + y, self.right + x, self.bottom + y)
+
+    def grow(self, margin: float) -> Box:
+        """Return a copy with a margin on all sides."""
+        return Box(self.left - margin, self.top - margin, self.right + margin, self.bottom + margin)
+
+
+def enclose(boxes: Sequence[Box]) -> Box:
+    """Return the smallest box around some others."""
+    return Box(
+        min(b.left for b in boxes),
+        min(b.top for b in boxes),
+        max(b.right for b in boxes),
+        max(b.bottom for b in boxes),
+    )
+
 
 @dataclass(frozen=True, slots=True)
 class Layout:
@@ -62,7 +96,8 @@ class Layout:
 
     ``centres``, ``labels`` and ``titles`` are the centres of nodes, arc labels and frame titles.
     Each of ``curves`` is a cubic spline in the direction of token flow: a start point, then three
-    points per segment.
+    points per segment. An overview also has the width of each node, the top centre of the text
+    beside it, and the regions that are reset.
     """
 
     width: float
@@ -72,6 +107,9 @@ class Layout:
     labels: Mapping[int, Point]
     frames: Mapping[Frames, Box]
     titles: Mapping[Frames, Point]
+    widths: tuple[float, ...] = ()
+    texts: tuple[Point, ...] = ()
+    regions: Mapping[tuple[int, ...], Box] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,9 +154,9 @@ class Plan:
         return float(x) - self.bounds.left + MARGIN, self.bounds.bottom - float(y) + MARGIN
 
 
-def read(dot: str) -> Plan:
+def read(dot: str, engine: str = "dot") -> Plan:
     """Lay out DOT source. Raises AnalysisError if Graphviz is unavailable."""
-    data = json.loads(render(dot, "json"))
+    data = json.loads(render(dot, "json", engine))
     left, low, right, high = (float(x) for x in data.get("bb", "0,0,0,0").split(","))
     objects = {o["name"]: o for o in data.get("objects", ())}
     return Plan(
@@ -200,7 +238,7 @@ def _lay_out(diagram: Diagram) -> Layout | None:
         plan.width,
         plan.height,
         centres,
-        _spread_arc_ends(diagram.lines, curves, centres),
+        _spread_arc_ends(diagram, curves, centres),
         {n: _attach_label(at, c) for n, c in enumerate(curves) if (at := plan.label(n))},
         {key: plan.box(f"cluster_{n}") for n, key in enumerate(frames)},
         {key: plan.at(f"cluster_{n}", "lp") for n, key in enumerate(frames)},
@@ -208,16 +246,20 @@ def _lay_out(diagram: Diagram) -> Layout | None:
 
 
 def _spread_arc_ends(
-    lines: Sequence[Line], curves: Sequence[Sequence[Point]], centres: Sequence[Point]
+    diagram: Diagram, curves: Sequence[Sequence[Point]], centres: Sequence[Point]
 ) -> tuple[tuple[Point, ...], ...]:
     """Spread the arcs along each side of a transition, which Graphviz joins at a single point."""
+    lines = diagram.lines
     steps = [1 if line.kind is ArcKind.OUTPUT else -1 for line in lines]
     outwards = [list(curve[::step]) for curve, step in zip(curves, steps, strict=True)]
     sides: dict[tuple[int, bool], list[list[Point]]] = defaultdict(list)
     for line, points in zip(lines, outwards, strict=True):
         x, y = centres[line.transition]
-        if abs(points[0][1] - y) < ARC_SPACING:  # not at the top or bottom
-            sides[line.transition, points[0][0] > x].append(points)
+        if abs(points[0][1] - y) >= ARC_SPACING:  # The top and the bottom are too narrow.
+            direction = math.copysign(1, points[3][0] - x)
+            side = x + direction * measure_shape(diagram.nodes[line.transition])[0] / 2
+            points[:2] = [(side, y), (side + direction * 2 * ARC_SPACING, points[0][1])]
+        sides[line.transition, points[0][0] > x].append(points)
     for arcs in sides.values():
         spacing = min(ARC_SPACING, HEIGHT / len(arcs))
         for k, points in enumerate(sorted(arcs, key=_direction)):

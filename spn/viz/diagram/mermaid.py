@@ -10,11 +10,12 @@ from typing import Final
 
 from spn.core.net.model import ArcKind
 from spn.viz.diagram.dot import MAX_DOTS, Frames, clusters, frame_title
-from spn.viz.diagram.model import Diagram, Line, Look, Node
+from spn.viz.diagram.model import Diagram, Line, Look, Node, drop_arrangement
 from spn.viz.theme import LIGHT, Theme
 
 _ARROWS: Final = {ArcKind.TEST: "-.->", ArcKind.INHIBITOR: "--o", ArcKind.FLUSH: "==>"}
 _SPECIAL: Final = {
+    "\n": "<br/>",
     "#": "#35;",
     '"': "#quot;",
     "<": "#lt;",
@@ -27,6 +28,7 @@ _SPECIAL: Final = {
 
 def to_mermaid(diagram: Diagram, theme: Theme = LIGHT) -> str:
     """Return the flowchart source."""
+    diagram = drop_arrangement(diagram)
     lines = [
         "flowchart LR",
         *_inside(diagram, (), {frames: n for n, frames in enumerate(clusters(diagram))}, "  "),
@@ -40,6 +42,12 @@ def to_mermaid(diagram: Diagram, theme: Theme = LIGHT) -> str:
                 f"fill:{theme.colour(fill)},color:{theme.colour(text)},stroke:{theme.colour('ink')}"
             )
             lines += [f"  classDef {look} {style}", f"  class {','.join(members)} {look}"]
+    bold = f"stroke:{theme.colour('added')},stroke-width:3px"
+    lines += [f"  style n{n} {bold}" for n, node in enumerate(diagram.nodes) if node.is_added]
+    lines += [f"  linkStyle {n} {bold}" for n, line in enumerate(diagram.lines) if line.is_added]
+    if diagram.footnotes:
+        text = "<br/>".join(escape_mermaid(footnote.text) for footnote in diagram.footnotes)
+        lines += [f'  footnotes["{text}"]', "  style footnotes fill:none,stroke:none"]
     return "\n".join(lines) + "\n"
 
 
@@ -65,7 +73,7 @@ def _inside(
 
 
 def _node(node: Node) -> str:
-    marks = []
+    marks = [node.marking] if node.marking else []
     if node.tokens:
         marks.append("●" * node.tokens if node.tokens <= MAX_DOTS else str(node.tokens))
     text = "<br/>".join(map(escape_mermaid, [node.label, *marks, *node.notes]))
@@ -73,9 +81,7 @@ def _node(node: Node) -> str:
 
 
 def _arc(line: Line) -> str:
-    place = f"n{line.place}"
-    transition = f"n{line.transition}"
-    tail, head = (transition, place) if line.kind is ArcKind.OUTPUT else (place, transition)
+    tail, head = (f"n{end}" for end in line.ends)
     label = f'|"{escape_mermaid(line.label)}"|' if line.label else ""
     return f"{tail} {_ARROWS.get(line.kind, '-->')}{label} {head}"
 

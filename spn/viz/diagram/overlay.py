@@ -65,9 +65,11 @@ def with_results(diagram: Diagram, model: Model, solve: Solver) -> Diagram:
         parts = [] if flow is None else [text("throughput", n.name) + rate]
         parts += [] if use is None else [f"{text('use', n.name, 100)} % busy"]
         frames = tuple(_frame(f, at) for f in n.frames)
-        return replace(
-            n, notes=(*n.notes, *([", ".join(parts)] if parts else [])), heat=use, frames=frames
-        )
+        if diagram.cycle:  # An overview has no frames around its transfers.
+            parts += [f"link {percent(f.heat, DIGITS)} used" for f in frames if f.heat is not None]
+        elif parts:
+            parts = [", ".join(parts)]
+        return replace(n, notes=(*n.notes, *parts), heat=use, frames=frames)
 
     def line(x: Line) -> Line:
         flow = at("throughput", diagram.nodes[x.transition].name)
@@ -84,8 +86,9 @@ def with_results(diagram: Diagram, model: Model, solve: Solver) -> Diagram:
     )
     return replace(
         diagram,
-        nodes=tuple(map(node, diagram.nodes)),
-        lines=tuple(map(line, diagram.lines)),
+        # The results take over the colours and the widths of the lines.
+        nodes=tuple(replace(node(n), is_added=False, added_notes=()) for n in diagram.nodes),
+        lines=tuple(replace(line(x), is_added=False) for x in diagram.lines),
         legend=legend,
     )
 
@@ -111,15 +114,18 @@ def _overlay_measures(diagram: Diagram, model: Model) -> dict[tuple[str, str], M
     }
     expressions: dict[tuple[str, str], Expression] = {}
     for node in diagram.nodes:
-        n = len(node.members)
+        copies = (node.transitions or node.places)[0]  # A box shows its first timed transition.
+        n = len(copies)
         if node.kind == "place":
-            expressions["tokens", node.name] = Average(
-                _sum([Tokens(name) for name in node.members]) / n
-            )
+            expressions["tokens", node.name] = Average(_sum([Tokens(name) for name in copies]) / n)
             continue
-        expressions["throughput", node.name] = _sum([Throughput(name) for name in node.members]) / n
+        if node.is_closed and "." in node.name:
+            n = len({name.rpartition(".")[0] for name in copies})  # instances
+        if n == len(copies):  # An array inside a box has no single throughput.
+            expressions["throughput", node.name] = _sum([Throughput(name) for name in copies]) / n
         if node.name in single:
-            expressions["use", node.name] = _sum([Utilisation(name) for name in node.members]) / n
+            parts = [name for names in node.transitions for name in names if name in single]
+            expressions["use", node.name] = _sum([Utilisation(name) for name in parts]) / n
         for frame in node.frames:
             if frame.kind is FrameKind.LINK:
                 expressions |= {

@@ -15,7 +15,7 @@ from typing import Final, Literal
 import numpy as np
 
 from spn.statespace.space import Bools, Floats, Ints
-from spn.viz.diagram.layout import Box, Point
+from spn.viz.diagram.layout import Box, Point, enclose
 from spn.viz.diagram.metrics import WIDTH_MARGIN, width
 from spn.viz.diagram.scene import Circle, Group, Polygon, Rectangle, Scene, Shape, Spline, Text
 
@@ -24,6 +24,7 @@ DESCENDER: Final = 0.16
 CHORD: Final = 48.0  # maximum length of a segment that approximates a curve
 FLAT: Final = 0.4  # maximum deviation of a segment from its curve
 LINE: Final = 0.25  # padding that gives line segments a non-zero area
+PADDING: Final = 1.6  # that a label should keep free
 
 Kind = Literal["text", "node", "edge", "arc"]
 _COST: Final[dict[Kind, float]] = {"text": 20.0, "node": 20.0, "edge": 4.0, "arc": 3.0}
@@ -76,7 +77,7 @@ class _Space:
     """Spatial index of obstacles and labels.
 
     ``pieces`` are sorted along the drawing's longer ``axis`` and extend at most ``longest`` along
-    it. ``own`` holds the arc that each label block belongs to, or -1.
+    it.
     """
 
     axis: int
@@ -84,7 +85,6 @@ class _Space:
     pieces: _Pieces
     obstacles: tuple[tuple[Kind, str], ...]
     blocks: tuple[_Block, ...]
-    own: Ints
     texts: Floats
 
     def collisions(self, block: int, positions: Floats) -> tuple[Ints, Ints]:
@@ -104,9 +104,7 @@ class _Space:
         near = self.pieces.select(pieces)
         place, piece = np.nonzero(_boxes_overlap(positions[:, :, None], near.boxes[:, None]))
         candidates = near.select(piece)
-        selected = _intersects_text(candidates, positions[:, place]) & (
-            candidates.owners != self.own[block]
-        )
+        selected = _intersects_text(candidates, positions[:, place])
         over, text = np.nonzero(_boxes_overlap(positions[:, :, None], self.texts[:, None, others]))
         return np.concatenate([place[selected], over]), np.concatenate(
             [candidates.owners[selected], len(self.obstacles) + others[text]]
@@ -177,36 +175,39 @@ def _place_block(space: _Space, n: int, costs: Floats, scene: Scene) -> bool:
 
 
 def _candidate_offsets(block: _Block) -> Iterator[Point]:
-    """Yield offsets along the label's side, around corners and across a place."""
-    left, top, right, bottom = block.box.tolist()
-    half = (right - left) / 2
-    kind = block.group.css.split()[0]
-    if kind == "frame":
-        frame = next(s for s in block.group.items if isinstance(s, Rectangle) and s.css == "shape")
-        free_width = frame.x + frame.width - 6 - right
+    """Yield offsets along a frame's top, along both sides of an arc, or all around a node."""
+    label = Box(*block.box.tolist())
+    x, y = label.centre
+    shapes = (s for s in block.group.items if isinstance(s, Shape))
+    shape = next((s for s in shapes if s.css in ("shape", "curve")), None)
+    if isinstance(shape, Spline):
+        yield from ((u - x, v - y) for u, v in _list_beside_curve(shape, label))
+    elif isinstance(shape, Rectangle) and _kind(block.group) == "edge":
+        free_width = shape.x + shape.width - 6 - label.right
         yield from ((free_width * k / 6, 0.0) for k in range(1, 7) if free_width > 0)
-    elif kind == "arc":
-        yield from (
-            (dx, dy) for dy in (0.0, -5.0, 5.0, -10.0, 10.0) for dx in (0.0, -6.0, 6.0, -12.0, 12.0)
-        )
-    else:
-        above = block.texts[0].css == "label"
-        yield from ((dx * half, 0.0) for dx in (-0.4, 0.4, -0.8, 0.8, -1.15, 1.15))
-        yield from (
-            (side * (half + 13), dy if above else -dy) for dy in (3.0, 8.0) for side in (-1, 1)
-        )
-        if (
-            above
-            and kind == "place"
-            and not any(isinstance(s, Text) and s.css == "note" for s in block.group.items)
-        ):
-            other = (
-                next(2 * s.r for s in block.group.items if isinstance(s, Circle))
-                + (bottom - top)
-                + 4
-            )
-            yield from ((dx * half, other) for dx in (0.0, -0.4, 0.4, -0.8, 0.8, -1.15, 1.15))
-            yield from ((side * (half + 13), other - 3) for side in (-1, 1))
+    elif shape:
+        node, _ = next(_solids(shape, "node"))
+        dx = node.centre[0] - x
+        dy = node.centre[1] - y
+        across = (node.width + label.width) / 2 + 3
+        down = (node.height + label.height) / 2 + 3
+        shifts = np.linspace(-1, 1, 13).tolist()
+        yield from ((dx + shift * across, 0.0) for shift in shifts)
+        for side, shift in itertools.product((-1, 1), shifts):
+            yield dx + shift * across, dy + side * down
+            yield dx + side * across, dy + shift * down
+
+
+def _list_beside_curve(curve: Spline, label: Box) -> Iterator[Point]:
+    """Yield the centres at which a label almost touches a curve."""
+    for x0, y0, x1, y1 in _chords([(0, curve.points)])[0].T.tolist():
+        if length := math.hypot(x1 - x0, y1 - y0):
+            nx = (y0 - y1) / length
+            ny = (x1 - x0) / length
+            distance = (abs(nx) * label.width + abs(ny) * label.height) / 2 + 3
+            steps = np.linspace(0, 1, 2 + int(length / 5)).tolist()
+            for t, side in itertools.product(steps, (-distance, distance)):
+                yield x0 + t * (x1 - x0) + side * nx, y0 + t * (y1 - y0) + side * ny
 
 
 def _apply_offsets(group: Group, moved: dict[int, Point]) -> Group:
@@ -229,7 +230,6 @@ def _apply_offsets(group: Group, moved: dict[int, Point]) -> Group:
 def _index_scene(scene: Scene) -> _Space:
     obstacles: list[tuple[Kind, str]] = []
     blocks: list[_Block] = []
-    own: list[int] = []
     solids: list[tuple[float, ...]] = []  # left, top, right, bottom, radius, thing
     lines: list[tuple[int, Sequence[Point]]] = []
     for group in _groups(scene.layers):
@@ -245,19 +245,18 @@ def _index_scene(scene: Scene) -> _Space:
             if texts:
                 blocks.append(
                     _Block(
-                        texts, group, np.array(_edges(_bounding_box([text_box(t) for t in texts])))
+                        texts,
+                        group,
+                        np.array(_edges(enclose([text_box(t) for t in texts]).grow(PADDING))),
                     )
                 )
-                own.append(len(obstacles) if kind == "arc" else -1)
         obstacles.append((kind, group.title or group.data.get("name", "")))
     axis = int(scene.height > scene.width)
     pieces = _pieces(solids, lines)
     pieces = pieces.select(np.argsort(pieces.boxes[axis], kind="stable"))
     longest = float((pieces.boxes[axis + 2] - pieces.boxes[axis]).max(initial=0.0))
     boxes = np.array([b.box for b in blocks]).reshape(-1, 4).T.copy()
-    return _Space(
-        axis, longest, pieces, tuple(obstacles), tuple(blocks), np.array(own, dtype=np.int64), boxes
-    )
+    return _Space(axis, longest, pieces, tuple(obstacles), tuple(blocks), boxes)
 
 
 def _groups(items: Iterable[Shape | Group]) -> Iterator[Group]:
@@ -280,7 +279,7 @@ def _lines(shape: Shape, kind: Kind) -> Iterator[Sequence[Point]]:
     match shape:
         case Spline(points=points):
             yield points
-        case Rectangle(css="shape", x=x, y=y, width=wide, height=high) if kind == "edge":
+        case Rectangle(css="shape" | "shadow", x=x, y=y, width=wide, height=high) if kind == "edge":
             corners = ((x, y), (x + wide, y), (x + wide, y + high), (x, y + high), (x, y))
             yield from ((a, a, b, b) for a, b in itertools.pairwise(corners))
 
@@ -359,15 +358,6 @@ def text_box(text: Text) -> Box:
     wide = width(text.text, text.size) / WIDTH_MARGIN
     left = text.x if text.start else text.x - wide / 2
     return Box(left, text.y - ASCENDER * text.size, left + wide, text.y + DESCENDER * text.size)
-
-
-def _bounding_box(boxes: Sequence[Box]) -> Box:
-    return Box(
-        min(b.left for b in boxes),
-        min(b.top for b in boxes),
-        max(b.right for b in boxes),
-        max(b.bottom for b in boxes),
-    )
 
 
 def _edges(box: Box) -> tuple[float, float, float, float]:

@@ -25,6 +25,7 @@ FONT_SCALE: Final = 0.88  # the font of matplotlib is wider than Helvetica
 
 def to_picture(scene: Scene, form: Literal["png", "pdf"], theme: Theme = LIGHT) -> bytes:
     """Render a scene reproducibly."""
+    from matplotlib import rc_context
     from matplotlib.backends.backend_agg import FigureCanvasAgg
     from matplotlib.figure import Figure
 
@@ -43,7 +44,8 @@ def to_picture(scene: Scene, form: Literal["png", "pdf"], theme: Theme = LIGHT) 
         if form == "pdf"
         else {"Software": None}
     )
-    with warnings.catch_warnings():
+    # Publishers reject the Type 3 fonts that matplotlib embeds by default.
+    with warnings.catch_warnings(), rc_context({"pdf.fonttype": 42}):
         # a character that the font lacks is drawn as a box
         warnings.simplefilter("ignore", UserWarning)
         figure.savefig(
@@ -138,5 +140,6 @@ def _write(axes: Axes, s: Text, theme: Theme, order: int, fonts: Sequence[str]) 
         ha=alignment,
         va="baseline",
         family=fonts,
+        style="italic" if s.italic else "normal",
         zorder=order,
     )

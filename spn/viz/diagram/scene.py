@@ -5,37 +5,38 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from itertools import cycle
 from typing import Final
 
-from spn.core.expr.dimensions import TIME
-from spn.core.formatting import quantity
+from spn.core.formatting import count
 from spn.core.net.model import ArcKind
 from spn.viz.diagram.dot import (
     ARC,
+    BOLD,
+    BOX_LENGTH,
     DOT_ROWS,
     FLOW,
     GAP,
-    HEIGHT,
     MAX_DOTS,
     NAME,
     NOTE,
     RADIUS,
     Frames,
-    box_width,
+    choose_ink,
     flow_width,
     frame_title,
+    measure_shape,
     place_fill,
 )
-from spn.viz.diagram.layout import Layout, Point
+from spn.viz.diagram.labels import wrap_text
+from spn.viz.diagram.layout import MARGIN, Box, Layout, Point
 from spn.viz.diagram.metrics import LINE, width
-from spn.viz.diagram.model import Bar, Diagram, FrameKind, Legend, Line, Look, Node
+from spn.viz.diagram.model import Diagram, Footnote, FrameKind, Legend, Line, Look, Node
 
 HEAD: Final = 7.0  # length of an arrow's head
 HALF: Final = 2.6  # half its width
 RING: Final = 3.0  # radius of an inhibitor arc's circle
 HALO: Final = 5.0  # width of the utilisation halo
-LANE: Final = 20.0  # height of a row of a Gantt chart
+FOOTNOTE_WIDTH: Final = 380.0  # to which footnotes may widen a narrow diagram
 LEGEND: Final = 44.0  # height of the legend
 DOT: Final = 3.5  # radius of a token
 ASCENT: Final = 0.36  # distance from a text's centre to its baseline, relative to its size
@@ -95,6 +96,7 @@ class Text(Shape):
     text: str
     size: float
     start: bool = False
+    italic: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -122,32 +124,37 @@ class Scene:
 def scene(diagram: Diagram, layout: Layout) -> Scene:
     """Convert a diagram and its layout to layers of frames, arcs and nodes."""
     frames = tuple(_frame(key, layout) for key in layout.frames)
+    regions = tuple(_region(diagram, region, layout) for region in layout.regions)
     arcs = tuple(
         _arc(diagram, line, layout.curves[n], layout.labels.get(n))
         for n, line in enumerate(diagram.lines)
     )
-    nodes = tuple(
-        _place(node, at) if node.look is Look.PLACE else _transition(node, at)
-        for node, at in zip(diagram.nodes, layout.centres, strict=True)
-    )
-    glows = tuple(
-        g for node, at in zip(diagram.nodes, layout.centres, strict=True) for g in _glow(node, at)
-    )
-    layers = (Group("frames", (*frames, *glows)), Group("arcs", arcs), Group("nodes", nodes))
+    nodes = []
+    glows: list[Shape] = []
+    for n, node in enumerate(diagram.nodes):
+        x, y = layout.centres[n]
+        wide, high = measure_shape(node, is_arranged=bool(diagram.cycle))
+        if diagram.cycle:
+            wide = layout.widths[n]
+        box = Box(x - wide / 2, y - high / 2, x + wide / 2, y + high / 2)
+        nodes.append(_node(node, box, layout.texts[n] if diagram.cycle else None))
+        glows += _glow(node, box)
+    background = Group("frames", (*frames, *regions, *glows))
+    layers = (background, Group("arcs", arcs), Group("nodes", tuple(nodes)))
     drawing = Scene(layout.width, layout.height, diagram.title, describe_diagram(diagram), layers)
-    if diagram.schedule:
-        drawing = _with_schedule(drawing, diagram.schedule)
+    if diagram.footnotes:
+        drawing = _with_footnotes(drawing, diagram.footnotes)
     return drawing if diagram.legend is None else _with_legend(drawing, diagram.legend)
 
 
 def describe_diagram(diagram: Diagram) -> str:
     """Describe a diagram for screen readers."""
-    places = [n for n in diagram.nodes if n.kind == "place"]
-    transitions = [n for n in diagram.nodes if n.kind == "transition"]
+    places = sum(len(names) for n in diagram.nodes for names in n.places)
+    transitions = sum(len(names) for n in diagram.nodes for names in n.transitions)
     lines = [diagram.doc] if diagram.doc else []
     lines.append(
-        f"A stochastic Petri net of {_count_text(places, 'place')} and "
-        f"{_count_text(transitions, 'transition')}."
+        f"A stochastic Petri net of {count(places, 'place')} and "
+        f"{count(transitions, 'transition')}."
     )
     neighbours: dict[int, dict[bool, list[str]]] = {
         n: {True: [], False: []} for n in range(len(diagram.nodes))
@@ -167,11 +174,6 @@ def describe_diagram(diagram: Diagram) -> str:
     return "\n".join(lines)
 
 
-def _count_text(nodes: Sequence[Node], what: str) -> str:
-    n = sum(len(node.members) for node in nodes)
-    return f"{n} {what}{'' if n == 1 else 's'}"
-
-
 def identity(kind: str, name: str) -> str:
     """Build an XML-safe ID, encoding special characters as ``_HEX_``."""
     return f"{kind}-" + "".join(
@@ -179,34 +181,25 @@ def identity(kind: str, name: str) -> str:
     )
 
 
-def _with_schedule(drawing: Scene, bars: Sequence[Bar]) -> Scene:
-    """Append a Gantt chart below a drawing."""
-    lanes = list(dict.fromkeys(bar.lane for bar in bars))
-    operations = dict.fromkeys(bar.operation for bar in sorted(bars, key=lambda bar: bar.start))
-    fills = dict(zip(operations, cycle(("transfer", "general", "tokens:0.40", "paper"))))
-    duration = max(bar.end for bar in bars)
-    left = 60.0
-    top = drawing.height + 2 * LANE
-    scale = (drawing.width - left - 12) / duration
-    title = f"One step with mean times: {quantity(duration, TIME, 3)}"
-    items: list[Shape] = [Text(left, top - 8, title, NAME, start=True, fill="ink")]
-    for k, (operation, fill) in enumerate(fills.items()):
-        x = drawing.width - 90 * (len(fills) - k)
-        items.append(Rectangle(x, top - 16, 9, 9, stroke="ink", fill=fill, line=0.5))
-        items.append(Text(x + 13, top - 8, operation, NOTE, start=True, fill="note"))
-    for k, lane in enumerate(lanes):
-        items.append(Text(12, top + (k + 0.6) * LANE, lane, NOTE, start=True, fill="note"))
-    for bar in bars:
-        x = left + scale * bar.start
-        y = top + LANE * lanes.index(bar.lane)
-        length = scale * (bar.end - bar.start)
-        items.append(
-            Rectangle(x, y, length, LANE - 3, stroke="ink", fill=fills[bar.operation], line=0.5)
-        )
-        if bar.label and width(bar.label, NOTE) < length:
-            items.append(Text(x + length / 2, y + 0.6 * LANE, bar.label, NOTE, fill="ink"))
-    layers = (*drawing.layers, Group("legend", tuple(items)))
-    return replace(drawing, height=top + LANE * (len(lanes) + 0.5), layers=layers)
+def _with_footnotes(drawing: Scene, footnotes: Sequence[Footnote]) -> Scene:
+    """Append the footnotes, with as many in a line as fit."""
+    room = max(drawing.width, FOOTNOTE_WIDTH) - 2 * MARGIN
+    right = drawing.width
+    x = 0.0
+    y = drawing.height + NOTE
+    items = []
+    for footnote in footnotes:
+        colour = "added" if footnote.is_added else "note"
+        for line in wrap_text(footnote.text, int(room / width("x", NOTE))):
+            length = width(line, NOTE)
+            if x and x + length > room:
+                x = 0.0
+                y += 1.4 * NOTE
+            items.append(Text(MARGIN + x, y, line, NOTE, start=True, fill=colour))
+            right = max(right, x + length + 2 * MARGIN)
+            x += length + 3 * NOTE
+    layers = (*drawing.layers, Group("footnotes", tuple(items)))
+    return replace(drawing, width=right, height=y + MARGIN, layers=layers)
 
 
 def _with_legend(drawing: Scene, legend: Legend) -> Scene:
@@ -264,7 +257,14 @@ def _frame(key: Frames, layout: Layout) -> Group:
     if frame.kind is FrameKind.PLATE:  # a stacked outline indicates replication
         items.append(
             Rectangle(
-                box.left + 3, box.top + 3, box.width, box.height, 8, stroke=edge, fill=background
+                box.left + 3,
+                box.top + 3,
+                box.width,
+                box.height,
+                8,
+                stroke=edge,
+                fill=background,
+                css="shadow",
             )
         )
     if frame.heat is not None:
@@ -297,10 +297,19 @@ def _frame(key: Frames, layout: Layout) -> Group:
         )
         for k, t in enumerate(lines)
     ]
-    data = {"name": frame.title, "count": str(frame.count)}
+    data = {"name": frame.title}
     if frame.members:
         data["members"] = " ".join(dict.fromkeys(name for names in frame.members for name in names))
     return Group(f"frame {frame.kind}", tuple(items), data=data)
+
+
+def _region(diagram: Diagram, region: tuple[int, ...], layout: Layout) -> Group:
+    """Draw the dashed border around the nodes that a transition resets."""
+    box = layout.regions[region]
+    ink = choose_ink(next(line for line in diagram.lines if line.region == region))
+    border = Rectangle(box.left, box.top, box.width, box.height, 6, stroke=ink, dashed=True)
+    names = " ".join(diagram.nodes[n].name for n in region)
+    return Group("frame region", (replace(border, css="shape"),), data={"nodes": names})
 
 
 FRAME_ROLES: Final = {
@@ -313,77 +322,85 @@ FRAME_ROLES: Final = {
 # --- nodes ----------------------------------------------------------------------------------------
 
 
-def _place(node: Node, at: Point) -> Group:
-    x, y = at
-    items: list[Shape | Group] = [
-        Circle(x, y, RADIUS, stroke="ink", fill=place_fill(node), css="shape")
-    ]
-    items.append(Group("tokens", tuple(_tokens(node.tokens, at))))
-    items += _above(node.label, x, y - RADIUS, NAME)
-    items += _below(node.notes, x, y + RADIUS)
-    return _node(node, items, {"tokens": str(node.tokens)}, at)
-
-
-def _tokens(n: int, at: Point) -> Iterator[Shape]:
-    x, y = at
-    if n > MAX_DOTS:
-        yield Text(x, y + ASCENT * NAME, str(n), NAME, fill="ink")
-        return
-    rows = DOT_ROWS.get(n, ())
-    for k, row in enumerate(rows):
-        dy = (k - (len(rows) - 1) / 2) * (10 if len(rows) < 3 else 9)
-        yield from (
-            Circle(x + (j - (row - 1) / 2) * (12 if len(rows) < 3 else 16), y + dy, DOT, fill="ink")
-            for j in range(row)
-        )
-
-
-def _glow(node: Node, at: Point) -> Iterator[Shape]:
-    """Yield a transition's utilisation halo, which is drawn behind the arrowheads."""
-    if node.look is not Look.PLACE and node.heat is not None:
-        wide = box_width(node.look) + 2 * HALO
-        yield Rectangle(
-            at[0] - wide / 2,
-            at[1] - HEIGHT / 2 - 1,
-            wide,
-            HEIGHT + 2,
-            3,
-            fill=f"use:{node.heat:.2f}",
-            css="halo",
-        )
-
-
-def _transition(node: Node, at: Point) -> Group:
-    x, y = at
-    wide = box_width(node.look)
-    top = y - HEIGHT / 2
-    fill = "ink" if node.look in (Look.IMMEDIATE, Look.DETERMINISTIC) else node.look.value
+def _node(node: Node, box: Box, beside: Point | None) -> Group:
+    """Draw a node. Its text is above and below it, unless an overview puts that `beside` it."""
+    x, y = box.centre
+    ink = choose_ink(node)
+    thick = BOLD if node.is_added else 1.0
+    data = {"name": node.name, "x": f"{x:.2f}", "y": f"{y:.2f}"}
     items: list[Shape | Group] = []
-    items.append(Rectangle(x - wide / 2, top, wide, HEIGHT, stroke="ink", fill=fill, css="shape"))
-    items += _above(node.label, x, top - GAP, NAME)
-    items += _below(node.notes, x, top + HEIGHT + GAP)
-    return _node(node, items, {"timing": node.look.value}, at)
-
-
-def _node(
-    node: Node, items: Sequence[Shape | Group], extra_data: dict[str, str], at: Point
-) -> Group:
-    data = {"name": node.name, "x": f"{at[0]:.2f}", "y": f"{at[1]:.2f}"} | extra_data
+    if node.look is Look.PLACE:
+        fill = place_fill(node)
+        items.append(Circle(x, y, box.width / 2, stroke=ink, fill=fill, line=thick, css="shape"))
+        items.append(Group("tokens", tuple(_tokens(node, box))))
+        data["tokens"] = str(node.tokens)
+    else:
+        fills = {Look.IMMEDIATE: ink, Look.DETERMINISTIC: "ink"}
+        if beside:  # These are the background of a text.
+            fills |= {Look.GENERAL: "box", Look.DETERMINISTIC: "note"}
+        fill = fills.get(node.look, node.look.value)
+        shape = Rectangle(box.left, box.top, box.width, box.height, 5 if node.is_closed else 0)
+        items.append(replace(shape, stroke=ink, fill=fill, line=thick, css="shape"))
+        data["timing"] = node.look.value
+    items += _label_node(node, box, beside)
     if len(node.members) > 1:
         data["members"] = " ".join(node.members)
     title = "\n".join(filter(None, [node.full, node.details, node.doc]))
     return Group(node.kind, tuple(items), identity(node.kind, node.name), title, data)
 
 
-def _above(text: str, x: float, bottom: float, size: float) -> list[Shape]:
-    return [Text(x, bottom - (LINE / 2 - ASCENT) * size, text, size, fill="ink", css="label")]
+def _label_node(node: Node, box: Box, beside: Point | None) -> Iterator[Text]:
+    x, y = box.centre
+    ink = choose_ink(node)
+    if beside is None:
+        gap = 0 if node.look is Look.PLACE else GAP
+        yield from _stack([node.label], (x, box.top - gap - LINE * NAME), NAME, ink, "label")
+        yield from _stack(node.notes, (x, box.bottom + gap), NOTE, "note", "note")
+        return
+    if not node.is_box:
+        yield from _stack([node.label], beside, NAME, ink, "label")
+        beside = beside[0], beside[1] + LINE * NAME
+    else:
+        names = wrap_text(node.label, BOX_LENGTH)
+        colour = "paper" if node.look is Look.DETERMINISTIC else "ink"
+        top = y - LINE * (NAME * len(names) + NOTE * len(node.caption)) / 2
+        yield from _stack(names, (x, top), NAME, colour, "name")
+        caption = _stack(node.caption, (x, top + LINE * NAME * len(names)), NOTE, colour, "caption")
+        yield from (replace(text, italic=True) for text in caption)
+    for text in _stack(node.notes, beside, NOTE, "note", "label"):
+        yield replace(text, fill="added") if text.text in node.added_notes else text
 
 
-def _below(lines: Sequence[str], x: float, top: float) -> list[Shape]:
-    return [
-        Text(x, top + (k + 0.5) * LINE * NOTE + ASCENT * NOTE, line, NOTE, fill="note", css="note")
-        for k, line in enumerate(lines)
-    ]
+def _stack(lines: Sequence[str], top: Point, size: float, colour: str, css: str) -> Iterator[Text]:
+    """Centre lines of text below a point."""
+    x, y = top
+    for k, line in enumerate(lines):
+        yield Text(x, y + ((k + 0.5) * LINE + ASCENT) * size, line, size, fill=colour, css=css)
+
+
+def _tokens(node: Node, box: Box) -> Iterator[Shape]:
+    x, y = box.centre
+    ink = choose_ink(node)
+    if node.marking or node.tokens > MAX_DOTS:
+        text = node.marking or str(node.tokens)
+        size = min(NAME, (box.width - 4) / width(text, 1))
+        yield Text(x, y + ASCENT * size, text, size, fill=ink)
+        return
+    scale = box.width / (2 * RADIUS) if node.tokens > 1 else 1.0
+    rows = DOT_ROWS.get(node.tokens, ())
+    across, down = (12, 10) if len(rows) < 3 else (16, 9)
+    for k, row in enumerate(rows):
+        for j in range(row):
+            dx = (j - (row - 1) / 2) * across
+            dy = (k - (len(rows) - 1) / 2) * down
+            yield Circle(x + scale * dx, y + scale * dy, scale * DOT, fill=ink)
+
+
+def _glow(node: Node, box: Box) -> Iterator[Shape]:
+    """Yield a transition's utilisation halo, which is drawn behind the arrowheads."""
+    if node.look is not Look.PLACE and node.heat is not None:
+        halo = Rectangle(box.left - HALO, box.top - 1, box.width + 2 * HALO, box.height + 2, 3)
+        yield replace(halo, fill=f"use:{node.heat:.2f}", css="halo")
 
 
 # --- arcs -----------------------------------------------------------------------------------------
@@ -391,14 +408,17 @@ def _below(lines: Sequence[str], x: float, top: float) -> list[Shape]:
 
 def _arc(diagram: Diagram, line: Line, curve: Sequence[Point], label: Point | None) -> Group:
     thick = flow_width(line)
-    heads, rest = _heads(line.kind, curve, max(1.0, thick / 2.2))
+    ink = choose_ink(line)
+    heads, rest = _heads(line.kind, curve, max(1.0, thick / 2.2), ink)
     items: list[Shape | Group] = [
-        Spline(rest, stroke="ink", line=thick, dashed=line.kind is ArcKind.TEST, css="curve"),
+        Spline(rest, stroke=ink, line=thick, dashed=line.kind is ArcKind.TEST, css="curve"),
         *heads,
     ]
     if label is not None:
-        items.append(
-            Text(label[0], label[1] + ASCENT * ARC, line.label, ARC, fill="ink", css="label")
+        size = NOTE if diagram.cycle else ARC
+        texts = line.label.splitlines()
+        items += _stack(
+            texts, (label[0], label[1] - LINE * size * len(texts) / 2), size, ink, "label"
         )
     place = diagram.nodes[line.place]
     transition = diagram.nodes[line.transition]
@@ -411,12 +431,12 @@ def _arc(diagram: Diagram, line: Line, curve: Sequence[Point], label: Point | No
 
 def arrow(curve: Sequence[Point]) -> tuple[tuple[Point, ...], list[Shape]]:
     """Return the trimmed curve and the head of a plain arrow."""
-    heads, rest = _heads(ArcKind.INPUT, curve, 1.0)
+    heads, rest = _heads(ArcKind.INPUT, curve, 1.0, "ink")
     return rest, heads
 
 
 def _heads(
-    kind: ArcKind, curve: Sequence[Point], scale: float
+    kind: ArcKind, curve: Sequence[Point], scale: float, ink: str
 ) -> tuple[list[Shape], tuple[Point, ...]]:
     """Return an arc's head shapes and its trimmed curve."""
     if kind is ArcKind.INHIBITOR:
@@ -424,18 +444,18 @@ def _heads(
         end = curve[-1]
         back = rest[-1]
         return [
-            Circle((end[0] + back[0]) / 2, (end[1] + back[1]) / 2, RING, stroke="ink", fill="paper")
+            Circle((end[0] + back[0]) / 2, (end[1] + back[1]) / 2, RING, stroke=ink, fill="paper")
         ], rest
     heads: list[Shape] = []
     rest = tuple(curve)
     for _ in range(2 if kind is ArcKind.FLUSH else 1):
         end = rest[-1]
         rest = trim_spline(rest, HEAD * scale)
-        heads.append(_head(rest[-1], end, HALF * scale))
+        heads.append(_head(rest[-1], end, HALF * scale, ink))
     return heads, rest
 
 
-def _head(back: Point, tip: Point, half: float) -> Shape:
+def _head(back: Point, tip: Point, half: float, ink: str) -> Shape:
     dx = tip[0] - back[0]
     dy = tip[1] - back[1]
     length = math.hypot(dx, dy) or 1.0
@@ -443,8 +463,8 @@ def _head(back: Point, tip: Point, half: float) -> Shape:
     ny = dx / length * half
     return Polygon(
         ((back[0] + nx, back[1] + ny), tip, (back[0] - nx, back[1] - ny)),
-        stroke="ink",
-        fill="ink",
+        stroke=ink,
+        fill=ink,
         css="head",
     )
 

@@ -1,75 +1,268 @@
-"""One step of a pipeline as a Gantt chart, which shows the order that a folded diagram hides."""
+"""A short run of a few workers, which a Gantt chart shows.
+
+The operations are the timed nodes of the overview. Worker i draws its step times from a random
+stream of its own, so mechanisms with the same workload see the same times.
+"""
 
 from __future__ import annotations
 
 import math
-from dataclasses import replace
+import re
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from typing import Final, NamedTuple
 
 from spn.core.distributions.deterministic import Deterministic
+from spn.core.distributions.joint import SharedDraw, columns_of
+from spn.core.errors import AnalysisError, ModelError, make_error
+from spn.core.expr.evaluate import fold
 from spn.core.model import Model
-from spn.core.net.model import Net, Timed
-from spn.simulation.timeline import record_activities
-from spn.viz.diagram.model import Bar, Diagram, Frame
-from spn.viz.diagram.replicas import indices, strip_indices
+from spn.core.net.model import Net, Timed, count_nodes
+from spn.lang.source.outline import Outline
+from spn.simulation.timeline import Clock, record_clocks
+from spn.viz.diagram.overview import Overview
+from spn.viz.diagram.wording import Wording
+from spn.viz.diagram.written import list_members
 
-# Components of models/library/pipeline.spn.
-STAGE = "Stage"
-CHANNEL = "Channel"
+SIZES: Final = (4, 3, *range(5, 17))  # numbers of workers, in the order in which they are tried
+MAX_STAGES: Final = 8  # A pipeline with up to this many workers keeps them.
+MAX_NODES: Final = 20_000
+MAX_LANES: Final = 40
+MAX_BARS: Final = 4_000
+MAX_FIRINGS: Final = 20_000
+STEPS: Final = 6  # of the slowest worker
+MAX_STEPS: Final = 16  # of the fastest
+STRAGGLER: Final = 4.0
 
 
-def _list_bars(net: Net) -> tuple[Bar, ...]:
-    """Run a net with its mean delays, and return the first firing of each operation of a stage.
+@dataclass(frozen=True, slots=True)
+class Bar:
+    """One operation in a Gantt chart, with its times in seconds."""
 
-    The stages are the instances of the component ``Stage``. If they have several
-    indices, the last is the number of the stage, and the others select the first replica.
+    lane: str
+    operation: str
+    label: str
+    start: float
+    end: float
+    is_cancelled: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Schedule:
+    """The content of a Gantt chart, which shows the time up to ``horizon``.
+
+    ``operations`` gives the kind of each: "compute", "transfer", "shared" or "other". The slowest
+    worker takes ``steps`` steps.
     """
-    transitions = [
-        replace(t, distribution=Deterministic(value=t.distribution.mean()))
-        if isinstance(t, Timed)
-        else t
-        for t in net.transitions
+
+    caption: str
+    bars: tuple[Bar, ...]
+    operations: Mapping[str, str]
+    horizon: float
+    steps: int
+    unitless: bool = False
+
+
+class _Activity(NamedTuple):
+    """How the clocks of a transition are shown. `worker` is None if all workers share it."""
+
+    worker: int | None
+    lane: str
+    operation: str
+    kind: str
+    label: str
+
+
+def record_schedule(model: Model, seed: int = 1, straggler: float | None = None) -> Schedule:
+    """Simulate a few steps of a small version of a model; see :func:`spn.draw`."""
+    if model.instantiate is None or model.has_edited_net:
+        message = (
+            f"a Gantt chart needs a model file, but {model.name} was imported or built by hand"
+        )
+        raise make_error(AnalysisError, "E0911", message, help="export it as a .spn file first")
+    if straggler is not None and not 0 < straggler < math.inf:
+        raise make_error(AnalysisError, "E0705", f"straggler must be positive, got {straggler}")
+    model = shrink_model(model)
+    activities = dict(_list_activities(model))
+    _check_size(model, len({activity.lane for activity in activities.values()}) <= MAX_LANES)
+    net = model.net
+    computing = [t for t, a in activities.items() if a.kind == "compute" and a.worker is not None]
+    if is_pipeline := "pipeline" in model.traits:
+        net = _use_means(net)
+        caption = "One step with mean times."
+    else:
+        caption = "A gap means waiting."
+    if straggler is None:
+        is_needed = not is_pipeline and _are_equally_fast(net, computing, activities)
+        straggler = STRAGGLER if is_needed else 1.0
+    if straggler != 1:
+        if not computing:
+            message = f"{model.name} has no array of workers, so none can be the straggler"
+            raise make_error(AnalysisError, "E0705", message, help="leave out the straggler")
+        last = max((activities[t] for t in computing), key=lambda a: a.worker or 0)
+        net = _slow_down(net, {t for t in computing if activities[t].lane == last.lane}, straggler)
+        caption += f" For this chart, {last.lane} computes {straggler:g} times as long."
+    firsts = {activities[t].worker: t for t in reversed(computing)}
+    net, streams = _share_streams(net, {t: f"step {worker}" for worker, t in firsts.items()})
+    rounds = 1 if is_pipeline else STEPS
+    firings = min(MAX_FIRINGS, (2 if is_pipeline else 2 * MAX_STEPS) * len(net.transitions))
+    recorded = record_clocks(net, seed, firings, streams)
+    clocks = sorted((c for c in recorded if c.transition in activities), key=lambda c: c.start)
+    horizon = _choose_horizon(clocks, set(firsts.values() or activities), rounds)
+    bars = _merge_clocks([clock for clock in clocks if clock.start < horizon], activities, firsts)
+    if not bars or not horizon:
+        raise make_error(AnalysisError, "E0911", f"nothing in {model.name} takes any time to show")
+    _check_size(model, len(bars) <= MAX_BARS)
+    kinds = {activity.operation: activity.kind for activity in activities.values()}
+    operations = {b.operation: kinds[b.operation] for b in sorted(bars, key=lambda b: b.start)}
+    return Schedule(caption, bars, operations, horizon, rounds, model.unitless)
+
+
+def align_schedules(schedules: Sequence[Schedule]) -> list[Schedule]:
+    """Give charts the shortest of their time axes, unless one would then show less than two steps."""
+    common = min((s.horizon for s in schedules if s.steps > 1), default=0.0)
+    return [
+        replace(s, horizon=common) if 2 * s.horizon <= s.steps * common and s.steps > 1 else s
+        for s in schedules
     ]
-    model = Model(name=net.name, net=replace(net, transitions=tuple(transitions), folding=None))
-    owners = {name: instance for instance in net.instances for name in instance.transitions}
-    spans: dict[str, tuple[float, float]] = {}
-    for k, start, end in zip(*record_activities(model, math.inf, 0, len(transitions)), strict=True):
-        if end > start and (name := transitions[k].name) in owners:
-            spans.setdefault(name, (start, end))
-    bars = []
-    first: tuple[int, ...] | None = None
-    for name, (start, end) in sorted(spans.items(), key=lambda item: indices(item[0])):
-        instance = owners[name]
-        numbers = indices(instance.name)
-        if instance.component == STAGE and first in (None, numbers[:-1]):
-            first = numbers[:-1]
-            lane = " ".join([strip_indices(instance.name), *map(str, numbers[-1:])])
-            operation = name.removeprefix(f"{instance.name}.")
-            label = ",".join(map(str, indices(operation)))
-            bars.append(Bar(lane, strip_indices(operation), label, start, end))
-    return tuple(bars)
 
 
-def show_one_stage(diagram: Diagram, net: Net) -> Diagram:
-    """Add the schedule to a diagram, and shrink each channel between the stages to one place."""
-    groups: dict[Frame | int, list[int]] = {}
-    for n, node in enumerate(diagram.nodes):
-        channel = next((frame for frame in node.frames if frame.note == CHANNEL), n)
-        groups.setdefault(channel, []).append(n)
-    nodes = []
-    for key, members in groups.items():
-        node = diagram.nodes[members[0]]
-        if isinstance(key, Frame):
-            parts = (diagram.nodes[n] for n in members)
-            delays = (
-                f"{x.label}: {x.notes[0]}" for x in parts if x.kind == "transition" and x.notes
-            )
-            node = replace(
-                node, label=f"{key.title} : {CHANNEL}", notes=(*delays,), frames=(), tokens=0
-            )
-        nodes.append(node)
-    number = {n: k for k, members in enumerate(groups.values()) for n in members}
-    lines = (
-        replace(x, transition=number[x.transition], place=number[x.place]) for x in diagram.lines
-    )
-    outer = tuple(line for line in lines if line.transition != line.place)
-    return replace(diagram, nodes=tuple(nodes), lines=outer, schedule=_list_bars(net))
+def shrink_model(model: Model) -> Model:
+    """Rebuild a model with the first of `SIZES` that its other parameters allow."""
+    name = model.size_parameter
+    size = next((int(p.value) for p in model.parameters if p.name == name), 0)
+    if name and not ("pipeline" in model.traits and 1 < size <= MAX_STAGES):
+        assert model.variant
+        for workers in SIZES:
+            with suppress(ModelError):
+                model = model if workers == size else model.variant({name: workers})
+                break
+    _check_size(model, 0 < sum(count_nodes(model.net)) <= MAX_NODES)
+    return model
+
+
+def _check_size(model: Model, is_small: bool) -> None:
+    if not is_small:
+        message = f"{model.name} is too large for a Gantt chart"
+        help = "make it smaller with -p, or name its number of workers: `role size : workers`"
+        raise make_error(AnalysisError, "E0911", message, help=help)
+
+
+def _list_activities(model: Model) -> Iterator[tuple[str, _Activity]]:
+    """Describe the timed transitions, except faults and the messages of a pipeline."""
+    assert model.instantiate
+    overview = Overview(Outline(model.instantiate(), values=True))
+    wording = Wording(overview)
+    members = list_members(overview.outline, model.net)
+    transfers = {t.name for t in model.net.transitions if isinstance(t, Timed) and t.transfer}
+    timed = [g for g in overview.groups if overview.list_timed(g)]
+    computing = [g for g in timed if overview.has_role(g, "compute")]
+    computing = computing or [g for g in overview.cycle if g in timed][:1]
+    for group in timed:
+        is_message = "pipeline" in model.traits and not overview.is_in_plate(group)
+        if is_message or overview.has_role(group, "fault"):
+            continue
+        operation = wording.name_group(group)
+        if group in computing and (arguments := ", ".join(wording.list_arguments(group))):
+            operation += f" ({arguments})"
+        is_inside = overview.worker and group.titles[0].path[:-1] == overview.worker
+        computes = group in computing or (
+            is_inside and not overview.has_role(group, "local_update")
+        )
+        for key in overview.list_timed(group):
+            position = overview.find_plate_index(key)
+            for name in members[key]:
+                indices = [int(index) for index in re.findall(r"(?<=[\[,])-?\d+", name)]
+                kind = "compute" if computes else "other"
+                if name in transfers:
+                    kind = "transfer"
+                if position is None:
+                    yield name, _Activity(None, operation, operation, "shared", "")
+                    continue
+                lane = f"{wording.name_worker() or 'copy'} {indices[position]}"
+                label = ""
+                if "pipeline" in model.traits:
+                    label = ",".join(map(str, indices[position + 1 :]))
+                    if any(index != 1 for index in indices[:position]):
+                        continue  # another replica of the pipeline
+                yield name, _Activity(indices[position], lane, operation, kind, label)
+
+
+def _are_equally_fast(net: Net, computing: list[str], activities: Mapping[str, _Activity]) -> bool:
+    work = defaultdict[str, float](float)
+    for t in net.transitions:
+        if isinstance(t, Timed) and t.name in computing:
+            work[activities[t.name].lane] += t.distribution.mean()
+    return len(work) > 1 and math.isclose(min(work.values()), max(work.values()))
+
+
+def _use_means(net: Net) -> Net:
+    transitions = list(net.transitions)
+    for k, t in enumerate(transitions):
+        if isinstance(t, Timed):
+            transitions[k] = replace(t, distribution=Deterministic(value=t.distribution.mean()))
+    return replace(net, transitions=tuple(transitions))
+
+
+def _slow_down(net: Net, names: set[str], factor: float) -> Net:
+    transitions = list(net.transitions)
+    for k, t in enumerate(transitions):
+        if isinstance(t, Timed) and t.name in names:
+            transitions[k] = replace(t, scale=fold(t.scale * factor))
+    return replace(net, transitions=tuple(transitions))
+
+
+def _share_streams(net: Net, streams: Mapping[str, str]) -> tuple[Net, dict[str, str]]:
+    """Let some transitions use shared draws, and return the stream for each of those draws."""
+    transitions = list(net.transitions)
+    rows = {}
+    for k, t in enumerate(transitions):
+        if isinstance(t, Timed) and t.name in streams and t.distribution.variance():
+            columns = columns_of(t.distribution)
+            if not columns:
+                columns = (SharedDraw(row=t.name, column="use1", marginal=t.distribution),)
+                transitions[k] = replace(t, distribution=columns[0])
+            rows[columns[0].row] = streams[t.name]
+    return replace(net, transitions=tuple(transitions)), rows
+
+
+def _choose_horizon(clocks: list[Clock], counted: set[str], rounds: int) -> float:
+    """Return when the `counted` transitions have done their rounds, and every other has begun."""
+    end = max((clock.end for clock in clocks), default=0.0)
+    starts = defaultdict[str, list[float]](list)
+    for clock in clocks:
+        if clock.start not in starts[clock.transition][-1:]:
+            starts[clock.transition].append(clock.start)
+    # A transition that does not get so far takes until the end.
+    padded = [times + [end] * MAX_STEPS for name, times in starts.items() if name in counted]
+    slowest = max((times[rounds] for times in padded), default=end)
+    limit = MAX_STEPS if rounds > 1 else 1
+    fastest = min((times[limit] for times in padded), default=end)
+    horizon = min(slowest, fastest)
+    latest = max((times[0] for times in starts.values()), default=0.0)
+    return horizon if latest < horizon else min(end, 1.2 * latest)
+
+
+def _merge_clocks(
+    clocks: list[Clock], activities: Mapping[str, _Activity], firsts: Mapping[int | None, str]
+) -> tuple[Bar, ...]:
+    """Join the consecutive parts of each operation, and number the steps that start at `firsts`."""
+    bars = defaultdict[_Activity, list[Bar]](list)
+    previous: dict[_Activity, str] = {}
+    steps = Counter[str]()
+    for name, start, end, is_cancelled in clocks:
+        activity = activities[name]
+        own = bars[activity]
+        label = activity.label
+        if name == firsts.get(activity.worker):
+            steps[name] += 1
+            label = label or str(steps[name])
+        if own and own[-1].end == start and previous[activity] != name and not label:
+            own[-1] = replace(own[-1], end=end, is_cancelled=is_cancelled)
+        else:
+            own.append(Bar(activity.lane, activity.operation, label, start, end, is_cancelled))
+        previous[activity] = name
+    order = sorted(bars, key=lambda a: (a.worker is None, a.worker or 0))
+    return tuple(bar for activity in order for bar in bars[activity])

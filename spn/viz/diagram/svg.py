@@ -90,6 +90,8 @@ class _Writer:
                 return f'<polygon{style} points="{_points(points)}"/>'
             case Text(x=x, y=y, text=text, size=size, start=start):
                 anchor = "" if start else ' text-anchor="middle"'
+                if s.italic:
+                    style += ' font-style="italic"'
                 return (
                     f'<text{style} x="{_n(x)}" y="{_n(y)}" '
                     f'font-size="{_n(size)}"{anchor}>{_text(text)}</text>'

@@ -20,6 +20,9 @@ _SPECIAL: Final = {c: f"\\{c}" for c in "&%$#_{}"} | {
     "×": r"$\times$",
     "−": "$-$",
     "≠": r"$\neq$",
+    "≤": r"$\leq$",
+    "≥": r"$\geq$",
+    "→": r"$\rightarrow$",
     "∞": r"$\infty$",
     "…": r"\dots{}",
 }
@@ -72,6 +75,8 @@ def _shape(s: Shape) -> str:
     if isinstance(s, Text):
         anchor = "base west" if s.start else "base"
         font = f"\\sffamily\\fontsize{{{_n(s.size)}}}{{{_n(1.2 * s.size)}}}\\selectfont"
+        if s.italic:
+            font += "\\slshape"
         return (
             f"\\node[anchor={anchor}, text={_colour_name(s.fill)}, font={font}] at "
             f"{_at((s.x, s.y))} "

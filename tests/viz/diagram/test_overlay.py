@@ -37,13 +37,20 @@ def test_replicas_show_the_mean_of_one() -> None:
         "timed fail[i in 1..3] : up[i] -> down[i] ~ exp(rate = 1) timed mend[i in 1..3] : "
         "down[i] -> up[i] ~ exp(rate = 3)"
     )
-    notes = {n.full: n.notes[-1] for n in spn.draw(model, results=spn.solve).diagram.nodes}
+    notes = {n.full: ", ".join(n.notes) for n in spn.draw(model, results=spn.solve).diagram.nodes}
     assert notes == {
-        "up[i]": "mean 0.75",
-        "down[i]": "mean 0.25",
-        "fail[i]": "0.75, 75 % busy",
-        "mend[i]": "0.75, 25 % busy",
+        "up": "mean 0.75",
+        "down": "mean 0.25",
+        "fail": "0.75, 75 % busy",
+        "mend": "0.75, 25 % busy",
     }
+
+
+def test_a_box_is_busy_during_all_its_steps() -> None:
+    """One worker computes three layers for 180 ms, and then updates for 20 ms."""
+    model = spn.load("sgd/all_reduce.spn", workers=1, layers=3, spread=0, apply="det(20 ms)")
+    d = spn.draw(model, results=spn.solve).diagram
+    assert d.nodes[d.cycle[1]].heat == pytest.approx(0.9, rel=1e-3)
 
 
 def test_links_show_utilisation() -> None:

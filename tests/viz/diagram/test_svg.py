@@ -24,7 +24,7 @@ def texts(element: ET.Element) -> list[str]:
 
 def test_the_parameter_server() -> None:
     """A golden structure: nodes with their names, shapes and texts, arcs with their ends."""
-    svg = spn.draw(spn.load("models/intro/async_ps.spn")).svg()
+    svg = spn.draw(spn.load("models/intro/async_ps.spn"), values=True).svg()
     places = {
         g.get("data-name"): (g.get("id"), g.get("data-tokens"), texts(g))
         for g in groups(svg, "place")

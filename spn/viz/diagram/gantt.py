@@ -1,0 +1,111 @@
+"""The shapes of a Gantt chart."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+from itertools import cycle
+from typing import Final
+
+from spn.core.expr.dimensions import NUMBER, TIME
+from spn.core.formatting import quantity
+from spn.viz.diagram.dot import NOTE
+from spn.viz.diagram.layout import MARGIN
+from spn.viz.diagram.metrics import width
+from spn.viz.diagram.scene import ASCENT, Group, Rectangle, Scene, Shape, Text
+from spn.viz.diagram.schedule import Bar, Schedule
+
+# Sizes in points.
+WIDTH: Final = 482.0  # 17 cm
+NAMES: Final = 72.0  # the least room for the names of the lanes, so that charts line up
+ROW: Final = 13.0
+MAX_ROWS: Final = 4  # of a lane, which get thinner if there are more
+MAX_TICKS: Final = 8
+
+_FILLS: Final = {
+    "compute": ("box", "general", "use:0.30"),
+    "transfer": ("transfer", "link"),
+    "shared": ("plate",),
+    "other": ("tokens:0.50", "use:0.60", "tokens:1.00", "use:1.00"),
+}
+
+
+def append_gantt(above: Scene, schedule: Schedule) -> Scene:
+    """Add a chart below a scene, which may be empty."""
+    bars = [bar for bar in schedule.bars if bar.start < schedule.horizon]
+    lanes = dict.fromkeys(bar.lane for bar in bars)
+    palettes = {kind: cycle(fills) for kind, fills in _FILLS.items()}
+    fills = {name: next(palettes[kind]) for name, kind in schedule.operations.items()}
+    total = max(WIDTH, above.width)
+    left = max(NAMES, *(width(lane, NOTE) + 2 * MARGIN for lane in lanes))
+    scale = (total - left - 2 * MARGIN) / schedule.horizon
+    top = above.height + MARGIN
+    items: list[Shape] = []
+    for lane in lanes:
+        rows = _pack([bar for bar in bars if bar.lane == lane], schedule.operations)
+        high = ROW * min(1.0, MAX_ROWS / len(rows))
+        items.append(_write(MARGIN, top, lane, "ink"))
+        for row in rows:
+            for bar in row:
+                length = scale * (min(bar.end, schedule.horizon) - bar.start)
+                box = Rectangle(left + scale * bar.start, top, length, high)
+                items += _draw_bar(bar, box, fills[bar.operation])
+            top += high
+        top += 4
+    items += _draw_axis(schedule, left, top, scale)
+    top += 1.5 * ROW
+    samples = [Bar("", name, "", 0, 0) for name in fills if name not in lanes]
+    if any(bar.is_cancelled for bar in bars):
+        samples.append(Bar("", "cancelled", "", 0, 0, is_cancelled=True))
+    x = left
+    for bar in samples:
+        length = width(bar.operation, NOTE) + 2 * ROW
+        if x + length > total:
+            x = left
+            top += ROW
+        items += _draw_bar(bar, Rectangle(x, top + 2, 9, 9), fills.get(bar.operation, ""))
+        items.append(_write(x + ROW, top, bar.operation))
+        x += length
+    if samples:
+        top += ROW
+    items.append(_write(left, top, schedule.caption))
+    layers = (*above.layers, Group("gantt", tuple(items)))
+    return replace(above, width=total, height=top + ROW + MARGIN, layers=layers)
+
+
+def _pack(bars: Sequence[Bar], kinds: Mapping[str, str]) -> list[list[Bar]]:
+    """Distribute the bars of a lane over rows in which none overlap, with computation on top."""
+    rows: list[list[Bar]] = []
+    for bar in sorted(bars, key=lambda bar: (kinds[bar.operation] != "compute", bar.start)):
+        for row in rows:
+            if all(other.end <= bar.start or bar.end <= other.start for other in row):
+                row.append(bar)
+                break
+        else:
+            rows.append([bar])
+    return rows
+
+
+def _write(x: float, top: float, text: str, colour: str = "note") -> Text:
+    return Text(x, top + ROW / 2 + ASCENT * NOTE, text, NOTE, start=True, fill=colour)
+
+
+def _draw_bar(bar: Bar, box: Rectangle, fill: str) -> Iterator[Shape]:
+    if bar.is_cancelled:
+        fill = "paper"
+    yield replace(box, stroke="ink", fill=fill, line=0.4, dashed=bar.is_cancelled)
+    if bar.label and width(bar.label, NOTE) < box.width and box.height >= NOTE:
+        y = box.y + box.height / 2 + ASCENT * NOTE
+        yield Text(box.x + box.width / 2, y, bar.label, NOTE, fill="ink")
+
+
+def _draw_axis(schedule: Schedule, left: float, top: float, scale: float) -> Iterator[Shape]:
+    decade = 10.0 ** math.floor(math.log10(schedule.horizon / MAX_TICKS))
+    step = next(k * decade for k in (1, 2, 5, 10) if k * decade * MAX_TICKS >= schedule.horizon)
+    yield Rectangle(left, top, scale * schedule.horizon, 0.5, fill="note")
+    for tick in range(int(schedule.horizon / step) + 1):
+        x = left + scale * tick * step
+        text = quantity(tick * step, NUMBER if schedule.unitless else TIME, 3)
+        yield Rectangle(x - 0.25, top, 0.5, 3, fill="note")
+        yield Text(x, top + ROW - 1, text, NOTE, fill="note")

@@ -1,0 +1,78 @@
+"""Gantt charts of a few workers."""
+
+from __future__ import annotations
+
+import pytest
+
+import spn
+
+OWN = """
+param n : count = 100
+role size : n
+place ready[w in 1..n] = 1, done[w in 1..n]
+timed train[w in 1..n] : ready[w] -> done[w] ~ lognormal(mean = 180 ms, cv = 0.08)
+timed meet : done[*] -> ready[*] ~ det(10 ms)
+"""
+
+
+def list_steps(model, worker, **options):
+    bars = spn.draw(model, gantt=True, **options).schedule.bars
+    return [bar for bar in bars if bar.lane == f"worker {worker}" and bar.label]
+
+
+def test_all_mechanisms_see_the_same_step_times():
+    def list_times(model, worker=2, **options):
+        return [bar.end - bar.start for bar in list_steps(model, worker, **options)[:4]]
+
+    times = list_times("sgd/async_ps.spn")
+    assert len(set(times)) == 4
+    for model in ("sgd/sync_ps.spn", "sgd/overlap.spn", spn.parse(OWN)):
+        assert list_times(model) == pytest.approx(times)
+    assert list_times("sgd/async_ps.spn", worker=1) != pytest.approx(times)
+    assert list_times("sgd/async_ps.spn", seed=2) != pytest.approx(times)
+
+
+def test_a_barrier_waits_for_the_straggler():
+    """A round takes 4 × 180 ms of the straggler, and 1.5 × 100 MB / (1 GB/s) of a ring."""
+    settings = {"spread": 0, "update": 0, "size": 1e8, "bandwidth": 1e9}
+    model = spn.load("sgd/all_reduce.spn", **settings)
+    starts = [bar.start for bar in list_steps(model, 1)]
+    assert starts == pytest.approx([0.87 * k for k in range(6)])
+    assert list_steps(model, 1, straggler=1)[1].start == pytest.approx(0.33)
+    assert list_steps(model.with_params(slowest=2), 1)[1].start == pytest.approx(0.51)
+
+
+def test_cancelled_work_is_not_shown_as_waiting():
+    assert [bar.is_cancelled for bar in list_steps("sgd/backup_workers.spn", 4)] == [True] * 6
+    assert not any(bar.is_cancelled for bar in list_steps("sgd/backup_workers.spn", 1))
+
+
+@pytest.mark.parametrize(
+    ("name", "order"),
+    [
+        ("gpipe", "f1 f2 f3 f4 b1 b2 b3 b4 a o"),
+        ("1f1b", "f1 f2 b1 f3 b2 f4 b3 b4 a o"),
+        ("zero_bubble", "f1 f2 b1 f3 b2 w1 f4 b3 w2 b4 w3 w4 a o"),
+    ],
+)
+def test_a_pipeline_shows_its_schedule(name, order):
+    schedule = spn.draw(spn.load(f"sgd/{name}.spn", workers=6, stages=3, microbatches=4)).schedule
+    bars = sorted((b for b in schedule.bars if b.lane == "stage 2"), key=lambda bar: bar.start)
+    assert " ".join(bar.operation[0] + bar.label for bar in bars) == order
+
+
+def test_a_comparison_shows_each_overview_above_its_chart(tmp_path):
+    models = ["sgd/sync_ps.spn", "sgd/all_reduce.spn"]
+    result = spn.Result(method="", reason="", measures={})
+    spn.save(result, tmp_path / "report.html", models=models)
+    figures = (tmp_path / "report.html").read_text().split('<figure class="net">')[1:]
+    assert len(figures) == 2
+    assert all(text.index("worker i = 1..N") < text.index("worker 4") for text in figures)
+
+
+@pytest.mark.parametrize(
+    "options", [{"gantt": True, "open": "all"}, {"straggler": 2}, {"gantt": True, "straggler": 0}]
+)
+def test_contradictory_options_are_rejected(options):
+    with pytest.raises(spn.SpnError):
+        spn.draw("sgd/ssp.spn", **options)

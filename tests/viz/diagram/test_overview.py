@@ -1,0 +1,216 @@
+"""Overviews are built from the statements of a file. These tests compare them with its net."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import replace
+from itertools import combinations
+from math import dist
+
+import pytest
+
+import spn
+from spn.core.expr.nodes import places_of
+from spn.core.net.model import ArcKind
+from spn.viz.diagram.model import strip_indices
+from spn.viz.diagram.placement import clashes
+from tests.datasets import DATA
+from tests.models.shipped import COMPLETE
+from tests.viz.cluster import cluster
+
+USERS = sorted((DATA / "mechanisms").glob("*.spn"))
+RING = """
+param n : count = 5
+place idle[i in 1..n] = 1, free[i in 1..n] = 1, eating[i in 1..n]
+timed take[i in 1..n] : idle[i], free[i], free[i mod n + 1] -> eating[i] ~ exp(rate = 1/s)
+timed drop[i in 1..n] : eating[i] -> idle[i], free[i], free[i mod n + 1] ~ det(i * 1 s)
+"""
+VARIANTS = [
+    ("ssp", {"sharing": "tcp", "layers": 3}),
+    ("backup_workers", {"sharing": "tcp", "shards": 2, "colocated": True}),
+    ("quorum", {"loading": 0.1, "slow_every": 9}),
+    ("fsdp", {"layers": 4, "contention": 0.2}),
+    ("gossip", {"neighbours": "adjacent", "overlap": True}),
+    ("k_async", {"ages": 3}),
+    ("1f1b", {"workers": 4, "stages": 2}),
+    ("async_ps", {"workers": 1}),
+]
+
+
+def read_notes(diagram, n):
+    """Return the text beside a node, with the footnotes that it refers to."""
+    footnotes = dict(f.text.partition(": ")[::2] for f in diagram.footnotes)
+    return " ".join(footnotes.get(line, line) for line in diagram.nodes[n].notes)
+
+
+def check_truth(net, diagram):
+    """Assert that a diagram has each node once, and exactly the arcs between different nodes."""
+    owners = []
+    for kind in ("places", "transitions"):
+        drawn = [
+            (name, n)
+            for n, node in enumerate(diagram.nodes)
+            for names in getattr(node, kind)
+            for name in names
+        ]
+        assert sorted(name for name, _ in drawn) == sorted(x.name for x in getattr(net, kind))
+        owners.append(dict(drawn))
+    places, transitions = owners
+
+    def identify(kind, transition, place):
+        if kind is ArcKind.OUTPUT:
+            return ArcKind.INPUT, transition, place
+        return kind, place, transition
+
+    def is_named(name, text, step=-1):
+        return strip_indices(name).split(".")[step] in text
+
+    lines = {identify(x.kind, x.transition, x.place) for x in diagram.lines}
+    regions = {(x.transition, n) for x in diagram.lines for n in x.region}
+    real = set()
+    for t in net.transitions:
+        n = transitions[t.name]
+        notes = read_notes(diagram, n)
+        resets = notes.partition("resets")[2]
+        flushed = {arc.place for arc in t.arcs if arc.kind is ArcKind.FLUSH}
+        for arc in t.arcs:
+            line = identify(arc.kind, n, places[arc.place])
+            real.add(line)
+            if places[arc.place] == n or line in lines:
+                continue
+            if arc.kind in (ArcKind.TEST, ArcKind.INHIBITOR):
+                sign = "≥" if arc.kind is ArcKind.TEST else "[<=]"
+                tested = " ".join(re.findall(rf"\[#(.*?) {sign} ", notes))
+                assert is_named(arc.place, tested), (t.name, arc)
+            else:
+                assert arc.place in flushed and arc.kind is not ArcKind.INPUT, (t.name, arc)
+                assert (n, places[arc.place]) in regions or is_named(arc.place, resets, -2)
+        for place in places_of(t.guard) if t.guard is not None else ():
+            assert places[place] == n or is_named(place, notes), (t.name, place)
+        for other in t.resets:
+            assert transitions[other] == n or is_named(other, resets), (t.name, other)
+    assert lines <= real
+
+
+def list_arcs(diagram):
+    return {(*(diagram.nodes[n].label for n in x.ends), x.label) for x in diagram.lines}
+
+
+@pytest.mark.parametrize(
+    "path", COMPLETE + USERS, ids=lambda path: f"{path.parent.name}/{path.stem}"
+)
+def test_the_overview_of_every_bundled_model_is_true(path):
+    model = spn.load(path)
+    for opened in ((), "all"):
+        check_truth(model.net, spn.draw(model, open=opened, gantt=False).diagram)
+
+
+@pytest.mark.parametrize(("name", "settings"), VARIANTS)
+def test_the_overview_is_true_with_other_settings(name, settings):
+    model = spn.load(f"sgd/{name}.spn", **settings)
+    check_truth(model.net, spn.draw(model, values=True, gantt=False).diagram)
+
+
+def test_the_check_notices_each_missing_arc_and_condition():
+    model = spn.load("sgd/quorum.spn")
+    d = spn.draw(model).diagram
+    damaged = [replace(d, lines=d.lines[:k] + d.lines[k + 1 :]) for k in range(len(d.lines))]
+    for k, node in enumerate(d.nodes):
+        if node.notes:
+            nodes = (*d.nodes[:k], replace(node, notes=()), *d.nodes[k + 1 :])
+            damaged.append(replace(d, nodes=nodes))
+    for diagram in damaged:
+        with pytest.raises(AssertionError):
+            check_truth(model.net, diagram)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("path", COMPLETE, ids=lambda path: f"{path.parent.name}/{path.stem}")
+def test_every_bundled_model_is_legible_on_a_page(path):
+    """Names of 10 points keep at least 7 on 17 by 22 cm, and each arc has its own end."""
+    scene = spn.draw(path).scene
+    assert min(482 / scene.width, 624 / scene.height) >= 0.7
+    assert clashes(scene) == []
+    ends = [arc.items[0].points[-1] for arc in scene.layers[1].items]
+    assert all(dist(a, b) > 3 for a, b in combinations(ends, 2))
+
+
+@pytest.mark.parametrize("workers", [4, 1_000_000])
+def test_ssp_is_a_line_with_three_added_nodes(workers):
+    drawing = spn.draw(spn.load("sgd/ssp.spn", workers=workers))
+    d = drawing.diagram
+    cycle = ["idle", "pull", "compute", "push", "received", "accept", "waiting", "release"]
+    assert [d.nodes[n].label for n in d.cycle] == cycle
+    assert [n.label for n in d.nodes if n.is_added] == ["credit = bound + 1", "ahead", "advance"]
+    assert sum(line.is_added for line in d.lines) == 4
+    assert ("ahead", "advance", "all i") in list_arcs(d)
+    assert "worker i = 1..N" in drawing.svg()
+    shapes = zip(d.nodes, drawing.scene.layers[2].items, strict=True)
+    y = {node.label: float(group.data["y"]) for node, group in shapes}
+    assert {y[name] for name in cycle} == {y["idle"]}
+    assert y["idle"] < y["ahead"] < min(y["server"], y["advance"])
+
+
+def test_a_copy_of_a_bundled_file_looks_the_same():
+    bundled = spn.load("sgd/ssp.spn")
+    copy = spn.parse(bundled.source.text.replace("async_ps.spn", "sgd/async_ps.spn"), name="ssp")
+    assert spn.draw(copy).diagram == spn.draw(bundled).diagram
+
+
+def test_repetition_is_shown_as_an_expression_or_a_value():
+    written = spn.draw("sgd/diloco.spn").diagram
+    assert read_notes(written, written.cycle[1]) == "passes = period × accumulation"
+    assert "period = 100" in [footnote.text for footnote in written.footnotes]
+    compute = spn.draw("sgd/diloco.spn", values=True).diagram.nodes[written.cycle[1]]
+    assert (compute.caption[-1], compute.notes) == ("mean 18 s", ("passes = 100",))
+
+
+def test_indices_are_those_of_the_file():
+    arcs = list_arcs(spn.draw(spn.parse(RING)).diagram)
+    assert {("free", "take", ""), ("free", "take", "[i mod n + 1]")} < arcs
+    arcs = list_arcs(spn.draw("sgd/1f1b.spn", gantt=False).diagram)
+    assert ("forward[n]", "then_backward[n]", "forward[n + ahead[j] − 1]") in arcs
+
+
+def test_values_that_differ_between_replicas_are_a_range():
+    assert spn.draw(spn.parse(RING), values=True).diagram.nodes[-1].caption == (
+        "det 1 s",
+        "up to det 5 s",
+    )
+
+
+def test_a_reset_is_one_arc_from_a_region():
+    d = spn.draw("sgd/backup_workers.spn").diagram
+    (reset,) = (line for line in d.lines if line.kind is ArcKind.FLUSH)
+    assert [d.nodes[n].label for n in reset.region] == [
+        "idle",
+        "pull",
+        "compute",
+        "push",
+        "received",
+    ]
+
+
+def test_arcs_between_the_copies_of_a_box_are_noted():
+    model = spn.parse(
+        'import "sgd/all_reduce.spn" for i in 2..workers '
+        "{ join worker[i].finish : !worker[i - 1].gradient[1] -> }"
+    )
+    d = spn.draw(model).diagram
+    assert "worker[i - 1].gradient[1] → worker[i].finish" in read_notes(d, d.cycle[1])
+
+
+def test_an_instance_opens_by_its_name_or_its_component():
+    for name in ("server", "Server"):
+        labels = {node.label for node in spn.draw("sgd/ssp.spn", open=name).diagram.nodes}
+        assert {"server.slot", "server.optimize", "pull"} < labels
+    with pytest.raises(spn.ModelError, match="did you mean server"):
+        spn.draw("sgd/ssp.spn", open="sever")
+
+
+def test_an_unfolded_diagram_has_every_node():
+    model = cluster()
+    d = spn.draw(model, unfold=True).diagram
+    assert len(d.nodes) == len(model.net.places) + len(model.net.transitions)
+    check_truth(model.net, d)
+    check_truth(model.net, spn.draw(model).diagram)
