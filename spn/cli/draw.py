@@ -10,7 +10,7 @@ from typing import Annotated, Literal
 
 from spn.cli.codes import Code
 from spn.cli.command import Lossy, Method, ModelCommand, ModelFile, Precision, Seed, flag, option
-from spn.cli.inputs import model_file
+from spn.cli.inputs import model_file, parse_duration
 from spn.cli.terminal import echo, print_note, status
 from spn.core.files import write
 
@@ -59,6 +59,9 @@ class Draw(ModelCommand):
         float | None,
         option("Slowdown of the chart's last worker (default: 4 if all are alike).", "FACTOR"),
     ] = None
+    horizon: Annotated[
+        float | None, option("Time that the chart shows, such as 2s.", "T", parser=parse_duration)
+    ] = None
     results: Annotated[
         bool, flag("--results", "Show mean tokens, utilisations and throughputs.")
     ] = False
@@ -96,6 +99,7 @@ class Draw(ModelCommand):
                 results=solver,
                 gantt=self.gantt,
                 straggler=self.straggler,
+                horizon=self.horizon,
                 seed=self.seed if self.gantt else None,
             )
         if self.output == "-":

@@ -31,7 +31,7 @@ from spn.core.expr.nodes import constant, places_of
 from spn.core.keywords import strict_keywords
 from spn.core.measure import FiringRate, Measure, measure_rewards
 from spn.core.model import Model, validate_model
-from spn.core.net.model import Net, Timed, Transition, transition_index
+from spn.core.net.model import Memory, Net, Timed, Transition, transition_index
 from spn.core.net.semantics import fire, rules, running_clocks
 from spn.simulation.common_random_numbers import synchronised_trajectory
 from spn.simulation.control import Control, SimulationStoppedError
@@ -286,7 +286,7 @@ def record_clocks(net: Net, seed: int, firings: int, aliases: Mapping[str, str])
     marking = engine.marking
     engine.run(firings, math.inf)
     semantics = rules(net)
-    timed = [t for t, transition in enumerate(net.transitions) if isinstance(transition, Timed)]
+    timed = {t: x for t, x in enumerate(net.transitions) if isinstance(x, Timed)}
     running: dict[int, list[float]] = {t: [] for t in timed}  # the start times
     times = [0.0]  # of the firings
     readers = defaultdict[str, set[int]](set)  # the timed transitions that depend on a place
@@ -304,7 +304,7 @@ def record_clocks(net: Net, seed: int, firings: int, aliases: Mapping[str, str])
         if time > times[-1]:  # Only the marking at the end of an instant decides on the clocks.
             for t in sorted(affected):
                 wanted = running_clocks(semantics, t, marking)
-                yield from stop(t, wanted)
+                yield from stop(t, wanted, is_cancelled=timed[t].memory is not Memory.RESUME)
                 running[t] += [times[-1]] * (wanted - len(running[t]))
             affected.clear()
         times.append(time)

@@ -25,7 +25,7 @@ for (const plot of document.querySelectorAll(".plot")) {
 }
 
 for (const figure of document.querySelectorAll("figure.net")) {
-  if (figure.querySelector("svg").width.baseVal.value <= figure.clientWidth) continue;
+  if (figure.querySelector("svg").width.baseVal.value <= 1.5 * figure.clientWidth) continue;
   const button = document.createElement("button");
   button.textContent = "Full size";
   button.onclick = () => button.setAttribute("aria-pressed", figure.classList.toggle("large"));

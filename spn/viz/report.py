@@ -153,7 +153,7 @@ def _parameter_table(model: Model, varied: set[str]) -> Table:
             origin = "computed"
             varied.add(p.name)
         else:
-            value = quantity(p.value, NUMBER if model.unitless else p.dimension)
+            value = p.word or quantity(p.value, NUMBER if model.unitless else p.dimension)
             origin = "override" if p.given else "default"
         rows.append((p.name, value, origin, _comment(p.doc, p.span)))
     columns = (

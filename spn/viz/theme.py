@@ -38,7 +38,7 @@ LIGHT: Final = Theme(
         "exponential": "#ffffff",
         "general": "#b8b8b8",
         "box": "#e2e2e2",
-        "added": "#c85a00",
+        "added": "#b84c00",
         "transfer": "#a6d0ee",
         "plate": "#8a8a8a",
         "component": "#f3f3f3",

@@ -423,6 +423,13 @@ def test_draw_defaults_to_the_model_name(spn: Run) -> None:
     assert Path("x.png").read_bytes().startswith(b"\x89PNG")
 
 
+def test_an_overview_does_not_depend_on_the_number_of_workers(spn: Run) -> None:
+    """A ring of a million workers is too large to build."""
+    command = "draw", "sgd/ad_psgd.spn", "-o", "-", "--format", "mermaid"
+    few, many = (spn(*command, "-p", f"workers={n}") for n in (4, 1_000_000))
+    assert few.out == many.out and "[i mod N + 1]" in few.out
+
+
 def test_draw_to_standard_output(spn: Run) -> None:
     done = spn("draw", "mm1k.spn", "-o", "-", "--format", "dot")
     assert done.code == 0

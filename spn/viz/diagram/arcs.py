@@ -111,7 +111,8 @@ class Arcs:
         remarks = list(self._relate(connection))
         if remarks and remarks[0].startswith("["):
             name += remarks.pop(0)
-        return f"[{', '.join([f'#{name} {relation}', *remarks])}]"
+        scope = f" for {', '.join(remarks)}".replace(" for if ", " if ") if remarks else ""
+        return f"[#{name} {relation}]{scope}"
 
     def _label_arc(self, connection: Connection, ports: int) -> str:
         """Give the weight and the copies, and which of the `ports` of a shared box is meant."""

@@ -141,6 +141,10 @@ class Drawing:
 
         return to_picture(self.scene, form, theme_named(self.theme))
 
+    def save(self, path: str | os.PathLike[str], form: str | None = None) -> None:
+        """Write a file, by default in the format that its suffix names."""
+        write(self.render(chosen_format(path, form)), path)
+
     def __repr__(self) -> str:
         return f"Drawing({self.diagram.title})"
 
@@ -188,6 +192,7 @@ def draw(  # noqa: PLR0913 (one keyword for each option of the command)
     results: Solver | None = None,
     gantt: bool | None = None,
     straggler: float | None = None,
+    horizon: float | None = None,
     seed: int | None = None,
 ) -> Drawing:
     """Draw a net, a Gantt chart or a reachability graph.
@@ -221,6 +226,8 @@ def draw(  # noqa: PLR0913 (one keyword for each option of the command)
     straggler : float, optional
         In a Gantt chart, the last worker computes this many times as long. The default is 4 if all
         workers are equally fast, and 1 otherwise and for pipelines.
+    horizon : float, optional
+        Seconds that a Gantt chart shows. By default, eight steps of the slowest worker.
     seed : int, default 1
         Selects the step times of a Gantt chart, which are the same for all mechanisms.
 
@@ -232,11 +239,11 @@ def draw(  # noqa: PLR0913 (one keyword for each option of the command)
     Raises
     ------
     ModelError
-        If the format, the theme or a name in `open` is unknown, or the options contradict.
+        If the format, the theme or a name in `open` is unknown.
     DataError
         If the file cannot be written.
     AnalysisError
-        If Graphviz is unavailable or the net is too large.
+        If Graphviz is unavailable, the net is too large, or the options contradict each other.
 
     Examples
     --------
@@ -253,14 +260,16 @@ def draw(  # noqa: PLR0913 (one keyword for each option of the command)
     if gantt:
         _reject("in a Gantt chart", open=opened, values=values, unfold=unfold, results=results)
     else:
-        _reject("without gantt", straggler=straggler is not None, seed=seed is not None)
+        _reject(
+            "without gantt", straggler=straggler is not None, horizon=horizon, seed=seed is not None
+        )
     if not isinstance(subject, Model):
         _reject("in a reachability graph", open=opened, gantt=gantt)
         drawing = Drawing(_describe_states(subject), theme)
     elif gantt:
         from spn.viz.diagram.schedule import record_schedule
 
-        schedule = record_schedule(subject, 1 if seed is None else seed, straggler)
+        schedule = record_schedule(subject, 1 if seed is None else seed, straggler, horizon)
         drawing = Drawing(Diagram(subject.name, subject.doc, (), ()), theme, schedule)
     else:
         drawing = Drawing(_describe_model(subject, opened, values, unfold, results), theme)
@@ -268,14 +277,14 @@ def draw(  # noqa: PLR0913 (one keyword for each option of the command)
             with suppress(AnalysisError):  # The net is still worth seeing.
                 drawing = replace(drawing, schedule=draw(subject, gantt=True).schedule)
     if path is not None:
-        write(drawing.render(chosen_format(path, form)), path)
+        drawing.save(path, form)
     return drawing
 
 
 def _reject(where: str, **options: object) -> None:
     for name, value in options.items():
         if value:
-            raise make_error(ModelError, "E0914", f"{name} has no effect {where}")
+            raise make_error(AnalysisError, "E0705", f"{name} has no effect {where}")
 
 
 def _describe_model(

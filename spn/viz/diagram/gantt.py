@@ -8,8 +8,6 @@ from dataclasses import replace
 from itertools import cycle
 from typing import Final
 
-from spn.core.expr.dimensions import NUMBER, TIME
-from spn.core.formatting import quantity
 from spn.viz.diagram.dot import NOTE
 from spn.viz.diagram.layout import MARGIN
 from spn.viz.diagram.metrics import width
@@ -20,14 +18,24 @@ from spn.viz.diagram.schedule import Bar, Schedule
 WIDTH: Final = 482.0  # 17 cm
 NAMES: Final = 72.0  # the least room for the names of the lanes, so that charts line up
 ROW: Final = 13.0
+SMALLEST: Final = 5.5  # font size of a number in a narrow bar
 MAX_ROWS: Final = 4  # of a lane, which get thinner if there are more
 MAX_TICKS: Final = 8
 
+_UNITS: Final = (
+    ("d", 86400.0),
+    ("h", 3600.0),
+    ("min", 60.0),
+    ("s", 1.0),
+    ("ms", 1e-3),
+    ("us", 1e-6),
+)
 _FILLS: Final = {
     "compute": ("box", "general", "use:0.30"),
     "transfer": ("transfer", "link"),
     "shared": ("plate",),
-    "other": ("tokens:0.50", "use:0.60", "tokens:1.00", "use:1.00"),
+    "update": ("tokens:0.50", "tokens:0.20"),
+    "other": ("use:0.50", "tokens:1.00", "use:1.00", "use:0.15", "note"),
 }
 
 
@@ -77,14 +85,23 @@ def append_gantt(above: Scene, schedule: Schedule) -> Scene:
 def _pack(bars: Sequence[Bar], kinds: Mapping[str, str]) -> list[list[Bar]]:
     """Distribute the bars of a lane over rows in which none overlap, with computation on top."""
     rows: list[list[Bar]] = []
-    for bar in sorted(bars, key=lambda bar: (kinds[bar.operation] != "compute", bar.start)):
-        for row in rows:
-            if all(other.end <= bar.start or bar.end <= other.start for other in row):
-                row.append(bar)
-                break
-        else:
-            rows.append([bar])
+    for operation in sorted(
+        kinds, key=lambda name: (kinds[name] != "compute", kinds[name] == "other")
+    ):
+        tracks: list[list[Bar]] = []
+        for bar in sorted((b for b in bars if b.operation == operation), key=lambda b: b.start):
+            _add_to_row(tracks, [bar])
+        for track in tracks:  # An operation stays in its row.
+            _add_to_row(rows, track)
     return rows
+
+
+def _add_to_row(rows: list[list[Bar]], bars: list[Bar]) -> None:
+    for row in rows:
+        if all(a.end <= b.start or b.end <= a.start for a in reversed(row) for b in bars):
+            row.extend(bars)
+            return
+    rows.append(bars)
 
 
 def _write(x: float, top: float, text: str, colour: str = "note") -> Text:
@@ -95,17 +112,22 @@ def _draw_bar(bar: Bar, box: Rectangle, fill: str) -> Iterator[Shape]:
     if bar.is_cancelled:
         fill = "paper"
     yield replace(box, stroke="ink", fill=fill, line=0.4, dashed=bar.is_cancelled)
-    if bar.label and width(bar.label, NOTE) < box.width and box.height >= NOTE:
-        y = box.y + box.height / 2 + ASCENT * NOTE
-        yield Text(box.x + box.width / 2, y, bar.label, NOTE, fill="ink")
+    size = min(NOTE, box.height, box.width / width(bar.label or " ", 1))
+    if bar.label and size >= SMALLEST:
+        y = box.y + box.height / 2 + ASCENT * size
+        yield Text(box.x + box.width / 2, y, bar.label, size, fill="ink")
 
 
 def _draw_axis(schedule: Schedule, left: float, top: float, scale: float) -> Iterator[Shape]:
-    decade = 10.0 ** math.floor(math.log10(schedule.horizon / MAX_TICKS))
-    step = next(k * decade for k in (1, 2, 5, 10) if k * decade * MAX_TICKS >= schedule.horizon)
+    unit, seconds = "", 1.0
+    if not schedule.unitless:
+        fitting = (pair for pair in _UNITS if schedule.horizon >= 2 * pair[1])
+        unit, seconds = next(fitting, _UNITS[-1])
+    length = schedule.horizon / seconds
+    decade = 10.0 ** math.floor(math.log10(length / MAX_TICKS))
+    step = next(k * decade for k in (1, 2, 5, 10, 20) if k * decade * MAX_TICKS >= length)
     yield Rectangle(left, top, scale * schedule.horizon, 0.5, fill="note")
-    for tick in range(int(schedule.horizon / step) + 1):
-        x = left + scale * tick * step
-        text = quantity(tick * step, NUMBER if schedule.unitless else TIME, 3)
+    for tick in range(int(length / step) + 1):
+        x = left + scale * seconds * tick * step
         yield Rectangle(x - 0.25, top, 0.5, 3, fill="note")
-        yield Text(x, top + ROW - 1, text, NOTE, fill="note")
+        yield Text(x, top + ROW - 1, f"{tick * step:g} {unit}".strip(), NOTE, fill="note")

@@ -251,7 +251,10 @@ def diagram(net: Net, units: Units = WITH_UNITS, title: str = "", doc: str = "")
                 lines.append(Line(arc.kind, len(nodes), number[arc.place], weight))
         label, frames = _find_instance(t.name, instances)
         if isinstance(t, Timed) and t.transfer:
-            frames += (_link_frame([links[name] for name in t.transfer.links], units),)
+            link = _link_frame([links[name] for name in t.transfer.links], units)
+            if frames and not all(name.startswith(frames[0].title) for name in t.transfer.links):
+                link = replace(link, note=f"{link.note}, shared")  # although it is drawn inside
+            frames += (link,)
         wrapped = [line for note in notes for line in wrap_text(note, LINE_LENGTH)]
         if len(wrapped) > MAX_LINES:
             wrapped[MAX_LINES - 1 :] = ["…"]

@@ -67,6 +67,7 @@ def with_results(diagram: Diagram, model: Model, solve: Solver) -> Diagram:
         frames = tuple(_frame(f, at) for f in n.frames)
         if diagram.cycle:  # An overview has no frames around its transfers.
             parts += [f"link {percent(f.heat, DIGITS)} used" for f in frames if f.heat is not None]
+            use = next((f.heat for f in frames if f.heat is not None), use)
         elif parts:
             parts = [", ".join(parts)]
         return replace(n, notes=(*n.notes, *parts), heat=use, frames=frames)
@@ -80,7 +81,10 @@ def with_results(diagram: Diagram, model: Model, solve: Solver) -> Diagram:
             else x
         )
 
-    method = f"{result.method}{'' if result.converged else ', not converged'}"
+    method = f"method {result.method}{'' if result.converged else ', not converged'}"
+    for p in model.parameters:
+        if p.name == model.size_parameter:
+            method = f"{p.name} = {p.value}, {method}"
     legend = Legend(
         number(maxima["tokens"], DIGITS), number(maxima["throughput"], DIGITS) + rate, method
     )

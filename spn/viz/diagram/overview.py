@@ -51,6 +51,8 @@ class Overview:
     ----------
     group_of : dict
         The group of each place and transition.
+    work : Key or None
+        The transition in which a worker computes.
     worker : tuple of str
         The path of the worker's instance, or ().
     plate : Index or None
@@ -66,7 +68,8 @@ class Overview:
         self.outline = outline
         self.keys = outline.list_keys(Kind.PLACE, Kind.TRANSITION)
         self.opened = _find_opened(outline, opened)
-        self.worker, self.plate = _find_worker(outline)
+        self.work, self.plate = _find_work(outline)
+        self.worker = self.work.path[:-1] if self.work else ()
         self.group_of = {key: Group([key], [key]) for key in self.keys}
         for connection in outline.connections:
             _connect(*(self.group_of[end] for end in connection.ends))
@@ -255,7 +258,7 @@ class Overview:
         own = [g for g in self.groups if self.is_in_plate(g) or not self.plate]
         starts = [group for group in self.groups if self.is_marked(group)] or own[:1]
         scores = {group: self._score(group) for group in self.groups}
-        computing = {group for group in own if self.has_role(group, "compute")}
+        computing = {group for group in own if self.work in group.parts}
         flows = defaultdict[Group, dict[Group, None]](dict)
         for connection in self.outline.connections:
             if connection.arc.kind in (INPUT, OUTPUT):
@@ -323,11 +326,16 @@ def _find_opened(outline: Outline, names: Collection[str]) -> set[Path]:
     return {path[: k + 1] for name in names for path in known[name] for k in range(len(path))}
 
 
-def _find_worker(outline: Outline) -> tuple[Path, Index | None]:
-    """Return the path of the worker's instance, and the index that numbers the workers."""
+def _find_work(outline: Outline) -> tuple[Key | None, Index | None]:
+    """Return the transition in which a worker computes, and the index that numbers the workers."""
     transitions = outline.list_keys(Kind.TRANSITION)
     computing = [key for key in transitions if key.path in outline.roles["compute"]]
-    candidates = sorted(transitions, key=lambda k: (len(k.path) == 1, not _is_timed(outline, k)))
+
+    def rank(key: Key) -> tuple[bool, ...]:
+        is_transfer = any(wiring.statement.over for wiring in outline.wirings[key])
+        return len(key.path) == 1, not _is_timed(outline, key), is_transfer
+
+    candidates = sorted(transitions, key=rank)
     for key in computing or candidates:
         steps = outline[key].reference.indices
         ranges = [index for step in steps[:-1] or steps for index in step if index.bounds]
@@ -337,8 +345,10 @@ def _find_worker(outline: Outline) -> tuple[Path, Index | None]:
             sized = [
                 i for i in ranges if i.bounds and (i.bounds[1].span.text,) in outline.roles["size"]
             ]
-            return key.path[:-1], (sized or varying or ranges)[-1]
+            return key, (sized or varying or ranges)[-1]
     if computing:
-        return computing[0].path[:-1], None
+        return computing[0], None
     instances = {key.path[:1] for key in transitions if len(key.path) > 1}
-    return instances.pop() if len(instances) == 1 else (), None
+    if len(instances) == 1:  # Closing the only instance would leave little to see.
+        return candidates[0], None
+    return None, None

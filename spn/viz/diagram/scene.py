@@ -227,7 +227,7 @@ def _with_legend(drawing: Scene, legend: Legend) -> Scene:
     items += _scale(left, left + 8 * step, top, "throughput", legend.throughput)
     left += 8 * step + 32
     items.append(Text(left, top + 8, legend.method, NOTE, start=True, fill="note"))
-    wide = max(drawing.width, left + 90)
+    wide = max(drawing.width, left + width(legend.method, NOTE) + MARGIN)
     return replace(
         drawing,
         width=wide,
@@ -399,7 +399,8 @@ def _tokens(node: Node, box: Box) -> Iterator[Shape]:
 def _glow(node: Node, box: Box) -> Iterator[Shape]:
     """Yield a transition's utilisation halo, which is drawn behind the arrowheads."""
     if node.look is not Look.PLACE and node.heat is not None:
-        halo = Rectangle(box.left - HALO, box.top - 1, box.width + 2 * HALO, box.height + 2, 3)
+        area = box.grow(HALO - 1.5)
+        halo = Rectangle(area.left, area.top, area.width, area.height, HALO)
         yield replace(halo, fill=f"use:{node.heat:.2f}", css="halo")
 
 

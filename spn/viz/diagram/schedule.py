@@ -12,6 +12,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from itertools import chain
 from typing import Final, NamedTuple
 
 from spn.core.distributions.deterministic import Deterministic
@@ -20,7 +21,8 @@ from spn.core.errors import AnalysisError, ModelError, make_error
 from spn.core.expr.evaluate import fold
 from spn.core.model import Model
 from spn.core.net.model import Net, Timed, count_nodes
-from spn.lang.source.outline import Outline
+from spn.lang.source.outline import Key, Outline
+from spn.simulation.options import require
 from spn.simulation.timeline import Clock, record_clocks
 from spn.viz.diagram.overview import Overview
 from spn.viz.diagram.wording import Wording
@@ -32,7 +34,7 @@ MAX_NODES: Final = 20_000
 MAX_LANES: Final = 40
 MAX_BARS: Final = 4_000
 MAX_FIRINGS: Final = 20_000
-STEPS: Final = 6  # of the slowest worker
+STEPS: Final = 8  # of the slowest worker
 MAX_STEPS: Final = 16  # of the fastest
 STRAGGLER: Final = 4.0
 
@@ -53,7 +55,7 @@ class Bar:
 class Schedule:
     """The content of a Gantt chart, which shows the time up to ``horizon``.
 
-    ``operations`` gives the kind of each: "compute", "transfer", "shared" or "other". The slowest
+    ``operations`` gives the kind of each: "compute", "transfer", "update", "shared" or "other". The slowest
     worker takes ``steps`` steps.
     """
 
@@ -66,32 +68,34 @@ class Schedule:
 
 
 class _Activity(NamedTuple):
-    """How the clocks of a transition are shown. `worker` is None if all workers share it."""
+    """How the clocks of a transition are shown. `worker` has its indices, or none if it is shared."""
 
-    worker: int | None
+    worker: tuple[int, ...]
     lane: str
     operation: str
     kind: str
     label: str
 
 
-def record_schedule(model: Model, seed: int = 1, straggler: float | None = None) -> Schedule:
+def record_schedule(
+    model: Model, seed: int = 1, straggler: float | None = None, horizon: float | None = None
+) -> Schedule:
     """Simulate a few steps of a small version of a model; see :func:`spn.draw`."""
     if model.instantiate is None or model.has_edited_net:
         message = (
             f"a Gantt chart needs a model file, but {model.name} was imported or built by hand"
         )
         raise make_error(AnalysisError, "E0911", message, help="export it as a .spn file first")
-    if straggler is not None and not 0 < straggler < math.inf:
-        raise make_error(AnalysisError, "E0705", f"straggler must be positive, got {straggler}")
+    for name, value in {"straggler": straggler, "horizon": horizon}.items():
+        require(value is None or 0 < value < math.inf, name, "positive", value)
     model = shrink_model(model)
     activities = dict(_list_activities(model))
     _check_size(model, len({activity.lane for activity in activities.values()}) <= MAX_LANES)
     net = model.net
-    computing = [t for t, a in activities.items() if a.kind == "compute" and a.worker is not None]
+    computing = [t for t, a in activities.items() if a.kind == "compute"]
     if is_pipeline := "pipeline" in model.traits:
         net = _use_means(net)
-        caption = "One step with mean times."
+        caption = "Mean times." if horizon else "One step with mean times."
     else:
         caption = "A gap means waiting."
     if straggler is None:
@@ -101,16 +105,17 @@ def record_schedule(model: Model, seed: int = 1, straggler: float | None = None)
         if not computing:
             message = f"{model.name} has no array of workers, so none can be the straggler"
             raise make_error(AnalysisError, "E0705", message, help="leave out the straggler")
-        last = max((activities[t] for t in computing), key=lambda a: a.worker or 0)
+        last = max((activities[t] for t in computing), key=lambda a: a.worker)
         net = _slow_down(net, {t for t in computing if activities[t].lane == last.lane}, straggler)
         caption += f" For this chart, {last.lane} computes {straggler:g} times as long."
     firsts = {activities[t].worker: t for t in reversed(computing)}
     net, streams = _share_streams(net, {t: f"step {worker}" for worker, t in firsts.items()})
     rounds = 1 if is_pipeline else STEPS
     firings = min(MAX_FIRINGS, (2 if is_pipeline else 2 * MAX_STEPS) * len(net.transitions))
-    recorded = record_clocks(net, seed, firings, streams)
+    recorded = record_clocks(net, seed, MAX_FIRINGS if horizon else firings, streams)
     clocks = sorted((c for c in recorded if c.transition in activities), key=lambda c: c.start)
-    horizon = _choose_horizon(clocks, set(firsts.values() or activities), rounds)
+    horizon = horizon or _choose_horizon(clocks, set(firsts.values() or activities), rounds)
+    horizon = min(horizon, max((clock.end for clock in clocks), default=0.0))
     bars = _merge_clocks([clock for clock in clocks if clock.start < horizon], activities, firsts)
     if not bars or not horizon:
         raise make_error(AnalysisError, "E0911", f"nothing in {model.name} takes any time to show")
@@ -156,38 +161,52 @@ def _list_activities(model: Model) -> Iterator[tuple[str, _Activity]]:
     overview = Overview(Outline(model.instantiate(), values=True))
     wording = Wording(overview)
     members = list_members(overview.outline, model.net)
-    transfers = {t.name for t in model.net.transitions if isinstance(t, Timed) and t.transfer}
-    timed = [g for g in overview.groups if overview.list_timed(g)]
-    computing = [g for g in timed if overview.has_role(g, "compute")]
-    computing = computing or [g for g in overview.cycle if g in timed][:1]
-    for group in timed:
-        is_message = "pipeline" in model.traits and not overview.is_in_plate(group)
+    is_pipeline = "pipeline" in model.traits
+    # A worker such as client[e, c] has several indices.
+    depth = 1 + (overview.find_plate_index(overview.work) or 0) if overview.work else 0
+    for group in overview.groups:
+        is_message = is_pipeline and not overview.is_in_plate(group)
         if is_message or overview.has_role(group, "fault"):
             continue
         operation = wording.name_group(group)
-        if group in computing and (arguments := ", ".join(wording.list_arguments(group))):
+        if overview.work in group.parts and (arguments := ", ".join(wording.list_arguments(group))):
             operation += f" ({arguments})"
-        is_inside = overview.worker and group.titles[0].path[:-1] == overview.worker
-        computes = group in computing or (
-            is_inside and not overview.has_role(group, "local_update")
-        )
         for key in overview.list_timed(group):
             position = overview.find_plate_index(key)
+            if position is None:
+                shared = _Activity((), operation, operation, "shared", "")
+                yield from ((name, shared) for name in members[key])
+                continue
+            variables = list(chain(*overview.outline[key].reference.indices))[: position + 1]
+            title = wording.name_worker()
+            title = title or f"{', '.join(wording.format(v.expression) for v in variables)} ="
+            kind = _classify(overview, key)
             for name in members[key]:
                 indices = [int(index) for index in re.findall(r"(?<=[\[,])-?\d+", name)]
-                kind = "compute" if computes else "other"
-                if name in transfers:
-                    kind = "transfer"
-                if position is None:
-                    yield name, _Activity(None, operation, operation, "shared", "")
-                    continue
-                lane = f"{wording.name_worker() or 'copy'} {indices[position]}"
+                worker = indices[max(0, position + 1 - depth) : position + 1]
                 label = ""
-                if "pipeline" in model.traits:
+                if is_pipeline:
+                    if set(worker[:-1]) - {1}:
+                        continue  # another replica
+                    worker = worker[-1:]
                     label = ",".join(map(str, indices[position + 1 :]))
-                    if any(index != 1 for index in indices[:position]):
-                        continue  # another replica of the pipeline
-                yield name, _Activity(indices[position], lane, operation, kind, label)
+                lane = f"{title} {', '.join(map(str, worker))}"
+                yield name, _Activity(tuple(worker), lane, operation, kind, label)
+
+
+def _classify(overview: Overview, key: Key) -> str:
+    """Return the kind of a worker's timed transition."""
+    group = overview.group_of[key]
+    if any(wiring.statement.over for wiring in overview.outline.wirings[key]):
+        return "transfer"
+    if overview.has_role(group, "local_update") or overview.has_role(group, "update"):
+        return "update"
+    if overview.work in group.parts or overview.has_role(group, "compute"):
+        return "compute"
+    # A role names only the first step of an imported worker.
+    is_imported = not overview.outline.is_own(overview.outline[key].statement)
+    is_inside = overview.worker and key.path[:-1] == overview.worker
+    return "compute" if is_imported and is_inside else "other"
 
 
 def _are_equally_fast(net: Net, computing: list[str], activities: Mapping[str, _Activity]) -> bool:
@@ -246,11 +265,11 @@ def _choose_horizon(clocks: list[Clock], counted: set[str], rounds: int) -> floa
 
 
 def _merge_clocks(
-    clocks: list[Clock], activities: Mapping[str, _Activity], firsts: Mapping[int | None, str]
+    clocks: list[Clock], activities: Mapping[str, _Activity], firsts: Mapping[tuple[int, ...], str]
 ) -> tuple[Bar, ...]:
     """Join the consecutive parts of each operation, and number the steps that start at `firsts`."""
     bars = defaultdict[_Activity, list[Bar]](list)
-    previous: dict[_Activity, str] = {}
+    parts = defaultdict[_Activity, set[str]](set)  # of the last bar
     steps = Counter[str]()
     for name, start, end, is_cancelled in clocks:
         activity = activities[name]
@@ -259,10 +278,11 @@ def _merge_clocks(
         if name == firsts.get(activity.worker):
             steps[name] += 1
             label = label or str(steps[name])
-        if own and own[-1].end == start and previous[activity] != name and not label:
+        if own and own[-1].end == start and name not in parts[activity] and not label:
             own[-1] = replace(own[-1], end=end, is_cancelled=is_cancelled)
         else:
             own.append(Bar(activity.lane, activity.operation, label, start, end, is_cancelled))
-        previous[activity] = name
-    order = sorted(bars, key=lambda a: (a.worker is None, a.worker or 0))
+            parts[activity].clear()
+        parts[activity].add(name)
+    order = sorted(bars, key=lambda a: (not a.worker, a.worker))
     return tuple(bar for activity in order for bar in bars[activity])

@@ -11,6 +11,7 @@ from typing import Final
 
 from spn.viz.diagram.layout import Point
 from spn.viz.diagram.metrics import FAMILY
+from spn.viz.diagram.placement import text_box
 from spn.viz.diagram.scene import Circle, Group, Polygon, Rectangle, Scene, Shape, Spline, Text
 from spn.viz.theme import DARK, LIGHT, Theme
 
@@ -90,6 +91,9 @@ class _Writer:
                 return f'<polygon{style} points="{_points(points)}"/>'
             case Text(x=x, y=y, text=text, size=size, start=start):
                 anchor = "" if start else ' text-anchor="middle"'
+                if len(text) > 3:  # A viewer without these fonts would substitute a wider one.
+                    length = _n(text_box(s).width)
+                    style += f' textLength="{length}" lengthAdjust="spacingAndGlyphs"'
                 if s.italic:
                     style += ' font-style="italic"'
                 return (

@@ -38,7 +38,7 @@ def to_tikz(scene: Scene, theme: Theme = LIGHT) -> str:
         *(f"% {line}" for line in scene.title.splitlines()),
     ]
     lines += [
-        f"\\definecolor{{{_colour_name(role)}}}{{HTML}}{{{theme.colour(role)[1:].upper()}}}"
+        f"\\definecolor{{{_colour_name(role)}}}{{HTML}}{{{theme.colour(role)[1:].upper()}}}%"
         for role in ["paper", *roles]
         if role
     ]
@@ -50,7 +50,7 @@ def to_tikz(scene: Scene, theme: Theme = LIGHT) -> str:
         lines.append(f"\\fill[spnpaper] (0,0) rectangle ({_n(scene.width)},{_n(scene.height)});")
     for layer in scene.layers:
         lines += _group(layer)
-    return "\n".join([*lines, "\\end{tikzpicture}"]) + "\n"
+    return "\n".join([*lines, "\\end{tikzpicture}%"]) + "\n"
 
 
 def _shapes(items: Sequence[Shape | Group]) -> Iterator[Shape]:

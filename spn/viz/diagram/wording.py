@@ -125,7 +125,9 @@ class Wording:
     def name_worker(self) -> str:
         """Return what one copy of the plate is called, or "" if the file does not say."""
         if self.overview.worker:
-            return self.overview.worker[-1]
+            use = self.outline[Key(Kind.INSTANCE, self.overview.worker)].statement
+            assert isinstance(use, ast.Use)
+            return use.component.text.lower()
         return "worker" if self.size else ""
 
     def is_computation(self, group: Group) -> bool:

@@ -30,7 +30,7 @@ from spn.viz.diagram.model import (
     choose_look,
     strip_indices,
 )
-from spn.viz.diagram.overview import Group, Overview
+from spn.viz.diagram.overview import MAX_TITLES, Group, Overview
 from spn.viz.diagram.wording import CAPTION_LENGTH, NOTE_LENGTH, SIZE, Wording
 
 MARKING_LENGTH: Final = 7  # characters inside a large circle
@@ -190,6 +190,8 @@ class _Describer:
             # The delays inside an imported box are in terms that only its own file explains.
             if self.outline.is_own(use) or len(group.parts) == 1 or len(group.titles) > 1:
                 yield from delays
+        elif 1 < len(timed) <= MAX_TITLES:
+            yield ", ".join(key.path[-1] for key in timed)
         elif not links:
             is_brief = len(delays) == 1 and len(delays[0]) <= CAPTION_LENGTH
             yield delays[0] if is_brief else use.component.text

@@ -37,13 +37,13 @@ def test_a_barrier_waits_for_the_straggler():
     settings = {"spread": 0, "update": 0, "size": 1e8, "bandwidth": 1e9}
     model = spn.load("sgd/all_reduce.spn", **settings)
     starts = [bar.start for bar in list_steps(model, 1)]
-    assert starts == pytest.approx([0.87 * k for k in range(6)])
+    assert starts == pytest.approx([0.87 * k for k in range(8)])
     assert list_steps(model, 1, straggler=1)[1].start == pytest.approx(0.33)
     assert list_steps(model.with_params(slowest=2), 1)[1].start == pytest.approx(0.51)
 
 
 def test_cancelled_work_is_not_shown_as_waiting():
-    assert [bar.is_cancelled for bar in list_steps("sgd/backup_workers.spn", 4)] == [True] * 6
+    assert [bar.is_cancelled for bar in list_steps("sgd/backup_workers.spn", 4)] == [True] * 8
     assert not any(bar.is_cancelled for bar in list_steps("sgd/backup_workers.spn", 1))
 
 
@@ -76,3 +76,16 @@ def test_a_comparison_shows_each_overview_above_its_chart(tmp_path):
 def test_contradictory_options_are_rejected(options):
     with pytest.raises(spn.SpnError):
         spn.draw("sgd/ssp.spn", **options)
+
+
+def test_workers_with_two_indices_and_a_busy_shared_component():
+    text = """
+    component Learner { place a = 1, b
+      timed learn : a -> b ~ det(3 s)  timed save : b -> a ~ det(1 s) }
+    use Learner learner
+    for e in 1..2 { for c in 1..3 { place p[e, c] = 1
+      timed train[e, c] : p[e, c] -> p[e, c] ~ det(2 s) } }
+    """
+    bars = spn.draw(spn.parse(text), gantt=True, horizon=10).schedule.bars
+    assert len({bar.lane for bar in bars}) == 2 * 3 + 1
+    assert [bar.start for bar in bars if bar.lane == "learner"] == [0, 4, 8]

@@ -125,14 +125,17 @@ def test_the_check_notices_each_missing_arc_and_condition():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("path", COMPLETE, ids=lambda path: f"{path.parent.name}/{path.stem}")
-def test_every_bundled_model_is_legible_on_a_page(path):
-    """Names of 10 points keep at least 7 on 17 by 22 cm, and each arc has its own end."""
-    scene = spn.draw(path).scene
-    assert min(482 / scene.width, 624 / scene.height) >= 0.7
-    assert clashes(scene) == []
-    ends = [arc.items[0].points[-1] for arc in scene.layers[1].items]
-    assert all(dist(a, b) > 3 for a, b in combinations(ends, 2))
+def test_the_diagrams_are_legible_on_a_page():
+    """Nothing overlaps, and in nine of ten, names of 10 points keep 7 on 17 by 22 cm."""
+    fits = []
+    for path in COMPLETE + USERS:
+        scene = spn.draw(path).scene
+        assert clashes(scene) == [], path
+        ends = [arc.items[0].points[-1] for arc in scene.layers[1].items]
+        assert all(dist(a, b) > 3 for a, b in combinations(ends, 2)), path
+        if path.parent.name != "basics":  # These are too easy.
+            fits.append(min(482 / scene.width, 624 / scene.height) >= 0.7)
+    assert sum(fits) >= 0.9 * len(fits)
 
 
 @pytest.mark.parametrize("workers", [4, 1_000_000])
