@@ -55,11 +55,8 @@ class Arcs:
             transition = group_of[connection.wiring.transition.key]
             is_far = self.overview.is_in_plate(place) != self.overview.is_in_plate(transition)
             is_crowded = degrees[connection.place.key] > MAX_DEGREE or not place.is_place
-            if (
-                self.wording.is_arranged
-                and kind not in (INPUT, OUTPUT, FLUSH)
-                and (is_far or is_crowded)
-            ):
+            is_test = kind in (ArcKind.TEST, ArcKind.INHIBITOR)
+            if self.wording.is_arranged and is_test and (is_far or is_crowded):
                 self.notes[transition][self._format_test(connection)] = connection.wiring
                 continue
             tail, head = (group_of[end] for end in connection.ends)
@@ -128,21 +125,20 @@ class Arcs:
         boxes = [self.overview.group_of[end] for end in connection.ends]
         is_inner = all(len(box.parts) > 1 and self.overview.is_in_plate(box) for box in boxes)
         is_inner &= any(map(self.wording.is_computation, boxes))
-        yield from self._describe_end(connection.place, is_inner)
-        for remark in self._describe_end(wiring.transition, is_inner):
+        yield from self._describe_end(connection.place, wiring, is_inner)
+        for remark in self._describe_end(wiring.transition, wiring, is_inner):
             if not remark.startswith("all "):
                 yield remark
         # Many workers meet at one transition, or in one box that waits for them.
         in_transition = chain.from_iterable(wiring.transition.indices)
         variables = {name for index in in_transition for name in ast.names(index.expression)}
         for slot, index in self._pair_indices(connection.place, is_inner):
-            if index.bounds and index.expression not in variables:
-                is_whole = index.bounds == slot.bounds
-                yield (
-                    f"all {self.wording.format(index.expression)}"
-                    if is_whole
-                    else self.wording.format_range(index)
-                )
+            if not index.bounds or index.expression in variables:
+                continue
+            if index.bounds == slot.bounds:
+                yield f"all {self.wording.format(index.expression)}"
+            else:
+                yield self.wording.format_range(index)
         if self.overview.plate and self._is_barrier(connection.place.key):
             yield f"all {self.wording.format(self.overview.plate.expression)}"
         if not is_inner:
@@ -175,14 +171,17 @@ class Arcs:
             (slot, index) for slot, index in pairs if slot.varies or self.wording.is_plate(slot)
         ]
 
-    def _describe_end(self, end: Reference, is_inner: bool) -> Iterator[str]:
+    def _describe_end(self, end: Reference, wiring: Wiring, is_inner: bool) -> Iterator[str]:
         """Yield ``[k − 1]`` for another copy of a place, ``forward[1]`` or ``all i``."""
         indices = []
         wildcards = []
         differs = False
+        ranges = [loop.bounds for loop in wiring.block.loops.values()]
+        ranges += [index.bounds for index in chain(*wiring.block.instance.indices)]
         for slot, index in self._pair_indices(end, is_inner):
             is_same = index.expression == slot.expression
-            is_same |= index.bounds is not None and index.bounds == slot.bounds
+            if index.bounds and index.bounds == slot.bounds:  # The variable may have another name.
+                is_same |= ranges.count(index.bounds) <= 1
             if isinstance(index.expression, ast.Star):
                 wildcards.append(f"all {self.wording.format(slot.expression)}")
             elif not (is_same and self.wording.is_plate(slot)):
@@ -196,6 +195,9 @@ class Arcs:
     def list_restrictions(self, wiring: Wiring, *others: Key) -> Iterator[str]:
         """Say for which copies a statement applies, if its nodes do not already show that."""
         keys = (wiring.transition.key, *others)
+        if not others:  # An arc names its transition already.
+            copies = self._describe_end(wiring.transition, wiring, is_inner=False)
+            yield from (f"for {text}" for text in copies if not text.startswith("all "))
         known = [condition for key in keys for condition in self.outline.list_conditions(key)]
         if conditions := [c for c in wiring.block.conditions if c not in known]:
             yield self.wording.format_condition(conditions)
@@ -233,14 +235,13 @@ class Arcs:
     def _take_flushed(self, wiring: Wiring, last: Group) -> list[Group]:
         """Extend a region by the next place of the cycle, if flushing that place also resets it."""
         cycle = self.overview.cycle
-        for place in cycle[cycle.index(last) + 1 :][:1]:
-            for c in self._undrawn:
-                is_flush = c.wiring is wiring and c.arc.kind is FLUSH
-                if not is_flush or [c.place.key] != place.parts or self.overview.is_marked(place):
-                    continue
-                if all(remark.startswith("all ") for remark in self._relate(c)):
-                    self._undrawn = [other for other in self._undrawn if other is not c]
-                    return [place]
+        if last is cycle[-1] or self.overview.is_marked(place := cycle[cycle.index(last) + 1]):
+            return []
+        for c in self._undrawn:
+            is_flush = c.wiring is wiring and c.arc.kind is FLUSH and [c.place.key] == place.parts
+            if is_flush and all(remark.startswith("all ") for remark in self._relate(c)):
+                self._undrawn = [other for other in self._undrawn if other is not c]
+                return [place]
         return []
 
     def _list_reset(self, name: ast.Name, block: Block) -> list[Key]:

@@ -19,7 +19,7 @@ from spn.io.loading import ModelSource, load_if_path
 from spn.lang.source.outline import Outline
 from spn.viz.diagram.dot import to_graphviz
 from spn.viz.diagram.labels import UNITLESS, WITH_UNITS
-from spn.viz.diagram.model import Diagram, diagram
+from spn.viz.diagram.model import Diagram, diagram, drop_arrangement
 from spn.viz.diagram.overview import Overview
 from spn.viz.diagram.written import describe_overview
 from spn.viz.theme import theme_named
@@ -36,6 +36,7 @@ if TYPE_CHECKING:
 Format = Literal["svg", "png", "pdf", "dot", "tikz", "mermaid"]
 FORMATS: Final = ("svg", "png", "pdf", "dot", "tikz", "mermaid")
 MAX_WRITTEN_OUT = 2000  # nodes; the drawing of a larger net does not list all their names
+MAX_LAYERED: Final = 680  # points that still leave names of 7 points on 17 cm
 SEARCHES: Final = 3  # for the grid of an overview
 # Costs in the units of the grid: of an overlap, and of the squared points beyond the page.
 OVERLAP: Final = 100.0
@@ -161,6 +162,10 @@ def _lay_out(diagram: Diagram) -> Scene:
 
     if not diagram.cycle:
         return place_labels(scene(diagram, compute_layout(diagram)))
+    if diagram.is_flat:  # Layers show its symmetries better, if they fit a page.
+        layered = _lay_out(drop_arrangement(diagram))
+        if max(layered.width, layered.height) <= MAX_LAYERED and not clashes(layered):
+            return layered
     best: tuple[float, Scene] | None = None
     for grid in sorted((arrange(diagram, seed) for seed in range(SEARCHES)), key=lambda g: g.cost):
         for stretch in STRETCHES:

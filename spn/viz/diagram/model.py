@@ -190,6 +190,12 @@ class Diagram:
     root: int | None = None
     turn: int | None = None
 
+    @property
+    def is_flat(self) -> bool:
+        """Whether it has neither a plate nor a closed box."""
+        kinds = {frame.kind for node in self.nodes for frame in node.frames}
+        return FrameKind.PLATE not in kinds and not any(node.is_closed for node in self.nodes)
+
 
 def drop_arrangement(diagram: Diagram) -> Diagram:
     """Prepare an overview for a format without regions, and without captions inside boxes."""
@@ -201,8 +207,10 @@ def drop_arrangement(diagram: Diagram) -> Diagram:
         for line in diagram.lines
         for place in line.region or (line.place,)
     )
-    root = diagram.cycle[0]
-    return replace(diagram, nodes=nodes, lines=lines, cycle=(), root=root, turn=2 * len(nodes))
+    plain = replace(diagram, nodes=nodes, lines=lines, cycle=())
+    if diagram.is_flat:
+        return plain
+    return replace(plain, root=diagram.cycle[0], turn=2 * len(nodes))
 
 
 def strip_indices(name: str) -> str:

@@ -21,7 +21,7 @@ from spn.lang.syntax import ast
 
 ALL: Final = "all"  # opens every instance
 MAX_NODES: Final = 32  # Up to this size, a flat net is drawn in full.
-MAX_LAYERED: Final = 10  # A larger one would be too wide with a column for each step.
+MAX_LAYERED: Final = 10  # A larger one may be too wide with a column for each step.
 MAX_FLAT_CYCLE: Final = 5  # Without a plate, the rest of the cycle returns below.
 MAX_CYCLE: Final = 9  # nodes that fit side by side on a page
 MAX_TITLES: Final = 3  # names in one box

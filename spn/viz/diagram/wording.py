@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from itertools import chain
@@ -73,7 +74,7 @@ class Wording:
         text = write(self._shorten(node)).replace("`", "")
         for written, sign in _SIGNS.items():
             text = text.replace(written, sign)
-        return text
+        return re.sub(r" / (?=(s|min|h|d)\b(?!\())", "/", text)  # as in 10 Gbit/s
 
     def _shorten(self, node: ast.Expr) -> ast.Expr:
         match node:

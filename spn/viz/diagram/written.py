@@ -379,8 +379,10 @@ class _Describer:
                     ranges[variable].setdefault(self.wording.format_range(index), []).append(name)
             if own := self.outline.list_conditions(key):
                 conditions[self.wording.format_condition(own)].append(name)
-        for wiring in chain(*self.outline.wirings.values()):
-            for variable, index in wiring.block.loops.items():
+        blocks = [self.outline[group.titles[0]].block for group in self.overview.groups]
+        blocks += [wiring.block for wiring in chain(*self.outline.wirings.values())]
+        for block in blocks:
+            for variable, index in block.loops.items():
                 if variable not in ranges and not self.wording.is_plate(index):
                     ranges[variable][self.wording.format_range(index)] = []
         plate = self.overview.plate

@@ -175,6 +175,16 @@ def test_indices_are_those_of_the_file():
     assert ("forward[n]", "then_backward[n]", "forward[n + ahead[j] − 1]") in arcs
 
 
+def test_a_pair_of_workers_and_a_guard_for_one_are_told_apart():
+    text = """place a[i in 1..3] = 1, b[i in 1..3]
+    timed work[i in 1..3] : a[i] -> b[i] ~ det(1 s)
+    immediate pass[i in 1..3, j in 1..3] : b[i] -> a[j]
+    join work[1] : -> when #a[2] > 0"""
+    d = spn.draw(spn.parse(text)).diagram
+    assert {("b", "pass[j]", ""), ("pass[j]", "a", "[j]")} < list_arcs(d)
+    assert read_notes(d, 2) == "[#a[2] > 0] for work[1]"
+
+
 def test_values_that_differ_between_replicas_are_a_range():
     assert spn.draw(spn.parse(RING), values=True).diagram.nodes[-1].caption == (
         "det 1 s",
