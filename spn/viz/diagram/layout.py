@@ -256,6 +256,8 @@ def _spread_arc_ends(
     for line, points in zip(lines, outwards, strict=True):
         x, y = centres[line.transition]
         if abs(points[0][1] - y) >= ARC_SPACING:  # The top and the bottom are too narrow.
+            while len(points) > 4 and math.dist(points[3], (x, y)) < 1.5 * HEIGHT:
+                del points[1:4]  # A short segment would leave a kink.
             direction = math.copysign(1, points[3][0] - x)
             side = x + direction * measure_shape(diagram.nodes[line.transition])[0] / 2
             points[:2] = [(side, y), (side + direction * 2 * ARC_SPACING, points[0][1])]

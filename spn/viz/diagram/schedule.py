@@ -107,7 +107,7 @@ def record_schedule(
             raise make_error(AnalysisError, "E0705", message, help="leave out the straggler")
         last = max((activities[t] for t in computing), key=lambda a: a.worker)
         net = _slow_down(net, {t for t in computing if activities[t].lane == last.lane}, straggler)
-        caption += f" For this chart, {last.lane} computes {straggler:g} times as long."
+        caption += f" For this chart, the last worker computes {straggler:g} times as long."
     firsts = {activities[t].worker: t for t in reversed(computing)}
     net, streams = _share_streams(net, {t: f"step {worker}" for worker, t in firsts.items()})
     rounds = 1 if is_pipeline else STEPS
